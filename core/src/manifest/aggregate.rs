@@ -24,7 +24,7 @@ use super::yaml::{Node, Span, Yaml};
 use super::{definitions, known_fields, renamed};
 use crate::program::contract::{DECIDE, EVOLVE, STATE_BYTES_MAX};
 use crate::program::dag::DagProgram;
-use crate::program::fields::Fields as KnownFields;
+use crate::program::fields::KnownFields;
 use crate::program::payload::PayloadSchema;
 use crate::wire::envelope::COMMAND_REFUSED;
 use crate::wire::id::{Name, derive_hex};

@@ -163,7 +163,7 @@ impl App {
             if file.path == definitions::FILE {
                 shared = Shared::read(&node, &mut reader);
                 // With errors here, nearly every expression elsewhere would have errors too.
-                if errors.iter().any(|error| error.file == definitions::FILE && !error.is_warning) {
+                if definitions::have_errors(&errors) {
                     break;
                 }
                 continue;
@@ -171,7 +171,7 @@ impl App {
             shared.add_to(&mut node, &mut reader);
             parts.read(file, node, &mut reader);
         }
-        if errors.iter().all(|error| error.file != definitions::FILE || error.is_warning) {
+        if !definitions::have_errors(&errors) {
             vars.check_all_used(&overrides.explicit, header.vars, &mut Reader::new(&main.path, &mut errors));
             parts.resolve(egress, &mut errors);
         }

@@ -9,6 +9,7 @@
 //! The definitions that a manifest uses become part of it, under `define`. So a saga instance keeps the definitions with
 //! which it started, and a view is rebuilt when a definition changes that it uses. A manifest can also have its own `define`.
 
+use super::diagnostic::Diagnostic;
 use super::reader::{Fields, Reader};
 use super::yaml::{Key, Node, Span, Yaml};
 use crate::program::Definitions;
@@ -23,6 +24,11 @@ const VARIABLES: [&str; 5] = ["command", "event", "occurrence", "state", "view"]
 /// The entries of the file, by the names of the definitions.
 #[derive(Default)]
 pub(super) struct Shared(BTreeMap<String, (Key, Node)>);
+
+/// Whether one of these errors is in the file of the definitions.
+pub(super) fn have_errors(errors: &[Diagnostic]) -> bool {
+    errors.iter().any(|error| error.file == FILE && !error.is_warning)
+}
 
 /// The name of a definition, and its parameters if it is a function.
 fn signature(key: &str) -> (&str, Option<Vec<String>>) {

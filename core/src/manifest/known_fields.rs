@@ -4,17 +4,17 @@
 use super::Trigger;
 use super::reader::Reader;
 use super::yaml::{Node, Yaml};
-use crate::program::fields::Fields;
+use crate::program::fields::KnownFields;
 use std::collections::BTreeMap;
 
 /// The fields of every command, besides its payload.
-pub(super) fn command() -> Fields {
-    Fields::named(&["name", "payload", "id", "command_id", "tenant_id", "timestamp"])
+pub(super) fn command() -> KnownFields {
+    KnownFields::named(&["name", "payload", "id", "command_id", "tenant_id", "timestamp"])
 }
 
 /// The fields of every event of an aggregate.
-pub(super) fn event() -> Fields {
-    Fields::named(&[
+pub(super) fn event() -> KnownFields {
+    KnownFields::named(&[
         "type",
         "name",
         "payload",
@@ -27,7 +27,7 @@ pub(super) fn event() -> Fields {
 }
 
 /// The fields of what a saga reacts to.
-pub(super) fn of_trigger(trigger: &Trigger, reader: &Reader<'_>) -> Fields {
+pub(super) fn of_trigger(trigger: &Trigger, reader: &Reader<'_>) -> KnownFields {
     let further: &[&str] = match trigger {
         Trigger::Event { aggregate, event } => return event_of(aggregate.as_str(), event.as_str(), reader),
         Trigger::Work { .. } => &["work", "command_id", "in_doubt", "item", "remaining"],
@@ -36,7 +36,7 @@ pub(super) fn of_trigger(trigger: &Trigger, reader: &Reader<'_>) -> Fields {
         Trigger::Schedule { .. } => &["schedule", "occurrence"],
     };
     let common = ["type", "name", "payload", "tenant_id", "timestamp"];
-    Fields::named(&[&common, further].concat())
+    KnownFields::named(&[&common, further].concat())
 }
 
 /// Calls `visit` with each value of a section, such as `set`, in the cases of a program.
@@ -57,24 +57,24 @@ fn sections<'n>(program: &'n Node, wanted: &[&str], visit: &mut impl FnMut(&'n N
 }
 
 /// The fields of a value that these programs change with the given sections.
-pub(super) fn written(initial: Fields, programs: &[&Node], wanted: &[&str]) -> Fields {
+pub(super) fn written(initial: KnownFields, programs: &[&Node], wanted: &[&str]) -> KnownFields {
     let mut fields = Some(initial);
     for program in programs {
         // A native program can write every field.
         let is_native = matches!(&program.value, Yaml::Map(entries) if entries.iter().any(|(key, _)| key.text == "native"));
         if is_native {
-            return Fields::Any;
+            return KnownFields::Any;
         }
         sections(program, wanted, &mut |value| {
-            fields = fields.take().map(|known| known.or(Fields::of_template(value)));
+            fields = fields.take().map(|known| known.or(KnownFields::of_template(value)));
         });
     }
     fields.unwrap_or_default()
 }
 
 /// The fields of the payloads of events, by event type, as far as the commands of an aggregate write them.
-pub(super) fn payloads(commands: &[&Node]) -> BTreeMap<String, Fields> {
-    let mut known: BTreeMap<String, Fields> = BTreeMap::new();
+pub(super) fn payloads(commands: &[&Node]) -> BTreeMap<String, KnownFields> {
+    let mut known: BTreeMap<String, KnownFields> = BTreeMap::new();
     let mut has_computed_type = false;
     for command in commands {
         sections(command, &["events"], &mut |events| {
@@ -89,7 +89,8 @@ pub(super) fn payloads(commands: &[&Node]) -> BTreeMap<String, Fields> {
                 };
                 let field =
                     |name: &str| entries.iter().find(|(key, _)| key.text == name).map(|(_, value)| value);
-                let payload = field("payload").map_or_else(|| Fields::named(&[]), Fields::of_template);
+                let payload =
+                    field("payload").map_or_else(|| KnownFields::named(&[]), KnownFields::of_template);
                 match field("type").map(|kind| &kind.value) {
                     Some(Yaml::Text(kind)) if !kind.starts_with('=') => {
                         let fields = match known.remove(kind) {
@@ -107,6 +108,6 @@ pub(super) fn payloads(commands: &[&Node]) -> BTreeMap<String, Fields> {
 }
 
 /// What is known of the event that a projection or a saga reads.
-pub(super) fn event_of(aggregate: &str, event_type: &str, reader: &Reader<'_>) -> Fields {
+pub(super) fn event_of(aggregate: &str, event_type: &str, reader: &Reader<'_>) -> KnownFields {
     event().with("payload", reader.payload(aggregate, event_type))
 }

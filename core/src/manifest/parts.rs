@@ -16,7 +16,7 @@ use super::schedule::{ROWS_MAX, ScheduleDef, ScheduleTarget};
 use super::suggest::closest;
 use super::unhandled;
 use super::yaml::{Node, Span, Yaml, first_of};
-use crate::program::fields::Fields;
+use crate::program::fields::KnownFields;
 use crate::wire::id::Name;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -87,7 +87,7 @@ pub(super) struct Parts {
     pub(super) effects: Kind<EffectDef>,
     pub(super) schedules: Kind<ScheduleDef>,
     /// What is known of the payloads of events. Aggregates are read before the files that use their events.
-    payloads: Arc<BTreeMap<(String, String), Fields>>,
+    payloads: Arc<BTreeMap<(String, String), KnownFields>>,
 }
 
 impl Default for Parts {
@@ -129,7 +129,7 @@ impl Parts {
         }
     }
 
-    fn payloads(&mut self) -> Arc<BTreeMap<(String, String), Fields>> {
+    fn payloads(&mut self) -> Arc<BTreeMap<(String, String), KnownFields>> {
         if self.payloads.is_empty() {
             let all = self.aggregates.defs.iter().flat_map(|(aggregate, (_, _, def))| {
                 let payloads = def.payloads.iter();

@@ -15,7 +15,7 @@ use super::yaml::{Node, Yaml};
 use super::{definitions, known_fields};
 use crate::program::contract::PROJECT;
 use crate::program::dag::{DagProgram, Expression};
-use crate::program::fields::Fields as KnownFields;
+use crate::program::fields::KnownFields;
 use crate::wire::id::{Name, derive_hex};
 use std::collections::BTreeMap;
 

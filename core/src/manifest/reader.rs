@@ -4,7 +4,7 @@ use super::diagnostic::Diagnostic;
 use super::suggest::closest;
 use super::yaml::{Key, Node, Span, Yaml};
 use crate::calendar::Zones;
-use crate::program::fields::{FieldRead, Fields as KnownFields};
+use crate::program::fields::{FieldRead, KnownFields};
 use crate::program::{Definitions, ExprError, Natives};
 use crate::wire::id::Name;
 use serde_json::Value;

@@ -35,7 +35,7 @@ use super::{definitions, known_fields};
 use crate::program::Natives;
 use crate::program::contract::{COMPENSATION, ON_EVENT};
 use crate::program::dag::Expression;
-use crate::program::fields::Fields as KnownFields;
+use crate::program::fields::KnownFields;
 use crate::wire::id::{Name, derive_hex};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

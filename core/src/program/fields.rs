@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 /// What is known of the fields of a value.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub enum Fields {
+pub enum KnownFields {
     /// It may have any fields, or it is no object.
     #[default]
     Any,
     /// It is an object with only these fields.
-    Only(BTreeMap<String, Fields>),
+    Only(BTreeMap<String, KnownFields>),
 }
 
 /// A path that an expression reads, such as `event.payload.price`.
@@ -25,7 +25,7 @@ pub struct FieldRead {
     pub len: usize,
 }
 
-impl Fields {
+impl KnownFields {
     /// An object with these fields, about whose content nothing is known.
     #[must_use]
     pub fn named(names: &[&str]) -> Self {

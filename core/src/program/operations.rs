@@ -271,7 +271,9 @@ fn text_and_other(operation: Operation, left: &CowVal<'_, '_>, right: &CowVal<'_
         }
         _ => "`int(x)` and `decimal(x)` read a number from a text",
     };
-    format!("the text {text:?} and a value of the type {kind} cannot be combined; {help}")
+    let (text, rest) = text.split_at(text.floor_char_boundary(40));
+    let more = if rest.is_empty() { "" } else { "…" };
+    format!("the text {text:?}{more} and a value of the type {kind} cannot be combined; {help}")
 }
 
 fn decimals(operation: Operation, left: Decimal, right: Decimal) -> Result<Decimal, String> {

@@ -4,7 +4,7 @@
 //! not match is an error of the program that made it. Schemas can refer to each other by the paths of their files
 //! (`schemas/address.json`); nothing is loaded from elsewhere.
 
-use super::fields::Fields;
+use super::fields::KnownFields;
 use boon::{Compiler, Draft, ErrorKind, SchemaIndex, Schemas, UrlLoader, ValidationError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -91,7 +91,7 @@ impl PayloadSchema {
 
     /// The fields that the schema describes, if all of them are in its `properties`.
     #[must_use]
-    pub fn fields(&self) -> Fields {
+    pub fn fields(&self) -> KnownFields {
         const FURTHER: [&str; 11] = [
             "$dynamicRef",
             "$ref",
@@ -109,9 +109,9 @@ impl PayloadSchema {
             |keyword: &&str| self.source.get(*keyword).is_some_and(|value| value != &Value::Bool(false));
         match self.source.get("properties").and_then(Value::as_object) {
             Some(properties) if !FURTHER.iter().any(describes_others) => {
-                Fields::named(&properties.keys().map(String::as_str).collect::<Vec<_>>())
+                KnownFields::named(&properties.keys().map(String::as_str).collect::<Vec<_>>())
             }
-            Some(_) | None => Fields::Any,
+            Some(_) | None => KnownFields::Any,
         }
     }
 }

@@ -38,20 +38,20 @@ pub(super) fn to_cel<'v>(value: &'v Value) -> Box<dyn Val + 'v> {
         }
         Value::String(text) => Box::new(CelString::from(text.as_str())),
         Value::Array(items) => Box::new(CelList::from(items.iter().map(to_cel).collect::<Vec<_>>())),
-        Value::Object(fields) => Box::new(Object::new(Fields::Input(fields))),
+        Value::Object(fields) => Box::new(Object::new(ObjectContent::Input(fields))),
     }
 }
 
 /// A JSON object as a CEL map. Its keys are sorted.
 #[derive(Debug)]
 pub(super) struct Object<'v> {
-    fields: Fields<'v>,
+    fields: ObjectContent<'v>,
     // The iterator returns references to the keys, so the object must own them. Most objects are never iterated.
     keys: OnceLock<Vec<CelString<'v>>>,
 }
 
 #[derive(Clone, Debug)]
-enum Fields<'v> {
+enum ObjectContent<'v> {
     /// An object of the input.
     Input(&'v Map<String, Value>),
     /// An object that an expression has built.
@@ -59,33 +59,33 @@ enum Fields<'v> {
 }
 
 impl<'v> Object<'v> {
-    const fn new(fields: Fields<'v>) -> Self {
+    const fn new(fields: ObjectContent<'v>) -> Self {
         Self { fields, keys: OnceLock::new() }
     }
 
     /// An object with these fields.
     pub(super) fn built(fields: BTreeMap<String, Box<dyn Val + 'v>>) -> Self {
-        Self::new(Fields::Built(Arc::new(fields)))
+        Self::new(ObjectContent::Built(Arc::new(fields)))
     }
 
     fn keys(&self) -> &[CelString<'v>] {
         self.keys.get_or_init(|| match &self.fields {
-            Fields::Input(fields) => fields.keys().map(|key| CelString::from(key.as_str())).collect(),
-            Fields::Built(fields) => fields.keys().map(|key| CelString::from(key.clone())).collect(),
+            ObjectContent::Input(fields) => fields.keys().map(|key| CelString::from(key.as_str())).collect(),
+            ObjectContent::Built(fields) => fields.keys().map(|key| CelString::from(key.clone())).collect(),
         })
     }
 
     fn find<'b>(&'b self, key: &str) -> Option<CowVal<'b, 'v>> {
         match &self.fields {
-            Fields::Input(fields) => fields.get(key).map(|value| CowVal::Owned(to_cel(value))),
-            Fields::Built(fields) => fields.get(key).map(|value| CowVal::Borrowed(value.as_ref())),
+            ObjectContent::Input(fields) => fields.get(key).map(|value| CowVal::Owned(to_cel(value))),
+            ObjectContent::Built(fields) => fields.get(key).map(|value| CowVal::Borrowed(value.as_ref())),
         }
     }
 
     fn len(&self) -> usize {
         match &self.fields {
-            Fields::Input(fields) => fields.len(),
-            Fields::Built(fields) => fields.len(),
+            ObjectContent::Input(fields) => fields.len(),
+            ObjectContent::Built(fields) => fields.len(),
         }
     }
 }
@@ -135,7 +135,7 @@ impl Val for Object<'_> {
 
 pub(super) fn empty_object<'v>() -> Box<dyn Val + 'v> {
     static NOTHING: LazyLock<Map<String, Value>> = LazyLock::new(Map::new);
-    Box::new(Object::new(Fields::Input(&NOTHING)))
+    Box::new(Object::new(ObjectContent::Input(&NOTHING)))
 }
 
 pub(super) fn text_key(key: &dyn Val) -> Option<&str> {

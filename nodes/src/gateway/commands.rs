@@ -14,6 +14,7 @@
 use super::context::RequestContext;
 use super::input::bad_request;
 use super::relay::unreachable_node;
+use super::response::{self, traced};
 use super::{Gateway, input, precondition};
 use crate::body;
 use crate::problem::Problem;
@@ -33,10 +34,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use tonic::Code;
-use tracing::{Instrument, Span};
-
-pub(super) const CORRELATION_HEADER: HeaderName = HeaderName::from_static("x-correlation-id");
-pub(super) const REPLAYED_HEADER: HeaderName = HeaderName::from_static("idempotency-replayed");
+use tracing::Span;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -54,16 +52,7 @@ pub(super) async fn submit(
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
 ) -> Response {
-    // A request without a valid tenant gets no span.
-    let mut request = match RequestContext::read(&headers) {
-        Ok(request) => request,
-        Err(problem) => return problem.into_response(),
-    };
-    let span = traces::request(traces::COMMANDS, &request.tenant, &mut request.context, request.begins_trace);
-    let answer = command(gateway, path, request, &headers, body).instrument(span.clone()).await;
-    let response = answer.unwrap_or_else(IntoResponse::into_response);
-    traces::record_response(&span, response.status().as_u16());
-    response
+    traced(traces::COMMANDS, &headers, |request| command(gateway, path, request, &headers, body)).await
 }
 
 async fn command(
@@ -151,22 +140,14 @@ fn answer(
     let with_ids = |problem: Problem| problem.of(command_id.as_str(), correlation_id);
     match outcome {
         Some(Outcome::Accepted(accepted)) => {
-            let status = if accepted.duplicate { StatusCode::OK } else { StatusCode::ACCEPTED };
             let body = json!({
                 "command_id": accepted.command_id,
                 "stream_seq": accepted.stream_seq,
                 "version": accepted.version,
                 "duplicate": accepted.duplicate,
             });
-            let mut response = (status, axum::Json(body)).into_response();
-            let headers = response.headers_mut();
-            if let Ok(value) = HeaderValue::from_str(correlation_id) {
-                headers.insert(CORRELATION_HEADER, value);
-            }
-            headers.extend(entity_tag(accepted.version));
-            if accepted.duplicate {
-                headers.insert(REPLAYED_HEADER, HeaderValue::from_static("true"));
-            }
+            let mut response = response::accepted(body, accepted.duplicate, correlation_id);
+            response.headers_mut().extend(entity_tag(accepted.version));
             Ok(response)
         }
         Some(Outcome::Refused(why)) => {

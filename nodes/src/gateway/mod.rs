@@ -20,6 +20,7 @@ mod partitions;
 mod precondition;
 mod queries;
 mod relay;
+mod response;
 mod signals;
 
 use crate::proto::command::command_service_client::CommandServiceClient;

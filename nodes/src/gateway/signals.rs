@@ -8,10 +8,10 @@
 //! Headers, limits and errors are those of [commands](super::commands), with one exception: a saga instance has no version,
 //! so a request with `If-Match` or `If-None-Match` is refused.
 
-use super::commands::{CORRELATION_HEADER, REPLAYED_HEADER};
 use super::context::RequestContext;
 use super::input::{self, bad_request};
 use super::partitions::problem_code;
+use super::response::{self, traced};
 use super::{Gateway, precondition};
 use crate::body;
 use crate::problem::Problem;
@@ -22,8 +22,8 @@ use crate::upstream::{self, was_not_sent};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::id::{EntityId, Name};
 use serde::Deserialize;
@@ -33,7 +33,7 @@ use std::time::Duration;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-use tracing::{Instrument, Span};
+use tracing::Span;
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -53,16 +53,7 @@ pub(super) async fn send(
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
 ) -> Response {
-    // A request without a valid tenant gets no span.
-    let mut request = match RequestContext::read(&headers) {
-        Ok(request) => request,
-        Err(problem) => return problem.into_response(),
-    };
-    let span = traces::request(traces::SIGNALS, &request.tenant, &mut request.context, request.begins_trace);
-    let answer = signal(gateway, path, request, &headers, body).instrument(span.clone()).await;
-    let response = answer.unwrap_or_else(IntoResponse::into_response);
-    traces::record_response(&span, response.status().as_u16());
-    response
+    traced(traces::SIGNALS, &headers, |request| signal(gateway, path, request, &headers, body)).await
 }
 
 async fn signal(
@@ -123,16 +114,8 @@ async fn signal(
     let answer = gateway.signals.send(&request.tenant, gateway.deadlines.command, send_to).await;
     let SendResponse { stream_seq, duplicate } =
         answer.map_err(|error| error.into_problem(problem).of_signal(signal_id.as_str(), correlation_id))?;
-    let status = if duplicate { StatusCode::OK } else { StatusCode::ACCEPTED };
     let body = json!({ "signal_id": signal_id, "stream_seq": stream_seq, "duplicate": duplicate });
-    let mut response = (status, axum::Json(body)).into_response();
-    if let Ok(value) = HeaderValue::from_str(correlation_id) {
-        response.headers_mut().insert(CORRELATION_HEADER, value);
-    }
-    if duplicate {
-        response.headers_mut().insert(REPLAYED_HEADER, HeaderValue::from_static("true"));
-    }
-    Ok(response)
+    Ok(response::accepted(body, duplicate, correlation_id))
 }
 
 /// The context of a request, as metadata of a call.

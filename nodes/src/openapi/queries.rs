@@ -4,7 +4,7 @@ use super::Document;
 use super::names::{component, operation};
 use super::responses::{header, known_problem, parameter, problem, schema};
 use cloudlysis_core::manifest::{App, ProjectionDef};
-use cloudlysis_core::program::fields::Fields;
+use cloudlysis_core::program::fields::KnownFields;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
@@ -79,8 +79,8 @@ fn responses(found: &str, not_found: &[&str]) -> Value {
 fn row(view: &ProjectionDef) -> Value {
     let description = format!("A row of the view `{}`.", view.name);
     match &view.row {
-        Fields::Any => json!({ "description": description }),
-        Fields::Only(fields) => {
+        KnownFields::Any => json!({ "description": description }),
+        KnownFields::Only(fields) => {
             let fields: Map<String, Value> =
                 fields.keys().map(|field| (field.clone(), written(view, field))).collect();
             json!({ "type": "object", "description": description, "properties": fields })
