@@ -36,6 +36,7 @@
 //! | [`calendar`] | when a schedule is due next, in its time zone |
 //! | [`wire`] | ids, subjects, keys, headers, envelopes |
 //! | [`backoff`], [`placement`] | delays before retries; which partition has which tenants |
+//! | [`defaults`] | the default limits of the machines |
 //! | [`cx`], [`driver`], [`store`], [`time`], [`outcome`], [`halt`] | what every machine is built on |
 //! | [`invariants`], [`marks`], [`faults`] | lists: invariants, rare branches, injected faults |
 //!
@@ -61,6 +62,7 @@ pub mod calendar;
 pub mod consumer;
 pub mod cx;
 pub mod dead_letters;
+pub mod defaults;
 pub mod drain;
 pub mod driver;
 pub mod effect;

@@ -90,7 +90,7 @@ pub struct Limits {
 impl Default for Limits {
     /// The time slice is so long that ordinary messages never use it up, even if many arrive at once.
     fn default() -> Self {
-        Self { slice_ns: 50_000_000, bytes_max: 1 << 30 }
+        Self { slice_ns: crate::defaults::SLICE_NS, bytes_max: 1 << 30 }
     }
 }
 

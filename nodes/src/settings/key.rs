@@ -1,7 +1,9 @@
 //! Every setting of every node: its name, the nodes that have it, its allowed values, its default and its description.
 
 use super::kind::Kind;
+use cloudlysis_core::defaults;
 use cloudlysis_core::placement::PARTITION_MAX;
+use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::runner::HAPPENED_MAX;
 use cloudlysis_core::saga::Dispatch;
 use std::fmt;
@@ -126,8 +128,8 @@ macro_rules! keys {
 
             /// The default value, written as on the command line.
             #[must_use]
-            pub const fn default(self) -> &'static str {
-                match self { $(Self::$key => $default,)* }
+            pub fn default(self) -> String {
+                match self { $(Self::$key => $default.to_string(),)* }
             }
 
             /// The description for the documentation.
@@ -175,57 +177,49 @@ keys! {
     QueryDeadlineMs = "query_deadline_ms", GATEWAY, number((100, 600_000)), "5000", "The deadline of a query.";
     ShutdownDelayMs = "shutdown_delay_ms", GATEWAY, Kind::Number { min: 0, max: 600_000 }, "5000", "After SIGTERM the gateway continues to serve for this time, while `/ready` reports that it is draining. Load balancers need the time to react.";
     DrainDeadlineMs = "drain_deadline_ms", OWNERS, number((0, 3_600_000)), "15000", "When the node stops, work in flight may take this long.";
-    GasMax = "gas_max", OWNERS, number((1_000, 1_000_000_000)), "1000000", "The gas limit of one program run.";
-    DeadLettersMax = "dead_letters_max", READERS, number((1, 100_000_000)), "100000", "The limit of stored dead letters. The node stops before it exceeds the limit; raise it and start the node again.";
+    GasMax = "gas_max", OWNERS, number((1_000, 1_000_000_000)), GAS_MAX_DEFAULT, "The gas limit of one program run.";
+    DeadLettersMax = "dead_letters_max", READERS, number((1, 100_000_000)), defaults::DEAD_LETTERS_MAX, "The limit of stored dead letters. The node stops before it exceeds the limit; raise it and start the node again.";
     // One day longer than the workflow streams keep their messages, because these can be read again during that time.
     RetentionMs = "retention_ms", RUNNER, number((1_000, 315_360_000_000)), "2678400000", "How long finished sagas and effects are kept. It must be longer than the maximum age of the workflow streams; otherwise `audit` reports removed effects as lost.";
-    ConsumerBatch = "consumer.batch", READERS, number((1, 10_000)), "256", "The number of messages in one pull request.";
-    ConsumerInFlightMax = "consumer.in_flight_max", READERS, number((1, 100_000)), "512", "The number of messages in all open pull requests; the consumer's `max_ack_pending`.";
-    // A turn takes milliseconds. If a message is not acknowledged for this time, it was lost on the way.
-    ConsumerAckWaitMs = "consumer.ack_wait_ms", READERS, number(WAIT_MS), "30000", "The consumer's `ack_wait`: a message without an acknowledgement is delivered again after this time.";
-    ConsumerPullExpiresMs = "consumer.pull_expires_ms", READERS, number(WAIT_MS), "30000", "A pull request expires after this time.";
-    ConsumerHeartbeatMs = "consumer.heartbeat_ms", READERS, number((500, 30_000)), "5000", "The interval of heartbeats of an idle pull request; at most half of `consumer.pull_expires_ms`.";
-    // Longer than six sequential requests with a timeout of five seconds each, which an inspection can need.
-    ConsumerRequestTimeoutMs = "consumer.request_timeout_ms", READERS, number((30_001, 600_000)), "32000", "The timeout for inspecting or creating a consumer.";
-    // A NATS server that has lost the connection to its cluster notices this within ten seconds.
-    ConsumerConfirmMs = "consumer.confirm_ms", READERS, number((10_000, 600_000)), "15000", "The partition stops when its stream has contradicted the checkpoint for this time.";
-    // Shorter than the election of a new leader of a stream, which takes at least four seconds.
-    ConsumerAuditMs = "consumer.audit_ms", READERS, number((100, 4_000)), "2000", "The interval at which the stream is compared with the checkpoint.";
-    ConsumerRebindMs = "consumer.rebind_ms", READERS, number(PAUSE_MS), "100", "The first delay before the node binds to its consumer again; at most `consumer.rebind_ms_max`.";
-    ConsumerRebindMsMax = "consumer.rebind_ms_max", READERS, number(PAUSE_MS), "5000", "The longest such delay.";
+    ConsumerBatch = "consumer.batch", READERS, number((1, 10_000)), defaults::CONSUMER.batch, "The number of messages in one pull request.";
+    ConsumerInFlightMax = "consumer.in_flight_max", READERS, number((1, 100_000)), defaults::CONSUMER.in_flight_max, "The number of messages in all open pull requests; the consumer's `max_ack_pending`.";
+    ConsumerAckWaitMs = "consumer.ack_wait_ms", READERS, number(WAIT_MS), defaults::CONSUMER.ack_wait_ms, "The consumer's `ack_wait`: a message without an acknowledgement is delivered again after this time.";
+    ConsumerPullExpiresMs = "consumer.pull_expires_ms", READERS, number(WAIT_MS), defaults::CONSUMER.pull_expires_ms, "A pull request expires after this time.";
+    ConsumerHeartbeatMs = "consumer.heartbeat_ms", READERS, number((500, 30_000)), defaults::CONSUMER.heartbeat_ms, "The interval of heartbeats of an idle pull request; at most half of `consumer.pull_expires_ms`.";
+    ConsumerRequestTimeoutMs = "consumer.request_timeout_ms", READERS, number((30_001, 600_000)), defaults::CONSUMER.request_timeout_ms, "The timeout for inspecting or creating a consumer.";
+    ConsumerConfirmMs = "consumer.confirm_ms", READERS, number((10_000, 600_000)), defaults::CONSUMER.confirm_ms, "The partition stops when its stream has contradicted the checkpoint for this time.";
+    ConsumerAuditMs = "consumer.audit_ms", READERS, number((100, 4_000)), defaults::CONSUMER.audit_ms, "The interval at which the stream is compared with the checkpoint.";
+    ConsumerRebindMs = "consumer.rebind_ms", READERS, number(PAUSE_MS), defaults::CONSUMER.rebind_ms, "The first delay before the node binds to its consumer again; at most `consumer.rebind_ms_max`.";
+    ConsumerRebindMsMax = "consumer.rebind_ms_max", READERS, number(PAUSE_MS), defaults::CONSUMER.rebind_ms_max, "The longest such delay.";
     TenantSharePercent = "tenant_share_percent", AGGREGATE, number((1, 100)), "50", "When the stream of events is 90 % full, commands of a tenant that has more than this share of its messages are refused. 100 turns this off.";
-    CommandsMax = "commands.max", AGGREGATE, number((1, 1_000_000)), "4096", "The limit of commands in progress or queued. The last eighth is reserved for tenants with fewer commands than that.";
-    CommandsPerAggregateMax = "commands.per_aggregate_max", AGGREGATE, number((1, 1_000_000)), "256", "The limit of commands in progress or queued for one aggregate.";
-    CommandsAttemptsMax = "commands.attempts_max", AGGREGATE, number((1, 1_000)), "8", "The number of attempts for a command before it is answered with an error. A conflict with another aggregate node counts as a sixteenth of an attempt.";
-    CommandsLoadMessagesMax = "commands.load_messages_max", AGGREGATE, number((1, 10_000)), "256", "The number of messages read in one request when an aggregate is loaded.";
-    CommandsLoadingMsMax = "commands.loading_ms_max", AGGREGATE, number((100, 600_000)), "10000", "The longest time that a command waits while a long history is loaded. After that it is answered with `busy`, `loading`. Nothing was done, and the next attempt continues where this one stopped.";
-    CommandsAnswerTimeoutMs = "commands.answer_timeout_ms", AGGREGATE, number(ANSWER_MS), "8000", "The timeout for one append to the stream, or one read from it.";
-    CommandsAuditMs = "commands.audit_ms", AGGREGATE, number((100, 4_000)), "2000", "The interval at which the stream of events is compared with the node's state.";
-    CommandsConfirmMs = "commands.confirm_ms", AGGREGATE, number((10_000, 600_000)), "15000", "The node stops when the stream has contradicted its state for this time.";
-    CommandsBackoffMs = "commands.backoff_ms", AGGREGATE, number(PAUSE_MS), "50", "The first delay before another attempt; at most `commands.backoff_ms_max`.";
-    CommandsBackoffMsMax = "commands.backoff_ms_max", AGGREGATE, number(PAUSE_MS), "1000", "The longest delay before another attempt.";
-    CommandsRefusalsMax = "commands.refusals_max", AGGREGATE, number((1, 10_000)), "32", "The number of refused commands that are remembered for each aggregate.";
-    OutboxInFlightMax = "outbox.in_flight_max", RUNNER, number((1, 100_000)), "512", "The limit of outbox entries in flight.";
-    // Half of the total is enough for one tenant. The other half stays free for other tenants.
-    OutboxInFlightTenantMax = "outbox.in_flight_tenant_max", RUNNER, number((1, 100_000)), "256", "The limit of outbox entries in flight for one tenant; at most `outbox.in_flight_max`.";
-    OutboxTrackedMax = "outbox.tracked_max", RUNNER, number((1, 1_000_000)), "8192", "The limit of outbox entries in memory; at least `outbox.in_flight_max`.";
-    OutboxTrackedTenantMax = "outbox.tracked_tenant_max", RUNNER, number((1, 1_000_000)), "4096", "The limit of outbox entries in memory for one tenant; at most `outbox.tracked_max`.";
-    // Longer than the deadline of a command at the gateway.
-    OutboxAttemptTimeoutMs = "outbox.attempt_timeout_ms", RUNNER, number(ANSWER_MS), "40000", "The timeout of one attempt; longer than `command_deadline_ms`.";
-    OutboxBackoffMs = "outbox.backoff_ms", RUNNER, number(PAUSE_MS), "50", "The first delay before another attempt; at most `outbox.backoff_ms_max`.";
-    OutboxBackoffMsMax = "outbox.backoff_ms_max", RUNNER, number(PAUSE_MS), "5000", "The longest delay before another attempt.";
-    OutboxRetryMsMax = "outbox.retry_ms_max", RUNNER, number((1_000, 315_360_000_000)), "86400000", "An entry that could not be delivered for this time becomes a dead letter, together with the entries that wait behind it.";
-    EffectsInFlightMax = "effects.in_flight_max", RUNNER, number((1, 100_000)), "512", "The limit of simultaneous calls to services.";
-    EffectsTrackedMax = "effects.tracked_max", RUNNER, number((1, 1_000_000)), "4096", "The limit of effects in memory; at least `effects.in_flight_max`.";
-    EffectsLimitKeysMax = "effects.limit_keys_max", RUNNER, number((1, 1_000_000)), "8192", "The number of keys in memory for the `limits` of effects. If more keys are in use, they take turns.";
-    EffectsAnswerSlackMs = "effects.answer_slack_ms", RUNNER, number((100, 600_000)), "5000", "Time added to the timeout of an effect before its answer counts as lost.";
-    // Five failures in a row are unlikely to be a coincidence.
-    EffectsCircuitFailuresMax = "effects.circuit_failures_max", RUNNER, number((1, 1_000)), "5", "The circuit breaker of a service opens after this number of failed calls in a row.";
-    EffectsCircuitPauseMs = "effects.circuit_pause_ms", RUNNER, number(PAUSE_MS), "1000", "The first time for which a circuit breaker stays open; at most `effects.circuit_pause_ms_max`.";
-    // A service that works again is noticed after this time at the latest.
-    EffectsCircuitPauseMsMax = "effects.circuit_pause_ms_max", RUNNER, number(PAUSE_MS), "30000", "The longest time for which a circuit breaker stays open.";
-    ScheduleFiredMax = "schedule.fired_max", RUNNER, number((1, HAPPENED_MAX as u64)), "256", "The limit of timers that fire in one step.";
-    ScheduleLookMsMax = "schedule.look_ms_max", RUNNER, number((10, 60_000)), "1000", "The interval at which the wall clock is read while a timer is pending.";
+    CommandsMax = "commands.max", AGGREGATE, number((1, 1_000_000)), defaults::AGGREGATE.commands_max, "The limit of commands in progress or queued. The last eighth is reserved for tenants with fewer commands than that.";
+    CommandsPerAggregateMax = "commands.per_aggregate_max", AGGREGATE, number((1, 1_000_000)), defaults::AGGREGATE.commands_per_aggregate_max, "The limit of commands in progress or queued for one aggregate.";
+    CommandsAttemptsMax = "commands.attempts_max", AGGREGATE, number((1, 1_000)), defaults::AGGREGATE.attempts_max, "The number of attempts for a command before it is answered with an error. A conflict with another aggregate node counts as a sixteenth of an attempt.";
+    CommandsLoadMessagesMax = "commands.load_messages_max", AGGREGATE, number((1, 10_000)), defaults::AGGREGATE.load_messages_max, "The number of messages read in one request when an aggregate is loaded.";
+    CommandsLoadingMsMax = "commands.loading_ms_max", AGGREGATE, number((100, 600_000)), defaults::AGGREGATE.loading_ms_max, "The longest time that a command waits while a long history is loaded. After that it is answered with `busy`, `loading`. Nothing was done, and the next attempt continues where this one stopped.";
+    CommandsAnswerTimeoutMs = "commands.answer_timeout_ms", AGGREGATE, number(ANSWER_MS), defaults::AGGREGATE.answer_timeout_ms, "The timeout for one append to the stream, or one read from it.";
+    CommandsAuditMs = "commands.audit_ms", AGGREGATE, number((100, 4_000)), defaults::AGGREGATE.audit_ms, "The interval at which the stream of events is compared with the node's state.";
+    CommandsConfirmMs = "commands.confirm_ms", AGGREGATE, number((10_000, 600_000)), defaults::AGGREGATE.confirm_ms, "The node stops when the stream has contradicted its state for this time.";
+    CommandsBackoffMs = "commands.backoff_ms", AGGREGATE, number(PAUSE_MS), defaults::AGGREGATE.backoff_ms, "The first delay before another attempt; at most `commands.backoff_ms_max`.";
+    CommandsBackoffMsMax = "commands.backoff_ms_max", AGGREGATE, number(PAUSE_MS), defaults::AGGREGATE.backoff_ms_max, "The longest delay before another attempt.";
+    CommandsRefusalsMax = "commands.refusals_max", AGGREGATE, number((1, 10_000)), defaults::AGGREGATE.refusals_max, "The number of refused commands that are remembered for each aggregate.";
+    OutboxInFlightMax = "outbox.in_flight_max", RUNNER, number((1, 100_000)), defaults::OUTBOX.in_flight_max, "The limit of outbox entries in flight.";
+    OutboxInFlightTenantMax = "outbox.in_flight_tenant_max", RUNNER, number((1, 100_000)), defaults::OUTBOX.in_flight_tenant_max, "The limit of outbox entries in flight for one tenant; at most `outbox.in_flight_max`.";
+    OutboxTrackedMax = "outbox.tracked_max", RUNNER, number((1, 1_000_000)), defaults::OUTBOX.tracked_max, "The limit of outbox entries in memory; at least `outbox.in_flight_max`.";
+    OutboxTrackedTenantMax = "outbox.tracked_tenant_max", RUNNER, number((1, 1_000_000)), defaults::OUTBOX.tracked_tenant_max, "The limit of outbox entries in memory for one tenant; at most `outbox.tracked_max`.";
+    OutboxAttemptTimeoutMs = "outbox.attempt_timeout_ms", RUNNER, number(ANSWER_MS), defaults::OUTBOX.attempt_timeout_ms, "The timeout of one attempt; longer than `command_deadline_ms`.";
+    OutboxBackoffMs = "outbox.backoff_ms", RUNNER, number(PAUSE_MS), defaults::OUTBOX.backoff_ms, "The first delay before another attempt; at most `outbox.backoff_ms_max`.";
+    OutboxBackoffMsMax = "outbox.backoff_ms_max", RUNNER, number(PAUSE_MS), defaults::OUTBOX.backoff_ms_max, "The longest delay before another attempt.";
+    OutboxRetryMsMax = "outbox.retry_ms_max", RUNNER, number((1_000, 315_360_000_000)), defaults::OUTBOX.retry_ms_max, "An entry that could not be delivered for this time becomes a dead letter, together with the entries that wait behind it.";
+    EffectsInFlightMax = "effects.in_flight_max", RUNNER, number((1, 100_000)), defaults::EFFECT.in_flight_max, "The limit of simultaneous calls to services.";
+    EffectsTrackedMax = "effects.tracked_max", RUNNER, number((1, 1_000_000)), defaults::EFFECT.tracked_max, "The limit of effects in memory; at least `effects.in_flight_max`.";
+    EffectsLimitKeysMax = "effects.limit_keys_max", RUNNER, number((1, 1_000_000)), defaults::EFFECT.throttles_max, "The number of keys in memory for the `limits` of effects. If more keys are in use, they take turns.";
+    EffectsAnswerSlackMs = "effects.answer_slack_ms", RUNNER, number((100, 600_000)), defaults::EFFECT.answer_slack_ms, "Time added to the timeout of an effect before its answer counts as lost.";
+    EffectsCircuitFailuresMax = "effects.circuit_failures_max", RUNNER, number((1, 1_000)), defaults::EFFECT.circuit.failures_max, "The circuit breaker of a service opens after this number of failed calls in a row.";
+    EffectsCircuitPauseMs = "effects.circuit_pause_ms", RUNNER, number(PAUSE_MS), defaults::EFFECT.circuit.pause_ms, "The first time for which a circuit breaker stays open; at most `effects.circuit_pause_ms_max`.";
+    EffectsCircuitPauseMsMax = "effects.circuit_pause_ms_max", RUNNER, number(PAUSE_MS), defaults::EFFECT.circuit.pause_ms_max, "The longest time for which a circuit breaker stays open.";
+    ScheduleFiredMax = "schedule.fired_max", RUNNER, number((1, HAPPENED_MAX as u64)), defaults::SCHEDULE.fired_max, "The limit of timers that fire in one step.";
+    ScheduleLookMsMax = "schedule.look_ms_max", RUNNER, number((10, 60_000)), defaults::SCHEDULE.clock_check_ms_max, "The interval at which the wall clock is read while a timer is pending.";
 }
 
 impl Key {

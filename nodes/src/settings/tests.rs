@@ -418,7 +418,7 @@ fn earlier_names_are_accepted_in_every_layer() {
     let renamed_keys: Vec<_> = Key::ALL.iter().filter_map(|key| Some((*key, key.earlier_name()?))).collect();
     assert_eq!(renamed_keys.len(), super::key::RENAMED.len(), "every current name exists");
     for (key, earlier) in renamed_keys {
-        let value = key.default();
+        let value = &*key.default();
         let variable = format!("RUNNER_{}", earlier.replace('.', "__").to_uppercase());
         let toml = if matches!(key.kind(), Kind::Number { .. }) {
             format!("{earlier} = {value}\n")
