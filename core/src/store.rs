@@ -65,6 +65,8 @@ tables! {
     SagaHeld = "saga_held",
     /// Saga instance, life and position → a finished work item that is compensated if the instance compensates.
     SagaDone = "saga_done",
+    /// Saga instance and position → what the instance received, and what it decided.
+    SagaHistory = "saga_history",
     /// Tenant and saga → the last event that had been read when an instance was removed.
     SagaForgotten = "saga_forgotten",
     /// Command of a saga that is being rebuilt → the work item, until the event stream shows its end or was read

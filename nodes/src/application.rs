@@ -6,7 +6,7 @@ pub mod watch;
 
 use cloudlysis_core::manifest::{App, Diagnostic, Overrides, SourceFile};
 use cloudlysis_core::program::Natives;
-use cloudlysis_testing::{Invalid, Suite};
+use cloudlysis_testing::{Invalid, Suite, simulation};
 use excerpt::Excerpt;
 use folder::{FILES_MAX, Found};
 use miette::{Diagnostic as MietteDiagnostic, LabeledSpan, Severity, SourceCode};
@@ -186,18 +186,31 @@ pub fn check(folder: &Path, vars: &Overrides) -> Result<(App, Faults), Applicati
 /// # Errors
 /// As [`load`], also if the tests have faults.
 pub fn load_tests(folder: &Path, vars: &Overrides) -> Result<Suite, ApplicationError> {
-    let manifests = read(Found::read(folder)?)?;
-    let tests = read(Found::tests(folder)?)?;
+    let manifests = read_manifests(folder)?;
+    let files = [read(Found::within(folder, "tests")?)?, read_simulations(folder)?].concat();
     let (app, _) = load_files(&manifests, vars)?;
-    Suite::load(&Arc::new(app), manifests, tests)
-        .map_err(|Invalid { errors, tests }| ApplicationError::Faults(Faults::of(errors, &tests)))
+    Ok(Suite::load(&Arc::new(app), manifests, files)?)
+}
+
+pub(crate) fn read_manifests(folder: &Path) -> Result<Vec<SourceFile>, ApplicationError> {
+    read(Found::read(folder)?)
+}
+
+pub(crate) fn read_simulations(folder: &Path) -> Result<Vec<SourceFile>, ApplicationError> {
+    read(Found::within(folder, simulation::FOLDER)?)
+}
+
+impl From<Invalid> for ApplicationError {
+    fn from(Invalid { errors, files }: Invalid) -> Self {
+        Self::Faults(Faults::of(errors, &files))
+    }
 }
 
 fn read(Found { files, faults }: Found) -> Result<Vec<SourceFile>, ApplicationError> {
     if faults.is_empty() { Ok(files) } else { Err(ApplicationError::Faults(Faults { faults })) }
 }
 
-fn load_files(files: &[SourceFile], vars: &Overrides) -> Result<(App, Faults), ApplicationError> {
+pub(crate) fn load_files(files: &[SourceFile], vars: &Overrides) -> Result<(App, Faults), ApplicationError> {
     let mut app = App::load_with(files, vars, NATIVES.get_or_init(Natives::default))
         .map_err(|diagnostics| ApplicationError::Faults(Faults::of(diagnostics, files)))?;
     let warnings = Faults::of(std::mem::take(&mut app.warnings), files);

@@ -15,6 +15,7 @@ mod query;
 pub mod reference;
 mod schedule;
 mod serve;
+mod simulate;
 mod tenant;
 mod test;
 mod validate;
@@ -38,6 +39,7 @@ pub use serve::{
     AggregateFlags, Flags, GatewayFlags, NodeFlags, PartitionFlags, ProjectionFlags, ReaderFlags,
     RunnerFlags, Serve,
 };
+pub use simulate::{FaultProfile, SimulateArguments};
 pub use tenant::{Erase, PlacementBroker, Tenant};
 pub use test::TestArguments;
 pub use validate::ValidateArguments;
@@ -77,6 +79,11 @@ pub enum Command {
     ///
     /// They are the files tests/*.yaml in its folder. They need no broker and no services, and time is simulated.
     Test(TestArguments),
+    /// Run an application through many simulated worlds with crashes and failing services.
+    ///
+    /// The files simulation/*.yaml in its folder say what clients send and what must hold. A failure is reduced to a short
+    /// story.
+    Simulate(SimulateArguments),
     /// Print the OpenAPI description of an application's commands, views and signals.
     ///
     /// A running gateway serves the same document at /v1/openapi.json.
@@ -257,8 +264,23 @@ pub enum Saga {
         node: NodeArguments,
         #[command(flatten)]
         instance: SagaInstance,
+        /// Reason for the operation; it is stored and logged. Required without --dry-run.
+        #[arg(long, required_unless_present = "dry_run")]
+        reason: Option<String>,
+        /// Show whether the migration is possible and what the current manifest would have decided differently. Change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Print the histories of instances, for `simulate --from`.
+    ///
+    /// A history contains what an instance has received and decided, with all payloads. Each one is a line of JSON.
+    Export {
         #[command(flatten)]
-        because: ReasonArgument,
+        node: NodeArguments,
+        /// Name of the saga.
+        saga: String,
+        /// Correlation id of the instance. Without it, all instances that `saga ls` lists are exported.
+        correlation: Option<String>,
     },
     /// Restart a finished instance with its first event.
     ///

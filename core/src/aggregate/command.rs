@@ -19,7 +19,6 @@ use crate::wire::envelope::Command;
 use crate::wire::fingerprint::Fingerprint;
 use crate::wire::id::CommandId;
 use crate::wire::keys;
-use serde_json::json;
 use std::sync::Arc;
 
 impl Aggregate {
@@ -223,15 +222,7 @@ impl Aggregate {
         if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
             return Err(Refusal::invalid_payload(errors));
         }
-        let input = json!({
-            "name": command.name,
-            "payload": command.payload,
-            "id": command.id,
-            "command_id": command.command_id,
-            "tenant_id": command.tenant,
-            // The same as the timestamp of the events.
-            "timestamp": now.wall.rfc3339(),
-        });
+        let input = command.program_input(now.wall);
         let failed =
             |detail: String| refusal("program_failed", &format!("command `{}`: {detail}", command.name));
         let decision = contract::decide(program, &record.state, &input, &mut Gas::new(self.config.gas_max))

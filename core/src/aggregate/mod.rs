@@ -66,7 +66,7 @@ pub(crate) mod tests;
 
 pub use known::known_events;
 pub use limits::{CONFLICTS_PER_ATTEMPT, Config, Limits};
-pub use record::{AfterGaps, CommandRow, Record};
+pub use record::{AfterGaps, CommandRow, EvolveError, Record};
 
 use crate::attempts::Attempts;
 use crate::consumer::{Checkpoint, MessageFingerprint, NoStream, StreamFacts};

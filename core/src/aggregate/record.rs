@@ -75,7 +75,7 @@ pub struct CommandRow {
 
 /// Why an event cannot be applied.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub(super) enum EvolveError {
+pub enum EvolveError {
     /// The event type is not declared.
     #[error("event type `{0}` is not declared by this aggregate")]
     UnknownEvent(Name),
@@ -86,7 +86,8 @@ pub(super) enum EvolveError {
 
 impl Record {
     /// The record of an aggregate without events.
-    pub(super) fn initial(definition: &AggregateDef) -> Self {
+    #[must_use]
+    pub fn initial(definition: &AggregateDef) -> Self {
         Self {
             version: 0,
             last_seq: 0,
@@ -171,7 +172,10 @@ impl Record {
     }
 
     /// Applies one event.
-    pub(super) fn evolve(
+    ///
+    /// # Errors
+    /// When the event is not declared, or its program fails.
+    pub fn evolve(
         &mut self,
         definition: &AggregateDef,
         (message, event): (&EventMessage, &Event),

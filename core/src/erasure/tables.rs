@@ -75,6 +75,7 @@ pub(super) const fn removal(table: Table) -> Removal {
         | Table::ViewSource
         | Table::SagaCause
         | Table::SagaDone
+        | Table::SagaHistory
         | Table::SagaHeld
         | Table::Effect => Removal::Swept(Phase::Data, ALONE),
         Table::SagaForgotten => Removal::Swept(Phase::Last, ALONE),
@@ -143,6 +144,7 @@ pub(super) const fn row_name(table: Table) -> Option<&'static str> {
         | Table::SagaPinned
         | Table::SagaCause
         | Table::SagaDone
+        | Table::SagaHistory
         | Table::SagaHeld
         | Table::History
         | Table::SagaForgotten

@@ -69,6 +69,7 @@ fn fill(store: &mut MemoryStore, tenant_name: &str) {
         [keys::saga_done(&tenant_id, &name, &id, 0), keys::position(1).to_vec()].concat(),
         b"x",
     );
+    put(Table::SagaHistory, keys::saga_history(&keys::saga(&tenant_id, &name, &id), 0), b"x");
     put(Table::SagaHeld, keys::saga_waiting_input(&tenant_id, &name, &id, 1), b"x");
     put(Table::SagaForgotten, keys::saga_removed_up_to(&tenant_id, &name), &keys::position(7));
     for position in [1, u64::from_be_bytes(*b"::::::::")] {

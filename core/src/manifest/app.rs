@@ -15,7 +15,7 @@
 //! ```
 
 use super::aggregate::AggregateDef;
-use super::definitions::{self, Shared};
+use super::definitions::{self, SharedDefinitions};
 use super::diagnostic::Diagnostic;
 use super::effect::EffectDef;
 use super::egress::Egress;
@@ -65,6 +65,8 @@ pub struct App {
     pub schedules: BTreeMap<Name, Arc<ScheduleDef>>,
     /// The schemas in files, by path. Schemas of payloads can refer to them.
     pub schema_files: Arc<BTreeMap<String, Value>>,
+    /// The constants and functions of `definitions.yaml`, for simulations.
+    pub definitions: SharedDefinitions,
     /// The targets that effects may call.
     pub egress: Egress,
     /// The services that `dev` starts.
@@ -119,7 +121,7 @@ impl App {
         // If `app.yaml` has errors, the list of allowed targets may be incomplete, so targets are not checked.
         let egress = errors.is_empty().then_some(&header.egress);
         let mut parts = Parts::default();
-        let mut shared = Shared::default();
+        let mut shared = SharedDefinitions::default();
         // The definitions come first, because all other files can use them.
         let (mut others, definitions): (Vec<&SourceFile>, _) = files
             .iter()
@@ -161,7 +163,7 @@ impl App {
             vars.substitute(&mut node, &mut reader);
             secret::only_in_headers(&node, file.path.starts_with("effects/"), &mut reader);
             if file.path == definitions::FILE {
-                shared = Shared::read(&node, &mut reader);
+                shared = SharedDefinitions::read(&node, &mut reader);
                 // With errors here, nearly every expression elsewhere would have errors too.
                 if definitions::have_errors(&errors) {
                     break;
@@ -187,6 +189,7 @@ impl App {
                 natives: natives.clone(),
                 schedules: parts.schedules.into_defs(),
                 schema_files,
+                definitions: shared,
                 egress: header.egress,
                 dev_services: header.dev_services,
                 warnings,

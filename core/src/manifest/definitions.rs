@@ -22,8 +22,8 @@ const DEFINE: &str = "define";
 const VARIABLES: [&str; 5] = ["command", "event", "occurrence", "state", "view"];
 
 /// The entries of the file, by the names of the definitions.
-#[derive(Default)]
-pub(super) struct Shared(BTreeMap<String, (Key, Node)>);
+#[derive(Clone, Debug, Default)]
+pub struct SharedDefinitions(BTreeMap<String, (Key, Node)>);
 
 /// Whether one of these errors is in the file of the definitions.
 pub(super) fn have_errors(errors: &[Diagnostic]) -> bool {
@@ -62,7 +62,14 @@ fn words(node: &Node, out: &mut BTreeSet<String>) {
     }
 }
 
-impl Shared {
+/// Always equal: each manifest contains the definitions that it uses, and the others do not matter.
+impl PartialEq for SharedDefinitions {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl SharedDefinitions {
     /// Reads the file, and reports its errors.
     pub(super) fn read(node: &Node, reader: &mut Reader<'_>) -> Self {
         let entries = reader.entries(node);
@@ -77,7 +84,7 @@ impl Shared {
     }
 
     /// Adds the definitions that a manifest uses to the manifest, and to the reader of its expressions.
-    pub(super) fn add_to(&self, manifest: &mut Node, reader: &mut Reader<'_>) {
+    pub fn add_to(&self, manifest: &mut Node, reader: &mut Reader<'_>) {
         let mut used = BTreeSet::new();
         words(manifest, &mut used);
         let Yaml::Map(fields) = &mut manifest.value else { return };
@@ -121,7 +128,7 @@ impl Shared {
 
 /// Makes the definitions of a stored manifest available to its expressions.
 pub(super) fn use_stored(manifest: &Node, reader: &mut Reader<'_>) {
-    Shared::default().add_to(&mut manifest.clone(), reader);
+    SharedDefinitions::default().add_to(&mut manifest.clone(), reader);
 }
 
 /// Accepts the field with the definitions of a manifest. They were read before.

@@ -14,8 +14,9 @@
 //! checked in the same way as with a program in YAML.
 
 use super::reader::{Fields, Reader};
-use super::saga::{Item, WorkKind, read_work};
+use super::saga::{Item, read_work};
 use super::suggest::closest;
+use super::trigger::WorkKind;
 use super::yaml::{Node, Span, Yaml};
 use crate::program::dag::{Contract, DagProgram};
 use crate::program::{Gas, Inputs, Program, ProgramError};

@@ -11,19 +11,13 @@
 
 use super::reader::{Fields, Reader};
 use super::renamed::EventNames;
-use super::yaml::{Node, Yaml};
+use super::yaml::Node;
 use super::{definitions, known_fields};
 use crate::program::contract::PROJECT;
 use crate::program::dag::{DagProgram, Expression};
 use crate::program::fields::KnownFields;
 use crate::wire::id::{Name, derive_hex};
 use std::collections::BTreeMap;
-
-/// The value of a field of an object.
-fn field<'n>(node: &'n Node, name: &str) -> Option<&'n Node> {
-    let Yaml::Map(entries) = &node.value else { return None };
-    entries.iter().find(|(key, _)| key.text == name).map(|(_, value)| value)
-}
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct ProjectionDef {
@@ -55,8 +49,7 @@ impl ProjectionDef {
         definitions::accept(&mut fields);
         fields.finish(reader);
         let sources = on_node.map(|node| reader.entries(node)).unwrap_or_default();
-        let programs: Vec<&Node> =
-            sources.iter().filter_map(|(_, source)| field(source, "project")).collect();
+        let programs: Vec<&Node> = sources.iter().filter_map(|(_, source)| source.field("project")).collect();
         let row = known_fields::written(KnownFields::named(&[]), &programs, &["view", "set"]);
         reader.set_fields("view", row.clone());
         let mut on = BTreeMap::new();

@@ -98,7 +98,7 @@ impl<'f> Reader<'f> {
     }
 
     /// Sets what is known of the fields of a variable, for the expressions that are read from now on.
-    pub(super) fn set_fields(&mut self, variable: &'static str, fields: KnownFields) {
+    pub fn set_fields(&mut self, variable: &'static str, fields: KnownFields) {
         self.variables.insert(variable, fields);
     }
 

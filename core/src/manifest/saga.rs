@@ -30,6 +30,7 @@ use super::projection::event_key;
 use super::reader::{Fields, Reader};
 use super::renamed::EventNames;
 use super::timer::{self, FIRED, SIGNAL};
+use super::trigger::{SCHEDULE, Trigger, WorkKind, WorkOutcome};
 use super::yaml::{Key, Node, Span, Yaml};
 use super::{definitions, known_fields};
 use crate::program::Natives;
@@ -37,96 +38,7 @@ use crate::program::contract::{COMPENSATION, ON_EVENT};
 use crate::program::dag::Expression;
 use crate::program::fields::KnownFields;
 use crate::wire::id::{Name, derive_hex};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Something that a saga reacts to.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Trigger {
-    Event {
-        aggregate: Name,
-        event: Name,
-    },
-    /// The outcome of a work item of the instance.
-    Work {
-        work: Name,
-        outcome: WorkOutcome,
-    },
-    /// A timer of the instance fired.
-    Timer {
-        timer: Name,
-    },
-    /// A signal from outside.
-    Signal {
-        signal: Name,
-    },
-    Schedule {
-        schedule: Name,
-    },
-}
-
-/// The beginning of a schedule's trigger, as in `schedule.nightly`.
-const SCHEDULE: &str = "schedule";
-
-/// The outcome of a work item.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum WorkOutcome {
-    /// The aggregate accepted the command.
-    Accepted,
-    /// The aggregate refused the command.
-    Refused,
-    /// The effect was carried out.
-    Succeeded,
-    /// The effect was definitely refused.
-    Failed,
-}
-
-impl WorkOutcome {
-    /// The name in manifests and events.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Accepted => "accepted",
-            Self::Refused => "refused",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-        }
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        [Self::Accepted, Self::Refused, Self::Succeeded, Self::Failed]
-            .into_iter()
-            .find(|outcome| outcome.as_str() == text)
-    }
-
-    /// Whether the work item was done: accepted or succeeded.
-    #[must_use]
-    pub const fn is_done(self) -> bool {
-        match self {
-            Self::Accepted | Self::Succeeded => true,
-            Self::Refused | Self::Failed => false,
-        }
-    }
-}
-
-/// The kind of a work item. It determines the possible outcomes.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum WorkKind {
-    Command { aggregate: Name, command: Name },
-    Effect { effect: Name },
-}
-
-impl WorkKind {
-    /// The outcomes of this kind: the one for success, then the one for failure.
-    const fn outcomes(&self) -> (WorkOutcome, WorkOutcome) {
-        match self {
-            Self::Command { .. } => (WorkOutcome::Accepted, WorkOutcome::Refused),
-            Self::Effect { .. } => (WorkOutcome::Succeeded, WorkOutcome::Failed),
-        }
-    }
-}
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct SagaDef {
@@ -303,6 +215,11 @@ impl SagaDef {
     #[must_use]
     pub fn outcomes_of(&self, work: &Name) -> Option<(WorkOutcome, WorkOutcome)> {
         self.works.get(work).map(|(kind, _)| kind.outcomes())
+    }
+
+    /// The work items that the saga may start, by name.
+    pub fn steps(&self) -> impl Iterator<Item = (&Name, &WorkKind)> {
+        self.works.iter().map(|(name, (kind, _))| (name, kind))
     }
 
     /// The effects that the saga may start, without duplicates.

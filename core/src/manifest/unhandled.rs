@@ -5,7 +5,8 @@
 //! and none for commands that are never refused.
 
 use super::reader::Reader;
-use super::saga::{SagaDef, Trigger, WorkOutcome};
+use super::saga::SagaDef;
+use super::trigger::{Trigger, WorkOutcome};
 use super::yaml::Span;
 use crate::wire::id::Name;
 

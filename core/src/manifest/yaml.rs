@@ -54,6 +54,13 @@ pub enum Yaml {
 }
 
 impl Node {
+    /// The value of a field, if this is an object that has it.
+    #[must_use]
+    pub fn field(&self, name: &str) -> Option<&Self> {
+        let Yaml::Map(entries) = &self.value else { return None };
+        entries.iter().find(|(key, _)| key.text == name).map(|(_, value)| value)
+    }
+
     /// The kind of the value, for messages.
     #[must_use]
     pub const fn kind(&self) -> &'static str {

@@ -16,6 +16,10 @@
 //! loaded, these checks are made: steps form no cycle, every variable exists, and cases contain only the sections of the
 //! contract. If no case applies, the output is empty.
 
+mod condition;
+
+pub use condition::{Condition, NamedValues};
+
 use super::contract::items_max;
 use super::coverage::Coverage;
 use super::expr::{DECIMALS, Expr, Parsed, context};
@@ -118,7 +122,7 @@ impl DagProgram {
                 let cases = fields.optional("cases");
                 fields.finish(reader);
                 if let Some(declared) = declared {
-                    steps = compile_steps(declared, contract, reader);
+                    steps = compile_steps(declared, contract.inputs, reader);
                 }
                 match cases.map(|cases| &cases.value) {
                     Some(Yaml::List(cases)) => cases.iter().collect(),
@@ -130,7 +134,7 @@ impl DagProgram {
             }
             Yaml::Map(entries) => {
                 if let Some((_, declared)) = entries.iter().find(|(key, _)| key.text == "steps") {
-                    steps = compile_steps(declared, contract, reader);
+                    steps = compile_steps(declared, contract.inputs, reader);
                 }
                 vec![node]
             }
@@ -206,7 +210,7 @@ impl Expression {
     ///
     /// # Errors
     /// [`ProgramError`] when the evaluation fails.
-    pub fn run(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Value, ProgramError> {
+    pub fn run(&self, inputs: &[(&str, &Value)], gas: &mut Gas) -> Result<Value, ProgramError> {
         let scope = bind(inputs, &self.zones);
         self.expr.eval_json(&scope, gas)
     }
@@ -238,13 +242,13 @@ impl ValueTemplate {
     ///
     /// # Errors
     /// [`ProgramError`] when an evaluation fails.
-    pub fn run(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Value, ProgramError> {
+    pub fn run(&self, inputs: &[(&str, &Value)], gas: &mut Gas) -> Result<Value, ProgramError> {
         let scope = bind(inputs, &self.zones);
         self.template.fill(&scope, gas)
     }
 }
 
-fn compile_steps(node: &Node, contract: Contract, reader: &mut Reader<'_>) -> Vec<Step> {
+fn compile_steps(node: &Node, inputs: &[&str], reader: &mut Reader<'_>) -> Vec<Step> {
     let Yaml::Map(entries) = &node.value else {
         reader.error(node.span, "`steps` must be an object of expressions".into(), None);
         return Vec::new();
@@ -253,9 +257,9 @@ fn compile_steps(node: &Node, contract: Contract, reader: &mut Reader<'_>) -> Ve
         reader.error(node.span, format!("{} steps; at most {STEPS_MAX} are allowed", entries.len()), None);
         return Vec::new();
     }
-    let mut known: Vec<&str> = contract.inputs.to_vec();
+    let mut known: Vec<&str> = inputs.to_vec();
     for (key, _) in entries {
-        if contract.inputs.contains(&key.text.as_str()) {
+        if inputs.contains(&key.text.as_str()) {
             reader.error(key.span, format!("step `{}` has the name of an input", key.text), None);
         } else if !is_identifier(&key.text) {
             let help = Some("use letters, digits and `_`; do not begin with a digit".to_owned());
@@ -412,7 +416,7 @@ fn steps_needed_for(steps: &[Step], variables: &[&str]) -> Vec<usize> {
     out
 }
 
-fn bind<'v>(inputs: &Inputs<'v>, zones: &Zones) -> Context<'v, 'v> {
+fn bind<'v>(inputs: &[(&str, &'v Value)], zones: &Zones) -> Context<'v, 'v> {
     use_zones(zones);
     let mut scope = context();
     for (name, value) in inputs {
@@ -425,45 +429,60 @@ impl Program for DagProgram {
     fn run(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Value, ProgramError> {
         let mut scope = bind(inputs, &self.zones);
         let mut evaluated = vec![false; self.steps.len()];
-        for (at, case) in self.cases.iter().enumerate() {
-            if let Some(when) = &case.when {
-                self.evaluate(&case.when_needs, &mut evaluated, &mut scope, gas)?;
-                if !when.eval_bool(&scope, gas)? {
-                    continue;
-                }
-            }
-            self.coverage.reached(at);
-            self.evaluate(&case.needs, &mut evaluated, &mut scope, gas)?;
-            let mut out = Map::new();
-            for (name, output) in &case.sections {
-                let value = match output {
-                    Output::Template(template) => template.fill(&scope, gas)?,
-                    Output::Expr(expr) => expr.eval_json(&scope, gas)?,
-                };
-                out.insert((*name).to_owned(), value);
-            }
-            return Ok(Value::Object(out));
+        let mut out = Map::new();
+        let Some(at) = self.select(&mut evaluated, &mut scope, gas)? else { return Ok(Value::Object(out)) };
+        self.coverage.reached(at);
+        let case = &self.cases[at];
+        evaluate(&self.steps, &case.needs, &mut evaluated, &mut scope, gas)?;
+        for (name, output) in &case.sections {
+            let value = match output {
+                Output::Template(template) => template.fill(&scope, gas)?,
+                Output::Expr(expr) => expr.eval_json(&scope, gas)?,
+            };
+            out.insert((*name).to_owned(), value);
         }
-        Ok(Value::Object(Map::new()))
+        Ok(Value::Object(out))
     }
 }
 
 impl DagProgram {
-    fn evaluate(
+    /// The position of the case that applies to these inputs; `None` also if a condition fails.
+    #[must_use]
+    pub fn case_for(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Option<usize> {
+        self.select(&mut vec![false; self.steps.len()], &mut bind(inputs, &self.zones), gas).ok()?
+    }
+
+    fn select(
         &self,
-        needs: &[usize],
         evaluated: &mut [bool],
         scope: &mut Context<'_, '_>,
         gas: &mut Gas,
-    ) -> Result<(), ProgramError> {
-        for at in needs {
-            if std::mem::replace(&mut evaluated[*at], true) {
-                continue;
+    ) -> Result<Option<usize>, ProgramError> {
+        for (at, case) in self.cases.iter().enumerate() {
+            evaluate(&self.steps, &case.when_needs, evaluated, scope, gas)?;
+            if case.when.as_ref().map_or(Ok(true), |when| when.eval_bool(scope, gas))? {
+                return Ok(Some(at));
             }
-            let step = &self.steps[*at];
-            let value = step.expr.eval(scope, gas)?.into_owned();
-            scope.add_variable_as_val(step.name.as_str(), value);
         }
-        Ok(())
+        Ok(None)
     }
+}
+
+/// Adds the values of the needed steps to the scope.
+fn evaluate(
+    steps: &[Step],
+    needs: &[usize],
+    evaluated: &mut [bool],
+    scope: &mut Context<'_, '_>,
+    gas: &mut Gas,
+) -> Result<(), ProgramError> {
+    for at in needs {
+        if std::mem::replace(&mut evaluated[*at], true) {
+            continue;
+        }
+        let step = &steps[*at];
+        let value = step.expr.eval(scope, gas)?.into_owned();
+        scope.add_variable_as_val(step.name.as_str(), value);
+    }
+    Ok(())
 }

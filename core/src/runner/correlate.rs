@@ -191,7 +191,7 @@ fn send_to_instances(all: Vec<Happened>, cx: &mut Cx<'_, Input, Effect>) {
 }
 
 /// How a saga sees one event of a message, and for which instance; `None` if the event is not for it.
-pub(super) fn correlated(
+pub(crate) fn correlated(
     saga: &SagaDef,
     message: &EventMessage,
     nth: usize,

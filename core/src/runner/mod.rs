@@ -31,7 +31,7 @@
 mod blocked;
 mod by_hand;
 mod config;
-mod correlate;
+pub(crate) mod correlate;
 mod deferred;
 mod discarded;
 mod erased;

@@ -20,7 +20,7 @@
 //!
 //! - INV-KEEP-1: a finished row is indexed once, and removed when its retention is over.
 //!
-//! Limits: [`REMOVED_MAX`] rows of each kind in one check, and [`OLD_WORK_REMOVED_MAX`] rows of old work items.
+//! Limits: [`REMOVED_MAX`] rows of each kind in one check, and [`PARTS_REMOVED_MAX`] rows of old work items and histories.
 
 use super::{Config, Effect, Input, Runner, Source};
 use crate::consumer::CheckpointedConsumer;
@@ -34,7 +34,7 @@ use crate::marks::Mark;
 use crate::saga::Instance;
 use crate::store::{ReadTxn, Table, scan_prefix, try_scan};
 use crate::time::{Mono, Now, Wall};
-use crate::wire::id::{EntityId, Name, TenantId};
+use crate::wire::id::{Name, TenantId};
 use crate::wire::keys::{self, FinishedKind};
 use crate::wire::stream::ConsumerName;
 use std::collections::BTreeSet;
@@ -42,8 +42,8 @@ use std::ops::ControlFlow;
 
 /// Most rows of one kind removed in one check: about fifty thousand in a second, more than can finish in a second.
 const REMOVED_MAX: usize = 256;
-/// Most rows removed in one check of work items that are no longer in the row of their instance.
-const OLD_WORK_REMOVED_MAX: usize = 4_096;
+/// Most rows removed in one check of histories, and of work items that are no longer in the row of their instance.
+const PARTS_REMOVED_MAX: usize = 4_096;
 /// Shortest time between two checks: used while there is more to remove.
 const CHECK_MS_MIN: u64 = 5;
 // A runner finishes fifteen thousand sagas in a second, and more effects than that. Rows must be removed faster, or the
@@ -80,8 +80,8 @@ impl Retention {
     }
 
     /// Something finished, or may have finished: schedules a check.
-    pub(super) fn schedule_check(&mut self, now: Now, retention_ms: u64) {
-        let at = now.mono.plus_ms(retention_ms.min(CHECK_MS_MAX));
+    pub(super) fn schedule_check(&mut self, now: Now, after_ms: u64) {
+        let at = now.mono.plus_ms(after_ms);
         self.check_at = Some(self.check_at.map_or(at, |earlier| earlier.min(at)));
     }
 }
@@ -106,7 +106,7 @@ impl Runner {
         let mut forgotten = BTreeSet::new();
         for kind in FinishedKind::ALL {
             let (due, later_ms) = self.expired(now, kind, cx.txn())?;
-            let mut capacity = OLD_WORK_REMOVED_MAX;
+            let mut capacity = PARTS_REMOVED_MAX;
             for ended in due {
                 // A step does not see its own writes, so the time of the next check is computed here for rows that
                 // stay.
@@ -131,7 +131,8 @@ impl Runner {
             let known = cx.txn().get(Table::SagaForgotten, &key)?.and_then(keys::parse_position);
             cx.put(Table::SagaForgotten, &key, &keys::position(passed.max(known.unwrap_or_default())));
         }
-        self.retention.check_at = next.map(|ms| now.mono.plus_ms(ms.clamp(CHECK_MS_MIN, CHECK_MS_MAX)));
+        self.retention.check_at =
+            next.map(|ms| now.mono.plus_ms(ms.clamp(CHECK_MS_MIN, self.check_ms_max())));
         Ok(())
     }
 
@@ -167,15 +168,15 @@ impl Runner {
         Ok((due, later_ms))
     }
 
-    /// Removes the rows of old work items of an instance, at most `capacity` of them. Returns whether these were all.
-    fn remove_old_work(
-        (tenant, saga, correlation): (&TenantId, &Name, &EntityId),
+    /// Removes the rows with a prefix, at most `capacity` of them. Returns whether these were all.
+    fn remove_rows(
+        table: Table,
+        prefix: &[u8],
         capacity: &mut usize,
         cx: &mut Cx<'_, Input, Effect>,
     ) -> Result<bool, Halt> {
         let (mut found, mut is_all) = (Vec::new(), true);
-        let prefix = keys::saga_done_prefix(tenant, saga, correlation);
-        scan_prefix(cx.txn(), Table::SagaDone, &prefix, &mut |key, _| {
+        scan_prefix(cx.txn(), table, prefix, &mut |key, _| {
             is_all = found.len() < *capacity;
             if !is_all {
                 return ControlFlow::Break(());
@@ -184,7 +185,7 @@ impl Runner {
             ControlFlow::Continue(())
         })?;
         *capacity -= found.len();
-        found.iter().for_each(|key| cx.delete(Table::SagaDone, key));
+        found.iter().for_each(|key| cx.delete(table, key));
         Ok(is_all)
     }
 
@@ -219,7 +220,10 @@ impl Runner {
                     instance.into_iter().for_each(|instance| cx.put(Table::Saga, row, &instance));
                     return Ok(Removed::StillNeeded);
                 }
-                if !Self::remove_old_work((&tenant, &saga, &correlation), capacity, cx)? {
+                let old_work = keys::saga_done_prefix(&tenant, &saga, &correlation);
+                if !Self::remove_rows(Table::SagaDone, &old_work, capacity, cx)?
+                    || !Self::remove_rows(Table::SagaHistory, &keys::saga_history_prefix(row), capacity, cx)?
+                {
                     return Ok(Removed::Partial);
                 }
                 cx.mark(Mark::InstanceRetired);
@@ -277,6 +281,11 @@ impl Runner {
 
     pub(super) fn schedule_retention_check(&mut self, now: Now) {
         let Config { retention_ms, .. } = self.config;
-        self.retention.schedule_check(now, retention_ms);
+        self.retention.schedule_check(now, retention_ms.min(self.check_ms_max()));
+    }
+
+    /// The wall clock is not read more often than for timers. So simulated years pass without any work.
+    fn check_ms_max(&self) -> u64 {
+        CHECK_MS_MAX.max(self.config.schedule_limits.clock_check_ms_max)
     }
 }

@@ -25,6 +25,7 @@
 //! Limit: one step of the machine checks at most [`LOOKED_AT_MAX`] work items whose programs request nothing.
 
 use super::dropped::ByOperator;
+use super::history::Received;
 use super::instance::{Instance, Status, Undoes, Work, WorkState};
 use super::transition::{PriorState, Sagas, Transition, program_cause};
 use super::{Reacted, Requests, TimerChange, WorkRequest};
@@ -326,6 +327,13 @@ impl Sagas {
         }
         let mut requests = Requests::from(requests);
         requests.finished = transition.finished(&instance);
+        let is_dropped = matches!(by_operator, Some(ByOperator::Dropped { .. }));
+        instance.record(
+            now,
+            &key,
+            if is_dropped { Received::Discard } else { Received::NextCompensation },
+            cx,
+        );
         self.write(now, &transition, PriorState::Running, instance, None, cx)?;
         Ok(Reacted::Applied(requests))
     }

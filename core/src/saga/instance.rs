@@ -2,6 +2,7 @@
 
 use super::buffer::Paused;
 use super::dropped::ByOperator;
+use super::history;
 use super::steps::Steps;
 use super::transition::{Happened, WorkEnded};
 use crate::halt::Halt;
@@ -62,6 +63,12 @@ pub struct Instance {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Paused>,
     pub context: Context,
+    /// `None` if it started under a release that recorded no histories.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) history: Option<history::Extent>,
+    /// The work that the current transition has requested, until its entry of the history is written.
+    #[serde(skip)]
+    pub(super) unrecorded: Vec<history::RequestedWork>,
 }
 
 /// The event with which an instance started.
@@ -257,6 +264,8 @@ impl Instance {
             intervention: None,
             paused: None,
             context: happened.context.clone(),
+            history: Some(history::Extent::default()),
+            unrecorded: Vec::new(),
         }
     }
 

@@ -18,7 +18,8 @@ use crate::manifest::{SagaDef, Trigger};
 use crate::marks::Mark;
 use crate::operator::Refusal;
 use crate::store::ReadTxn;
-use crate::wire::id::Name;
+use crate::wire::id::{EntityId, Name, TenantId};
+use crate::wire::keys;
 use std::collections::BTreeSet;
 
 /// Programs that the instance needs and that the current definition does not have.
@@ -54,6 +55,22 @@ impl Sagas {
         instance.definition.clone_from(&current.hash);
         Ok(Ok(true))
     }
+}
+
+/// Why an instance that uses the definition `old` cannot be migrated to `current`.
+///
+/// # Errors
+/// When a table cannot be read.
+pub fn migration_obstacle(
+    txn: &dyn ReadTxn,
+    (tenant, correlation): (&TenantId, &EntityId),
+    instance: &Instance,
+    old: &SagaDef,
+    current: &SagaDef,
+) -> Result<Option<String>, Halt> {
+    let (saga, key) = (&old.name, &keys::saga(tenant, &old.name, correlation));
+    let transition = Transition { tenant, saga, correlation, key, definition: old, cause: "", undoes: None };
+    Ok(MissingPrograms::find(&transition, instance, current, txn)?.describe())
 }
 
 impl MissingPrograms {

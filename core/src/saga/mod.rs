@@ -33,8 +33,8 @@
 //! the store was lost, an instance is rebuilt from its events. It may have requested its effects before, so these are
 //! marked as doubtful (`rebuilt`).
 //!
-//! Durable: `saga`, `saga_done`, `saga_cause`, `saga_held`, `saga_definition`, `saga_pinned`. Derived on recovery: the
-//! definitions in use. Derived: a cache of the instances that reacted last (`cache`). Lost on purpose: nothing.
+//! Durable: `saga`, `saga_done`, `saga_cause`, `saga_held`, `saga_history`, `saga_definition`, `saga_pinned`. Derived on
+//! recovery: the definitions in use. Derived: a cache of the instances that reacted last (`cache`). Lost on purpose: nothing.
 //!
 //! - INV-SAGA-1: a cause is applied to an instance at most once.
 //! - INV-SAGA-2: a finished instance ignores every later event.
@@ -67,6 +67,7 @@ mod compensate;
 mod definitions;
 mod dropped;
 mod event;
+pub mod history;
 mod instance;
 pub mod lost;
 mod migrate;
@@ -95,6 +96,7 @@ pub(crate) use event::event;
 pub use instance::{
     BeganWith, Instance, Intervened, Intervention, PendingTimer, Status, Undoes, Work, WorkState,
 };
+pub use migrate::migration_obstacle;
 pub use old_works::WORKS_KEPT;
 pub use operate::{CommandResult, InstanceAfterCommand, Operation, Verb};
 pub use replay::{ReplayResult, Replayed};

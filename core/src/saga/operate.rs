@@ -6,6 +6,7 @@
 use super::Requests;
 use super::buffer::{Incoming, Paused};
 use super::event::event;
+use super::history::Received;
 use super::instance::{Instance, Intervened, Intervention, Status};
 use super::transition::{PriorState, Sagas, Transition};
 use crate::cx::Cx;
@@ -150,6 +151,7 @@ impl Sagas {
         let (status, paused) = (instance.status.as_str(), instance.paused.is_some());
         if changed {
             requests.finished = transition.finished(&instance);
+            instance.record(now, &key, Received::operator(verb), cx);
             self.write(now, &transition, PriorState::Running, instance, None, cx)?;
         }
         let operated =

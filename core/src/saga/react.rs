@@ -140,6 +140,7 @@ impl Sagas {
                 work: item.name.clone(),
             };
             let context = instance.context.caused_by(transition.cause);
+            instance.note_request(transition, &item);
             let mut handed_over = false;
             requests.push(match item.target {
                 Target::Command(CommandTarget { aggregate, id: aggregate_id, name, payload }) => {

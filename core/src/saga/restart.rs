@@ -11,6 +11,7 @@
 //! - INV-SAGA-9: the work items of a restarted instance have other ids than the work items before the restart.
 
 use super::buffer::Incoming;
+use super::history::Received;
 use super::instance::Instance;
 use super::operate::{CommandResult, InstanceAfterCommand};
 use super::transition::{Happened, PriorState, Sagas, Transition};
@@ -107,6 +108,7 @@ impl Sagas {
         let cause_key = keys::saga_cause(tenant, saga, correlation, &happened.cause);
         cx.delete(Table::Ended, &keys::finished(FinishedKind::Instance, ended_at, &key));
         cx.put(Table::SagaCause, &cause_key, b"");
+        instance.record(now, &key, Received::message(&happened.trigger, &happened.event), cx);
         self.write(now, &transition, PriorState::Missing, instance, Some(&cause_key), cx)?;
         Ok(CommandResult::Done { operated, asked: Box::new(requests), released: Vec::<Incoming>::new() })
     }

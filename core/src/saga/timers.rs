@@ -6,6 +6,7 @@
 
 use super::buffer::Incoming;
 use super::event::event;
+use super::history::Received;
 use super::instance::{Instance, PendingTimer};
 use super::steps::Step;
 use super::transition::{PriorState, Sagas, Transition};
@@ -83,6 +84,7 @@ impl Sagas {
             }
         }
         if *dropped {
+            instance.record(now, &key, Received::Discard, cx);
             self.write(now, &transition, prior, instance, None, cx)?;
             return Ok(Reacted::Applied(Requests::default()));
         }
@@ -93,6 +95,7 @@ impl Sagas {
         match self.react(moment, &transition, &mut instance, &trigger, &event, cx) {
             Ok(mut requests) => {
                 requests.finished = transition.finished(&instance);
+                instance.record(moment, &key, Received::message(&trigger, &event), cx);
                 self.write(now, &transition, prior, instance, None, cx)?;
                 Ok(Reacted::Applied(requests))
             }

@@ -7,6 +7,7 @@ use super::cache::InstanceCache;
 use super::definitions::{self, ByHash};
 use super::dropped::ByOperator;
 use super::event::event;
+use super::history::Received;
 use super::instance::{Instance, Status, Work, WorkState};
 use super::{Dispatch, Ending, Finished, Reacted, Requests};
 use crate::consumer::PriorHistory;
@@ -227,6 +228,7 @@ impl Sagas {
         };
         requests.finished = transition.finished(&instance);
         cx.put(Table::SagaCause, &cause_key, b"");
+        instance.record(moment, &key, Received::message(trigger, event), cx);
         self.write(now, &transition, prior, instance, Some(&cause_key), cx)?;
         Ok(Reacted::Applied(requests))
     }
@@ -338,6 +340,9 @@ impl Sagas {
         match requests {
             Ok(mut requests) => {
                 requests.finished = transition.finished(&instance);
+                let received =
+                    if is_dropped { Received::Discard } else { Received::message(&trigger, &event) };
+                instance.record(now, &key, received, cx);
                 self.write(now, &transition, PriorState::Running, instance, None, cx)?;
                 Ok(Reacted::Applied(requests))
             }

@@ -226,10 +226,20 @@ pub fn saga(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
 /// Reads the key of a saga instance back.
 #[must_use]
 pub fn parse_saga(key: &[u8]) -> Option<(TenantId, Name, EntityId)> {
-    let mut parts = std::str::from_utf8(key).ok()?.strip_prefix("saga:")?.split(':');
+    parse_named("saga:", key)
+}
+
+/// Reads the key of a row of a view back.
+#[must_use]
+pub fn parse_view(key: &[u8]) -> Option<(TenantId, Name, EntityId)> {
+    parse_named("view:", key)
+}
+
+fn parse_named(prefix: &str, key: &[u8]) -> Option<(TenantId, Name, EntityId)> {
+    let mut parts = std::str::from_utf8(key).ok()?.strip_prefix(prefix)?.split(':');
     let tenant = TenantId::from_token(parts.next()?)?;
-    let (saga, correlation) = (Name::from_token(parts.next()?)?, EntityId::from_token(parts.next()?)?);
-    parts.next().is_none().then_some((tenant, saga, correlation))
+    let (name, id) = (Name::from_token(parts.next()?)?, EntityId::from_token(parts.next()?)?);
+    parts.next().is_none().then_some((tenant, name, id))
 }
 
 /// The mark that a cause was already applied to a saga instance. Causes are hashed because they may be longer than a key.
@@ -285,6 +295,24 @@ pub fn saga_waiting_input(tenant: &TenantId, saga: &Name, correlation: &EntityId
     let mut key = saga_waiting_input_prefix(tenant, saga, correlation);
     key.extend_from_slice(&position(at));
     key
+}
+
+/// The common prefix of the history of the instance that has this key.
+#[must_use]
+pub fn saga_history_prefix(instance: &[u8]) -> Vec<u8> {
+    [instance, b":"].concat()
+}
+
+/// An entry in the history of the instance that has this key.
+#[must_use]
+pub fn saga_history(instance: &[u8], nth: u16) -> Vec<u8> {
+    [instance, b":", &nth.to_be_bytes()].concat()
+}
+
+/// The key of the instance to which an entry of a history belongs.
+#[must_use]
+pub fn instance_of_history(key: &[u8]) -> Option<&[u8]> {
+    key.split_last_chunk::<2>()?.0.strip_suffix(b":")
 }
 
 /// The common prefix of all finished work items that were moved out of the row of a saga instance, for all its restarts.

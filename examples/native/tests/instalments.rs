@@ -94,3 +94,11 @@ async fn an_order_is_paid_in_instalments(example: [&str; 2]) {
         "900 cents, at most 400 at once: {saga}"
     );
 }
+
+#[test]
+fn native_programs_are_simulated() {
+    let [binary, manifests] = NOW;
+    let output = Command::new(binary).args(["simulate", manifests, "--seeds", "50"]).output().expect("runs");
+    let out = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && out.contains("instalments: passed"), "{output:?}");
+}

@@ -28,6 +28,7 @@ pub mod events;
 pub mod fault;
 mod fields;
 pub mod grpc;
+pub mod history;
 pub mod http;
 pub mod messages;
 pub mod operator;

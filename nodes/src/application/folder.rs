@@ -8,6 +8,7 @@
 //! | `saga/` with YAML files, `sagas/x.YAML`, `sagas/sub/x`, a broken link | a fault |
 //! | `x.yaml` next to `app.yaml`, if it starts with `saga:` and so on | a fault |
 //! | `tests/*.yaml`, `tests/*.yml` | tests, which only `cloudlysis test` reads |
+//! | `simulation/*.yaml`, `simulation/*.yml` | simulations, for `cloudlysis simulate` and for tests |
 //! | anything else | ignored |
 
 use super::{ApplicationError, Fault};
@@ -25,7 +26,6 @@ pub(super) const DEFINITIONS: &str = "definitions.yaml";
 pub(super) const SCHEMAS: &str = "schemas";
 /// The folders with manifests.
 pub(super) const FOLDERS: [&str; 5] = ["aggregates", "projections", "sagas", "schedules", "effects"];
-const TESTS: &str = "tests";
 /// The maximum number of manifests in an application.
 pub(super) const FILES_MAX: usize = 10_000;
 
@@ -160,20 +160,18 @@ impl Found {
         Ok(())
     }
 
-    /// Reads the tests. The folder may contain other files and folders, too.
-    pub(super) fn tests(folder: &Path) -> Result<Self, ApplicationError> {
-        let (mut found, folder) = (Self::default(), folder.join(TESTS));
+    /// Reads the tests or the simulations. Their folder may contain other files and folders, too.
+    pub(super) fn within(folder: &Path, subfolder: &str) -> Result<Self, ApplicationError> {
+        let (mut found, folder) = (Self::default(), folder.join(subfolder));
         if !folder.is_dir() {
             return Ok(found);
         }
         for name in names(&folder)? {
-            let file = format!("{TESTS}/{name}");
+            let file = format!("{subfolder}/{name}");
             match Extension::of(&name) {
                 Extension::Yaml => found.manifest(&folder.join(&name), file),
                 Extension::NearlyYaml if !name.starts_with('.') => {
-                    let message = format!(
-                        "`{file}` is not read: the name of a test file must end with `.yaml` or `.yml`"
-                    );
+                    let message = format!("`{file}` is not read: its name must end with `.yaml` or `.yml`");
                     found.fault(&file, message, "use lower-case letters in the extension".into());
                 }
                 Extension::NearlyYaml | Extension::Other => {}

@@ -54,6 +54,8 @@ pub enum SchemaKind {
     Definitions,
     /// `tests/*.yaml`.
     Test,
+    /// `simulation/*.yaml`.
+    Simulation,
 }
 
 impl From<SchemaKind> for FileKind {
@@ -67,6 +69,7 @@ impl From<SchemaKind> for FileKind {
             SchemaKind::App => Self::App,
             SchemaKind::Definitions => Self::Definitions,
             SchemaKind::Test => Self::Test,
+            SchemaKind::Simulation => Self::Simulation,
         }
     }
 }

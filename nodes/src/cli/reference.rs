@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 42] = [
+const JSON: [(&str, &str); 44] = [
     ("aggregate accept-gap", "`changed`"),
     ("audit effects", "`counts` (effect → verdict → number), `doubtful` (effects), `stream`"),
     (
@@ -68,6 +68,10 @@ const JSON: [(&str, &str); 42] = [
     ("node drain", "`clean`, `in_flight`, `waiting`, `nodes`"),
     ("node reload", "`changed`, `elsewhere` (each with `kind`, `name`, `change`), `in_flight`"),
     ("query", "on each line `id`, `row`, `seq`; for one row also `version` of its aggregate"),
+    (
+        "saga export",
+        "on each line `saga`, `correlation`, `tenant_id`, `complete`, `entries`; also without `--json`",
+    ),
     ("saga ls", "on each line `saga`, `correlation`, `tenant_id`, `status`, `paused`, `quarantined`"),
     (
         "saga replay",
@@ -76,7 +80,7 @@ const JSON: [(&str, &str); 42] = [
     ("saga restart", "`status`, `paused`, `changed`, `asks`"),
     (
         "saga pause, resume, cancel, kill, migrate",
-        "`status`, `paused`, `changed`, `released`; `kill` also `still_open`",
+        "`status`, `paused`, `changed`, `released`; `kill` also `still_open`; `migrate --dry-run`: `changes`, `obstacle`, `complete`, `comparison`",
     ),
     ("saga show", "the instance with its state; also without `--json`"),
     ("saga signal", "`signal_id`, `stream_seq`, `duplicate`; also without `--json`"),
@@ -91,6 +95,10 @@ const JSON: [(&str, &str); 42] = [
     ),
     ("schedule show", "as a line of `schedule ls`"),
     ("serve … --dump-config", "`node`, `settings` (each with `name`, `value`, `origin`)"),
+    (
+        "simulate",
+        "`ok`, `simulations` (each with `simulation`, `worlds`, `simulated_ms`, `requests`, `faults`, `gaps`, `failure`, `story`), `coverage`; for a comparison `ok`, `instances`, `incomplete`, `changed`; or `ok` and `faults`",
+    ),
     (
         "tenant erase",
         "`tenant_id`, `erasure`, `reason`, `began_at`, `finished`, `nodes`, `purged`, `was_placed`, `still_holds`, `copies`; with `--dry-run` `tenant_id`, `dry_run`, `nodes`, `streams`",
@@ -218,6 +226,13 @@ mod tests {
     use super::*;
     use std::fs;
     use std::path::Path;
+
+    #[test]
+    fn the_help_lists_the_commands_and_the_exit_codes() {
+        // The values of environment variables would differ between machines.
+        let mut command = command().mut_args(|argument| argument.hide_env_values(true));
+        insta::assert_snapshot!("help", command.render_help());
+    }
 
     #[test]
     fn the_reference_of_the_command_line_is_up_to_date() {

@@ -23,10 +23,12 @@ mod query;
 mod redrive;
 mod request;
 mod saga;
+mod saga_history;
 mod schedule;
 mod schema;
 mod serve;
 mod services;
+mod simulate;
 mod starting;
 mod stopped;
 mod tenant;
@@ -54,6 +56,7 @@ use cloudlysis_nats_server::server::StartError;
 use new::NewError;
 use output::{print, print_error, progress};
 use request::RequestError;
+use simulate::SimulateError;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use thiserror::Error;
@@ -79,6 +82,8 @@ pub enum CommandError {
     Report { file: PathBuf, source: std::io::Error },
     #[error("{0}")]
     New(#[from] NewError),
+    #[error("{0}")]
+    Simulate(#[from] SimulateError),
     #[error("{0}")]
     Connect(#[from] ConnectError),
     #[error("{0}")]
@@ -226,6 +231,7 @@ impl CommandError {
                 ConnectError::Unauthorised { .. } => 5,
                 ConnectError::Unreachable { .. } => 6,
             },
+            Self::Simulate(error) => error.exit_code(),
             Self::New(error) => error.exit_code(),
             Self::Request(error) => error.exit_code(),
             Self::UnknownTenant { .. } => 3,
@@ -263,6 +269,7 @@ pub async fn run(cli: Cli) -> ExitCode {
         Command::Dev(arguments) => dev::run(arguments).await,
         Command::Validate(arguments) => validate::run(&arguments).await,
         Command::Test(arguments) => test::run(&arguments).await,
+        Command::Simulate(arguments) => simulate::run(&arguments).map_err(CommandError::from),
         Command::Openapi(arguments) => openapi::run(&arguments),
         Command::Schema(arguments) => {
             schema::run(&arguments);
@@ -309,6 +316,7 @@ fn service_name(command: &Command) -> Option<String> {
         | Command::Query(_)
         | Command::Event(_)
         | Command::Test(_)
+        | Command::Simulate(_)
         | Command::Openapi(_)
         | Command::New(_)
         | Command::Schema(_)

@@ -3,7 +3,7 @@
 use super::answer::Answer;
 use super::output::{Table, cell, tenant};
 use super::request::{self, Kind, PAGE, RequestError, for_each, get, post, post_with};
-use super::{CommandError, print, progress};
+use super::{CommandError, print, progress, saga_history};
 use crate::admin::messages::sagas::{
     ChangedInstance, InstancesPage, InstancesQuery, ListItem, OperationBody, ReplayBody, ReplayReport,
     RestartBody, RestartedInstance, ShownInstance, SignalBody, StoredSignal,
@@ -42,9 +42,13 @@ pub(super) async fn run(command: Saga) -> Result<(), CommandError> {
         Saga::Pause { node, instance, because } => operate(&node, &instance, "pause", Some(because)).await,
         Saga::Cancel { node, instance, because } => operate(&node, &instance, "cancel", Some(because)).await,
         Saga::Kill { node, instance, because } => operate(&node, &instance, "kill", Some(because)).await,
-        Saga::Migrate { node, instance, because } => {
-            operate(&node, &instance, "migrate", Some(because)).await
+        Saga::Migrate { node, instance, dry_run: true, reason: _ } => {
+            saga_history::preview_migration(&node, &instance).await
         }
+        Saga::Migrate { node, instance, dry_run: false, reason } => {
+            operate(&node, &instance, "migrate", reason.map(|reason| ReasonArgument { reason })).await
+        }
+        Saga::Export { node, saga, correlation } => saga_history::export(&node, saga, correlation).await,
         Saga::Restart { node, instance, because: ReasonArgument { reason }, restarts, dry_run } => {
             restart(&node, &instance, RestartBody { reason, restarts, dry_run }).await
         }
@@ -61,7 +65,7 @@ pub(super) async fn run(command: Saga) -> Result<(), CommandError> {
     }
 }
 
-fn path(instance: &SagaInstance) -> Vec<&str> {
+pub(super) fn path(instance: &SagaInstance) -> Vec<&str> {
     vec!["admin", "runner", "sagas", &instance.saga, &instance.correlation]
 }
 

@@ -5,14 +5,18 @@ use serde_json::{Value, json};
 
 /// One object for a run.
 pub(crate) fn report(results: &[TestResult], coverage: &Coverage) -> Value {
-    let missed = coverage.missed.iter().map(|MissedCase { file, line, program, case }| {
-        json!({ "file": file, "line": line, "program": program, "case": case })
-    });
     json!({
         "ok": results.iter().all(|result| result.failure.is_none()),
         "tests": results.iter().map(test).collect::<Value>(),
-        "coverage": { "cases": coverage.cases, "missed": missed.collect::<Value>() },
+        "coverage": self::coverage(coverage),
     })
+}
+
+pub(crate) fn coverage(coverage: &Coverage) -> Value {
+    let missed = coverage.missed.iter().map(|MissedCase { file, line, program, case }| {
+        json!({ "file": file, "line": line, "program": program, "case": case })
+    });
+    json!({ "cases": coverage.cases, "missed": missed.collect::<Value>() })
 }
 
 fn test(TestResult { file, name, at, took, failure }: &TestResult) -> Value {

@@ -12,12 +12,18 @@ const FIRST: [&str; 11] =
 /// `{ event: booking.booked, id: b-1, payload: { cents: 9000 } }`
 #[must_use]
 pub fn line(value: &Value) -> String {
-    let mut out = String::new();
-    write(value, &mut out);
+    let mut out = whole_line(value);
     if let Some((at, _)) = out.char_indices().nth(CHARS_MAX) {
         out.truncate(at);
         out.push('…');
     }
+    out
+}
+
+/// Like [`line()`], but never cut.
+pub(crate) fn whole_line(value: &Value) -> String {
+    let mut out = String::new();
+    write(value, &mut out);
     out
 }
 

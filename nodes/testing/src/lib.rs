@@ -1,20 +1,26 @@
-//! Tests of an application, written in YAML. They run on the machines of the platform with simulated edges: no network, no
-//! files, no real time.
+//! Tests and simulations of an application, written in YAML. They run on the machines of the platform with simulated edges:
+//! no network, no files, no real time.
 //!
 //! ```text
-//! tests/*.yaml ─► format ─► suite ─► run ─► world ─► the machines of `core`
-//!                                     └───► compare: what is expected, what came
+//! tests/*.yaml ─► format ─► suite ─► run ─► world ─► cluster ─► the machines of `core`
+//!                             │       └───► compare     ▲
+//! simulation/*.yaml ──────────┴─► simulation ───────────┘
 //! ```
 //!
-//! [`Suite`] is the entry. Not here: reading files, and printing results.
+//! [`Suite`] and [`simulation::Simulation`] are the entries. Not here: reading files, and printing results.
 
 #![forbid(unsafe_code)]
 
+mod cluster;
 mod compare;
 mod coverage;
 mod flow;
 mod format;
+mod named;
+mod panics;
 mod run;
+pub mod simulation;
+mod sources;
 mod suite;
 #[cfg(test)]
 mod tests;
@@ -22,4 +28,5 @@ mod world;
 
 pub use coverage::{Coverage, MissedCase};
 pub use flow::line as yaml_line;
+pub use sources::Location;
 pub use suite::{Difference, Failure, Invalid, Position, Suite, TestResult};

@@ -58,6 +58,13 @@ fn run_step(step: &Step, world: &mut World) -> Result<(), Failed> {
     if notes.is_empty() && differences.is_empty() {
         return Ok(());
     }
+    if notes.is_empty() {
+        let unanswered = world.unanswered_effects().into_iter();
+        notes.extend(
+            unanswered
+                .map(|effect| format!("effect {effect} has no answer: `effects` or `answer` gives one")),
+        );
+    }
     Err(Failed { step: step.action.to_string(), span: step.span, notes, differences })
 }
 

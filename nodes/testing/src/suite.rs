@@ -3,15 +3,18 @@
 use crate::compare;
 use crate::coverage::Coverage;
 use crate::format::{self, Test};
+use crate::panics;
 use crate::run::{self, Failed};
+use crate::simulation::{self, SavedScenario, Simulation};
+use crate::sources::Sources;
 use crate::world::{Stuck, World};
 use cloudlysis_core::Wall;
+use cloudlysis_core::manifest::reader::Reader;
 use cloudlysis_core::manifest::yaml::Span;
 use cloudlysis_core::manifest::{App, Diagnostic, SourceFile};
 use cloudlysis_core::wire::id::TenantId;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -85,40 +88,55 @@ pub struct Difference {
     pub actual: Option<Value>,
 }
 
-/// Test files with errors.
+/// Files of tests or simulations with errors.
 #[derive(Debug)]
 pub struct Invalid {
     /// All errors, in the order of the files.
     pub errors: Vec<Diagnostic>,
-    pub tests: Vec<SourceFile>,
+    pub files: Vec<SourceFile>,
 }
 
 /// The tests of an application.
 #[derive(Debug)]
 pub struct Suite {
     app: Arc<App>,
-    manifests: Vec<SourceFile>,
+    sources: Arc<Sources>,
+    /// The simulations whose worlds are tests.
+    simulations: Vec<Simulation>,
     files: Vec<TestFile>,
     /// The tests, each with the index of its file.
     tests: Vec<(usize, Test)>,
 }
 
 impl Suite {
-    /// Reads the test files of an application that was loaded from these manifests.
+    /// Reads the test files of an application that was loaded from these manifests. `files` also contains its simulations.
     ///
     /// # Errors
     /// [`Invalid`] with all errors.
     pub fn load(app: &Arc<App>, manifests: Vec<SourceFile>, files: Vec<SourceFile>) -> Result<Self, Invalid> {
         let mut errors = Vec::new();
-        let mut tests = Vec::new();
+        let mut tests: Vec<(usize, Test)> = Vec::new();
+        let (simulation_files, files): (Vec<_>, Vec<_>) =
+            files.into_iter().partition(|file| file.path.starts_with(simulation::FOLDER));
         for (index, file) in files.iter().enumerate() {
             tests.extend(format::read(file, app, &mut errors).into_iter().map(|test| (index, test)));
         }
+        let sources = Arc::new(Sources::of(&manifests));
+        let mut simulations = Vec::new();
+        if tests.iter().any(|(_, test)| test.saved.is_some()) {
+            simulations = Simulation::read_all(app, &sources, &simulation_files, &mut errors);
+            simulations.push(Simulation::generated(app, &sources));
+        }
+        if errors.is_empty() {
+            for (file, saved) in tests.iter().filter_map(|(file, test)| Some((file, test.saved.as_ref()?))) {
+                saved.check(&simulations, &mut Reader::new(&files[*file].path, &mut errors));
+            }
+        }
         if !errors.is_empty() {
-            return Err(Invalid { errors, tests: files });
+            return Err(Invalid { errors, files: [files, simulation_files].concat() });
         }
         let files = files.into_iter().map(TestFile::new).collect();
-        Ok(Self { app: Arc::clone(app), manifests, files, tests })
+        Ok(Self { app: Arc::clone(app), sources, simulations, files, tests })
     }
 
     #[must_use]
@@ -129,7 +147,7 @@ impl Suite {
     /// What all runs so far have reached.
     #[must_use]
     pub fn coverage(&self) -> Coverage {
-        Coverage::of(&self.app, &self.manifests)
+        Coverage::of(&self.app, &self.sources)
     }
 
     /// Runs the tests whose file and name contain `filter`. The results have the order of the files.
@@ -148,7 +166,7 @@ impl Suite {
                     loop {
                         let at = next.fetch_add(1, Ordering::Relaxed);
                         let Some((file, test)) = tests.get(at) else { break };
-                        let result = result(&self.files[*file], test, &mut worlds);
+                        let result = result(&self.files[*file], test, &self.simulations, &mut worlds);
                         results.lock().unwrap_or_else(PoisonError::into_inner).insert(at, result);
                     }
                 });
@@ -176,18 +194,13 @@ impl Worlds<'_> {
     }
 }
 
-fn result(file: &TestFile, test: &Test, worlds: &mut Worlds<'_>) -> TestResult {
+fn result(file: &TestFile, test: &Test, simulations: &[Simulation], worlds: &mut Worlds<'_>) -> TestResult {
     let started = Instant::now();
-    // A native program of the application may panic. The other tests go on.
-    let outcome = catch_unwind(AssertUnwindSafe(|| match worlds.of(test) {
-        Ok(world) => run::run(test, world),
-        Err(stuck) => Err(failed_to_begin(test, stuck.to_string())),
-    }));
-    let outcome = outcome.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-        Err(failed_to_begin(test, format!("a program panicked: {text}")))
+    let outcome = panics::catch(|| match &test.saved {
+        Some(saved) => run_saved(saved, simulations),
+        None => run::run(test, worlds.of(test).map_err(|stuck| failed_to_begin(test, stuck.to_string()))?),
     });
+    let outcome = outcome.unwrap_or_else(|panic| Err(failed_to_begin(test, panic)));
     let at = |span| file.position(span);
     let failure = outcome.err().map(|Failed { step, span, notes, differences }| Failure {
         step,
@@ -215,4 +228,15 @@ fn result(file: &TestFile, test: &Test, worlds: &mut Worlds<'_>) -> TestResult {
 /// A failure that belongs to no step.
 fn failed_to_begin(test: &Test, note: String) -> Failed {
     Failed { step: "test".to_owned(), span: test.span, notes: vec![note], differences: Vec::new() }
+}
+
+fn run_saved(saved: &SavedScenario, simulations: &[Simulation]) -> Result<(), Failed> {
+    let Some(story) = saved.run(simulations) else { return Ok(()) };
+    let notes = story.to_string().lines().map(str::to_owned).collect();
+    Err(Failed {
+        step: format!("simulation {}", saved.simulation),
+        span: saved.span,
+        notes,
+        differences: Vec::new(),
+    })
 }

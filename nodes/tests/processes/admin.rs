@@ -206,6 +206,13 @@ async fn a_saga_is_shown_paused_and_cancelled(node: &Node, operator: &mut Admin)
         Some("moved out")
     );
     assert_eq!(shown.waits_for, []);
+    let history = operator.export_saga(show("o-1")).await.expect("a history").into_inner().history;
+    assert!(history.contains("do not wake the baby") && history.contains("moved out"), "{history}");
+    let preview = operator.preview_saga_migration(show("o-1")).await.expect("a preview").into_inner();
+    assert_eq!(
+        (preview.obstacle.as_deref(), preview.complete, preview.differences.len()),
+        (Some("the instance has finished"), true, 0)
+    );
     let answer = operator.pause_saga(change("o-1", "late")).await;
     assert_eq!(refusal(answer), expected(Code::FailedPrecondition, "already_finished"));
     assert!(shown.ended_at_ms.is_some() && shown.restarts == 0, "{shown:?}");

@@ -211,7 +211,8 @@ pub(crate) async fn events_are_listed_shown_and_followed(world: World) {
         if lines.len() == of_acme.len() + 1 { Ok(()) } else { Err(tail.out()) }
     })
     .await;
-    tail.signal("INT");
+    // Not SIGINT: a shell that starts the tests in the background makes all their processes ignore it.
+    tail.signal("TERM");
     tail.exit(SOON).await;
     // A process that nobody reads ends by itself.
     let piped = ["event", "tail", "--node", &url, "--since", "10m"];

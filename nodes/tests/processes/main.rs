@@ -26,6 +26,7 @@
 //! | [`secrets`] | secrets of effects reach their service and nothing else |
 //! | [`manifests`], [`ids`], [`foreign_data`] | bad input: manifests, ids and payloads, streams and data directories |
 //! | [`application_tests`] | `cloudlysis test` |
+//! | [`simulate`] | `cloudlysis simulate`, also with histories from a running node |
 //! | [`preconditions`] | conditional commands and idempotency keys |
 //! | [`signals`] | signals of clients at the gateway |
 //! | [`client_verbs`] | `command`, `query` and `event` on the command line |
@@ -83,6 +84,7 @@ mod schedules;
 mod secrets;
 mod separate_nodes;
 mod signals;
+mod simulate;
 mod statistics;
 mod tenant_shares;
 mod timers;

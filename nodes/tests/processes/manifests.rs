@@ -34,16 +34,9 @@ async fn a_correct_application_is_valid() {
 
 #[tokio::test]
 async fn every_error_names_its_file_line_and_field() {
-    for (file, line, from, to, message, field) in [
+    for (file, line, from, to, message) in [
         // An unknown field.
-        (
-            "effects/charge_card.yaml",
-            10,
-            "timeout_ms: 2000",
-            "timeout: 2000",
-            "unknown field `timeout`",
-            "timeout_ms",
-        ),
+        ("effects/charge_card.yaml", 10, "timeout_ms: 2000", "timeout: 2000", "unknown field `timeout`"),
         // A cycle of variables.
         (
             "aggregates/stock.yaml",
@@ -51,7 +44,6 @@ async fn every_error_names_its_file_line_and_field() {
             "      mine: state.reserved",
             "      mine: theirs\n      theirs: mine\n      others: state.reserved",
             "cycle: mine → theirs → mine",
-            "mine: theirs",
         ),
         // An expression with a syntax error.
         (
@@ -60,25 +52,15 @@ async fn every_error_names_its_file_line_and_field() {
             "state.status != 'none'",
             "state.status !=",
             "the expression cannot be parsed",
-            "when: state.status",
         ),
         // A reference to an aggregate that does not exist.
-        (
-            "sagas/checkout.yaml",
-            20,
-            "aggregate: stock",
-            "aggregate: stok",
-            "unknown aggregate `stok`",
-            "stock",
-        ),
+        ("sagas/checkout.yaml", 20, "aggregate: stock", "aggregate: stok", "unknown aggregate `stok`"),
     ] {
         let app = shop_with(file, from, to);
         let (code, process) = validate(&app, &[]).await;
         let log = process.log();
         assert_eq!(code, Some(1), "{log}");
-        for part in [message, field, &format!("{file}:{line}:")] {
-            assert!(log.contains(part), "{part:?} is not in:\n{log}");
-        }
+        insta::assert_snapshot!(file.replace(['/', '.'], "_"), log);
 
         let (code, process) = validate(&app, &["--json"]).await;
         assert_eq!(code, Some(1));

@@ -127,7 +127,16 @@ pub(crate) async fn a_running_instance_is_migrated_on_request(world: World) {
     }
     let (from, to) = ("charge: = event.payload.id", "charge: = event.payload.id, edition: two");
     replace(&folder.join("sagas/checkout.yaml"), from, to);
+    replace(
+        &folder.join("sagas/checkout.yaml"),
+        "card: = state.card }",
+        "card: = state.card, currency: EUR }",
+    );
     assert_eq!(reload(&world, &runner).await.0, Some(0));
+    let (code, preview) =
+        runner.run_for_acme(&world, "saga", &["migrate", "checkout", "o-1", "--dry-run"]).await;
+    assert_eq!(code, Some(0), "{preview}");
+    insta::allow_duplicates!(insta::assert_snapshot!("migration_preview", preview));
     let url = runner.url();
     let target = ["--reason", "the first edition forgot itself", "--tenant", "acme", "--node", &url];
     for (already, expected) in

@@ -24,6 +24,17 @@ pub(crate) async fn saga(world: &World, node: &Node, arguments: &[&str]) -> (Opt
     node.run_for_acme(world, "saga", arguments).await
 }
 
+/// Compares the output of `saga why` with its snapshot. Times differ in each run.
+fn assert_why(name: &str, output: &str) {
+    let mut text = output.to_owned();
+    for word in output.split_whitespace().map(|word| word.trim_end_matches(':')) {
+        if cloudlysis_core::Wall::of_rfc3339(word).is_some() {
+            text = text.replace(word, "TIME");
+        }
+    }
+    insta::allow_duplicates!(insta::assert_snapshot!(name, text));
+}
+
 async fn alarm(world: &World, node: &Node) -> Result<Value, String> {
     let (code, output) = saga(world, node, &["show", "alarm", "o-1"]).await;
     if code == Some(0) {
@@ -63,10 +74,7 @@ pub(crate) async fn a_timer_survives_a_restart_and_a_signal_is_applied_once(worl
     assert_eq!(rung["timers"].as_array().map(Vec::len), Some(1), "the timer `patience` remains: {rung}");
     let (code, output) = saga(&world, &node, &["why", "alarm", "o-1"]).await;
     assert_eq!(code, Some(0), "{output}");
-    assert!(
-        output.contains("waits for timer `patience`") && output.contains("reacts to signal `stop`"),
-        "{output}"
-    );
+    assert_why("why_waiting", &output);
 
     let stop = ["signal", "alarm", "o-1", "stop", "--payload", "{\"who\":\"me\"}", "--id", "s-1"];
     for duplicate in [false, true] {
@@ -176,8 +184,8 @@ pub(crate) async fn a_killed_saga_stays_killed_and_a_cancelled_saga_is_compensat
     node.restart().await;
     node.ready().await;
     let (code, output) = saga(&world, &node, &["why", "alarm", "o-1"]).await;
-    assert!(code == Some(0) && output.contains("alarm o-1 is killed"), "{output}");
-    assert!(output.contains("killed by an operator at") && output.contains("rings at night"), "{output}");
+    assert_eq!(code, Some(0), "{output}");
+    assert_why("why_killed", &output);
     let killed = alarm(&world, &node).await.expect("an instance");
     assert_eq!([&killed["timers"], &killed["waits_for"]], [&json!([]), &json!([])], "{killed}");
     for verb in ["pause", "cancel"] {

@@ -88,6 +88,7 @@ impl Rows {
                 | Table::SagaCause
                 | Table::SagaHeld
                 | Table::SagaDone
+                | Table::SagaHistory
                 | Table::SagaForgotten
                 | Table::History
                 | Table::TimerDue

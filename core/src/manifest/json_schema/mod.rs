@@ -10,6 +10,7 @@ mod effect;
 pub(super) mod parts;
 mod programs;
 mod schedule;
+mod simulation;
 mod test_file;
 
 use parts::reference;
@@ -28,10 +29,12 @@ pub enum FileKind {
     Definitions,
     /// `tests/*.yaml`.
     Test,
+    /// `simulation/*.yaml`.
+    Simulation,
 }
 
 impl FileKind {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::App,
         Self::Aggregate,
         Self::Projection,
@@ -40,6 +43,7 @@ impl FileKind {
         Self::Schedule,
         Self::Definitions,
         Self::Test,
+        Self::Simulation,
     ];
 
     /// The name of the kind. A manifest begins with it.
@@ -54,6 +58,7 @@ impl FileKind {
             Self::Schedule => "schedule",
             Self::Definitions => "definitions",
             Self::Test => "test",
+            Self::Simulation => "simulation",
         }
     }
 
@@ -67,6 +72,7 @@ impl FileKind {
             Self::Schedule => schedule::schedule(),
             Self::Definitions => application::definitions(),
             Self::Test => test_file::tests(),
+            Self::Simulation => simulation::simulation(),
         }
     }
 }
@@ -82,7 +88,7 @@ pub fn schema_of(kind: FileKind) -> Value {
 pub fn schema() -> Value {
     // A schedule can also have the fields `saga` and `effect`, so it comes first. The other fields recognise a manifest
     // whose first field is misspelt.
-    const KINDS: [(FileKind, &[&str], &str); 6] = [
+    const KINDS: [(FileKind, &[&str], &str); 7] = [
         (FileKind::Schedule, &["schedule", "cron"], "What happens at certain times."),
         (
             FileKind::Aggregate,
@@ -96,6 +102,7 @@ pub fn schema() -> Value {
             "What to do after each event, and how to undo it.",
         ),
         (FileKind::Effect, &["effect", "timeout_ms"], "A call to a service outside: HTTP or NATS."),
+        (FileKind::Simulation, &["simulation"], "What clients send in simulated worlds, and what must hold."),
         (FileKind::App, &["app", "egress"], "The application: its name, variables, where effects may call."),
     ];
     let all = FileKind::ALL.into_iter().filter(|kind| *kind != FileKind::Definitions);
@@ -116,7 +123,8 @@ pub fn schema() -> Value {
 
 /// Adds the definitions that a schema refers to.
 fn document(mut root: Value, mut definitions: Map<String, Value>) -> Value {
-    let available: Map<String, Value> = programs::definitions().into_iter().collect();
+    let available: Map<String, Value> =
+        programs::definitions().into_iter().chain(simulation::definitions()).collect();
     let mut names = references(&root);
     names.extend(definitions.values().flat_map(references));
     while let Some(name) = names.pop() {

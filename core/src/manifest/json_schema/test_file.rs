@@ -25,7 +25,7 @@ pub(super) fn tests() -> Value {
             list(steps),
         ),
     ];
-    list(object("test", fields.into_iter().chain(step()).collect()))
+    list(object("test", fields.into_iter().chain(step()).chain(super::simulation::saved_world()).collect()))
 }
 
 /// A command or an event.

@@ -157,7 +157,9 @@ type Objects = BTreeSet<(String, Vec<String>)>;
 
 fn objects_of_schema() -> (Objects, Objects) {
     let (mut known, mut required) = (Objects::new(), Objects::new());
-    for kind in FileKind::ALL.into_iter().filter(|kind| *kind != FileKind::Test) {
+    for kind in
+        FileKind::ALL.into_iter().filter(|kind| !matches!(kind, FileKind::Test | FileKind::Simulation))
+    {
         objects(&schema_of(kind), "", &mut |_, object| {
             let (Some(Value::String(title)), Some(Value::Object(properties))) =
                 (object.get("title"), object.get("properties"))

@@ -42,13 +42,14 @@ pub(super) fn finished_instances_and_effects_are_removed_after_their_retention()
         let mut world = shipped(dispatch);
         let (sagas, effects, indexed) = ended(&world);
         assert_eq!((sagas, indexed), (1, 1 + effects), "INV-KEEP-1");
-        assert!(effects > 0);
+        assert!(effects > 0 && world.bench.store.table(Table::SagaHistory).count() > 0);
         pass(&mut world, RETENTION_MS - 60_000);
         assert_eq!(ended(&world), (sagas, effects, indexed), "INV-KEEP-1: not yet");
         world.bench.crash();
         world.run();
         pass(&mut world, 120_000);
         assert_eq!(ended(&world), (0, 0, 0), "INV-KEEP-1");
+        assert_eq!(world.bench.store.table(Table::SagaHistory).count(), 0);
         assert_eq!(world.bench.mark_count(Mark::InstanceRetired), 1);
         assert_eq!(world.bench.mark_count(Mark::EffectRetired), effects as u64);
     }

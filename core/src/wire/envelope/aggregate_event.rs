@@ -71,7 +71,8 @@ impl EventMessage {
     }
 
     /// An event as the programs of a manifest read it. `kind` is its current name.
-    pub(crate) fn program_input(&self, kind: &Name, payload: &Value, version: u64) -> Value {
+    #[must_use]
+    pub fn program_input(&self, kind: &Name, payload: &Value, version: u64) -> Value {
         json!({
             "type": kind,
             "name": kind,

@@ -113,6 +113,17 @@ impl RunnerAdmin for Admin {
         response(self.sagas().and_then(|sagas| sagas::show(sagas, request.into_inner())))
     }
 
+    async fn export_saga(&self, request: Request<wire::ShowSagaRequest>) -> Answer<wire::ExportSagaResponse> {
+        response(self.sagas().and_then(|sagas| sagas::export(sagas, request.into_inner())))
+    }
+
+    async fn preview_saga_migration(
+        &self,
+        request: Request<wire::ShowSagaRequest>,
+    ) -> Answer<wire::PreviewSagaMigrationResponse> {
+        with_timeout(async { sagas::preview_migration(self.sagas()?, request.into_inner()).await }).await
+    }
+
     async fn signal_saga(
         &self,
         request: Request<wire::SignalSagaRequest>,

@@ -5,6 +5,7 @@ use super::effects::wire_stage;
 use super::{page, tenant, wire};
 use crate::admin::fault::Fault;
 use crate::admin::fields;
+use crate::admin::history::MigrationPreview;
 use crate::admin::replay::{ReplayReport, ReplayRequest};
 use crate::admin::restart::RestartRequest;
 use crate::admin::sagas::{InstanceDetails, Key, ListItem, Sagas};
@@ -17,6 +18,7 @@ use cloudlysis_core::saga::queries::{EffectWaited, InstanceFilter, Listed, Remed
 use cloudlysis_core::saga::{
     InstanceAfterCommand, Intervened, Intervention, Paused, PendingTimer, Replayed, Verb, Work, WorkState,
 };
+use serde_json::json;
 use tonic::Request;
 use wire::waits_for::{self, What};
 
@@ -216,4 +218,21 @@ async fn operate(sagas: &Sagas, key: Key, verb: Verb) -> Result<wire::ChangeSaga
     let InstanceAfterCommand { status, paused, changed, released, .. } = sagas.operate(key, verb).await?;
     let (status, released) = (status.to_owned(), released as u64);
     Ok(wire::ChangeSagaResponse { status, paused, changed, released })
+}
+
+pub(super) fn export(
+    sagas: &Sagas,
+    request: wire::ShowSagaRequest,
+) -> Result<wire::ExportSagaResponse, Fault> {
+    Ok(wire::ExportSagaResponse { history: json!(sagas.history(&key(request.key)?)?).to_string() })
+}
+
+pub(super) async fn preview_migration(
+    sagas: &Sagas,
+    request: wire::ShowSagaRequest,
+) -> Result<wire::PreviewSagaMigrationResponse, Fault> {
+    let MigrationPreview { changes, obstacle, complete, comparison } =
+        sagas.preview_migration(&key(request.key)?).await?;
+    let differences = comparison.differences.iter().map(|difference| json!(difference).to_string()).collect();
+    Ok(wire::PreviewSagaMigrationResponse { changes, obstacle, complete, differences })
 }

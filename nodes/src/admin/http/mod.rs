@@ -47,6 +47,8 @@
 //! GET  /admin/runner/sagas?saga=&open=&by_hand=&after=&limit=
 //! GET  /admin/runner/lost?from_seq=&after=&limit=    instances that are affected if all events from a sequence on are lost
 //! GET  /admin/runner/sagas/SAGA/ID                   one instance, and what it waits for
+//! GET  /admin/runner/sagas/SAGA/ID/history           what it has received and decided
+//! GET  /admin/runner/sagas/SAGA/ID/migration         what a migration would mean
 //! POST /admin/runner/sagas/SAGA/ID/signals/SIGNAL    store a signal: {"payload"?}; safe to retry with an Idempotency-Key
 //! POST /admin/runner/sagas/SAGA/ID/restart           restart a finished instance: {"reason", "restarts"?, "dry_run"?}
 //! POST /admin/runner/sagas/SAGA/ID/VERB              VERB is pause, resume, cancel, kill or migrate

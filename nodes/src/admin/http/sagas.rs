@@ -5,8 +5,8 @@ use crate::admin::fault::Fault;
 use crate::admin::fields;
 use crate::admin::messages::PageRequest;
 use crate::admin::messages::sagas::{
-    ChangedInstance, Definition, InstancesPage, InstancesQuery, LostQuery, OperationBody, ReplayBody,
-    ReplayReport, RestartBody, RestartedInstance, ShownInstance, SignalBody, StoredSignal,
+    ChangedInstance, Definition, InstancesPage, InstancesQuery, LostQuery, MigrationPreview, OperationBody,
+    ReplayBody, ReplayReport, RestartBody, RestartedInstance, ShownInstance, SignalBody, StoredSignal,
 };
 use crate::admin::replay::ReplayRequest;
 use crate::admin::restart::RestartRequest;
@@ -19,6 +19,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use cloudlysis_core::saga::history::SagaHistory;
 use cloudlysis_core::saga::lost::Affected;
 use cloudlysis_core::saga::queries::InstanceFilter;
 use cloudlysis_core::saga::{InstanceAfterCommand, Verb};
@@ -30,6 +31,8 @@ pub(super) fn router(sagas: Sagas) -> Router {
         .route("/admin/runner/sagas/{saga}/{id}", get(show))
         .route("/admin/runner/sagas/{saga}/{id}/signals/{signal}", post(signal))
         .route("/admin/runner/sagas/{saga}/{id}/restart", post(restart))
+        .route("/admin/runner/sagas/{saga}/{id}/history", get(history))
+        .route("/admin/runner/sagas/{saga}/{id}/migration", get(migration))
         .route("/admin/runner/replays/{saga}", post(replay))
         .route("/admin/runner/sagas/{saga}/{id}/{verb}", post(operate))
         .with_state(sagas)
@@ -85,6 +88,24 @@ async fn show(
         still_open,
         quarantined,
     }))
+}
+
+async fn history(
+    State(sagas): State<Sagas>,
+    params: Result<Path<(String, String)>, PathRejection>,
+    headers: HeaderMap,
+) -> Result<Json<SagaHistory>, Fault> {
+    let (saga, id) = path(params)?;
+    Ok(Json(sagas.history(&Key::parse(tenant_or_default(&headers)?, &saga, &id)?)?))
+}
+
+async fn migration(
+    State(sagas): State<Sagas>,
+    params: Result<Path<(String, String)>, PathRejection>,
+    headers: HeaderMap,
+) -> Result<Json<MigrationPreview>, Fault> {
+    let (saga, id) = path(params)?;
+    Ok(Json(sagas.preview_migration(&Key::parse(tenant_or_default(&headers)?, &saga, &id)?).await?))
 }
 
 /// The requested operation. All operations except `resume` need a reason.

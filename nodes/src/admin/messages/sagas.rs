@@ -1,5 +1,6 @@
 //! The requests and answers about saga instances.
 
+pub use crate::admin::history::MigrationPreview;
 pub use crate::admin::replay::ReplayReport;
 pub use crate::admin::sagas::ListItem;
 pub use crate::admin::signals::StoredSignal;

@@ -16,19 +16,20 @@ pub(super) const WORKSPACE: Files =
     files!("workspace": ".gitignore", ".vscode/extensions.json", ".vscode/settings.json");
 
 const MINIMAL: Files = files!(
-    "minimal": "README.md", "aggregates/task.yaml", "app.yaml", "projections/tasks.yaml", "tests/task.yaml",
+    "minimal": "README.md", "aggregates/task.yaml", "app.yaml", "projections/tasks.yaml",
+    "simulation/tasks.yaml", "tests/task.yaml",
 );
 
 const PAYMENT: Files = files!(
     "payment": "README.md", "aggregates/payment.yaml", "app.yaml", "definitions.yaml",
     "effects/authorise_card.yaml", "effects/capture_card.yaml", "effects/void_card.yaml",
-    "projections/payments.yaml", "sagas/collect.yaml", "tests/payment.yaml",
+    "projections/payments.yaml", "sagas/collect.yaml", "simulation/payments.yaml", "tests/payment.yaml",
 );
 
 const SHOP: Files = files!(
     "shop": "README.md", "aggregates/order.yaml", "aggregates/stock.yaml", "app.yaml", "definitions.yaml",
     "effects/charge_card.yaml", "projections/articles.yaml", "projections/orders.yaml", "sagas/checkout.yaml",
-    "schemas/order.yaml", "tests/checkout.yaml",
+    "schemas/order.yaml", "simulation/orders.yaml", "tests/checkout.yaml",
 );
 
 /// The name of a template, and its files.

@@ -67,9 +67,12 @@ fn answer(node: &Node, def: &EffectDef, reader: &mut Reader<'_>) -> Option<Answe
 }
 
 /// A status with this meaning for the effect.
+pub(crate) fn status_with(def: &EffectDef, meaning: Meaning) -> Option<u16> {
+    [200, 422].into_iter().chain(100..600).find(|status| def.meaning(*status) == meaning)
+}
+
 fn usual_status(def: &EffectDef, meaning: Meaning, node: &Node, reader: &mut Reader<'_>) -> Option<u16> {
-    let mut statuses = [200, 422].into_iter().chain(100..600);
-    let status = statuses.find(|status| def.meaning(*status) == meaning);
+    let status = status_with(def, meaning);
     if status.is_none() {
         let message = format!("no status has this meaning for effect `{}`", def.name);
         reader.error(first_byte(node), message, Some("write the answer with `status`".into()));

@@ -21,16 +21,17 @@
 //!
 //! Limits: a file has at most 1 MiB, like a manifest; a test at most [`STEPS_MAX`] steps.
 
-mod answers;
+pub(crate) mod answers;
 mod expected;
-mod names;
-mod step;
+pub(crate) mod names;
+pub(crate) mod step;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use expected::{Expected, Section};
 pub(crate) use step::{Action, Step};
 
+use crate::simulation::SavedScenario;
 use crate::world::Answers;
 use cloudlysis_core::Wall;
 use cloudlysis_core::manifest::reader::{Fields, Reader};
@@ -44,7 +45,7 @@ use std::sync::Arc;
 pub(crate) const STEPS_MAX: usize = 10_000;
 
 /// When a test begins if it does not say so: 2026-01-01T12:00:00Z.
-const BEGINS_AT: Wall = Wall::from_ms(1_767_268_800_000);
+pub(crate) const BEGINS_AT: Wall = Wall::from_ms(1_767_268_800_000);
 
 /// A test of an application.
 #[derive(Clone, PartialEq, Debug)]
@@ -57,6 +58,8 @@ pub(crate) struct Test {
     pub(crate) given: Vec<Step>,
     pub(crate) answers: Arc<BTreeMap<Name, Answers>>,
     pub(crate) steps: Vec<Step>,
+    /// Instead of steps: a world of a simulation.
+    pub(crate) saved: Option<SavedScenario>,
 }
 
 /// Reads the tests of a file. Errors are added to `errors`.
@@ -88,16 +91,26 @@ impl Test {
             return None;
         }
         let name_node = fields.required("test", reader);
+        if let Some(simulation) = fields.optional("simulation") {
+            let saved = SavedScenario::read(simulation, fields, app, reader);
+            return Some(Self {
+                name: reader.text(name_node?)?,
+                span: name_node?.span,
+                tenant: TenantId::default_tenant(),
+                at: BEGINS_AT,
+                given: Vec::new(),
+                answers: Arc::default(),
+                steps: Vec::new(),
+                saved: Some(saved?),
+            });
+        }
         let (tenant, at) = (fields.optional("tenant"), fields.optional("at"));
         let (given, effects) = (fields.optional("given"), fields.optional("effects"));
         let steps_node = fields.optional("steps");
         let single = step::Parts::of(&mut fields);
         fields.finish(reader);
         let name = name_node.and_then(|node| reader.text(node));
-        let tenant = tenant.map_or(Some(TenantId::default_tenant()), |node| {
-            let text = reader.text(node)?;
-            names::parsed(TenantId::parse(&text), node, reader)
-        });
+        let tenant = tenant.map_or(Some(TenantId::default_tenant()), |node| names::tenant(node, reader));
         let at = at.map_or(Some(BEGINS_AT), |node| step::time(node, reader));
         let given = read_steps(given, |node, reader| Step::read_given(node, app, reader), reader);
         let answers = effects.map(|node| answers::read(node, app, reader)).unwrap_or_default();
@@ -120,6 +133,7 @@ impl Test {
             given,
             answers: Arc::new(answers),
             steps,
+            saved: None,
         })
     }
 }
@@ -144,7 +158,7 @@ fn read_steps(
 }
 
 /// The first byte of a node: the position of errors that concern the node as a whole.
-fn first_byte(node: &Node) -> Span {
+pub(crate) fn first_byte(node: &Node) -> Span {
     let start = node.span.start;
     Span { start, end: node.span.end.min(start + 1).max(start) }
 }

@@ -1,20 +1,21 @@
 //! Names in test files: they must exist in the application.
 
+use crate::named::Named;
 use cloudlysis_core::manifest::reader::Reader;
 use cloudlysis_core::manifest::suggest::closest;
 use cloudlysis_core::manifest::yaml::{Node, Span, Yaml};
 use cloudlysis_core::manifest::{AggregateDef, App};
-use cloudlysis_core::wire::id::{EntityId, IdError, Name};
+use cloudlysis_core::wire::id::{EntityId, IdError, Name, TenantId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The value, or an error at the node.
-pub(super) fn parsed<T>(value: Result<T, IdError>, node: &Node, reader: &mut Reader<'_>) -> Option<T> {
+pub(crate) fn parsed<T>(value: Result<T, IdError>, node: &Node, reader: &mut Reader<'_>) -> Option<T> {
     value.map_err(|error| reader.error(node.span, error.to_string(), None)).ok()
 }
 
 /// Reads an id. A number is an error with the text as a proposal: ids are texts.
-pub(super) fn id(node: &Node, reader: &mut Reader<'_>) -> Option<EntityId> {
+pub(crate) fn id(node: &Node, reader: &mut Reader<'_>) -> Option<EntityId> {
     if let Yaml::Int(_) | Yaml::Float(_) = node.value {
         let help = format!("write `\"{}\"`", node.to_json());
         reader.error(node.span, "an id must be text, but this is a number".into(), Some(help));
@@ -25,7 +26,7 @@ pub(super) fn id(node: &Node, reader: &mut Reader<'_>) -> Option<EntityId> {
 }
 
 /// Adds an error for an unknown name, with the most similar known name.
-pub(super) fn unknown<'k>(
+pub(crate) fn unknown<'k>(
     message: String,
     name: &str,
     known: impl IntoIterator<Item = &'k str>,
@@ -42,7 +43,7 @@ pub(super) fn unknown<'k>(
 }
 
 /// Finds a definition by its name.
-pub(super) fn find<'a, D>(
+pub(crate) fn find<'a, D>(
     word: &str,
     text: &str,
     defs: &'a BTreeMap<Name, Arc<D>>,
@@ -66,7 +67,7 @@ fn split<'t>(text: &'t str, form: &str, span: Span, reader: &mut Reader<'_>) -> 
 }
 
 /// Reads `AGGREGATE.COMMAND`.
-pub(super) fn command(node: &Node, app: &App, reader: &mut Reader<'_>) -> Option<(Name, Name)> {
+pub(crate) fn command(node: &Node, app: &App, reader: &mut Reader<'_>) -> Option<(Name, Name)> {
     let text = reader.text(node)?;
     let (kind, command) = split(&text, "aggregate.command", node.span, reader)?;
     let (kind, def) = find("aggregate", kind, &app.aggregates, node.span, reader)?;
@@ -74,7 +75,7 @@ pub(super) fn command(node: &Node, app: &App, reader: &mut Reader<'_>) -> Option
 }
 
 /// Reads `AGGREGATE.EVENT`.
-pub(super) fn event(node: &Node, app: &App, reader: &mut Reader<'_>) -> Option<(Name, Name)> {
+pub(crate) fn event(node: &Node, app: &App, reader: &mut Reader<'_>) -> Option<(Name, Name)> {
     let text = reader.text(node)?;
     let (kind, event) = split(&text, "aggregate.event", node.span, reader)?;
     let (kind, def) = find("aggregate", kind, &app.aggregates, node.span, reader)?;
@@ -115,7 +116,7 @@ fn member<D>(
 }
 
 /// Reads `SAGA.SIGNAL`.
-pub(super) fn signal(node: &Node, app: &App, reader: &mut Reader<'_>) -> Option<(Name, Name)> {
+pub(crate) fn signal(node: &Node, app: &App, reader: &mut Reader<'_>) -> Option<(Name, Name)> {
     use cloudlysis_core::manifest::Trigger;
     let text = reader.text(node)?;
     let (saga, signal) = split(&text, "saga.signal", node.span, reader)?;
@@ -140,7 +141,7 @@ pub(super) fn signal(node: &Node, app: &App, reader: &mut Reader<'_>) -> Option<
 }
 
 /// Reads `NAME/ID`, as in `bookings/b-1`.
-pub(super) fn of_id<D>(
+pub(crate) fn of_id<D>(
     word: &str,
     text: &str,
     defs: &BTreeMap<Name, Arc<D>>,
@@ -154,4 +155,19 @@ pub(super) fn of_id<D>(
     let (name, _) = find(word, name, defs, span, reader)?;
     let id = EntityId::parse(id).map_err(|error| reader.error(span, error.to_string(), None)).ok()?;
     Some((name, id))
+}
+
+pub(crate) fn tenant(node: &Node, reader: &mut Reader<'_>) -> Option<TenantId> {
+    let text = reader.text(node)?;
+    parsed(TenantId::parse(&text), node, reader)
+}
+
+/// Reads the name of a value of an enum.
+pub(crate) fn one_of<T: Named>(word: &str, node: &Node, reader: &mut Reader<'_>) -> Option<T> {
+    let text = reader.text(node)?;
+    let value = T::parse(&text);
+    if value.is_none() {
+        unknown(format!("unknown {word} `{text}`"), &text, T::names(), node.span, reader);
+    }
+    value
 }

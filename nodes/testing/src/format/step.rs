@@ -166,7 +166,9 @@ impl<'n> Parts<'n> {
                 return Some(Action::Schedule { schedule });
             }
             "answer" => return Some(Action::Answer { answers: answers::read(value, app, reader) }),
-            "wait" => return wait(value, reader),
+            "wait" => {
+                return Some(Action::Wait { ms: duration(word, value, reader)?, text: reader.text(value)? });
+            }
             "until" => return Some(Action::Until { at: time(value, reader)? }),
             _ => {}
         }
@@ -231,7 +233,7 @@ fn has_unknown_field(node: &Node, known: &[&str]) -> bool {
     entries.iter().any(|(key, _)| !known.contains(&key.text.as_str()))
 }
 
-fn payload(node: &Node, reader: &mut Reader<'_>) -> Option<Value> {
+pub(crate) fn payload(node: &Node, reader: &mut Reader<'_>) -> Option<Value> {
     let payload = node.to_json();
     let bytes = payload.to_string().len();
     if bytes > PAYLOAD_BYTES_MAX {
@@ -243,7 +245,7 @@ fn payload(node: &Node, reader: &mut Reader<'_>) -> Option<Value> {
 }
 
 /// Reads a time in the form of RFC 3339.
-pub(super) fn time(node: &Node, reader: &mut Reader<'_>) -> Option<Wall> {
+pub(crate) fn time(node: &Node, reader: &mut Reader<'_>) -> Option<Wall> {
     let text = reader.text(node)?;
     let at = Wall::of_rfc3339(&text);
     if at.is_none() {
@@ -253,18 +255,12 @@ pub(super) fn time(node: &Node, reader: &mut Reader<'_>) -> Option<Wall> {
     at
 }
 
-fn wait(node: &Node, reader: &mut Reader<'_>) -> Option<Action> {
+/// Reads the duration in a field, in milliseconds.
+pub(crate) fn duration(field: &str, node: &Node, reader: &mut Reader<'_>) -> Option<u64> {
     let help = || Some("for example `500ms`, `90s`, `15m` or `2h 30m`".to_owned());
     if let Yaml::Int(_) | Yaml::Float(_) = node.value {
-        reader.error(node.span, format!("`wait: {}` has no unit", node.to_json()), help());
+        reader.error(node.span, format!("`{field}: {}` has no unit", node.to_json()), help());
         return None;
     }
-    let text = reader.text(node)?;
-    match after_ms(&text) {
-        Ok(ms) => Some(Action::Wait { ms, text }),
-        Err(error) => {
-            reader.error(node.span, error, help());
-            None
-        }
-    }
+    after_ms(&reader.text(node)?).map_err(|error| reader.error(node.span, error, help())).ok()
 }

@@ -8,20 +8,15 @@ use cloudlysis_core::Wall;
 use cloudlysis_core::aggregate::{Input as AggregateInput, Record, Reply, RequestId};
 use cloudlysis_core::operator;
 use cloudlysis_core::operator::Reason;
-use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::program::contract::{Refusal, TIMER_MS_MAX};
-use cloudlysis_core::runner::Input as RunnerInput;
 use cloudlysis_core::runner::operate::Operation;
-use cloudlysis_core::saga::{self, SignalWithoutEffect, queries};
 use cloudlysis_core::schedule::recurring;
 use cloudlysis_core::store::{ReadTxn as _, Table};
 use cloudlysis_core::wire::context::Context;
-use cloudlysis_core::wire::envelope::{Command, Event, EventMessage, Occurrence, WorkflowEvent};
-use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_core::wire::envelope::{Command, Event, EventMessage};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name};
 use cloudlysis_core::wire::keys;
 use cloudlysis_core::wire::precondition::{Precondition, Versions};
-use cloudlysis_nats_core::jetstream::{Input as BrokerInput, Publish};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use thiserror::Error;
@@ -56,7 +51,7 @@ impl World {
         self.commands += 1;
         let request = RequestId(self.commands);
         self.callers.insert(request, caller);
-        self.aggregate.inbox.push_back(AggregateInput::Commanded { request, command });
+        self.cluster.aggregate.send(AggregateInput::Commanded { request, command });
     }
 
     /// Sends a command, and lets everything that it causes run to its end.
@@ -96,7 +91,7 @@ impl World {
             precondition,
         };
         self.submit(Caller::Test, command);
-        self.run_until(self.now_ns)?;
+        self.run_until(self.cluster.now_ns)?;
         self.reply.take().ok_or_else(|| NotDone::Unanswered { reason: "the aggregate is busy".to_owned() })
     }
 
@@ -108,7 +103,7 @@ impl World {
         payload: &Value,
     ) -> Result<(), NotDone> {
         let any_command =
-            self.app.aggregates.get(aggregate).and_then(|def| def.commands.keys().next()).cloned();
+            self.cluster.app.aggregates.get(aggregate).and_then(|def| def.commands.keys().next()).cloned();
         // No node reads the history of an aggregate without commands. Its events come from elsewhere, without versions.
         let version = if any_command.is_some() { self.version(aggregate, id) + 1 } else { 0 };
         let message = EventMessage {
@@ -122,8 +117,8 @@ impl World {
             context: Context::generate(self.next_id().as_str()),
         };
         let subject = message.route().subject().to_string();
-        self.publish(subject, message.context.headers(&message.tenant), message.encode());
-        self.run_until(self.now_ns)?;
+        self.cluster.publish(subject, message.context.headers(&message.tenant), message.encode());
+        self.run_until(self.cluster.now_ns)?;
         let Some(any_command) = any_command else { return Ok(()) };
         // The aggregate reads the event when it gets a command. This one has a condition that is never met.
         let never = Precondition { if_match: Some(Versions::OneOf(Vec::new())), if_none_match: None };
@@ -141,14 +136,9 @@ impl World {
     /// The version of an aggregate; zero if it has no events.
     fn version(&self, aggregate: &Name, id: &EntityId) -> u64 {
         let key = keys::aggregate(&self.tenant, aggregate, id);
-        let rows = self.aggregate.store.committed();
+        let rows = self.cluster.aggregate.store.committed();
         let row = rows.get(Table::Aggregate, &key).ok().flatten();
         row.and_then(|row| Record::decode(row).ok()).map_or(0, |record| record.version)
-    }
-
-    fn publish(&mut self, subject: String, headers: Headers, payload: Vec<u8>) {
-        let publish = Publish { subject, reply: None, headers: headers.into(), payload: payload.into() };
-        self.to_broker.push_back(BrokerInput::Published(publish));
     }
 
     /// Sends a signal to a saga instance, if it would have an effect.
@@ -158,46 +148,13 @@ impl World {
         signal: &Name,
         payload: &Value,
     ) -> Result<Answer, NotDone> {
-        let rows = self.runner.store.committed();
-        let refusal = |code: &str, message: String| Ok(Err(Refusal::new(code, message)));
-        let instance = queries::show(&rows, &self.tenant, saga, correlation).map_err(Stuck::from)?;
-        let Some(instance) = instance else {
-            return refusal("instance_not_found", format!("saga `{saga}` has no instance `{correlation}`"));
-        };
-        let current = self.app.sagas.get(saga);
-        let definition =
-            saga::definition_of(&rows, &instance, current, &self.app.natives).map_err(Stuck::from)?;
-        let reason = saga::check_signal(
-            &self.tenant,
-            &instance,
-            definition.as_deref(),
-            signal,
-            payload,
-            self.now().wall,
-            GAS_MAX_DEFAULT,
-        );
-        if let Some(reason) = reason {
-            let code = match reason {
-                SignalWithoutEffect::Finished { .. } => "already_finished",
-                SignalWithoutEffect::NoProgram { .. } => "unknown_signal",
-                SignalWithoutEffect::NoChange { .. } => "signal_without_effect",
-            };
-            return refusal(code, reason.to_string());
-        }
         let id = self.next_id();
-        let event = WorkflowEvent {
-            tenant: self.tenant.clone(),
-            saga: saga.clone(),
-            correlation: correlation.clone(),
-            context: Context::generate(id.as_str()),
-            id,
-            what: Occurrence::Signal { signal: signal.clone(), payload: payload.clone() },
-            timestamp: Some(self.now().wall.rfc3339()),
-        };
-        let subject = event.route().subject().to_string();
-        self.publish(subject, event.context.headers(&event.tenant), event.encode());
-        self.run_until(self.now_ns)?;
-        Ok(Ok(()))
+        let answer = self
+            .cluster
+            .signal((&self.tenant, saga, correlation), id, signal, payload)
+            .map_err(Stuck::from)?;
+        self.run_until(self.cluster.now_ns)?;
+        Ok(answer)
     }
 
     /// Fires one occurrence of a schedule, as an operator does.
@@ -206,9 +163,8 @@ impl World {
         let verb = recurring::Verb::Trigger { key: self.next_id(), reason };
         let operation =
             recurring::Operation { schedule: schedule.clone(), tenant: self.tenant.clone(), verb };
-        let operation = Box::new(Operation::Schedule(operation));
-        self.runner.inbox.push_back(RunnerInput::OperatorRequest { ticket: 0, operation });
-        self.run_until(self.now_ns)?;
+        self.cluster.operate(Operation::Schedule(operation));
+        self.run_until(self.cluster.now_ns)?;
         let answer = self.operated.take().map(|answered| answered.answer);
         let Some(Err(refusal)) = answer else { return Ok(Ok(())) };
         let code = match refusal {
@@ -225,13 +181,13 @@ impl World {
 
     /// Changes how services answer, and answers the calls in flight.
     pub(crate) fn answer(&mut self, answers: &BTreeMap<Name, Answers>) -> Result<(), NotDone> {
-        self.calls.answer(self.now_ns, answers);
-        Ok(self.run_until(self.now_ns)?)
+        self.calls.answer(self.cluster.now_ns, answers);
+        Ok(self.run_until(self.cluster.now_ns)?)
     }
 
     /// Lets time pass.
     pub(crate) fn wait(&mut self, ms: u64) -> Result<(), NotDone> {
-        Ok(self.run_until(self.now_ns.saturating_add(ms.saturating_mul(MS)))?)
+        Ok(self.run_until(self.cluster.now_ns.saturating_add(ms.saturating_mul(MS)))?)
     }
 
     /// Lets time pass until it is `at`.

@@ -50,7 +50,7 @@ pub(super) struct Calls {
     /// The requests that were first sent in this step.
     pub(super) sent: Vec<Sent>,
     /// The calls without an answer, with their effects.
-    in_flight: BTreeMap<Token, Name>,
+    pub(super) in_flight: BTreeMap<Token, Name>,
     /// The calls that end, by time.
     ending: BTreeMap<(u64, Token), Outcome<Answered, NotSent>>,
 }
@@ -145,7 +145,7 @@ impl Calls {
 impl World {
     /// Whether time has to pass until services have answered: a call ends later, or an effect is called again.
     pub(super) fn waits_for_calls(&self) -> bool {
-        let effects = self.runner.machine().effects();
+        let effects = self.cluster.runner.machine().effects();
         if !self.calls.ending.is_empty() {
             return true;
         }
@@ -153,7 +153,7 @@ impl World {
             return false;
         }
         let open = EffectFilter { tenant: Some(self.tenant.clone()), effect: None, stage: Some(Stage::Open) };
-        let page = queries::list(&self.runner.store.committed(), &open, b"", OPEN_MAX);
+        let page = queries::list(&self.cluster.runner.store.committed(), &open, b"", OPEN_MAX);
         page.is_ok_and(|page| {
             page.effects.iter().any(|ListedEffect { row, .. }| {
                 row.phase == Phase::Open && self.calls.is_awaited(&row.effect, row.attempts)

@@ -75,7 +75,7 @@ impl World {
 
     fn log(&self) -> Vec<cloudlysis_nats_core::jetstream::StoredMessage> {
         let stream = PlatformStream::AggregateEvents.name();
-        self.broker.log(stream, self.seen.events + 1).unwrap_or_default()
+        self.cluster.broker.log(stream, self.seen.events + 1).unwrap_or_default()
     }
 
     /// What a section is compared with. `keys` are the written keys of a section that is an object.
@@ -155,19 +155,19 @@ impl World {
     }
 
     fn row(&self, view: &Name, id: &EntityId) -> Result<Value, Halt> {
-        let row = query::get(&self.projection.store.committed(), &self.tenant, view, id)?;
+        let row = query::get(&self.cluster.projection.store.committed(), &self.tenant, view, id)?;
         Ok(row.map_or(Value::Null, |row| row.value))
     }
 
     fn instance(&self, saga: &Name, id: &EntityId) -> Result<Value, Halt> {
-        let found = saga::queries::show(&self.runner.store.committed(), &self.tenant, saga, id)?;
+        let found = saga::queries::show(&self.cluster.runner.store.committed(), &self.tenant, saga, id)?;
         let show = |found: Instance| json!({ "status": found.status.as_str(), "state": found.state });
         Ok(found.map_or(Value::Null, show))
     }
 
     fn state(&self, aggregate: &Name, id: &EntityId) -> Result<Value, Halt> {
         let key = keys::aggregate(&self.tenant, aggregate, id);
-        let rows = self.aggregate.store.committed();
+        let rows = self.cluster.aggregate.store.committed();
         let record = rows.get(Table::Aggregate, &key)?.map(Record::decode).transpose()?;
         Ok(record.filter(|record| record.version > 0).map_or(Value::Null, |record| record.state))
     }
@@ -175,7 +175,7 @@ impl World {
     /// The names of the pending timers, in order of time.
     fn timers(&self) -> Result<Value, Stuck> {
         let mut pending = Vec::new();
-        try_scan(&self.runner.store.committed(), Table::Saga, b"", &mut |key, row| {
+        try_scan(&self.cluster.runner.store.committed(), Table::Saga, b"", &mut |key, row| {
             if keys::parse_saga(key).is_some_and(|(tenant, _, _)| tenant == self.tenant) {
                 let timers = Instance::decode(row)?.timers;
                 pending.extend(timers.into_iter().map(|timer| (timer.due, timer.name)));
@@ -236,9 +236,11 @@ impl World {
     /// The causes of the keys that are blocked since this step, with the places of the keys.
     fn new_dead_letters(&self) -> Vec<((&'static str, String), String)> {
         let (projection, runner) =
-            (self.projection.machine().dead_letters(), self.runner.machine().dead_letters());
-        let nodes =
-            [("projection", projection, &self.projection.store), ("runner", runner, &self.runner.store)];
+            (self.cluster.projection.machine().dead_letters(), self.cluster.runner.machine().dead_letters());
+        let nodes = [
+            ("projection", projection, &self.cluster.projection.store),
+            ("runner", runner, &self.cluster.runner.store),
+        ];
         let mut found = Vec::new();
         for (node, _, store) in
             nodes.into_iter().filter(|(_, dead_letters, _)| dead_letters.message_count() > 0)
@@ -259,12 +261,12 @@ impl World {
 
     /// Effects that need manual action since this step, with the reason.
     fn new_manual_action(&self) -> Vec<(CommandId, Name, String)> {
-        if self.runner.machine().effects().durable().parked == 0 {
+        if self.cluster.runner.machine().effects().durable().parked == 0 {
             return Vec::new();
         }
         let stage = Some(Stage::NeedsAttention);
         let which = EffectFilter { tenant: Some(self.tenant.clone()), effect: None, stage };
-        let page = effect::queries::list(&self.runner.store.committed(), &which, b"", TROUBLES_MAX);
+        let page = effect::queries::list(&self.cluster.runner.store.committed(), &which, b"", TROUBLES_MAX);
         let effects = page.map(|page| page.effects).unwrap_or_default().into_iter();
         let effects = effects.filter(|listed| !self.seen.manual_action.contains(&listed.command_id));
         effects

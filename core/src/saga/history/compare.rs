@@ -1,0 +1,255 @@
+//! Compares a history with what a definition would have decided.
+//!
+//! The saga machine of production receives the recorded messages at the recorded times, on a store in memory. The entries
+//! that it writes are compared with the recorded ones.
+//!
+//! The comparison ends when other steps or timers are requested, or the status differs: from there on, other messages would
+//! have come. It also ends where an operator discarded a dead letter. Events that the recorded definition did not correlate
+//! are not in a history.
+
+use super::{Decided, Entry, Received, SagaHistory};
+use crate::Halt;
+use crate::cx::Cx;
+use crate::faults::InjectedFaults;
+use crate::manifest::{SagaDef, Trigger};
+use crate::marks::MarkCounts;
+use crate::operator::Reason;
+use crate::program::{GAS_MAX_DEFAULT, Natives};
+use crate::runner::correlate::correlated;
+use crate::saga::{
+    ByOperator, CompensationStep, Dispatch, Happened, Instance, Operation, Reacted, SagaConfig, Sagas,
+    Status, TimerFired, Verb, WorkEnded, WorkState, queries,
+};
+use crate::store::memory::MemoryStore;
+use crate::store::{Store as _, Table, Txn as _, Write, WriteBatch};
+use crate::time::{Mono, Now, Wall};
+use crate::wire::context::Context;
+use crate::wire::envelope::SagaRef;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::sync::Arc;
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The number of entries that were compared.
+    pub compared: usize,
+    pub differences: Vec<Difference>,
+}
+
+/// An entry for which the definition decides something else.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Difference {
+    /// The position in the history, from 0.
+    pub entry: usize,
+    /// What the instance received: `charge.failed`.
+    pub received: String,
+    pub recorded: Decided,
+    /// `None` if the message would not be applied.
+    pub instead: Option<Decided>,
+    /// Why a program would fail.
+    pub error: Option<String>,
+}
+
+/// Compares a history with a definition of its saga.
+///
+/// # Errors
+/// When the machine breaks one of its invariants.
+pub fn compare(
+    history: &SagaHistory,
+    definition: &Arc<SagaDef>,
+    natives: &Natives,
+) -> Result<Comparison, Halt> {
+    let config = SagaConfig {
+        definitions: [(history.saga.clone(), Arc::clone(definition))].into(),
+        natives: natives.clone(),
+        dispatch: Dispatch::Commit,
+        gas_max: GAS_MAX_DEFAULT,
+        faults: InjectedFaults::NONE,
+    };
+    let mut store = MemoryStore::default();
+    let mut txn = store.begin()?;
+    let mut rerun = Rerun { history, definition, sagas: Sagas::recover(config, &txn)? };
+    let mut comparison = Comparison::default();
+    for (nth, entry) in history.entries.iter().enumerate() {
+        let (mut writes, mut marks) = (WriteBatch::default(), MarkCounts::default());
+        let (mut follow_ups, mut effects) = (Vec::new(), Vec::new());
+        let cx = &mut Cx::new(&txn, &mut writes, &mut marks, &mut follow_ups, &mut effects);
+        let now = Now { mono: Mono::ZERO, wall: entry.at };
+        let reacted = match &entry.received {
+            Received::Discard => break,
+            Received::Message { trigger, event } => rerun.receive(now, nth, trigger, event, cx)?,
+            Received::NextCompensation => Some(rerun.continue_compensation(now, cx)?),
+            Received::Operator { verb, reason } => {
+                if !rerun.operate(now, verb, reason.as_deref(), cx)? {
+                    comparison.compared += 1;
+                    continue;
+                }
+                None
+            }
+        };
+        txn.apply(&writes)?;
+        comparison.compared += 1;
+        let instead = written_entry(&writes)?.map(|entry| entry.decided);
+        if instead.as_ref() == Some(&entry.decided) {
+            continue;
+        }
+        let goes_on = instead.as_ref().is_some_and(|instead| instead.has_same_steps(&entry.decided));
+        let (received, recorded) = (entry.received.to_string(), entry.decided.clone());
+        comparison.differences.push(Difference {
+            entry: nth,
+            received,
+            recorded,
+            instead,
+            error: reacted.and_then(error),
+        });
+        if !goes_on {
+            break;
+        }
+    }
+    Ok(comparison)
+}
+
+fn written_entry(writes: &WriteBatch) -> Result<Option<Entry<'static>>, Halt> {
+    let row = writes.iter().find_map(|write| match write {
+        Write::Put { table: Table::SagaHistory, value, .. } => Some(value),
+        Write::Put { .. } | Write::Delete { .. } => None,
+    });
+    row.map(Entry::decode).transpose()
+}
+
+fn error(reacted: Reacted) -> Option<String> {
+    match reacted {
+        Reacted::Poisoned(cause) => Some(cause.detail),
+        Reacted::Applied(requests) => Some(requests.next?.cause?.detail),
+        Reacted::Held | Reacted::Overflowed(_) => None,
+    }
+}
+
+impl Decided {
+    /// Whether only payloads and targets differ.
+    fn has_same_steps(&self, other: &Self) -> bool {
+        let steps = |decided: &Self| -> Vec<_> {
+            decided.work.iter().map(|step| (step.work.name.clone(), step.work.item.clone())).collect()
+        };
+        self.status == other.status && self.timers == other.timers && steps(self) == steps(other)
+    }
+}
+
+/// An instance that receives its recorded messages again.
+struct Rerun<'a> {
+    history: &'a SagaHistory,
+    definition: &'a SagaDef,
+    sagas: Sagas,
+}
+
+impl Rerun<'_> {
+    fn instance(&self, cx: &Cx<'_, (), ()>) -> Result<Option<Instance>, Halt> {
+        queries::show(cx.txn(), &self.history.tenant_id, &self.history.saga, &self.history.correlation)
+    }
+
+    /// Applies a message; `None` if it would not reach the instance.
+    fn receive(
+        &mut self,
+        now: Now,
+        nth: usize,
+        trigger: &Trigger,
+        event: &Value,
+        cx: &mut Cx<'_, (), ()>,
+    ) -> Result<Option<Reacted>, Halt> {
+        let history = self.history;
+        let (tenant, saga, correlation) =
+            (history.tenant_id.clone(), history.saga.clone(), history.correlation.clone());
+        let reacted = match trigger {
+            Trigger::Event { .. } => {
+                let Some(message) = history.entries[nth].received.event_message(&tenant) else {
+                    return Ok(None);
+                };
+                match correlated(self.definition, &message, 0, nth as u64 + 1, GAS_MAX_DEFAULT) {
+                    Ok(Some(happened)) if happened.correlation == correlation => {
+                        self.sagas.on_event(now, &happened, cx)
+                    }
+                    Ok(_) => return Ok(None),
+                    Err(cause) => Ok(Reacted::Poisoned(cause)),
+                }
+            }
+            Trigger::Signal { .. } | Trigger::Schedule { .. } => {
+                let starting = &self.definition.starts_on_schedules;
+                let happened = Happened {
+                    tenant,
+                    saga,
+                    correlation,
+                    cause: format!("entry/{nth}"),
+                    at: event["timestamp"].as_str().and_then(Wall::of_rfc3339),
+                    stream_seq: None,
+                    trigger: trigger.clone(),
+                    starts: matches!(trigger, Trigger::Schedule { schedule } if starting.contains(schedule)),
+                    event: event.clone(),
+                    context: Context::generate("history"),
+                };
+                self.sagas.on_event(now, &happened, cx)
+            }
+            Trigger::Work { work: name, outcome } => {
+                let works = self.instance(cx)?.into_iter().flat_map(|instance| instance.works);
+                let awaited = works.filter(|work| work.name == *name && work.state == WorkState::InFlight);
+                // After a restart the recorded ids are others. Then the item tells steps with one name apart.
+                let best = awaited.min_by_key(|work| {
+                    (event["command_id"] != work.id.as_str(), work.item.as_ref() != Some(&event["item"]))
+                });
+                let Some(work) = best else { return Ok(None) };
+                let ended = WorkEnded {
+                    tenant,
+                    saga: SagaRef { saga, correlation, work: work.name },
+                    work_id: work.id,
+                    outcome: *outcome,
+                    in_doubt: event["in_doubt"] == true,
+                    payload: event["payload"].clone(),
+                    // A refused compensation is in a history only if an operator replayed it.
+                    by_operator: Some(ByOperator::Replayed),
+                };
+                self.sagas.on_work_ended(now, &ended, cx)
+            }
+            Trigger::Timer { timer } => {
+                let mut timers = self.instance(cx)?.into_iter().flat_map(|instance| instance.timers);
+                let Some(timer) = timers.find(|pending| pending.name == *timer) else { return Ok(None) };
+                let (due_at, id, timer) = (timer.due.rfc3339(), timer.id, timer.name);
+                self.sagas.on_timer_fired(
+                    now,
+                    &TimerFired { tenant, saga, correlation, timer, id, due_at, dropped: false },
+                    cx,
+                )
+            }
+        };
+        reacted.map(Some)
+    }
+
+    fn continue_compensation(&mut self, now: Now, cx: &mut Cx<'_, (), ()>) -> Result<Reacted, Halt> {
+        let SagaHistory { tenant_id, saga, correlation, .. } = self.history;
+        let (tenant, saga, correlation) = (tenant_id.clone(), saga.clone(), correlation.clone());
+        let step = CompensationStep { tenant, saga, correlation, nth: 0, work: None, by_operator: None };
+        self.sagas.on_compensation_step(now, &step, cx)
+    }
+
+    /// Repeats the command of an operator. Returns `false` for those that decide nothing, such as a pause.
+    fn operate(
+        &mut self,
+        now: Now,
+        verb: &str,
+        reason: Option<&str>,
+        cx: &mut Cx<'_, (), ()>,
+    ) -> Result<bool, Halt> {
+        let is_compensating = self.instance(cx)?.is_some_and(|instance| instance.status != Status::Running);
+        let verb = match (verb, reason.and_then(|reason| Reason::parse(reason).ok())) {
+            ("cancel", Some(reason)) if !is_compensating => Verb::Cancel { reason },
+            ("kill", Some(reason)) => Verb::Kill { reason },
+            _ => return Ok(false),
+        };
+        let SagaHistory { tenant_id, saga, correlation, .. } = self.history;
+        let operation = Operation {
+            tenant: tenant_id.clone(),
+            saga: saga.clone(),
+            correlation: correlation.clone(),
+            verb,
+        };
+        self.sagas.operate(now, &operation, cx).map(|_| true)
+    }
+}

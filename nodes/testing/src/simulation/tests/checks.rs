@@ -1,0 +1,96 @@
+//! Each built-in check finds a mistake in a manifest, or an injected fault in the platform.
+
+use super::{Example, explore, passes};
+use crate::simulation::{Profile, Simulation, Story};
+use cloudlysis_core::{InjectedFault, InjectedFaults};
+
+const SAGA: &str = "sagas/checkout.yaml";
+const SIMULATION: &str = "simulation/orders.yaml";
+
+/// The shop with clients and services, but without rules.
+fn shop() -> Example {
+    let mut shop = Example::named("shop");
+    let text = &mut shop.simulations[0].text;
+    text.truncate(text.find("values:").expect("rules"));
+    shop
+}
+
+#[test]
+fn mistakes_are_found_without_any_rule() {
+    let booking = Example::named("booking");
+    let mistakes = [
+        shop().with(SAGA, "  sell.accepted: { complete: true }\n", ""),
+        shop().with(SAGA, "parcel.failed:", "signal.unused:"),
+        shop().with(SAGA, "      charge: null\n", ""),
+        shop().with(
+            SAGA,
+            "order.order_cancelled: event.aggregate_id",
+            "order.order_cancelled: event.version",
+        ),
+        shop().with(SAGA, "name: sell, payload: { order: = state.order }", "name: sell"),
+        shop().with("effects/charge_card.yaml", "[402, 422]", "[402, 409, 422]"),
+        shop().with("effects/refund_card.yaml", "command.payload.cents", "command.payload.amount"),
+        shop().with("projections/stock_level.yaml", "view.sold +", "view.gone +"),
+        shop().with(SIMULATION, "  ship_parcel:\n", "  ship_parcel:\n    keys: ignored\n"),
+        shop().with(SIMULATION, "  charge_card:\n", "  charge_card:\n    keys: 10m\n"),
+        shop().with(SIMULATION, "payload: { qty: 5 }", "payload: { qty: 0 }"),
+        shop().with(SIMULATION, "qty * 450", "sku * 450"),
+        shop().with(SIMULATION, "request.card", "request.number"),
+        shop().with(SIMULATION, "services:", "always: order.total > 0\nservices:"),
+        booking.with(
+            "schedules/nightly.yaml",
+            "id: = timestamp(occurrence.due_at)",
+            "id: = timestamp(occurrence.schedule)",
+        ),
+    ];
+    let found = mistakes.map(|example| Story { lines: Vec::new(), ..example.failure().story }.to_string());
+    insta::assert_snapshot!("built_in", found.join("\n"));
+}
+
+#[test]
+fn allow_switches_a_check_off() {
+    let example = shop()
+        .with(SAGA, "  sell.accepted: { complete: true }\n", "")
+        .with(SAGA, "  charge:\n    work:", "  receipt:\n    work:")
+        .with(SIMULATION, "  ship_parcel:\n", "  ship_parcel:\n    keys: ignored\n");
+    let all = ["waiting: [checkout]", "not_undone: [charge_card]", "repeated: [ship_parcel]"];
+    let allowing = |entries: &[&str]| {
+        example.clone().with(
+            SIMULATION,
+            "services:",
+            &format!("allow: {{ {} }}\nservices:", entries.join(", ")),
+        )
+    };
+    passes(&allowing(&all).simulation(), 50, Profile::Contract);
+    for missing in all {
+        let others: Vec<_> = all.into_iter().filter(|entry| *entry != missing).collect();
+        assert!(allowing(&others).failure().story.to_string().contains(missing), "{missing}");
+    }
+}
+
+#[test]
+fn injected_faults_of_the_platform_are_found() {
+    for (fault, profile, title) in [
+        (
+            InjectedFault::EffectRetryAtMostOnce,
+            Profile::Contract,
+            "an at-most-once effect is carried out twice",
+        ),
+        (InjectedFault::EffectKeyPerAttempt, Profile::Contract, "a call is not in the ledger"),
+        (InjectedFault::SagaCompensateForwards, Profile::Contract, "steps are undone in the wrong order"),
+        (InjectedFault::OutboxDeleteOnUnknown, Profile::Contract, "accepted work does not finish"),
+        (InjectedFault::AggregateTrustSequence, Profile::Disaster, "a node does not notice lost events"),
+    ] {
+        let simulation = Simulation { injected: InjectedFaults::planted(fault), ..shop().simulation() };
+        let violation =
+            explore(&simulation, 500, profile).failure.and_then(|failure| failure.story.violation);
+        assert_eq!(violation.map(|violation| violation.title).as_deref(), Some(title), "{fault:?}");
+    }
+}
+
+#[test]
+fn a_world_ends_although_a_saga_sets_its_timer_again_and_again() {
+    let again = "  sell.accepted: { timers: [{ name: again, after: 24h }] }\n  again.fired: { timers: [{ name: again, after: 24h }] }\n";
+    let example = shop().with(SAGA, "  sell.accepted: { complete: true }\n", again);
+    assert!(passes(&example.simulation(), 3, Profile::None).totals.simulated_ms > 100 * 86_400_000);
+}

@@ -1,0 +1,93 @@
+//! Histories of instances: recorded in worlds with faults, compared with changed sagas, and run again with faults.
+
+use super::{Example, explore, passes};
+use crate::simulation::{Profile, describe_difference, describe_history};
+use cloudlysis_core::saga::history::{self, Comparison, ENTRIES_MAX, SagaHistory};
+
+const SAGA: &str = "sagas/checkout.yaml";
+
+fn recorded(example: &Example, worlds: u64) -> Vec<SagaHistory> {
+    let simulation = example.simulation();
+    (0..worlds).flat_map(|seed| simulation.histories(seed, Profile::Contract).expect("a world")).collect()
+}
+
+fn compare(histories: &[SagaHistory], example: &Example) -> Vec<Comparison> {
+    let app = example.app();
+    histories
+        .iter()
+        .map(|one| history::compare(one, &app.sagas[&one.saga], &app.natives).expect("compared"))
+        .collect()
+}
+
+#[test]
+fn the_same_manifests_decide_as_recorded_whatever_the_faults_were() {
+    for name in ["shop", "bank", "booking", "beacon"] {
+        let example = Example::named(name);
+        let json = serde_json::to_string(&recorded(&example, 20)).expect("JSON");
+        let histories: Vec<SagaHistory> = serde_json::from_str(&json).expect("histories");
+        assert!(histories.len() >= 20, "{name}");
+        for (history, comparison) in histories.iter().zip(compare(&histories, &example)) {
+            assert!(
+                history.complete
+                    && history.entries.last().is_some_and(|entry| entry.decided.status != "running"),
+                "{history:?}"
+            );
+            assert_eq!(comparison, Comparison { compared: history.entries.len(), differences: Vec::new() });
+        }
+    }
+}
+
+#[test]
+fn a_changed_saga_decides_differently() {
+    let shop = || Example::named("shop");
+    let histories = recorded(&shop(), 20);
+    let changes = [
+        shop().planted("forget-refund"),
+        shop().with(SAGA, "cents: = state.cents, card", "cents: = state.cents + 1, card"),
+        shop().with(SAGA, "charge: = event.payload.id", "charge: = event.payload.reference"),
+        shop().with(SAGA, "order.order_cancelled: event.aggregate_id", "order.order_cancelled: 'null'"),
+    ];
+    let first_differences = changes.map(|changed| {
+        let mut all = compare(&histories, &changed).into_iter().flat_map(|comparison| comparison.differences);
+        describe_difference(&all.next().expect("a difference")).join("\n")
+    });
+    insta::assert_snapshot!("differences", first_differences.join("\n"));
+}
+
+#[test]
+fn faults_find_a_mistake_that_the_recorded_instance_did_not_meet() {
+    for (name, mistake) in [("shop", "forget-refund"), ("booking", "")] {
+        let example = Example::named(name);
+        let is_completed =
+            |history: &SagaHistory| history.entries.iter().any(|entry| entry.decided.status == "completed");
+        let history = recorded(&example, 5).into_iter().find(is_completed).expect("a completed instance");
+        insta::assert_snapshot!(
+            name,
+            describe_history(&history, &example.app().sagas[&history.saga], &example.manifests)
+        );
+        let simulation = example.simulation().of_history(&history).expect("a simulation");
+        assert!(simulation.histories(1, Profile::None).expect("a world").iter().any(is_completed), "{name}");
+        passes(&simulation, 50, Profile::Contract);
+        if !mistake.is_empty() {
+            let wrong = example.planted(mistake).simulation().of_history(&history).expect("a simulation");
+            let story = explore(&wrong, 500, Profile::Contract).failure.expect("a failure").story.to_string();
+            assert!(story.contains("effect charge_card is carried out and never undone"), "{story}");
+        }
+    }
+}
+
+#[test]
+fn a_history_that_reaches_its_limit_says_so() {
+    let timer = "timers: [{ name: again, after: 1s }]";
+    let example = Example::named("bank")
+        .with(
+            "sagas/transfer.yaml",
+            "    complete: true\n",
+            &format!("    {timer}\n  again.fired: {{ {timer} }}\n"),
+        )
+        .with("simulation/transfers.yaml", "times: 6", "times: 1")
+        .with("simulation/transfers.yaml", "from: = from, to: = to", "from: a, to: b")
+        .with("simulation/transfers.yaml", "values:", "limits: { timers: 1100 }\nvalues:");
+    let history = recorded(&example, 1).remove(0);
+    assert_eq!((history.complete, history.entries.len()), (false, usize::from(ENTRIES_MAX)));
+}
