@@ -13,7 +13,7 @@ use cloudlysis_core::Wall;
 use cloudlysis_core::backoff::full_jitter_ms;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -92,6 +92,8 @@ struct History {
     connects: AtomicU64,
     /// When the state changed last, in milliseconds since 1970.
     since_ms: AtomicU64,
+    /// This process stops the broker itself.
+    expects_loss: AtomicBool,
 }
 
 /// Updates the state and the statistics when the connection is established or lost.
@@ -148,7 +150,11 @@ impl Connection {
             (None, _) => {}
         }
         let (state, connected) = watch::channel(false);
-        let history = History { connects: AtomicU64::new(0), since_ms: AtomicU64::new(wall_ms()) };
+        let history = History {
+            connects: AtomicU64::new(0),
+            since_ms: AtomicU64::new(wall_ms()),
+            expects_loss: AtomicBool::new(false),
+        };
         let (refuse, refused) = watch::channel(false);
         let recorder =
             Recorder { state, refused: refuse, advice: advice.clone(), history: Arc::new(history) };
@@ -225,6 +231,11 @@ impl Connection {
         self.connected.clone()
     }
 
+    /// The broker is about to be stopped, so the loss of the connection is not logged.
+    pub fn expect_loss(&self) {
+        self.history.expects_loss.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) const fn client(&self) -> &async_nats::Client {
         &self.client
     }
@@ -239,7 +250,9 @@ fn on_event(event: &async_nats::Event, recorder: &Recorder, broker: &Address) {
             recorder.set(true);
         }
         async_nats::Event::Disconnected => {
-            tracing::warn!(%broker, "the connection to the broker was lost");
+            if !recorder.history.expects_loss.load(Ordering::Relaxed) {
+                tracing::warn!(%broker, "the connection to the broker was lost");
+            }
             recorder.set(false);
         }
         // We closed it ourselves: async-nats never stops reconnecting.

@@ -1,4 +1,7 @@
-//! The answer to an inspection: facts about the stream, its consumers and its losses.
+//! What the broker reports about a stream and its durable consumers. These are plain data; `bind` and `audit` decide.
+//!
+//! A checkpointed consumer requests these facts before it reads, and then regularly: this is an inspection. It compares them
+//! with its checkpoint to find a stream that has lost messages, or another partition that reads the same tenants.
 
 use super::ObservedMessage;
 use crate::erasure::losses::{Extent, Losses};

@@ -125,6 +125,7 @@ impl Sagas {
             instance.works.iter().filter(|work| work.handed_over && work.state == WorkState::InFlight);
         let effects = in_flight.map(|work| work.id.clone()).collect();
         let asked = Requests { timers, finished: transition.finished(&instance), ..Requests::default() };
+        instance.truncate_history();
         self.write(now, &transition, PriorState::Running, instance, None, cx)?;
         Ok(Some(FinishedBeforeLoss { asked, effects }))
     }

@@ -6,6 +6,8 @@ use super::sagas::{Key, Sagas};
 use cloudlysis_core::saga::history::{self, Comparison, SagaHistory};
 use cloudlysis_core::saga::{self, queries};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// What a migration to the current definition would mean.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -17,6 +19,8 @@ pub struct MigrationPreview {
     /// All transitions of the instance were recorded and compared.
     pub complete: bool,
     pub comparison: Comparison,
+    /// The fields of the stored state that the current definition would have set differently. A migration keeps the state.
+    pub different_state: Vec<String>,
 }
 
 impl Sagas {
@@ -49,7 +53,7 @@ impl Sagas {
             None => Some("the instance has finished".to_owned()),
         };
         let (changes, is_recorded, entries) =
-            (instance.definition != current.hash, recorded.complete, recorded.entries.len());
+            (instance.definition != current.hash, !recorded.truncated, recorded.entries.len());
         let natives = self.application.borrow().app.natives.clone();
         // It runs up to a thousand programs.
         let comparison =
@@ -58,11 +62,30 @@ impl Sagas {
             .map_err(|error| error.to_string())
             .and_then(|result| result.map_err(|halt| halt.to_string()));
         let comparison = comparison.map_err(|detail| Fault::new(Kind::Refused, "not_comparable", detail))?;
+        let different_state = comparison
+            .state
+            .as_ref()
+            .map(|state| different_fields(&instance.state, state))
+            .unwrap_or_default();
         Ok(MigrationPreview {
+            different_state,
             changes,
             obstacle,
             complete: is_recorded && comparison.compared == entries,
             comparison,
         })
     }
+}
+
+/// The paths at which two states differ, such as `state.phase`.
+fn different_fields(stored: &Value, expected: &Value) -> Vec<String> {
+    let (Value::Object(stored), Value::Object(expected)) = (stored, expected) else {
+        return Vec::from_iter((stored != expected).then(|| "state".to_owned()));
+    };
+    let names: BTreeSet<&String> = stored.keys().chain(expected.keys()).collect();
+    names
+        .into_iter()
+        .filter(|name| stored.get(*name) != expected.get(*name))
+        .map(|name| format!("state.{name}"))
+        .collect()
 }

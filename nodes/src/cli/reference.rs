@@ -70,7 +70,7 @@ const JSON: [(&str, &str); 44] = [
     ("query", "on each line `id`, `row`, `seq`; for one row also `version` of its aggregate"),
     (
         "saga export",
-        "on each line `saga`, `correlation`, `tenant_id`, `complete`, `entries`; also without `--json`",
+        "on each line `saga`, `correlation`, `tenant_id`, `truncated`, `blocked`, `entries`; also without `--json`",
     ),
     ("saga ls", "on each line `saga`, `correlation`, `tenant_id`, `status`, `paused`, `quarantined`"),
     (
@@ -80,7 +80,7 @@ const JSON: [(&str, &str); 44] = [
     ("saga restart", "`status`, `paused`, `changed`, `asks`"),
     (
         "saga pause, resume, cancel, kill, migrate",
-        "`status`, `paused`, `changed`, `released`; `kill` also `still_open`; `migrate --dry-run`: `changes`, `obstacle`, `complete`, `comparison`",
+        "`status`, `paused`, `changed`, `released`; `kill` also `still_open`; `migrate --dry-run`: `changes`, `obstacle`, `complete`, `comparison`, `different_state`",
     ),
     ("saga show", "the instance with its state; also without `--json`"),
     ("saga signal", "`signal_id`, `stream_seq`, `duplicate`; also without `--json`"),
@@ -97,7 +97,7 @@ const JSON: [(&str, &str); 44] = [
     ("serve … --dump-config", "`node`, `settings` (each with `name`, `value`, `origin`)"),
     (
         "simulate",
-        "`ok`, `simulations` (each with `simulation`, `worlds`, `simulated_ms`, `requests`, `faults`, `gaps`, `failure`, `story`), `coverage`; for a comparison `ok`, `instances`, `incomplete`, `changed`; or `ok` and `faults`",
+        "`ok`, `simulations` (each with `simulation`, `worlds`, `simulated_ms`, `requests`, `faults`, `gaps`, `failure`, `story`), `coverage`; for a comparison `ok`, `instances`, `incomplete`, `blocked`, `changed`; or `ok` and `faults`",
     ),
     (
         "tenant erase",

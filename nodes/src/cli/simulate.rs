@@ -29,7 +29,7 @@ pub struct SimulateArguments {
     /// Which faults happen; by default `contract`, and with --from none.
     #[arg(long, value_enum, value_name = "PROFILE")]
     pub faults: Option<FaultProfile>,
-    /// Begin no further world after this time, such as `5m`. It is divided among the simulations.
+    /// Begin no further world after this time, such as `5m`; also not to reduce a failure. It is divided among the simulations.
     #[arg(long = "time-limit", value_name = "DURATION", value_parser = after_ms)]
     pub time_limit_ms: Option<u64>,
     /// Plant one of the `mistakes` of a simulation, to see how it is found. No file is changed.

@@ -187,6 +187,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
     server::finish(edge_server).await;
     services.stop().await;
     if let Some(running) = embedded {
+        connection.expect_loss();
         embedded::stop(running).await?;
     }
     stopped.done()

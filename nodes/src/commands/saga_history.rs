@@ -58,28 +58,41 @@ pub(super) async fn preview_migration(
 ) -> Result<(), CommandError> {
     let preview: Answer<MigrationPreview> =
         get(node, &[path(instance), vec!["migration"]].concat(), &()).await?;
-    preview.print(node, |MigrationPreview { changes, obstacle, complete, comparison }| {
-        let verdict = match (obstacle, changes) {
-            (Some(_), _) => "cannot be migrated",
-            (None, true) => "can be migrated",
-            (None, false) => "already uses the current manifest",
-        };
-        let mut lines = vec![format!("{} {} {verdict}", instance.saga, instance.correlation)];
-        lines.push(match (comparison.differences.is_empty(), complete) {
-            (true, true) => "the current manifest would have decided the same so far".to_owned(),
-            (true, false) => format!(
-                "only {} entries of its history could be compared; they do not differ",
-                comparison.compared
-            ),
-            (false, _) => {
-                "the current manifest would have decided differently (- was decided, + would be):".to_owned()
+    preview.print(
+        node,
+        |MigrationPreview { changes, obstacle, complete, comparison, different_state }| {
+            let verdict = match (obstacle, changes) {
+                (Some(_), _) => "cannot be migrated",
+                (None, true) => "can be migrated",
+                (None, false) => "already uses the current manifest",
+            };
+            let mut lines = vec![format!("{} {} {verdict}", instance.saga, instance.correlation)];
+            lines.push(match (comparison.differences.is_empty(), complete) {
+                (true, true) => "the current manifest would have decided the same so far".to_owned(),
+                (true, false) => format!(
+                    "only {} entries of its history could be compared; they do not differ",
+                    comparison.compared
+                ),
+                (false, _) => {
+                    "the current manifest would have decided differently (- was decided, + would be):"
+                        .to_owned()
+                }
+            });
+            lines.extend(
+                comparison.differences.iter().flat_map(describe_difference).map(|line| format!("  {line}")),
+            );
+            if !different_state.is_empty() {
+                lines.push(format!(
+                    "warning: the current manifest expects other values in {}",
+                    different_state.join(", ")
+                ));
+                lines.push(
+                    "  A migration keeps the stored state, so a program that reads them may fail.".to_owned(),
+                );
             }
-        });
-        lines.extend(
-            comparison.differences.iter().flat_map(describe_difference).map(|line| format!("  {line}")),
-        );
-        lines.join("\n")
-    })?;
+            lines.join("\n")
+        },
+    )?;
     preview
         .read()?
         .obstacle

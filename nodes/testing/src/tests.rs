@@ -209,6 +209,7 @@ fn unexpected_refusals_and_dead_letters_fail_a_test() {
         [
             "command parcel.send p: refused: sent: it was sent",
             "refusal: { code: sent } -> null",
+            "command parcel.send p: effect collect has no answer: `effects` or `answer` gives one",
             "dead_letters: 2 -> 1"
         ]
     );

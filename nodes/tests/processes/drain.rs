@@ -128,3 +128,12 @@ pub(crate) async fn a_drain_ends_at_its_deadline_and_reports_open_work(world: Wo
     node.restart().await;
     shop.order_becomes("acme", "o-1", "shipped").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dev_does_not_warn_when_it_stops_its_own_broker() {
+    let world = World::without_broker().await;
+    let mut node = world.dev("data").await;
+    node.terminate();
+    assert!(node.exit(SOON).await.success());
+    assert!(!node.log().contains("the connection to the broker was lost"), "{}", node.log());
+}

@@ -132,6 +132,11 @@ pub(crate) async fn a_running_instance_is_migrated_on_request(world: World) {
         "card: = state.card }",
         "card: = state.card, currency: EUR }",
     );
+    replace(
+        &folder.join("sagas/checkout.yaml"),
+        "      charge: null\n",
+        "      charge: null\n      gift: false\n",
+    );
     assert_eq!(reload(&world, &runner).await.0, Some(0));
     let (code, preview) =
         runner.run_for_acme(&world, "saga", &["migrate", "checkout", "o-1", "--dry-run"]).await;

@@ -103,11 +103,14 @@ async fn a_history_survives_a_kill_and_is_compared_with_changed_manifests() {
     let file = world.data("histories.json");
     fs::write(&file, run(0, &["saga", "export", "checkout", "--node", &url]).await.0).expect("written");
     let from = ["simulate", SHOP, "--from", text(&file)];
-    assert_eq!(run(0, &from).await.0, "2 instances compared: the manifests decide as recorded\n");
+    assert_eq!(run(0, &from).await.0, "2 instances compared: the sagas decide as recorded\n");
     run(0, &[&from[..], &["--faults", "contract", "--seeds", "20"]].concat()).await;
     let changed = shop_with("sagas/checkout.yaml", "name: release, payload", "name: sell, payload");
     let (out, log) = run(1, &[&from[..], &["--against", text(changed.path())]].concat()).await;
     insta::assert_snapshot!("against", out + &log);
     run(1, &["simulate", SHOP, "--seeds", "10", "--against", text(changed.path())]).await;
     run(3, &["saga", "export", "checkout", "o-1", "--tenant", "globex", "--node", &url]).await;
+    let old = r#"{"tenant_id": "acme", "saga": "checkout", "correlation": "o-1", "truncated": true, "entries": []}"#;
+    fs::write(&file, old).expect("written");
+    assert!(run(2, &from).await.1.contains("no instance has a recorded transition"));
 }

@@ -5,7 +5,7 @@
 //!
 //! The comparison ends when other steps or timers are requested, or the status differs: from there on, other messages would
 //! have come. It also ends where an operator discarded a dead letter. Events that the recorded definition did not correlate
-//! are not in a history.
+//! are not in a history, and the others are stored after their `upcast`. Programs have the default gas limit.
 
 use super::{Decided, Entry, Received, SagaHistory};
 use crate::Halt;
@@ -25,6 +25,8 @@ use crate::store::{Store as _, Table, Txn as _, Write, WriteBatch};
 use crate::time::{Mono, Now, Wall};
 use crate::wire::context::Context;
 use crate::wire::envelope::SagaRef;
+use crate::wire::id::CommandId;
+use crate::wire::keys;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::sync::Arc;
@@ -34,6 +36,9 @@ pub struct Comparison {
     /// The number of entries that were compared.
     pub compared: usize,
     pub differences: Vec<Difference>,
+    /// The state that the definition gives to the instance, if all transitions were compared.
+    #[serde(skip)]
+    pub state: Option<Value>,
 }
 
 /// An entry for which the definition decides something else.
@@ -105,6 +110,10 @@ pub fn compare(
         if !goes_on {
             break;
         }
+    }
+    if !history.truncated && comparison.compared == history.entries.len() {
+        let instance = queries::show(&txn, &history.tenant_id, &history.saga, &history.correlation)?;
+        comparison.state = instance.map(|instance| instance.state);
     }
     Ok(comparison)
 }
@@ -189,13 +198,22 @@ impl Rerun<'_> {
                 self.sagas.on_event(now, &happened, cx)
             }
             Trigger::Work { work: name, outcome } => {
-                let works = self.instance(cx)?.into_iter().flat_map(|instance| instance.works);
-                let awaited = works.filter(|work| work.name == *name && work.state == WorkState::InFlight);
+                let Some(mut instance) = self.instance(cx)? else { return Ok(None) };
+                let awaited = instance
+                    .works
+                    .iter_mut()
+                    .filter(|work| work.name == *name && work.state == WorkState::InFlight);
                 // After a restart the recorded ids are others. Then the item tells steps with one name apart.
                 let best = awaited.min_by_key(|work| {
                     (event["command_id"] != work.id.as_str(), work.item.as_ref() != Some(&event["item"]))
                 });
                 let Some(work) = best else { return Ok(None) };
+                // The program must read the id that it read then.
+                if let Some(id) = event["command_id"].as_str().and_then(|id| CommandId::parse(id).ok()) {
+                    work.id = id;
+                }
+                let work = work.clone();
+                self.sagas.cache.insert(&keys::saga(&tenant, &saga, &correlation), instance, 0);
                 let ended = WorkEnded {
                     tenant,
                     saga: SagaRef { saga, correlation, work: work.name },

@@ -1,7 +1,8 @@
 //! The history of a saga instance: what it received, and what it decided.
 //!
-//! Each transition writes one entry, in its own commit. No decision reads the entries. They are exported, and compared with
-//! what another definition would decide ([`compare()`]). They are removed with their instance. A restart begins a new history.
+//! An entry is written in the same commit as its transition. No decision reads the entries. They are exported, and compared
+//! with what another definition would decide ([`compare()`]). They are removed with their instance. A restart begins a new
+//! history. A finished instance has no transitions, so later answers are not recorded.
 //!
 //! Limits: [`ENTRIES_MAX`] entries and [`BYTES_MAX`] bytes. Later transitions are not recorded, and the history says so.
 
@@ -13,6 +14,7 @@ use super::instance::Instance;
 use super::operate::Verb;
 use super::transition::Transition;
 use crate::cx::Cx;
+use crate::dead_letters::{DeadLetterKey, DeadLetters};
 use crate::halt::Halt;
 use crate::manifest::Trigger;
 use crate::program::contract::WorkItem;
@@ -39,8 +41,11 @@ pub struct SagaHistory {
     pub tenant_id: TenantId,
     pub saga: Name,
     pub correlation: EntityId,
-    /// `false` if the history reached a limit, or if the instance is older than histories.
-    pub complete: bool,
+    /// Transitions are missing: the history has reached a limit, or the instance is older than histories.
+    pub truncated: bool,
+    /// Why the next message for the instance is a dead letter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<String>,
     pub entries: Vec<Entry<'static>>,
 }
 
@@ -92,7 +97,7 @@ pub(super) struct Extent {
     entries: u16,
     bytes: usize,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    full: bool,
+    truncated: bool,
 }
 
 impl<'a> Received<'a> {
@@ -146,6 +151,17 @@ impl Entry<'_> {
 }
 
 impl Instance {
+    /// Whether transitions of the instance are missing from its history.
+    #[must_use]
+    pub fn is_history_truncated(&self) -> bool {
+        self.history.is_none_or(|extent| extent.truncated)
+    }
+
+    /// Ends the history, because the instance changes without a message.
+    pub(super) fn truncate_history(&mut self) {
+        self.history.iter_mut().for_each(|extent| extent.truncated = true);
+    }
+
     /// Adds a work item to the next entry.
     pub(super) fn note_request(&mut self, transition: &Transition<'_>, work: &WorkItem) {
         let undone = transition.undoes.and_then(|id| self.works.iter().find(|work| work.id == *id));
@@ -162,14 +178,14 @@ impl Instance {
         cx: &mut Cx<'_, I, E>,
     ) {
         let work = std::mem::take(&mut self.unrecorded);
-        let Some(extent) = self.history.as_mut().filter(|extent| !extent.full) else { return };
+        let Some(extent) = self.history.as_mut().filter(|extent| !extent.truncated) else { return };
         let timers = self.timers.iter().map(|timer| (timer.name.clone(), timer.due)).collect();
         let decided = Decided { work, timers, status: self.status.as_str().into() };
         let mut row = Vec::with_capacity(1_024);
         serde_json::to_writer(&mut row, &Entry { at: now.wall, received, decided })
             .expect("an entry serialises");
-        extent.full = extent.entries == ENTRIES_MAX || extent.bytes + row.len() > BYTES_MAX;
-        if !extent.full {
+        extent.truncated = extent.entries == ENTRIES_MAX || extent.bytes + row.len() > BYTES_MAX;
+        if !extent.truncated {
             cx.put(Table::SagaHistory, &keys::saga_history(key, extent.entries), &row);
             extent.entries += 1;
             extent.bytes += row.len();
@@ -193,13 +209,19 @@ pub fn read(
         let Some(row) = txn.get(Table::SagaHistory, &keys::saga_history(&key, nth))? else { break };
         entries.push(Entry::decode(row)?);
     }
-    let complete =
-        instance.history.is_some_and(|extent| !extent.full && usize::from(extent.entries) == entries.len());
+    let is_whole = instance
+        .history
+        .is_some_and(|extent| !extent.truncated && usize::from(extent.entries) == entries.len());
+    let blocked = DeadLetterKey::instance(tenant, saga, correlation)
+        .map(|key| DeadLetters::find(txn, &key))
+        .transpose()?
+        .flatten();
     Ok(SagaHistory {
         tenant_id: tenant.clone(),
         saga: saga.clone(),
         correlation: correlation.clone(),
-        complete,
+        truncated: !is_whole,
+        blocked: blocked.map(|blocked| blocked.cause.detail),
         entries,
     })
 }

@@ -231,8 +231,8 @@ pub(super) async fn preview_migration(
     sagas: &Sagas,
     request: wire::ShowSagaRequest,
 ) -> Result<wire::PreviewSagaMigrationResponse, Fault> {
-    let MigrationPreview { changes, obstacle, complete, comparison } =
+    let MigrationPreview { changes, obstacle, complete, comparison, different_state } =
         sagas.preview_migration(&key(request.key)?).await?;
     let differences = comparison.differences.iter().map(|difference| json!(difference).to_string()).collect();
-    Ok(wire::PreviewSagaMigrationResponse { changes, obstacle, complete, differences })
+    Ok(wire::PreviewSagaMigrationResponse { changes, obstacle, complete, differences, different_state })
 }

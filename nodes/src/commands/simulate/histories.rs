@@ -109,6 +109,10 @@ struct Summary<'a> {
     instances: usize,
     /// Instances without a difference, of which only a part could be compared.
     incomplete: usize,
+    /// The number of entries that were compared.
+    compared: usize,
+    /// The instances whose next message is a dead letter.
+    blocked: Vec<String>,
     /// The number of instances and an example, by saga and by the messages after which they differ.
     groups: BTreeMap<(Name, Vec<String>), (usize, String)>,
     /// Every instance that differs; only for JSON.
@@ -123,6 +127,8 @@ impl<'a> Summary<'a> {
             began: Instant::now(),
             instances: 0,
             incomplete: 0,
+            compared: 0,
+            blocked: Vec::new(),
             groups: BTreeMap::new(),
             changed: Vec::new(),
         }
@@ -138,8 +144,12 @@ impl<'a> Summary<'a> {
             .map_err(|halt| SimulateError::Comparison(halt.to_string()))?;
         let differences = &comparison.differences;
         self.instances += 1;
+        self.compared += comparison.compared;
+        self.blocked.extend(history.blocked.iter().map(|cause| {
+            format!("{} is blocked by a dead letter, which is not replayed: {cause}", instance_name(history))
+        }));
         if differences.is_empty() {
-            self.incomplete += usize::from(!history.complete || comparison.compared < history.entries.len());
+            self.incomplete += usize::from(history.truncated || comparison.compared < history.entries.len());
             return Ok(());
         }
         let mut messages: Vec<String> =
@@ -159,6 +169,9 @@ impl<'a> Summary<'a> {
     }
 
     fn finish(self) -> Result<(), SimulateError> {
+        if self.compared == 0 {
+            return Err(SimulateError::Comparison("no instance has a recorded transition".to_owned()));
+        }
         let Self { arguments, began, instances, incomplete, groups, .. } = self;
         let changed: usize = groups.values().map(|(count, _)| count).sum();
         let group = |(count, example): &(usize, String)| match count {
@@ -167,15 +180,16 @@ impl<'a> Summary<'a> {
         };
         let mut lines: Vec<String> = groups.values().map(group).collect();
         lines.push(match changed {
-            0 => format!("{} compared: the manifests decide as recorded", counted(instances, "instance")),
+            0 => format!("{} compared: the sagas decide as recorded", counted(instances, "instance")),
             _ => "- was decided, + would be decided; --json lists every instance".to_owned(),
         });
         lines.extend((incomplete > 0).then(|| {
             format!("{} could be compared only in part, or not at all", counted(incomplete, "instance"))
         }));
+        lines.extend_from_slice(&self.blocked);
         let text = lines.join("\n");
         match arguments.json {
-            true => print(&json!({ "ok": changed == 0, "instances": instances, "incomplete": incomplete, "changed": self.changed }).to_string()),
+            true => print(&json!({ "ok": changed == 0, "instances": instances, "incomplete": incomplete, "blocked": self.blocked, "changed": self.changed }).to_string()),
             false => print(&text),
         }
         let error = (changed > 0).then_some(SimulateError::Changed { changed, of: instances });

@@ -31,6 +31,9 @@ use std::fmt;
 const FIELDS: [&str; 10] =
     ["command", "event", "signal", "schedule", "answer", "wait", "until", "id", "payload", "then"];
 
+/// The year 2500. The broker counts nanoseconds in 64 bits, which end in 2554.
+const LATEST: Wall = Wall::from_ms(16_725_225_600_000);
+
 /// The other fields of a test.
 const TEST_FIELDS: [&str; 6] = ["test", "tenant", "at", "given", "effects", "steps"];
 
@@ -248,6 +251,9 @@ pub(crate) fn payload(node: &Node, reader: &mut Reader<'_>) -> Option<Value> {
 pub(crate) fn time(node: &Node, reader: &mut Reader<'_>) -> Option<Wall> {
     let text = reader.text(node)?;
     let at = Wall::of_rfc3339(&text);
+    if at.is_some_and(|at| at >= LATEST) {
+        reader.error(node.span, format!("`{text}` is not before the year 2500"), None);
+    }
     if at.is_none() {
         let help = "for example `2026-11-21T05:00:00Z`, or with an offset `2026-11-21T06:00:00+01:00`";
         reader.error(node.span, format!("`{text}` is not an RFC 3339 time after 1970"), Some(help.into()));

@@ -46,6 +46,8 @@ pub struct Totals {
     pub manual_actions: u64,
     /// Worlds that ended early, because the broker lost messages.
     pub data_losses: u64,
+    /// Worlds that ended although sagas still had timers.
+    pub cut_short: u64,
     /// The steps that sagas have requested.
     pub steps: BTreeSet<(Name, Name)>,
     /// The positions of the rules that were evaluated.
@@ -63,6 +65,7 @@ impl Totals {
         self.faults += other.faults;
         self.manual_actions += other.manual_actions;
         self.data_losses += other.data_losses;
+        self.cut_short += other.cut_short;
         self.steps.extend(other.steps);
         self.rules.extend(other.rules);
         self.accepted.extend(other.accepted);
@@ -138,7 +141,7 @@ impl Simulation {
             }
         });
         let Progress { totals, failed, .. } = progress.into_inner().unwrap_or_else(PoisonError::into_inner);
-        Report { totals, failure: failed.map(|seed| self.counterexample(&start, seed, options.profile)) }
+        Report { totals, failure: failed.map(|seed| self.counterexample(&start, seed, options)) }
     }
 
     fn run_seed(&self, world: &mut World<'_>, seed: u64, profile: Profile) -> Result<(), Violation> {
@@ -146,7 +149,8 @@ impl Simulation {
         world.run(scenario, Some(faults))
     }
 
-    fn counterexample(&self, start: &World<'_>, seed: u64, profile: Profile) -> Counterexample {
+    fn counterexample(&self, start: &World<'_>, seed: u64, options: &Options<'_>) -> Counterexample {
+        let Options { profile, deadline, .. } = *options;
         let mut world = start.clone();
         let unstable = || {
             let violation =
@@ -162,7 +166,7 @@ impl Simulation {
                 Ok(Ok(())) => return unstable(),
                 Ok(Err(violation)) => violation,
             };
-        let (scenario, is_minimal) = shrink::shrink(start, world.scenario, &violation.title);
+        let (scenario, is_minimal) = shrink::shrink(start, world.scenario, &violation.title, deadline);
         let story = self.tell(&scenario);
         if story.violation.is_none() {
             return unstable();
@@ -216,14 +220,19 @@ impl Simulation {
         }
     }
 
-    /// The histories of the saga instances in the world of a seed. A world that fails has the histories up to there.
+    /// The histories of the saga instances in the world of a seed. If the world fails, they are truncated there.
     ///
     /// # Errors
     /// When the world cannot begin.
     pub fn histories(&self, seed: u64, profile: Profile) -> Result<Vec<SagaHistory>, Violation> {
         let (mut world, (scenario, faults)) = (World::start(self)?, self.scenario(seed, profile)?);
-        drop(world.run(scenario, Some(faults)));
-        Ok(world.histories()?)
+        let has_failed = world.run(scenario, Some(faults)).is_err();
+        let mut histories = world.histories()?;
+        for history in &mut histories {
+            let status = history.entries.last().map(|entry| &*entry.decided.status);
+            history.truncated |= has_failed && matches!(status, Some("running" | "compensating"));
+        }
+        Ok(histories)
     }
 
     /// The number of steps in all sagas.
@@ -241,9 +250,25 @@ impl Simulation {
     /// What the worlds have not tried. A simulation says nothing about it.
     #[must_use]
     pub fn gaps(&self, totals: &Totals) -> Vec<String> {
-        let not_sent =
-            self.not_sent.iter().map(|message| format!("{message} is not sent: its payload has no schema"));
+        let not_sent = self
+            .not_sent
+            .iter()
+            .map(|message| format!("{message} is not sent: add it to `clients`, with a `payload`"));
         let mut gaps: Vec<String> = not_sent.collect();
+        if totals.cut_short > 0 {
+            gaps.push(format!(
+                "{} world(s) ended before all timers had fired: `limits.timers` lets them run longer",
+                totals.cut_short
+            ));
+        }
+        for def in self
+            .app
+            .schedules
+            .values()
+            .filter(|def| !def.tenants.iter().any(|tenant| self.tenants.contains(tenant)))
+        {
+            gaps.push(format!("schedule {} never fires: `tenants` has none of its tenants", def.name));
+        }
         for (message, codes) in
             totals.refused.iter().filter(|(message, _)| !totals.accepted.contains(message))
         {

@@ -23,7 +23,7 @@ use crate::named::Named as _;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::manifest::reader::{Fields, Reader};
 use cloudlysis_core::manifest::yaml::{Node, Span};
-use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_core::wire::id::{Name, TenantId};
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct SavedScenario {
@@ -60,7 +60,7 @@ impl SavedScenario {
         simulations.iter().find(|simulation| simulation.name == self.simulation)
     }
 
-    /// Checks that its simulation exists, and has its tenants.
+    /// Checks that its simulation exists, and has its tenants and requests.
     pub(crate) fn check(&self, simulations: &[Simulation], reader: &mut Reader<'_>) {
         let name = &self.simulation;
         let Some(simulation) = self.find(simulations) else {
@@ -71,6 +71,18 @@ impl SavedScenario {
             FaultKind::Request { attempt, .. } => Some(&attempt.tenant),
             FaultKind::Node { .. } | FaultKind::Broker { .. } => None,
         });
+        for fault in &self.scenario.faults {
+            if let FaultKind::Request { attempt, .. } = &fault.kind
+                && !is_known_request(&attempt.request, &simulation.app)
+            {
+                let help = "write `SAGA/ID/STEP`, `AGGREGATE/ID/COMMAND` or an effect".to_owned();
+                reader.error(
+                    self.span,
+                    format!("`request: {}` does not exist in the application", attempt.request),
+                    Some(help),
+                );
+            }
+        }
         let mut tenants = self.scenario.requests.iter().map(|request| &request.tenant).chain(of_faults);
         if let Some(tenant) = tenants.find(|tenant| !simulation.tenants.contains(tenant)) {
             let help = "each `tenant` of this test must be in `tenants` of the simulation".to_owned();
@@ -86,6 +98,19 @@ impl SavedScenario {
     pub(crate) fn run(&self, simulations: &[Simulation]) -> Option<Story> {
         Some(self.find(simulations)?.tell(&self.scenario)).filter(|story| story.violation.is_some())
     }
+}
+
+/// A fault for a step that was renamed would never happen, and its test would check nothing.
+fn is_known_request(request: &str, app: &App) -> bool {
+    let name = |text: Option<&str>| Name::parse(text?).ok();
+    let Some((first, last)) = name(request.split('/').next()).zip(name(request.rsplit('/').next())) else {
+        return false;
+    };
+    if !request.contains('/') {
+        return app.effects.contains_key(&first);
+    }
+    app.sagas.get(&first).is_some_and(|def| def.outcomes_of(&last).is_some())
+        || app.aggregates.get(&first).is_some_and(|def| def.commands.contains_key(&last))
 }
 
 fn read_tenant(fields: &mut Fields<'_>, reader: &mut Reader<'_>) -> TenantId {

@@ -1,17 +1,23 @@
 //! Makes a failing scenario smaller: removes requests and faults, and shortens faults, as long as the same thing fails.
 //!
-//! Limit: [`TURNS_MAX`]. It counts work and not time, so the result is the same on every machine.
+//! Limit: [`TURNS_MAX`]. It counts work and not time, so without a deadline the result is the same on every machine.
 
 use super::generate::DURATIONS_MS;
 use super::scenario::Scenario;
 use super::world::World;
+use std::time::Instant;
 
 /// The most turns of all worlds that are tried.
 const TURNS_MAX: u64 = 1_000_000;
 
 /// Returns the smaller scenario, and whether it passes without any one of its requests and faults.
-pub(super) fn shrink(start: &World<'_>, scenario: Scenario, title: &str) -> (Scenario, bool) {
-    let mut search = Search { start, title, best: scenario, turns: 0 };
+pub(super) fn shrink(
+    start: &World<'_>,
+    scenario: Scenario,
+    title: &str,
+    deadline: Option<Instant>,
+) -> (Scenario, bool) {
+    let mut search = Search { start, title, best: scenario, turns: 0, deadline };
     loop {
         let before = search.best.clone();
         search.remove(
@@ -28,7 +34,7 @@ pub(super) fn shrink(start: &World<'_>, scenario: Scenario, title: &str) -> (Sce
         );
         search.shorten_faults();
         if search.best == before {
-            return (search.best, search.turns < TURNS_MAX);
+            return (before, !search.is_exhausted());
         }
     }
 }
@@ -38,12 +44,17 @@ struct Search<'a> {
     title: &'a str,
     best: Scenario,
     turns: u64,
+    deadline: Option<Instant>,
 }
 
 impl Search<'_> {
+    fn is_exhausted(&self) -> bool {
+        self.turns >= TURNS_MAX || self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+    }
+
     /// Keeps the candidate if it fails in the same way.
     fn keep(&mut self, candidate: Scenario) {
-        if self.turns >= TURNS_MAX {
+        if self.is_exhausted() {
             return;
         }
         let mut world = self.start.clone();
@@ -63,7 +74,7 @@ impl Search<'_> {
         let mut size = count(&self.best);
         while size > 0 {
             let mut end = count(&self.best);
-            while end > 0 && self.turns < TURNS_MAX {
+            while end > 0 && !self.is_exhausted() {
                 let start = end.saturating_sub(size);
                 self.keep(without(&self.best, start..end));
                 end = start;

@@ -182,8 +182,11 @@ impl InstanceStory {
             } else if self.status == "running" {
                 does.push("has no program for it".to_owned());
             }
+            if !event["item"].is_null() {
+                cause.push_str(&format!(" for {}", flow::line(&event["item"])));
+            }
             if event["in_doubt"] == true {
-                cause.push_str(" (in doubt)");
+                cause.push_str(" (in doubt: an earlier attempt had no answer)");
             }
         }
         let forward = decided.work.iter().filter(|step| step.undoes.is_none());

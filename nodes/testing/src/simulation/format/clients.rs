@@ -92,6 +92,10 @@ fn read_client(
             let help = "use letters, digits and `_`, and no name that expressions already know".to_owned();
             reader.error(key.span, format!("`{}` cannot be the name of a variable", key.text), Some(help));
         }
+        if !is_read(&key.text, &node.to_json()) {
+            let help = format!("an expression begins with `=`: write `= {}`", key.text);
+            reader.error(key.span, format!("no expression reads `{}`", key.text), Some(help));
+        }
         variables.push(&key.text);
         choose.extend(read_choice(value, reader).map(|choice| (key.text.clone(), choice)));
     }
@@ -129,6 +133,20 @@ fn read_client(
         within_ms,
         then: then.unwrap_or_default(),
     })
+}
+
+/// Whether an expression in a value mentions a variable.
+fn is_read(variable: &str, value: &Value) -> bool {
+    match value {
+        Value::String(text) => text.starts_with('=') && text.contains(variable),
+        Value::Array(items) => items.iter().any(|item| is_read(variable, item)),
+        Value::Object(fields) => fields.iter().any(|(name, value)| match name.as_str() {
+            // These are expressions without `=`.
+            "if" | "for" => value.to_string().contains(variable),
+            _ => is_read(variable, value),
+        }),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
 }
 
 fn read_choice(node: &Node, reader: &mut Reader<'_>) -> Option<Choice> {

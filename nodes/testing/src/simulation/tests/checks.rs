@@ -18,7 +18,18 @@ fn shop() -> Example {
 #[test]
 fn mistakes_are_found_without_any_rule() {
     let booking = Example::named("booking");
+    let sold = "  sell.accepted: { complete: true }\n";
+    let past = "{ timers: [{ name: again, at: '2020-01-01T00:00:00Z' }] }";
+    let more =
+        "{ work: [{ name: more, command: { aggregate: stock, id: tea, name: add, payload: { qty: 1 } } }] }";
+    let alone = || shop().with(SIMULATION, "times: 3", "times: 1").with(SIMULATION, ", globex", "");
     let mistakes = [
+        alone().with(SAGA, sold, &format!("  sell.accepted: {past}\n  again.fired: {past}\n")),
+        alone().with(SAGA, sold, &format!("  sell.accepted: {more}\n  more.accepted: {more}\n")),
+        alone().with(SIMULATION, "status: 402", "status: 503"),
+        shop()
+            .with(SAGA, "  charge:\n    work:", "  charge:\n    when: state.charge != null\n    work:")
+            .with(SIMULATION, "services:\n  charge_card:\n", "allow: { repeated: [charge_card] }\nservices:\n  charge_card:\n    keys: ignored\n    faults: [answer_lost, refused]\n"),
         shop().with(SAGA, "  sell.accepted: { complete: true }\n", ""),
         shop().with(SAGA, "parcel.failed:", "signal.unused:"),
         shop().with(SAGA, "      charge: null\n", ""),
@@ -40,7 +51,7 @@ fn mistakes_are_found_without_any_rule() {
         booking.with(
             "schedules/nightly.yaml",
             "id: = timestamp(occurrence.due_at)",
-            "id: = timestamp(occurrence.schedule)",
+            "id: = timestamp(occurrence.due_at.replace('2026-01-02', 'x'))",
         ),
     ];
     let found = mistakes.map(|example| Story { lines: Vec::new(), ..example.failure().story }.to_string());
@@ -50,7 +61,7 @@ fn mistakes_are_found_without_any_rule() {
 #[test]
 fn allow_switches_a_check_off() {
     let example = shop()
-        .with(SAGA, "  sell.accepted: { complete: true }\n", "")
+        .with(SAGA, "  sell.accepted: { complete: true }\n", "  receipt.failed: {}\n")
         .with(SAGA, "  charge:\n    work:", "  receipt:\n    work:")
         .with(SIMULATION, "  ship_parcel:\n", "  ship_parcel:\n    keys: ignored\n");
     let all = ["waiting: [checkout]", "not_undone: [charge_card]", "repeated: [ship_parcel]"];
@@ -92,5 +103,8 @@ fn injected_faults_of_the_platform_are_found() {
 fn a_world_ends_although_a_saga_sets_its_timer_again_and_again() {
     let again = "  sell.accepted: { timers: [{ name: again, after: 24h }] }\n  again.fired: { timers: [{ name: again, after: 24h }] }\n";
     let example = shop().with(SAGA, "  sell.accepted: { complete: true }\n", again);
-    assert!(passes(&example.simulation(), 3, Profile::None).totals.simulated_ms > 100 * 86_400_000);
+    let simulation = example.simulation();
+    let totals = passes(&simulation, 3, Profile::None).totals;
+    assert!(totals.simulated_ms > 100 * 86_400_000);
+    assert!(simulation.gaps(&totals)[0].contains("ended before all timers had fired"));
 }

@@ -46,6 +46,7 @@ always: [stok.on_hand > 0, size(effects.charge) > 0, order.sku == stock.id]
 eventualy: true
 allow: { waiting: [order] }
 limits: { outage: 24h }
+at: 2600-01-01T00:00:00Z
 ";
     let shop = Example::named("shop");
     let invalid = Simulation::load(&shop.app(), &shop.manifests, &[file(text)]).expect_err("errors");
@@ -56,6 +57,7 @@ limits: { outage: 24h }
 fn errors_of_a_saved_world_are_reported() {
     let tests = [
         "- { test: a, simulation: order }",
+        "- { test: a, simulation: orders, faults: [{ fault: lost, request: checkout/a/pay, tenant: acme }] }",
         "- { test: a, simulation: orders, requests: [{ command: order.cancel, id: a }] }",
         "- { test: a, simulation: orders, faults: [{ fault: crash }, { fault: lag }, { fault: lost, request: a, at: 1s }] }",
     ];

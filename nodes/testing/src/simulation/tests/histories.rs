@@ -28,11 +28,11 @@ fn the_same_manifests_decide_as_recorded_whatever_the_faults_were() {
         assert!(histories.len() >= 20, "{name}");
         for (history, comparison) in histories.iter().zip(compare(&histories, &example)) {
             assert!(
-                history.complete
+                !history.truncated
                     && history.entries.last().is_some_and(|entry| entry.decided.status != "running"),
                 "{history:?}"
             );
-            assert_eq!(comparison, Comparison { compared: history.entries.len(), differences: Vec::new() });
+            assert_eq!((comparison.compared, comparison.differences), (history.entries.len(), Vec::new()));
         }
     }
 }
@@ -86,8 +86,37 @@ fn a_history_that_reaches_its_limit_says_so() {
             &format!("    {timer}\n  again.fired: {{ {timer} }}\n"),
         )
         .with("simulation/transfers.yaml", "times: 6", "times: 1")
-        .with("simulation/transfers.yaml", "from: = from, to: = to", "from: a, to: b")
+        .with("simulation/transfers.yaml", "from: [a, a, b, c], to: [a, b, c, unknown]", "from: [a], to: [b]")
         .with("simulation/transfers.yaml", "values:", "limits: { timers: 1100 }\nvalues:");
     let history = recorded(&example, 1).remove(0);
-    assert_eq!((history.complete, history.entries.len()), (false, usize::from(ENTRIES_MAX)));
+    assert_eq!((history.truncated, history.entries.len()), (true, usize::from(ENTRIES_MAX)));
+}
+
+#[test]
+fn the_ids_of_a_restarted_instance_are_no_difference() {
+    let example = Example::named("shop").with(
+        SAGA,
+        "card: = state.card }",
+        "card: = state.card, after: = event.command_id }",
+    );
+    let json = serde_json::to_string(&recorded(&example, 1)).expect("JSON");
+    let other_ids =
+        json.replace(r#""command_id":""#, r#""command_id":"x"#).replace(r#""after":""#, r#""after":"x"#);
+    assert!(json.contains(r#""after":""#));
+    let histories: Vec<SagaHistory> = serde_json::from_str(&other_ids).expect("histories");
+    assert!(compare(&histories, &example).iter().all(|comparison| comparison.differences.is_empty()));
+}
+
+#[test]
+fn a_history_says_why_its_instance_is_blocked() {
+    let histories = recorded(
+        &Example::named("shop").with(SAGA, "charge: = event.payload.id", "charge: = event.payload.reference"),
+        3,
+    );
+    assert!(
+        histories
+            .iter()
+            .filter_map(|history| history.blocked.as_ref())
+            .any(|cause| cause.contains("no field `reference`"))
+    );
 }

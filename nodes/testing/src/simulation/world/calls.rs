@@ -29,6 +29,9 @@ use serde_json::{Value, json};
 /// How long the operator needs to look at an effect.
 const OPERATOR_MS: u64 = 60_000;
 
+/// A service that is undecided this often for one effect will never decide it.
+const UNDECIDED_MAX: u32 = 30;
+
 /// What a service knows of one effect.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Execution {
@@ -39,6 +42,8 @@ pub(super) struct Execution {
     /// Until when it works on a call.
     busy_until_ms: Option<u64>,
     was_retried: bool,
+    /// How often it answered with a status that means neither success nor failure.
+    undecided: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -241,7 +246,11 @@ impl World<'_> {
         )?;
         let meaning = def.meaning(answer.status);
         self.tell_at(Some(&key.0), |world| {
-            let verb = if meaning == Meaning::Succeeded { "carries out" } else { "refuses" };
+            let verb = match meaning {
+                Meaning::Succeeded => "carries out",
+                Meaning::Failed => "refuses",
+                Meaning::NotNow | Meaning::Unclear => "does not decide",
+            };
             let (fault, payload) = (if refusal.is_some() { "FAULT: " } else { "" }, payload_text(payload));
             let text = format!(
                 "{fault}service {verb} {effect}{payload} → {}{}",
@@ -253,6 +262,12 @@ impl World<'_> {
         let now_ms = self.now_ms();
         let execution = self.executions.entry(key.clone()).or_default();
         execution.busy_until_ms.take_if(|until_ms| *until_ms <= now_ms);
+        execution.undecided += u32::from(matches!(meaning, Meaning::NotNow | Meaning::Unclear));
+        if execution.undecided > UNDECIDED_MAX {
+            return Err(Violation::new(format!("effect {effect} is repeated without end"), self.simulation.sources.head("effect", effect))
+                .with(format!("The service always answers {}, and this status means \"try again\".", answer.status))
+                .with("If it is a refusal, add it to `failed`. Outages need no `answer`: they are simulated as faults."));
+        }
         if meaning == Meaning::Succeeded || meaning == Meaning::Failed && execution.done.is_none() {
             execution.answer = Some((answer.clone(), now_ms));
         }
@@ -356,13 +371,13 @@ impl World<'_> {
                     "If a repetition does no harm, add `allow: {{ repeated: [{effect}] }}` to the simulation."
                 )));
         }
-        match self.observed.steps.get(key).filter(|step| step.is_undone) {
+        match self.observed.steps.get(key).filter(|step| step.is_undo_requested) {
             Some(step) => Err(Violation::new(
                 format!("effect {effect} is carried out after its compensation"),
                 location(),
             )
             .with(format!("Step {step} had ended for the saga, but the service still worked on a call."))
-            .with("Status 409 usually means this, so it should not be in `failed` or `succeeded`.")),
+            .with("This happens if 409 is in `failed` or `succeeded`, or if the service ignores idempotency keys.")),
             None => Ok(()),
         }
     }

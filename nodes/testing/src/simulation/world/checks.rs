@@ -37,6 +37,7 @@ impl World<'_> {
         self.observed.instances.iter().try_for_each(|(key, instance)| self.check_progress(key, instance))?;
         self.check_effects()?;
         let has_timers = self.has_timers();
+        self.totals.cut_short = u64::from(has_timers);
         self.check_rules(When::Eventually).map_err(|violation| match has_timers {
             true => violation
                 .with("Sagas still had timers when the world ended: `limits.timers` lets it run longer."),
@@ -135,7 +136,7 @@ impl World<'_> {
             let (Some(effect), Some(step)) = (&execution.done, self.observed.steps.get(key)) else {
                 continue;
             };
-            if step.is_undone || self.simulation.allowed.not_undone.contains(effect) {
+            if step.is_undo_requested || self.simulation.allowed.not_undone.contains(effect) {
                 continue;
             }
             let (saga, id, name) = (&step.saga, &step.correlation, &step.work.name);
@@ -149,6 +150,10 @@ impl World<'_> {
                 )
             } else if *status == Status::Compensated && step.is_forward && !has_compensation {
                 format!("{saga}/{id} is compensated, but `compensation` has no entry for step `{name}`.")
+            } else if *status == Status::Compensated && step.work.state == WorkState::InDoubt {
+                format!(
+                    "`{name}` of {saga}/{id} has failed in doubt. The service did the work, but the compensation requests nothing."
+                )
             } else {
                 continue;
             };

@@ -54,7 +54,7 @@ pub(super) struct Commands {
     /// The requests that follow each request.
     followers: BTreeMap<usize, Vec<usize>>,
     /// A request that waits for steps of a recorded instance, and their number.
-    awaits_steps: Option<(usize, u64)>,
+    pub(super) awaits_steps: Option<(usize, u64)>,
     pub(super) all: BTreeMap<WorkKey, Arc<Command>>,
     /// The commands whose events are in the stream.
     pub(super) stored: BTreeSet<WorkKey>,
@@ -75,17 +75,9 @@ impl World<'_> {
         }
     }
 
-    fn schedule_request(&mut self, at: usize) {
+    pub(super) fn schedule_request(&mut self, at: usize) {
         self.totals.requests += 1;
         self.after(self.scenario.requests[at].after_ms, Event::Command(CommandEvent::Due(at, RETRY_MS)));
-    }
-
-    /// Sends the next message of a recording, if the steps before it have been requested.
-    pub(super) fn continue_recording(&mut self) {
-        let requested = self.observed.steps.len() as u64;
-        if let Some((at, _)) = self.commands.awaits_steps.take_if(|(_, steps)| *steps <= requested) {
-            self.schedule_request(at);
-        }
     }
 
     pub(super) fn on_command_event(&mut self, event: CommandEvent) -> Checked {
@@ -93,7 +85,8 @@ impl World<'_> {
             CommandEvent::Due(at, pause_ms) => self.send_request(at, pause_ms)?,
             CommandEvent::Repeated(sent) => self.send(sent.caller, sent.command),
             CommandEvent::Arrived(sent) if self.simulation.recording.is_some() => {
-                self.answer_as_recorded(sent)
+                let reply = self.recorded_reply(&key(&sent.command));
+                self.answer(sent, reply);
             }
             CommandEvent::Arrived(sent) if self.cluster.aggregate.is_up() => {
                 self.commands.count += 1;
@@ -249,25 +242,6 @@ impl World<'_> {
             delay_ms += ms;
         }
         self.after(delay_ms, Event::Command(CommandEvent::Answered(sent, reply)));
-    }
-
-    fn answer_as_recorded(&mut self, sent: Sent) {
-        let (is_done, payload) =
-            self.recorded_outcome(&key(&sent.command)).unwrap_or((true, serde_json::Value::Null));
-        let (number, text) = (
-            |field: &str| payload[field].as_u64().unwrap_or(1),
-            |field: &str| payload[field].as_str().unwrap_or_default(),
-        );
-        let reply = match is_done {
-            true => Reply::Accepted {
-                command_id: sent.command.command_id.clone(),
-                seq: number("seq"),
-                version: number("version"),
-                duplicate: false,
-            },
-            false => Reply::Refused(Refusal::new(text("code"), text("message"))),
-        };
-        self.answer(sent, reply);
     }
 
     /// The aggregate node has crashed: the outcomes of its open commands are unknown.

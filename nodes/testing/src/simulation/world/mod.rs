@@ -10,9 +10,11 @@
 //! - `commands`, `calls`: the requests of clients and sagas, and the services
 //! - `outages`: faults of nodes and of the broker
 //! - `observe`, `data`: what was stored, and the rules over it
+//! - `timers`: how long the world waits for timers and schedules
+//! - `recording`: the messages and answers of a recorded instance
 //! - `checks`: the built-in checks
 //!
-//! Limits: [`TURNS_MAX`] and [`TIME_MS_MAX`].
+//! Limits: [`TURNS_MAX`], [`IN_A_ROW_MAX`] and [`TIME_MS_MAX`].
 
 mod calls;
 mod checks;
@@ -20,6 +22,8 @@ mod commands;
 mod data;
 mod observe;
 mod outages;
+mod recording;
+mod timers;
 
 use super::Simulation;
 use super::explore::Totals;
@@ -40,6 +44,8 @@ use std::collections::BTreeMap;
 
 /// The most turns in a world, and how many more for each request. A request usually needs less than a hundred.
 const TURNS_MAX: (u64, u64) = (100_000, 1_000);
+/// The most turns at one time, and the most steps without a timer between them; and how many more for each request.
+const IN_A_ROW_MAX: (u64, u64) = (1_000, 200);
 /// A world lasts at most fifty years.
 const TIME_MS_MAX: u64 = 50 * 366 * 24 * 3_600_000;
 
@@ -153,28 +159,23 @@ impl<'s> World<'s> {
 
     fn begin(&mut self, scenario: Scenario) {
         self.scenario = scenario;
-        self.cluster.turns = 0;
+        (self.cluster.turns, self.observed.steps_in_a_row) = (0, 0);
         self.schedule_outages();
         self.schedule_requests();
     }
 
     /// Lets time pass until the condition holds.
     fn run_until(&mut self, is_done: fn(&Self) -> bool) -> Checked {
-        let limits = self.simulation.limits;
-        let turns_max = TURNS_MAX.0
-            + limits.occurrences * 200
-            + (TURNS_MAX.1 + limits.timers * 20) * self.scenario.requests.len() as u64;
+        let mut turns_before = self.turns();
         loop {
             let now_ms = self.now_ms();
-            if self.turns() > turns_max {
-                let violation = Violation::new("the application does not come to rest".to_owned(), None);
-                return Err(violation
-                    .with("Steps cause each other again and again, or a call is repeated without end."));
-            } else if let Some(output) = self.cluster.output.pop_front() {
+            self.check_limits(self.turns() - turns_before)?;
+            if let Some(output) = self.cluster.output.pop_front() {
                 self.on_output(output)?;
             } else if self.cluster.step()? {
                 continue;
             } else if let Some(due) = self.queue.first_entry().filter(|entry| entry.key().0 <= now_ms) {
+                turns_before = self.cluster.turns;
                 match due.remove() {
                     Event::Command(event) => self.on_command_event(event)?,
                     Event::Call(event) => self.on_call_event(event)?,
@@ -183,6 +184,7 @@ impl<'s> World<'s> {
             } else if is_done(self) {
                 return Ok(());
             } else {
+                turns_before = self.turns();
                 let queued = self.queue.first_key_value().map(|((at_ms, _), _)| *at_ms);
                 match queued
                     .into_iter()
@@ -202,6 +204,25 @@ impl<'s> World<'s> {
             }
             self.check_changes()?;
         }
+    }
+
+    fn check_limits(&self, turns_at_once: u64) -> Checked {
+        let Simulation { limits, tenants, app, .. } = self.simulation;
+        let requests = (self.scenario.requests.len() + tenants.len() * app.schedules.len()) as u64;
+        let in_a_row_max = IN_A_ROW_MAX.0 + IN_A_ROW_MAX.1 * requests;
+        let turns_max = TURNS_MAX.0 + (TURNS_MAX.1 + (limits.timers + limits.occurrences) * 20) * requests;
+        // Each view has a consumer of its own, and after an outage all of them catch up at once.
+        let catching_up = 2 * (self.observed.last_event + 10) * (app.projections.len() as u64 + 1);
+        let why = if turns_at_once > in_a_row_max + catching_up {
+            "Something happens again and again without any time between: is a timer set to a time in the past?"
+        } else if self.observed.steps_in_a_row > in_a_row_max {
+            "Steps cause each other again and again, without a timer between them."
+        } else if self.turns() > turns_max {
+            "If a saga sets short timers for a long time, raise `limits.timers`, or lower `limits.outage`."
+        } else {
+            return Ok(());
+        };
+        Err(Violation::new("the application does not come to rest".to_owned(), None).with(why))
     }
 
     fn on_output(&mut self, output: Output) -> Checked {

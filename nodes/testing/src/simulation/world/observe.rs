@@ -8,20 +8,18 @@ use crate::simulation::format::Collection;
 use crate::simulation::story::{InstanceStory, Violation, payload_text};
 use crate::sources::Location;
 use cloudlysis_core::aggregate::Record;
-use cloudlysis_core::operator::Reason;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::projection::ViewRow;
-use cloudlysis_core::runner::operate::Operation;
 use cloudlysis_core::saga::history::{self, Entry, SagaHistory};
 use cloudlysis_core::saga::{Instance, Status, Work};
-use cloudlysis_core::schedule::recurring::{self, Row, RowKey, Verb};
+use cloudlysis_core::schedule::recurring::{Row, RowKey};
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::wire::keys;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Halt, Table};
 use cloudlysis_io_sim::store::Change;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -37,7 +35,7 @@ pub(super) struct Step {
     /// It was requested before the instance decided to complete or to compensate.
     pub(super) is_forward: bool,
     /// Its compensation was requested.
-    pub(super) is_undone: bool,
+    pub(super) is_undo_requested: bool,
 }
 
 impl fmt::Display for Step {
@@ -58,8 +56,10 @@ pub(super) struct Observed {
     /// The line to which each instance reacted last. Only with a story.
     pub(super) last_lines: BTreeMap<Key, Location>,
     /// The schedules, each with the number of occurrences at which it is paused.
-    schedules: BTreeMap<RowKey, (Row, u64)>,
-    timers_set: u64,
+    pub(super) schedules: BTreeMap<RowKey, (Row, u64)>,
+    pub(super) timers_set: u64,
+    /// The steps that were requested since the last timer or occurrence.
+    pub(super) steps_in_a_row: u64,
 }
 
 impl World<'_> {
@@ -174,6 +174,9 @@ impl World<'_> {
         written(Table::EffectNeedsAttention)
             .filter_map(|(key, _)| keys::parse_effect(key))
             .for_each(|key| self.call_operator(key));
+        if written(Table::Timer).next().is_some() {
+            self.observed.steps_in_a_row = 0;
+        }
         self.observed.timers_set += written(Table::Timer).count() as u64;
         if self.outages.loss.is_none() && written(Table::DeadLetterKey).next().is_some() {
             self.check_dead_letters()?;
@@ -218,6 +221,7 @@ impl World<'_> {
         }
         for work in &instance.works {
             let step = self.observed.steps.entry((tenant.clone(), work.id.clone())).or_insert_with(|| {
+                self.observed.steps_in_a_row += 1;
                 self.totals.steps.insert((saga.clone(), work.name.clone()));
                 let is_forward = instance.status == Status::Running;
                 Step {
@@ -225,17 +229,24 @@ impl World<'_> {
                     correlation: correlation.clone(),
                     work: work.clone(),
                     is_forward,
-                    is_undone: false,
+                    is_undo_requested: false,
                 }
             });
             step.work.state = work.state;
-            step.is_undone |= undone.contains(&work.nth);
+            step.is_undo_requested |= undone.contains(&work.nth);
         }
         self.data.set(
             Collection::Sagas,
             &key,
             Some(json!({ "status": instance.status.as_str(), "state": instance.state })),
         );
+        if instance.is_history_truncated()
+            && !self.observed.instances.get(&key).is_some_and(Instance::is_history_truncated)
+        {
+            self.tell(Some(tenant), || {
+                format!("the history of {saga}/{correlation} is full: its later decisions are not shown")
+            });
+        }
         self.observed.instances.insert(key, instance);
         self.continue_recording();
         Ok(())
@@ -270,85 +281,6 @@ impl World<'_> {
             .find_map(|event| self.simulation.sources.program(("projection", view), "on", event, None))
     }
 
-    /// Pauses a schedule that has fired often enough. Otherwise the world would never end.
-    fn on_schedule(&mut self, key: RowKey, row: Row) -> Checked {
-        let previous = self.observed.schedules.get(&key).map(|(previous, _)| previous);
-        // An occurrence was due, but it was not counted: its templates have failed.
-        if let Some(error) = &row.error
-            && previous.is_some_and(|previous| {
-                previous.fired != row.fired && previous.counts.fired == row.counts.fired
-            })
-        {
-            let location = self.simulation.sources.head("schedule", &key.schedule);
-            return Err(
-                Violation::new(format!("schedule {} cannot fire", key.schedule), location).with(error)
-            );
-        }
-        let before = self.observed.schedules.get(&key).map(|(row, limit)| (row.counts.fired, *limit));
-        let (fired, limit) = before.unwrap_or((0, self.simulation.limits.occurrences));
-        if row.counts.fired > fired {
-            self.tell_at(Some(&key.tenant), |world| {
-                (
-                    world.simulation.sources.head("schedule", &key.schedule),
-                    format!("schedule {} fires", key.schedule),
-                )
-            });
-        }
-        if row.paused.is_none() && occurrences(&row) >= limit {
-            self.operate_schedule(
-                &key,
-                Verb::Pause { reason: Reason::parse("simulation").expect("a short text is a reason") },
-            );
-        }
-        self.observed.schedules.insert(key, (row, limit));
-        Ok(())
-    }
-
-    /// Lets the schedules fire again, after all requests and faults: sagas may wait for them.
-    pub(super) fn resume_schedules(&mut self) {
-        for (key, (row, _)) in std::mem::take(&mut self.observed.schedules) {
-            self.operate_schedule(&key, Verb::Resume);
-            let limit = occurrences(&row) + self.simulation.limits.occurrences;
-            self.observed.schedules.insert(key, (row, limit));
-        }
-    }
-
-    fn operate_schedule(&mut self, RowKey { schedule, tenant }: &RowKey, verb: Verb) {
-        self.cluster.operate(Operation::Schedule(recurring::Operation {
-            schedule: schedule.clone(),
-            tenant: tenant.clone(),
-            verb,
-        }));
-    }
-
-    pub(super) fn awaits_schedules(&self) -> bool {
-        self.observed.schedules.values().any(|(row, _)| row.paused.is_none() && row.next.is_some())
-    }
-
-    pub(super) fn has_timers(&self) -> bool {
-        self.cluster.runner.machine().schedule().durable() > 0
-    }
-
-    /// Whether the world waits for timers. It does not if sagas set them again and again.
-    pub(super) fn awaits_timers(&self) -> bool {
-        let instances = self.observed.instances.len().min(10 * (self.scenario.requests.len() + 1)) as u64;
-        self.has_timers() && self.observed.timers_set <= self.simulation.limits.timers * instances
-    }
-
-    /// Whether a step was done in the recording, and the payload of its outcome.
-    pub(super) fn recorded_outcome(&self, key: &WorkKey) -> Option<(bool, Value)> {
-        let (recording, work) = (self.simulation.recording.as_ref()?, &self.observed.steps.get(key)?.work);
-        let is_earlier = |other: &&Step| {
-            other.work.name == work.name && other.work.item == work.item && other.work.nth < work.nth
-        };
-        let (outcome, payload) = recording.outcome(
-            &work.name,
-            work.item.as_ref(),
-            self.observed.steps.values().filter(is_earlier).count(),
-        )?;
-        Some((outcome.is_done(), payload.clone()))
-    }
-
     pub(in crate::simulation) fn histories(&self) -> Result<Vec<SagaHistory>, Halt> {
         let rows = self.cluster.runner.store.committed();
         self.observed
@@ -357,8 +289,4 @@ impl World<'_> {
             .map(|((tenant, saga, id), instance)| history::read(&rows, (tenant, saga, id), instance))
             .collect()
     }
-}
-
-const fn occurrences(row: &Row) -> u64 {
-    row.counts.fired + row.counts.skipped + row.counts.failed
 }
