@@ -10,6 +10,7 @@
 //! | [`consumer`] | the requests of a consumer: inspecting, positioning, pulling, acknowledging |
 //! | [`store`] | LMDB through heed: one environment per partition, durable commits |
 //! | [`clock`] | the wall clock and a monotonic clock |
+//! | [`worker`] | a thread with a runtime of its own, for a partition or the broker |
 //! | [`http`] | effects over HTTP, only to hosts in the allow-list |
 //! | [`service`] | effects as requests to NATS services, with the same allow-list |
 //! | `answer` | reads the response bodies of both |
@@ -33,6 +34,7 @@ pub mod servers;
 pub mod service;
 pub mod store;
 pub mod streams;
+pub mod worker;
 
 /// Makes ring the TLS provider of the process. Every `main` calls this first: without an explicit choice rustls refuses to
 /// pick a provider, and the HTTP client panics. More calls change nothing.

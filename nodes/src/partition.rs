@@ -33,14 +33,15 @@ use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Machine, MarkCounts, Mono, Now, StoreFault};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::store::{Commits, HeedStore, Statistics, Writer};
+use cloudlysis_io_nats::worker::Worker;
 pub use edge::Edge;
+use futures_util::FutureExt;
 use held::HeldRequests;
 use metered::Metered;
 pub use orders::{Reload, Stop};
 pub use status::Status;
 use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::thread::JoinHandle;
+use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 use sweeping::Sweeping;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -67,14 +68,14 @@ pub struct Partition<I> {
     /// Restarts the machine with another configuration.
     pub reloads: mpsc::Sender<Reload>,
     pub status: watch::Receiver<Status>,
-    thread: JoinHandle<()>,
+    thread: Worker<()>,
 }
 
 impl<I> Partition<I> {
     /// Waits for the thread to end. It ends when all senders of inputs are dropped.
-    pub fn join(self) {
+    pub async fn join(self) {
         drop(self.inputs);
-        if self.thread.join().is_err() {
+        if self.thread.join().await.is_none() {
             tracing::error!("a partition's thread panicked");
         }
     }
@@ -114,8 +115,8 @@ where
     let (reloads, reload_receiver) = mpsc::channel(1);
     let Parts { name, mut store, commits, config, erased } = parts;
     telemetry::partition(name);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    let thread = std::thread::Builder::new().name(format!("partition-{name}")).spawn(move || {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let thread = Worker::spawn(format!("partition-{name}"), runtime.enable_time(), move || async move {
         let mut runner = PartitionRunner::<M, E, _> {
             name,
             commits,
@@ -134,7 +135,7 @@ where
             clock: Clock::default(),
         };
         // After a panic the machine may be inconsistent. It is not used again; only the edge is told that it has stopped.
-        let result = catch_unwind(AssertUnwindSafe(|| runtime.block_on(runner.run(&mut store))));
+        let result = AssertUnwindSafe(runner.run(&mut store)).catch_unwind().await;
         let why = match result {
             Ok(None) => return,
             Ok(Some(halt)) => halt.to_string(),

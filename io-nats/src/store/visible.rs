@@ -50,6 +50,10 @@ impl Visible {
         }
         self.requested.store(true, Ordering::Relaxed);
         self.wake.notify_one();
+        // In the simulation the writer shares this thread, so it cannot run while a reader waits.
+        if cfg!(network_simulation) {
+            return;
+        }
         drop(self.advanced.wait_timeout_while(readable, WAIT_MAX, |readable| *readable < wanted));
     }
 }

@@ -39,6 +39,7 @@ use cloudlysis_core::{aggregate, fairness, projection, runner};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::{Commits, HeedStore};
+use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,7 +87,7 @@ pub(super) struct Node {
     info: Info,
     drainable: Drainable,
     drain_deadline: Duration,
-    join: Box<dyn FnOnce() + Send>,
+    join: BoxFuture<'static, ()>,
 }
 
 /// The services of a node for operators.
@@ -128,9 +129,7 @@ impl Node {
             );
         }
         // The thread ends when the last sender is dropped. All other parts have weak senders.
-        if tokio::task::spawn_blocking(join).await.is_err() {
-            tracing::error!(node = name, "cannot wait for the thread of the partition");
-        }
+        join.await;
         Stopped::of(name, report, &status.borrow())
     }
 }
@@ -186,7 +185,7 @@ fn finish<I: Send + 'static>(
         info,
         drainable: Drainable { name, stop: partition.stop.clone(), status },
         drain_deadline: settings.time(Key::DrainDeadlineMs),
-        join: Box::new(move || partition.join()),
+        join: Box::pin(partition.join()),
     }
 }
 

@@ -131,7 +131,7 @@ async fn a_panic_halts_the_partition_and_its_message_is_reported() {
     assert_eq!(status.not_ready, [format!("halted: {why}")]);
     assert_eq!(calls.recv(), Ok(EdgeCall::Recovered), "callers that wait get no reply");
     assert!(partition.inputs.is_closed(), "later inputs are refused");
-    partition.join();
+    partition.join().await;
     let row = snapshots.read(|txn| txn.get(Table::View, b"row").map(|row| row.is_some()));
     assert_eq!(row, Ok(Ok(true)), "committed rows are readable");
 }
@@ -173,7 +173,7 @@ async fn the_fault_of_a_store_is_reported_until_a_write_succeeds() {
     partition.inputs.send(Command::Write(7)).await.expect("it accepts commands");
     assert_eq!(calls.recv(), Ok(EdgeCall::Written));
     status_of(&mut partition, |status| status.store_fault.is_none()).await;
-    partition.join();
+    partition.join().await;
 }
 
 #[tokio::test]
@@ -185,12 +185,7 @@ async fn a_partition_with_a_broken_store_can_be_stopped() {
     std::fs::create_dir(dir.path().join("journal")).expect("a directory");
     let (mut partition, _calls) = start_machine(store, Commits::Journaled);
     status_of(&mut partition, |status| status.store_fault.is_some()).await;
-    let (end_sender, end_receiver) = std::sync::mpsc::channel();
-    std::thread::spawn(move || {
-        partition.join();
-        end_sender.send(()).expect("the test waits");
-    });
-    end_receiver.recv_timeout(Duration::from_secs(10)).expect("it ends");
+    tokio::time::timeout(Duration::from_secs(10), partition.join()).await.expect("it ends");
 }
 
 struct NoEffects;
@@ -248,5 +243,5 @@ async fn a_partition_that_is_not_recovered_yet_is_not_ready() {
     start_recovery.send(()).expect("the partition is starting");
     let ready = partition.status.wait_for(|status| status.not_ready.is_empty()).await.is_ok();
     assert!(ready, "recovered");
-    partition.join();
+    partition.join().await;
 }

@@ -26,7 +26,7 @@ use cloudlysis_core::{MarkCounts, Outcome};
 use metrics::{counter, gauge, histogram};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
@@ -85,20 +85,24 @@ fn unsupported_exporter(get: impl Fn(&str) -> Option<String>) -> Option<String> 
         })
 }
 
-/// Starts collecting metrics.
+/// Starts collecting metrics. Later calls return the same handle: in the network simulation all nodes share a process.
 ///
 /// # Errors
-/// If a recorder is already installed.
+/// If another recorder is already installed.
 pub fn metrics() -> Result<PrometheusHandle, BuildError> {
     // Up to one hour, because that is the longest time that a command or a call may take.
     const SECONDS: [f64; 18] = [
         0.000_5, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 300.0,
         900.0, 3_600.0,
     ];
+    static INSTALLED: OnceLock<PrometheusHandle> = OnceLock::new();
+    if let Some(handle) = INSTALLED.get() {
+        return Ok(handle.clone());
+    }
     let handle = PrometheusBuilder::new().set_buckets(&SECONDS)?.install_recorder()?;
     catalogue::describe();
     gauge!("cloudlysis_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
-    Ok(handle)
+    Ok(INSTALLED.get_or_init(|| handle).clone())
 }
 
 /// The name of an outcome in metrics and spans.

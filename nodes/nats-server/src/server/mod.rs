@@ -31,6 +31,7 @@ pub use options::Options;
 pub use statistics::Statistics;
 
 use cloudlysis_core::Halt;
+use cloudlysis_io_nats::worker::Worker;
 use cloudlysis_log_store::{LogStore, OpenError, SyncCount};
 use cloudlysis_nats_core::jetstream;
 use cloudlysis_nats_core::nats::auth::GLOBAL_ACCOUNT;
@@ -43,7 +44,6 @@ use outage::Revive;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::thread::JoinHandle;
 use thiserror::Error;
 use tls::TlsError;
 use tokio::sync::{mpsc, oneshot};
@@ -114,7 +114,7 @@ pub struct Running {
     /// The address for WebSocket clients.
     pub websocket: Option<SocketAddr>,
     commands: mpsc::Sender<Command>,
-    thread: JoinHandle<Result<(), Halt>>,
+    thread: Worker<Result<(), Halt>>,
     syncs: Arc<OnceLock<SyncCount>>,
 }
 
@@ -165,14 +165,10 @@ impl Running {
     /// The reason if the broker had already failed, or if it could not write.
     pub async fn stop(self) -> Result<(), Halt> {
         self.commands.send(Command::Stop).await.ok();
-        let joined = tokio::task::spawn_blocking(move || self.thread.join()).await;
-        match joined {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) | Err(_) => {
-                tracing::error!("the thread of the broker panicked");
-                Ok(())
-            }
-        }
+        self.thread.join().await.unwrap_or_else(|| {
+            tracing::error!("the thread of the broker panicked");
+            Ok(())
+        })
     }
 
     /// Returns whether the broker has stopped.
@@ -197,14 +193,8 @@ pub async fn start(options: Options) -> Result<Running, StartError> {
     let (started_sender, started_receiver) = oneshot::channel();
     let syncs = Arc::new(OnceLock::new());
     let thread_syncs = Arc::clone(&syncs);
-    let thread = std::thread::Builder::new().name("broker".into()).spawn(move || {
-        let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => runtime,
-            Err(error) => {
-                started_sender.send(Err(error.into())).ok();
-                return Ok(());
-            }
-        };
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let thread = Worker::spawn("broker".into(), runtime.enable_all(), move || async move {
         let work = async move {
             match options.jetstream.as_ref().map(|jetstream| jetstream.store.clone()) {
                 None | Some(Store::Memory) => {
@@ -219,7 +209,7 @@ pub async fn start(options: Options) -> Result<Running, StartError> {
                 }
             }
         };
-        tokio::task::LocalSet::new().block_on(&runtime, work)
+        tokio::task::LocalSet::new().run_until(work).await
     })?;
     let thread_ended = |_| StartError::System(std::io::Error::other("it ended before the broker was ready"));
     let Addresses { clients, websockets } = started_receiver.await.map_err(thread_ended)??;
