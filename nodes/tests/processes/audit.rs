@@ -1,5 +1,7 @@
 //! Checks the final state of the shop after a workload: its views, the ledger of the services and the log of events must be
 //! consistent.
+//!
+//! The network simulation (`sim-tests/network`) also compiles this file, with a module `world` of its own.
 
 use crate::workload::{Order, TENANTS, Workload};
 use crate::world::shop::Shop;

@@ -1,4 +1,6 @@
 //! Random orders: some are shipped, some fail and some are cancelled. Several customers place them at the same time.
+//!
+//! The network simulation (`sim-tests/network`) also compiles this file, with a module `world` of its own.
 
 use crate::world::shop::{Command, Shop};
 use futures_util::{StreamExt, stream};
@@ -25,7 +27,11 @@ impl Dice {
             let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
             now.map_or(0, |now| u64::from(now.subsec_nanos()))
         });
-        (seed, Self(seed))
+        (seed, Self::with_seed(seed))
+    }
+
+    pub(crate) const fn with_seed(seed: u64) -> Self {
+        Self(seed)
     }
 
     /// A random number below `sides`.

@@ -1,4 +1,6 @@
 //! An HTTP client for the shop, with requests of customers and of operators.
+//!
+//! The network simulation (`sim-tests/network`) also compiles this file, with a module `world` of its own.
 
 use super::{LATER, SOON, eventually};
 use reqwest::header::HeaderMap;
