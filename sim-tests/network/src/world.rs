@@ -9,7 +9,6 @@ mod patience;
 pub(crate) mod shop;
 
 pub(crate) use crate::Node;
-pub(crate) use patience::eventually;
 
 use crate::Action;
 use shop::Shop;
@@ -18,7 +17,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::mpsc::Sender;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::signal::SIGTERM;
 use tokio::sync::{oneshot, watch};
@@ -27,6 +26,21 @@ use tokio::sync::{oneshot, watch};
 pub(crate) const SOON: Duration = Duration::from_secs(35);
 /// Long enough for a fault, the detection of a dead connection, and a retry after a timeout.
 pub(crate) const LATER: Duration = Duration::from_secs(120);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Waits for a condition, with longer pauses than the process tests. Otherwise the polling would take most of the real time.
+pub(crate) async fn eventually<T>(
+    what: &str,
+    within: Duration,
+    mut attempt: impl AsyncFnMut() -> Result<T, String>,
+) -> T {
+    let started = Instant::now();
+    patience::eventually(what, within, async || {
+        tokio::time::sleep((started.elapsed() / 4).min(PAUSE_MAX)).await;
+        attempt().await
+    })
+    .await
+}
 
 struct Process {
     sigterm: watch::Sender<()>,

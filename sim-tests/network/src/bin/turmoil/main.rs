@@ -1,6 +1,6 @@
 //! The network simulation on turmoil. Each host is a runtime of tokio with a paused clock, and all advance in steps.
 //!
-//! Limits: the tasks of one host run in tokio's order. A killed host answers nothing, not even with a refusal.
+//! Limit: the tasks of one host run in tokio's order.
 
 mod system;
 
@@ -35,7 +35,7 @@ async fn run_host(program: Option<Program>) -> turmoil::Result {
     if let Some(program) = program {
         program().await;
     }
-    Ok(())
+    std::future::pending().await
 }
 
 impl Simulator for Turmoil {
@@ -86,7 +86,8 @@ impl Simulator for Turmoil {
                         next_program.set(Some(program));
                         sim.bounce(node.ip());
                     }
-                    Action::Kill(node) => sim.crash(node.ip()),
+                    // The host restarts without a program, and refuses connections. After `crash` it would be silent.
+                    Action::Kill(node) => sim.bounce(node.ip()),
                     Action::Break((a, b), fault) => match fault {
                         LinkFault::Lost => sim.partition(a.ip(), b.ip()),
                         LinkFault::Held => sim.hold(a.ip(), b.ip()),
