@@ -3,7 +3,7 @@
 //! Limit: a process or a link has at most one fault at a time.
 
 use crate::world::World;
-use crate::{Action, Link, LinkFault, Node};
+use crate::{Action, Link, LinkFault, Node, stream};
 use cloudlysis_io_sim::rng::Rng;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -56,7 +56,12 @@ impl Fault {
         match self {
             Self::Crash(node) => world.kill(node),
             Self::Stop(node) => code = world.stop(node).await,
-            Self::Link(link, fault) => world.request(Action::Break(link, fault)),
+            Self::Link(link, fault) => {
+                if fault == LinkFault::Lost {
+                    stream::lose_connections(link.0.ip(), link.1.ip());
+                }
+                world.request(Action::Break(link, fault));
+            }
         }
         let duration_ms_max = *rng.pick(&DURATIONS_MS_MAX);
         sleep(Duration::from_millis(rng.within(duration_ms_max / 4, duration_ms_max))).await;

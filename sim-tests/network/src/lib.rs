@@ -12,6 +12,7 @@
 //! | `cli` | starts a process for each run, and checks that the same seed gives the same run |
 //! | `run`, `system` | one run, and the functions of the C library that it replaces |
 //! | `scenario`, `faults`, `half_close` | what happens in a run |
+//! | `stream` | connections that can be lost |
 //! | `node`, `world` | the processes, and their supervisor |
 //! | `workload`, `audit` | the orders and the oracles of the process tests |
 //! | `bin/turmoil`, `bin/madsim` | the two [`Simulator`]s: turmoil has the better TCP, madsim runs tasks in random order |
@@ -34,6 +35,7 @@ mod half_close;
 mod node;
 mod run;
 mod scenario;
+mod stream;
 mod system;
 #[path = "../../../nodes/tests/processes/workload.rs"]
 #[expect(dead_code, reason = "the process tests use the rest")]
@@ -42,6 +44,7 @@ mod world;
 
 pub use cli::main;
 pub use node::{CLIENT_IP, Node};
+pub use stream::wrap_stream;
 
 use futures_util::future::LocalBoxFuture;
 use std::io;

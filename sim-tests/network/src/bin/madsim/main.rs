@@ -1,9 +1,8 @@
 //! The network simulation on madsim. It runs the tasks of all hosts in random order, and replaces the clocks and the random
 //! numbers of the C library. One runtime of tokio provides the timers, on madsim's clock.
 //!
-//! Limits: madsim has one latency for the whole network, so a slow link slows all links. See also [`stream`].
-
-mod stream;
+//! Limits: madsim has one latency for the whole network, so a slow link slows all links. A write never waits. A shutdown
+//! does nothing: the peer sees the end when the stream is dropped.
 
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, Runtime};
@@ -27,19 +26,23 @@ fn main() -> ExitCode {
     network_simulation::main::<Madsim>()
 }
 
+fn wrap(stream: madsim::net::TcpStream) -> io::Result<TcpStream> {
+    Ok(network_simulation::wrap_stream(stream.local_addr()?, stream.peer_addr()?, stream))
+}
+
 impl Simulator for Madsim {
     const NAME: &str = "madsim";
     const HAS_HALF_CLOSE: bool = false;
 
     async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-        stream::wrap(madsim::net::TcpStream::connect(address).await?)
+        wrap(madsim::net::TcpStream::connect(address).await?)
     }
 
     async fn bind(address: SocketAddr) -> io::Result<Accept> {
         let listener = Arc::new(madsim::net::TcpListener::bind(address).await?);
         Ok(Arc::new(move || {
             let listener = Arc::clone(&listener);
-            Box::pin(async move { stream::wrap(listener.accept().await?.0) })
+            Box::pin(async move { wrap(listener.accept().await?.0) })
         }))
     }
 
@@ -71,12 +74,9 @@ async fn simulate(client: Program, actions: Receiver<Action>) -> ! {
                 Action::Kill(node) => sim.kill(host(node)),
                 Action::Break(_, LinkFault::Slow(latency)) => set_latency(latency),
                 Action::Repair(_, LinkFault::Slow(_)) => set_latency(LATENCY_MAX),
-                Action::Break((a, b), fault @ (LinkFault::Lost | LinkFault::Held)) => {
+                Action::Break((a, b), LinkFault::Lost | LinkFault::Held) => {
                     network.clog_link(host(a), host(b));
                     network.clog_link(host(b), host(a));
-                    if fault == LinkFault::Lost {
-                        stream::lose_connections(a.ip(), b.ip());
-                    }
                 }
                 Action::Repair((a, b), LinkFault::Lost | LinkFault::Held) => {
                     network.unclog_link(host(a), host(b));

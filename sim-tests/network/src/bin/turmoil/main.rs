@@ -28,7 +28,7 @@ fn main() -> ExitCode {
 }
 
 fn wrap(stream: turmoil::net::TcpStream) -> io::Result<TcpStream> {
-    Ok(TcpStream::simulated(stream.local_addr()?, stream.peer_addr()?, stream))
+    Ok(network_simulation::wrap_stream(stream.local_addr()?, stream.peer_addr()?, stream))
 }
 
 async fn run_host(program: Option<Program>) -> turmoil::Result {

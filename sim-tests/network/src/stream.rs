@@ -1,10 +1,11 @@
-//! Adds two things to madsim's TCP stream: a write needs no flush, and a connection can be lost without an error.
+//! Wraps the TCP stream of a simulator, so that a connection can be lost for ever and without an error.
 //!
-//! Limits: a write never waits, and a shutdown does nothing. The peer sees the end when the stream is dropped.
+//! madsim cannot lose segments. turmoil can, but resets the connection when one side has closed it. That would hide that the
+//! other side never detects the loss.
 
 use std::cell::RefCell;
 use std::io::Result;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -20,26 +21,29 @@ pub(crate) fn lose_connections(a: IpAddr, b: IpAddr) {
     LOSSES.with_borrow_mut(|losses| losses.extend([(a, b), (b, a)]));
 }
 
-pub(crate) fn wrap(inner: madsim::net::TcpStream) -> Result<TcpStream> {
-    let (local, peer) = (inner.local_addr()?, inner.peer_addr()?);
+pub fn wrap_stream(
+    local: SocketAddr,
+    peer: SocketAddr,
+    inner: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> TcpStream {
     let stream =
         Stream { inner, link: (local.ip(), peer.ip()), earlier_losses: LOSSES.with_borrow(Vec::len) };
-    Ok(TcpStream::simulated(local, peer, stream))
+    TcpStream::simulated(local, peer, stream)
 }
 
-struct Stream {
-    inner: madsim::net::TcpStream,
+struct Stream<S> {
+    inner: S,
     link: (IpAddr, IpAddr),
     earlier_losses: usize,
 }
 
-impl Stream {
+impl<S> Stream<S> {
     fn is_lost(&self) -> bool {
         LOSSES.with_borrow(|losses| losses[self.earlier_losses..].contains(&self.link))
     }
 }
 
-impl AsyncRead for Stream {
+impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -49,12 +53,13 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
         if self.is_lost() {
             return Poll::Ready(Ok(bytes.len()));
         }
         let written = ready!(Pin::new(&mut self.inner).poll_write(cx, bytes))?;
+        // madsim sends nothing without a flush. It never waits, in either simulator.
         Pin::new(&mut self.inner).poll_flush(cx).map_ok(|()| written)
     }
 
@@ -62,7 +67,7 @@ impl AsyncWrite for Stream {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<()>> {
-        Poll::Ready(Ok(()))
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        if self.is_lost() { Poll::Ready(Ok(())) } else { Pin::new(&mut self.inner).poll_shutdown(cx) }
     }
 }
