@@ -1,7 +1,7 @@
 //! Tests that all invariants hold in many random worlds.
 //!
 //! The first seed comes from the commit id, so every commit tests new worlds. A failure prints its seed. `SIM_SEEDS=20000
-//! cargo test -p sim-tests --test seeds --release` tests more worlds.
+//! cargo test -p sim-tests --release seeds::` tests more worlds.
 
 use sim_tests::plan::Scenario;
 use sim_tests::report;

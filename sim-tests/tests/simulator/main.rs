@@ -1,0 +1,8 @@
+//! The tests of the simulator and of the source tree. They are one program, so they are linked once and share the cores.
+
+mod determinism;
+mod marks;
+mod mutants;
+mod scripts;
+mod seeds;
+mod tidy;
