@@ -9,6 +9,7 @@
 //! | module | content |
 //! |---|---|
 //! | [`plan`] | the kind of run that belongs to a seed: scenario, fault rates, limits |
+//! | [`fault_kinds`], [`chance`] | the random faults, each with its own source of random numbers |
 //! | [`world`] | the state of one run; one thread processes its events in order |
 //! | [`oracles`] | the checks of the invariants, written independently of the machines |
 //! | [`trace`] | the events and their causes; equal hashes mean equal runs |
@@ -33,7 +34,9 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 pub mod app;
+pub mod chance;
 pub mod crashes;
+pub mod fault_kinds;
 pub mod grid;
 pub mod mutants;
 pub mod oracles;

@@ -4,6 +4,8 @@
 //! have extreme values, and there are three levels of fault rates. With uniformly distributed faults there would never be a
 //! long outage.
 
+use crate::chance::RandomFaults;
+use crate::fault_kinds::{Faults, OneIn};
 use crate::world::disaster::Disaster;
 use crate::world::scripted::Action;
 use cloudlysis_core::Checks;
@@ -14,7 +16,6 @@ use cloudlysis_core::{aggregate, consumer, effect, fairness, outbox, schedule};
 use cloudlysis_io_sim::network::Delays;
 use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_io_sim::services::Keys;
-use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 
 /// The group of faults that are possible in a run.
@@ -113,88 +114,6 @@ pub const AUDIT_MS: u64 = 2_000;
 /// How long a stream must contradict the node's state before the node stops, in milliseconds. It is longer than a server can
 /// answer after it lost its cluster.
 pub const CONFIRM_MS: u64 = 12_000;
-
-/// The probability of a fault: once in this number of opportunities; never if it is zero.
-pub type OneIn = u64;
-
-/// The fault rates of a run.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Faults {
-    /// A node crashes during a turn.
-    pub node_crash: OneIn,
-    /// A commit fails or is interrupted, and the process continues.
-    pub store_fault: OneIn,
-    /// A node crashes between two turns.
-    pub node_kill: OneIn,
-    /// The broker crashes.
-    pub broker_crash: OneIn,
-    /// A request to the broker is lost.
-    pub request_lost: OneIn,
-    /// An answer or a delivery of the broker is lost.
-    pub answer_lost: OneIn,
-    /// The broker answers a publish with an error, which may or may not prove that nothing was stored.
-    pub answer_wrong: OneIn,
-    /// Something that a real cluster does by itself, such as redelivering messages.
-    pub broker_moves: OneIn,
-    /// A node's connection is cut.
-    pub connection_cut: OneIn,
-    /// The whole network is slow for a while.
-    pub slow_network: OneIn,
-    /// A command between nodes, or its answer, is lost.
-    pub rpc_lost: OneIn,
-    /// A call to a service fails, before or after it was carried out.
-    pub call_fails: OneIn,
-    /// The answer of a service arrives long after the timeout.
-    pub answer_late: OneIn,
-    /// The clock of a node jumps.
-    pub clock_jump: OneIn,
-    /// A stored message is published again.
-    pub republish: OneIn,
-    /// An unreadable message is published.
-    pub poison: OneIn,
-    /// A node is drained and started again.
-    pub drain: OneIn,
-    /// The store of the views is restored from an older backup.
-    pub rollback: OneIn,
-    /// A durable consumer is deleted.
-    pub consumer_deleted: OneIn,
-    /// A stream has no leader for a while.
-    pub leader_change: OneIn,
-    /// A publish waits for its quorum, and may fail.
-    pub quorum_slow: OneIn,
-    /// A server answers although it has lost its cluster.
-    pub info_stale: OneIn,
-    /// The disk of the broker is full for a while.
-    pub store_full: OneIn,
-    /// The broker is shut down and started again.
-    pub server_stop: OneIn,
-    /// The connection of a node is closed because it receives messages too slowly.
-    pub slow_consumer: OneIn,
-    /// A heartbeat of the broker is lost.
-    pub heartbeat_lost: OneIn,
-    /// A timer of the broker is late.
-    pub timer_late: OneIn,
-    /// The broker's clock jumps.
-    pub broker_clock: OneIn,
-}
-
-/// Which of the randomly drawn faults really happen.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum RandomFaults {
-    All,
-    /// Only the faults with these numbers, counted from one.
-    Only(BTreeSet<u64>),
-}
-
-impl RandomFaults {
-    #[must_use]
-    pub fn has(&self, number: u64) -> bool {
-        match self {
-            Self::All => true,
-            Self::Only(numbers) => numbers.contains(&number),
-        }
-    }
-}
 
 /// The plan of a run.
 #[derive(Clone, Debug)]

@@ -195,7 +195,11 @@ pub fn meta(out: &mut impl Write, jobs: &[Job]) -> io::Result<Vec<Job>> {
 pub fn shrunk(out: &mut impl Write, shrunk: &Shrunk) -> io::Result<()> {
     let Shrunk { failure, faults: (before, after), runs, is_complete, .. } = shrunk;
     writeln!(out, "{failure}\nof {before} faults {after} are left, after {runs} runs")?;
-    if *is_complete { Ok(()) } else { writeln!(out, "the time was over: there may be something smaller") }
+    if *is_complete {
+        writeln!(out, "nothing smaller fails: no single fault or step can be removed")
+    } else {
+        writeln!(out, "the time was over: there may be something smaller")
+    }
 }
 
 /// Injects every fault, and returns those that none of their listed invariants caught.

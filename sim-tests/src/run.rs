@@ -90,7 +90,7 @@ impl Job {
         format!("--scenario {} --seed {seed}{fault}", scenario.name())
     }
 
-    /// Runs the job. Returns the final world too, unless there was a panic.
+    /// Runs the job. Returns the final world too, unless it could not be created.
     #[must_use]
     pub fn run(self, keep: Keep) -> (Verdict, Option<World>) {
         let mut plan = Plan::draw(
@@ -116,18 +116,15 @@ impl Job {
     }
 }
 
-/// Runs a plan. Returns the final world too, unless there was a panic.
+/// Runs a plan. Returns the final world too, unless it could not be created.
 pub(crate) fn run_plan(plan: Plan, keep: Keep) -> (Option<Failure>, Option<World>) {
-    let result = catch_unwind(AssertUnwindSafe(|| {
-        let mut world = World::new(plan, keep)?;
-        let failure = world.run().err();
-        Ok::<_, Violation>((world, failure))
-    }));
-    match result {
-        Ok(Ok((world, failure))) => (failure.map(Failure::Violation), Some(world)),
-        Ok(Err(violation)) => (Some(Failure::Violation(violation)), None),
-        Err(panic) => (Some(Failure::Panicked(message(panic.as_ref()))), None),
-    }
+    // The world outlives a panic, because shrinking needs the faults that happened.
+    let mut world = None;
+    let failure = match catch_unwind(AssertUnwindSafe(|| world.insert(World::new(plan, keep)?).run())) {
+        Ok(result) => result.err().map(Failure::Violation),
+        Err(panic) => Some(Failure::Panicked(message(panic.as_ref()))),
+    };
+    (failure, world)
 }
 
 fn message(panic: &(dyn Any + Send)) -> String {

@@ -5,7 +5,7 @@
 //! scenario calm                      which random faults are possible; `calm`: none
 //! seed 7                             determines everything that is drawn at random
 //! orders 3                           a setting, used instead of the drawn value; one line for each
-//! strikes 4 17                       only the random faults with these numbers happen; or `none`, or `all`
+//! strikes request_lost/runner/17     of the drawn faults only these happen; one line for each; or `none`, or `all`
 //! at 900ms runner dies C3-landed     its first turn after this time ends like this
 //! at 2s runner drains 3s
 //! shows OutboxDeleteOnUnknown by INV-OUT-2      with this injected fault, this invariant fails
@@ -29,12 +29,13 @@
 //!
 //! Possible settings are `tenants`, `orders`, `transfers` and `owners`, and with the values 0 or 1 `halves`, `duplicate`,
 //! `operators`, `deploys` and `placement`. A comment needs its own line. The defaults are `scenario calm`, `seed 1` and
-//! `strikes all`. The disaster of `scenario disaster` always happens; `random_faults` does not apply to it.
+//! `strikes all`. The disaster of `scenario disaster` always happens; `strikes` does not apply to it.
 //!
 //! Nodes are `aggregate0`, `aggregate1`, `projection`, `runner`, `effects` and `duplicate`. `sim script FILE` runs a script,
 //! and `sim shrink` writes one.
 
-use crate::plan::{Plan, RandomFaults, Scenario};
+use crate::chance::{FaultId, RandomFaults};
+use crate::plan::{Plan, Scenario};
 use crate::run::{self, Failure};
 use crate::trace::Keep;
 use crate::world::World;
@@ -205,15 +206,17 @@ fn action(words: &[&str]) -> Result<Action, String> {
     })
 }
 
-fn random_faults(words: &[&str]) -> Result<RandomFaults, String> {
-    match *words {
-        ["all"] => Ok(RandomFaults::All),
-        ["none"] => Ok(RandomFaults::Only([].into())),
-        _ => {
-            let number = |word: &&str| word.parse::<u64>().map_err(|_| format!("`{word}` is no number"));
-            words.iter().map(number).collect::<Result<_, _>>().map(RandomFaults::Only)
-        }
-    }
+/// The faults after one more `strikes` line.
+fn random_faults(before: &RandomFaults, word: &str) -> Result<RandomFaults, String> {
+    let id = match word {
+        "all" => return Ok(RandomFaults::All),
+        "none" => return Ok(RandomFaults::Only([].into())),
+        _ => FaultId::parse(word).ok_or_else(|| format!("`{word}` is no fault: `request_lost/runner/17`"))?,
+    };
+    Ok(RandomFaults::Only(match before {
+        RandomFaults::All => [id].into(),
+        RandomFaults::Only(ids) => ids.iter().copied().chain([id]).collect(),
+    }))
 }
 
 fn shows(fault: &str, invariant: &str) -> Result<(InjectedFault, Invariant), String> {
@@ -265,9 +268,7 @@ impl Script {
                 self.scenario = Scenario::parse(name).ok_or_else(|| format!("there are: {}", names()))?;
             }
             ["seed", seed] => self.seed = seed.parse().map_err(|_| format!("`{seed}` is no seed"))?,
-            ["strikes", ref numbers @ ..] if !numbers.is_empty() => {
-                self.random_faults = random_faults(numbers)?
-            }
+            ["strikes", word] => self.random_faults = random_faults(&self.random_faults, word)?,
             ["at", time, ref step @ ..] => self.actions.push((parse_time(time)?, action(step)?)),
             ["shows", fault, "by", invariant] => self.shows = Some(shows(fault, invariant)?),
             [name, value] => {
@@ -334,10 +335,7 @@ impl fmt::Display for Script {
         match &self.random_faults {
             RandomFaults::All => writeln!(f, "strikes all")?,
             RandomFaults::Only(none) if none.is_empty() => writeln!(f, "strikes none")?,
-            RandomFaults::Only(numbers) => {
-                let numbers: Vec<String> = numbers.iter().map(u64::to_string).collect();
-                writeln!(f, "strikes {}", numbers.join(" "))?;
-            }
+            RandomFaults::Only(ids) => ids.iter().try_for_each(|id| writeln!(f, "strikes {id}"))?,
         }
         for (at_ms, action) in &self.actions {
             writeln!(f, "at {at_ms}ms {action}")?;

@@ -5,19 +5,19 @@
 //!                   a step is kept only if the same invariant still fails
 //! ```
 //!
-//! Random faults are identified by their number in the run. If one of them is removed, the rest of the run can change, and a
-//! number can then belong to a different fault. This does not matter: a smaller script is kept only if it really failed.
+//! A random fault keeps its name and its details when others are removed (see [`chance`](crate::chance)). The steps are
+//! repeated until none of them succeeds. Then nothing smaller fails: the failure is gone if any one fault or action is
+//! removed, or if any one setting is lower by one. A different combination of faults may still be smaller.
 //!
 //! Limit: a time budget. After it the smallest script so far is returned.
 
-use crate::plan::RandomFaults;
+use crate::chance::{FaultId, RandomFaults};
 use crate::run::Failure;
 use crate::script::{Script, Setting};
 use crate::trace::Keep;
 use crate::world::World;
 use cloudlysis_core::Invariant;
 use cloudlysis_core::faults::InjectedFault;
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// A failing script, its failure, and how it was found.
@@ -29,7 +29,7 @@ pub struct Shrunk {
     pub faults: (u64, u64),
     /// Number of worlds that were run.
     pub runs: u64,
-    /// Whether the search finished within the budget.
+    /// Whether the search finished within the budget, so that nothing smaller fails.
     pub is_complete: bool,
 }
 
@@ -40,8 +40,8 @@ struct Shrink {
     runs: u64,
     best: Script,
     failure: Failure,
-    /// Number of random faults before the failure, in the best script.
-    drawn_faults: u64,
+    /// The random faults before the failure, in the best script.
+    happened: Vec<FaultId>,
 }
 
 impl Shrink {
@@ -57,13 +57,13 @@ impl Shrink {
         self.runs += 1;
         let (failure, world) = script.run(self.fault, Keep::Nothing);
         let Some(failure) = failure.filter(|new| new.invariant() == self.invariant) else { return false };
-        self.drawn_faults = drawn_faults(world.as_ref());
+        self.happened = happened(world.as_ref());
         (self.best, self.failure) = (script, failure);
         true
     }
 
     /// Reduces the settings (nodes, operators, orders): each gets the smallest value that still fails, among 0, 1, 2, 4 and
-    /// so on.
+    /// so on, and the next lower value.
     fn reduce_settings(&mut self) {
         for setting in Setting::ALL {
             let current = setting.of(&self.best.plan(None));
@@ -76,47 +76,40 @@ impl Shrink {
                 if self.fails(smaller) {
                     break;
                 }
-                next = (2 * next).max(next + 1);
+                next = (2 * next).min(current - 1).max(next + 1);
             }
         }
     }
 
-    /// Removes random faults by delta debugging: first half of them, then smaller and smaller groups.
+    /// Removes random faults by delta debugging: first all of them, then smaller and smaller groups.
     fn reduce_faults(&mut self) {
-        let mut remaining: Vec<u64> = match &self.best.random_faults {
-            RandomFaults::All => (1..=self.drawn_faults).collect(),
-            RandomFaults::Only(numbers) => {
-                numbers.iter().copied().filter(|number| *number <= self.drawn_faults).collect()
-            }
-        };
-        let with_faults = |best: &Script, numbers: &[u64]| Script {
-            random_faults: RandomFaults::Only(numbers.iter().copied().collect::<BTreeSet<_>>()),
-            ..best.clone()
-        };
-        let none = with_faults(&self.best, &[]);
-        if self.fails(none) {
-            return;
-        }
-        let mut group = remaining.len().div_ceil(2);
-        while group > 0 && !self.is_out_of_time() {
+        let mut group = self.happened.len();
+        while group > 0 {
             let mut at = 0;
-            while at < remaining.len() && !self.is_out_of_time() {
-                let rest: Vec<u64> =
-                    remaining.iter().take(at).chain(remaining.iter().skip(at + group)).copied().collect();
-                let smaller = with_faults(&self.best, &rest);
-                if rest.len() < remaining.len() && self.fails(smaller) {
-                    remaining = rest;
-                } else {
+            while at < self.happened.len() && !self.is_out_of_time() {
+                let rest = self.happened.iter().take(at).chain(self.happened.iter().skip(at + group));
+                let random_faults = RandomFaults::Only(rest.copied().collect());
+                if !self.fails(Script { random_faults, ..self.best.clone() }) {
                     at += group;
                 }
             }
             group = if group == 1 { 0 } else { group.div_ceil(2) };
         }
+        // Faults that did not happen before the failure have no part in it.
+        self.best.random_faults = RandomFaults::Only(self.happened.iter().copied().collect());
+    }
+
+    fn reduce_actions(&mut self) {
+        for at in (0..self.best.actions.len()).rev() {
+            let mut smaller = self.best.clone();
+            smaller.actions.remove(at);
+            self.fails(smaller);
+        }
     }
 }
 
-fn drawn_faults(world: Option<&World>) -> u64 {
-    world.map_or(0, |world| world.stats().faults)
+fn happened(world: Option<&World>) -> Vec<FaultId> {
+    world.map(|world| world.chance().happened().to_vec()).unwrap_or_default()
 }
 
 /// Makes a failing script smaller; `None` if it does not fail.
@@ -124,20 +117,23 @@ fn drawn_faults(world: Option<&World>) -> u64 {
 pub fn shrink(script: Script, fault: Option<InjectedFault>, budget: Duration) -> Option<Shrunk> {
     let (failure, world) = script.run(fault, Keep::Nothing);
     let failure = failure?;
-    let drawn_faults = drawn_faults(world.as_ref());
+    let happened = happened(world.as_ref());
+    let faults_before = happened.len() as u64;
     let invariant = failure.invariant();
     let until = Instant::now() + budget;
-    let mut shrink = Shrink { fault, invariant, until, runs: 1, best: script, failure, drawn_faults };
-    shrink.reduce_settings();
-    shrink.reduce_faults();
-    // With fewer faults, fewer orders may be enough.
-    shrink.reduce_settings();
+    let mut shrink = Shrink { fault, invariant, until, runs: 1, best: script, failure, happened };
+    // With fewer faults, fewer orders may be enough, and the other way round.
+    loop {
+        let before = shrink.best.clone();
+        shrink.reduce_settings();
+        shrink.reduce_actions();
+        shrink.reduce_faults();
+        if shrink.best == before {
+            break;
+        }
+    }
     let is_complete = !shrink.is_out_of_time();
-    let Shrink { runs, mut best, failure, .. } = shrink;
+    let Shrink { runs, mut best, failure, happened, .. } = shrink;
     best.shows = fault.zip(invariant);
-    let faults_left = match &best.random_faults {
-        RandomFaults::All => drawn_faults,
-        RandomFaults::Only(numbers) => numbers.len() as u64,
-    };
-    Some(Shrunk { script: best, failure, faults: (drawn_faults, faults_left), runs, is_complete })
+    Some(Shrunk { script: best, failure, faults: (faults_before, happened.len() as u64), runs, is_complete })
 }

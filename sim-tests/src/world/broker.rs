@@ -3,11 +3,14 @@
 
 use super::event::{Event, NodeId};
 use super::{MS, World};
+use crate::chance::Place;
+use crate::fault_kinds::FaultKind;
 use crate::oracles::Violation;
 use crate::trace::EventId;
 use cloudlysis_core::wire::jetstream::{ApiError, StreamConfig, err_code};
 use cloudlysis_core::wire::stream::{INCARNATION_METADATA, PlatformStream, StreamCapacity};
 use cloudlysis_io_sim::edge::{Edge, Next};
+use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_nats_core::jetstream::{Answer, Effect, Input, Request};
 
 /// The shortest and the longest time until a node reconnects.
@@ -60,18 +63,18 @@ impl World {
         if !self.is_connected(id) || !self.broker.is_up() {
             return;
         }
-        if self.fault_happens(self.faults.request_lost) {
+        if self.draw_fault(FaultKind::RequestLost, id).is_some() {
             self.note(|| format!("lost on the way to the broker: {input:?}"));
             return;
         }
         let link = format!("{id}.{connection}>");
-        let at = self.network.arrival(&link, self.now_ns, &mut self.random.network);
+        let at = self.network.arrival(&link, self.now_ns, &mut self.chance.at(id).network);
         self.at(at, Event::ToBroker { node: Some(id), life: self.broker_life, input: Box::new(input) });
     }
 
     /// Tells the broker that there are no subscriptions to these inboxes any more. Sometimes the broker does not notice.
-    pub(super) fn abandon(&mut self, inboxes: Vec<String>) {
-        if inboxes.is_empty() || !self.broker.is_up() || self.random.faults.one_in(2) {
+    pub(super) fn abandon(&mut self, id: NodeId, inboxes: Vec<String>) {
+        if inboxes.is_empty() || !self.broker.is_up() || self.chance.at(id).recovery.one_in(2) {
             return;
         }
         let life = self.broker_life;
@@ -90,18 +93,19 @@ impl World {
         if life != self.broker_life || !self.broker.is_up() {
             return Ok(());
         }
-        if node.is_some() {
-            self.draw_faults_of_request();
+        if let Some(id) = node {
+            self.draw_faults_of_request(id);
             if self.broker.is_up() {
-                self.draw_cluster_faults()?;
+                self.draw_cluster_faults(id)?;
             }
             if !self.broker.is_up() {
                 return Ok(());
             }
         }
-        let input = if node.is_some() {
-            let Some(input) = self.route_through_cluster(input)? else { return Ok(()) };
-            if matches!(input, Input::Pulled { .. }) && self.fault_happens(self.faults.answer_wrong) {
+        let input = if let Some(id) = node {
+            let Some(input) = self.route_through_cluster(id, input)? else { return Ok(()) };
+            if matches!(input, Input::Pulled { .. }) && self.draw_fault(FaultKind::AnswerWrong, id).is_some()
+            {
                 self.refuse(input);
                 return Ok(());
             }
@@ -128,22 +132,22 @@ impl World {
             | Input::Faulted(_)
             | Input::Tick(_) => None,
         };
-        if node.is_some()
+        if let Some(id) = node
             && let Some(reply) = reply
-            && self.fault_happens(self.faults.answer_wrong)
+            && let Some(rng) = &mut self.draw_fault(FaultKind::AnswerWrong, id)
         {
-            return self.answer_wrongly(reply, input);
+            return self.answer_wrongly(reply, input, rng);
         }
         self.broker_turn(input)
     }
 
-    fn answer_wrongly(&mut self, reply: String, input: Input) -> Result<(), Violation> {
+    fn answer_wrongly(&mut self, reply: String, input: Input, rng: &mut Rng) -> Result<(), Violation> {
         let mut candidates =
             vec![WrongAnswer::NoResponders, WrongAnswer::NotAvailable, WrongAnswer::DoneButNotAvailable];
         if matches!(input, Input::Published(_)) {
             candidates.extend([WrongAnswer::InProcess, WrongAnswer::InFlight]);
         }
-        let answer_kind = *self.random.faults.pick(&candidates);
+        let answer_kind = *rng.pick(&candidates);
         self.note(|| format!("the broker answers {answer_kind:?}"));
         let without_reply = match input {
             Input::Published(publish) => {
@@ -239,12 +243,12 @@ impl World {
         if self.is_dropped(node, &effect) {
             return;
         }
-        if self.fault_happens(self.faults.answer_lost) {
+        if self.draw_fault(FaultKind::AnswerLost, node).is_some() {
             self.note(|| format!("lost on the way from the broker: {effect:?}"));
             return;
         }
         let link = format!("{node}.{connection}<");
-        let at = self.network.arrival(&link, self.now_ns, &mut self.random.network);
+        let at = self.network.arrival(&link, self.now_ns, &mut self.chance.at(node).network);
         self.at(at, Event::FromBroker { node, connection, effect: Box::new(effect) });
     }
 
@@ -289,7 +293,7 @@ impl World {
 
     pub(super) fn reconnect_later(&mut self, id: NodeId) {
         let (shortest, longest) = RECONNECT_NS;
-        let pause = self.random.network.within(shortest, longest);
+        let pause = self.chance.at(id).recovery.within(shortest, longest);
         let connection = self.edge(id).connection();
         self.after(pause, Event::Reconnected { node: id, connection });
     }
@@ -313,11 +317,13 @@ impl World {
         self.broker.crash();
         self.broker_life += 1;
         self.broker_turn_at = None;
+        let mut rng = Rng::new(self.chance.at(Place::Broker).recovery.next_u64());
         for id in self.node_ids() {
+            self.chance.hit(id, &mut rng.fork(&id.to_string()));
             self.disconnect_node(id);
         }
         let (shortest, longest) = BROKER_RESTART_NS;
-        let pause = self.random.faults.within(shortest, longest);
+        let pause = rng.within(shortest, longest);
         self.after(pause, Event::BrokerStarted);
     }
 

@@ -2,6 +2,8 @@
 
 use super::event::{CallFate, Event};
 use super::{MS, World};
+use crate::chance::Place;
+use crate::fault_kinds::FaultKind;
 use cloudlysis_core::effect::{self, Answered, NotSent};
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::runner::{Input, Runner};
@@ -13,7 +15,7 @@ const CALL_NS: (u64, u64) = (MS, 300 * MS);
 
 impl World {
     fn call_delay(&mut self) -> u64 {
-        self.random.network.within(CALL_NS.0, CALL_NS.1)
+        self.chance.at(Place::Services).network.within(CALL_NS.0, CALL_NS.1)
     }
 
     /// Makes the call of an effect.
@@ -22,8 +24,10 @@ impl World {
         let life = self.nodes.of_effects().deaths;
         let delay = self.call_delay();
         let mut fate = CallFate::Answered;
-        if self.fault_happens(self.faults.call_fails) {
-            match self.random.faults.below(7) {
+        // Drawn for every call, so that its moments do not depend on the other fault.
+        let late = self.draw_fault(FaultKind::AnswerLate, Place::Services);
+        if let Some(rng) = &mut self.draw_fault(FaultKind::CallFails, Place::Services) {
+            match rng.below(7) {
                 0 => {
                     let outcome =
                         Outcome::Refused(NotSent { detail: "connection refused".into(), forbidden: false });
@@ -35,7 +39,10 @@ impl World {
                     self.after(timeout_ms * MS, Event::CallReturned { life, token, outcome });
                     return;
                 }
-                2 => fate = CallFate::Unavailable,
+                2 => {
+                    let retry_after_ms = rng.one_in(2).then(|| rng.within(1, 3) * 1_000);
+                    fate = CallFate::Unavailable { status: *rng.pick(&[429, 503]), retry_after_ms };
+                }
                 3 => fate = CallFate::FailsAfterwards,
                 4 => fate = CallFate::AnswerLost,
                 // The service closed the idle connection while the request was being sent.
@@ -43,10 +50,10 @@ impl World {
                     self.after(delay, Event::CallReturned { life, token, outcome: Outcome::Unknown });
                     return;
                 }
-                _ => fate = CallFate::Slow,
+                _ => fate = CallFate::Slow { takes_ms: rng.within(timeout_ms, 3 * timeout_ms) },
             }
-        } else if self.fault_happens(self.faults.answer_late) {
-            fate = CallFate::Late;
+        } else if let Some(mut rng) = late {
+            fate = CallFate::Late { late_ms: rng.within(1, 8_000) };
         }
         let request = Box::new(request);
         self.after(delay, Event::CallArrived { life, token, key, request, fate, timeout_ms });
@@ -63,27 +70,22 @@ impl World {
     ) {
         let failed = |status| Outcome::Done(Answered::new(status, json!({ "error": "simulated" })));
         let answer_delay = self.call_delay();
-        if fate == CallFate::Unavailable {
-            let random = &mut self.random.faults;
-            let status = *random.pick(&[429, 503]);
-            let retry_after_ms = random.one_in(2).then(|| random.within(1, 3) * 1_000);
+        if let CallFate::Unavailable { status, retry_after_ms } = fate {
             let body = json!({ "error": "simulated" });
             let outcome = Outcome::Done(Answered { status, body, retry_after_ms });
             self.after(answer_delay, Event::CallReturned { life, token, outcome });
             return;
         }
-        let takes_ms =
-            if fate == CallFate::Slow { self.random.faults.within(timeout_ms, 3 * timeout_ms) } else { 0 };
+        let takes_ms = if let CallFate::Slow { takes_ms } = fate { takes_ms } else { 0 };
         let answer = Outcome::Done(self.services.call(self.now_ns, takes_ms * MS, request, key));
         let mut returns =
             |after_ns, outcome| self.after(after_ns, Event::CallReturned { life, token, outcome });
         match fate {
-            CallFate::Answered | CallFate::Unavailable => returns(answer_delay, answer),
+            CallFate::Answered | CallFate::Unavailable { .. } => returns(answer_delay, answer),
             CallFate::FailsAfterwards => returns(answer_delay, failed(500)),
-            CallFate::AnswerLost | CallFate::Slow => returns(timeout_ms * MS, Outcome::Unknown),
-            CallFate::Late => {
+            CallFate::AnswerLost | CallFate::Slow { .. } => returns(timeout_ms * MS, Outcome::Unknown),
+            CallFate::Late { late_ms } => {
                 returns(timeout_ms * MS, Outcome::Unknown);
-                let late_ms = self.random.faults.within(1, 8_000);
                 self.after((timeout_ms + late_ms) * MS, Event::CallReturned { life, token, outcome: answer });
             }
         }

@@ -20,11 +20,14 @@
 
 use super::event::{Event, NodeId};
 use super::{MS, World};
+use crate::chance::Place;
+use crate::fault_kinds::FaultKind;
 use crate::oracles::Violation;
 use cloudlysis_core::wire::jetstream::{ApiError, err_code};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Filter;
 use cloudlysis_io_sim::replicas::{Extent, Leader};
+use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_nats_core::jetstream::{Answer, Effect, Fault, Input, Publish, PullStatus, Request};
 
 /// The shortest and the longest time without a leader.
@@ -102,64 +105,69 @@ fn failed(err_code: u32) -> ApiError {
 
 impl World {
     /// Draws the faults of the cluster, whenever the broker gets a request.
-    pub(super) fn draw_cluster_faults(&mut self) -> Result<(), Violation> {
-        if self.fault_happens(self.faults.leader_change) {
-            let stream = *self.random.faults.pick(&PlatformStream::ALL);
-            let mut pause = self.random.faults.within(ELECTION_NS.0, ELECTION_NS.1);
-            if self.random.faults.one_in(3) {
+    pub(super) fn draw_cluster_faults(&mut self, sender: NodeId) -> Result<(), Violation> {
+        if let Some(rng) = &mut self.draw_fault(FaultKind::LeaderChange, sender) {
+            let stream = *rng.pick(&PlatformStream::ALL);
+            let mut pause = rng.within(ELECTION_NS.0, ELECTION_NS.1);
+            if rng.one_in(3) {
                 // The next leader of the consumer will skip messages, so nobody may use the consumer for longer.
                 pause += AHEAD_NS;
-                self.skip_messages(stream)?;
+                self.skip_messages(stream, rng)?;
             }
-            self.lose_leader(stream, self.now_ns + pause)?;
+            self.lose_leader(stream, self.now_ns + pause, rng)?;
         }
-        if self.fault_happens(self.faults.store_full) {
-            let until = self.now_ns + self.random.faults.within(MS, FULL_NS);
+        if let Some(rng) = &mut self.draw_fault(FaultKind::StoreFull, sender) {
+            let until = self.now_ns + rng.within(MS, FULL_NS);
             let codes = [err_code::STREAM_STORE_FAILED, err_code::RESOURCES_EXCEEDED];
-            self.full = Some((until, *self.random.faults.pick(&codes)));
+            self.full = Some((until, *rng.pick(&codes)));
             self.note(|| "nothing fits any more".to_owned());
         }
         // Without a gap, two such servers in a row would look like one that never notices.
         let is_out_of_time = self.outdated.is_none_or(|(until, _)| until + STALE_GAP_NS < self.now_ns);
-        if is_out_of_time && self.fault_happens(self.faults.info_stale) {
-            let (until, lag) = (
-                self.now_ns + self.random.faults.within(MS, STALE_NS),
-                self.random.faults.within(MS, STALE_NS),
-            );
+        if let Some(rng) = &mut self.draw_fault(FaultKind::InfoStale, sender)
+            && is_out_of_time
+        {
+            let (until, lag) = (self.now_ns + rng.within(MS, STALE_NS), rng.within(MS, STALE_NS));
             self.outdated = Some((until, lag));
             self.note(|| "a server that lost its cluster answers".to_owned());
         }
-        if self.fault_happens(self.faults.server_stop) {
+        if let Some(rng) = &mut self.draw_fault(FaultKind::ServerStop, sender) {
             self.note(|| "the broker stops in good order".to_owned());
             self.broker_turn(Input::Stopping)?;
+            self.chance.hit(Place::Broker, rng);
             self.crash_broker();
         }
-        if self.fault_happens(self.faults.broker_clock) {
-            let by = i64::try_from(self.random.faults.below(240_000)).unwrap_or_default() - 120_000;
+        if let Some(rng) = &mut self.draw_fault(FaultKind::BrokerClock, sender) {
+            let by = i64::try_from(rng.below(240_000)).unwrap_or_default() - 120_000;
             self.note(|| format!("the broker's clock jumps by {by} ms"));
             self.broker.jump_clock(by);
         }
         Ok(())
     }
 
-    fn skip_messages(&mut self, stream: PlatformStream) -> Result<(), Violation> {
+    fn skip_messages(&mut self, stream: PlatformStream, rng: &mut Rng) -> Result<(), Violation> {
         let consumers: Vec<_> =
             super::random_faults::consumers().into_iter().filter(|(other, _)| *other == stream).collect();
-        let (_, consumer) = self.random.faults.pick(&consumers).clone();
-        let by = self.random.faults.within(0, 6);
+        let (_, consumer) = rng.pick(&consumers).clone();
+        let by = rng.within(0, 6);
         let (stream, consumer) = (stream.name().to_owned(), consumer.to_string());
         self.broker_turn(Input::Faulted(Fault::ConsumerAhead { stream, consumer, by }))
     }
 
     /// Removes the leader of a stream until a given time. The pull requests of its consumers are lost, with or without a
     /// status.
-    pub(super) fn lose_leader(&mut self, stream: PlatformStream, until_ns: u64) -> Result<(), Violation> {
+    pub(super) fn lose_leader(
+        &mut self,
+        stream: PlatformStream,
+        until_ns: u64,
+        rng: &mut Rng,
+    ) -> Result<(), Violation> {
         self.note(|| format!("nobody leads {stream} until {} ms", until_ns / MS));
-        let refuses = self.random.faults.one_in(2);
+        let refuses = rng.one_in(2);
         self.replicas.lose_leader(stream.name(), until_ns, refuses);
         for (other, consumer) in super::random_faults::consumers() {
             if other == stream {
-                let told = self.random.faults.one_in(2).then_some(PullStatus::LeadershipChange);
+                let told = rng.one_in(2).then_some(PullStatus::LeadershipChange);
                 let (stream, consumer) = (stream.name().to_owned(), consumer.to_string());
                 self.broker_turn(Input::Faulted(Fault::PullsLost { stream, consumer, status: told }))?;
             }
@@ -168,7 +176,11 @@ impl World {
     }
 
     /// Applies the faults of the cluster to a request; `None` if the request is refused or lost.
-    pub(super) fn route_through_cluster(&mut self, input: Input) -> Result<Option<Input>, Violation> {
+    pub(super) fn route_through_cluster(
+        &mut self,
+        sender: NodeId,
+        input: Input,
+    ) -> Result<Option<Input>, Violation> {
         let Some(stream) = stream_of(&input) else { return Ok(Some(input)) };
         match self.replicas.leader(stream.name(), self.now_ns) {
             Leader::Elected => {}
@@ -193,11 +205,11 @@ impl World {
             self.not_published(stream, publish, err_code);
             return Ok(None);
         }
-        if self.fault_happens(self.faults.quorum_slow) {
+        if let Some(rng) = &mut self.draw_fault(FaultKind::QuorumSlow, sender) {
             self.note(|| "the quorum is slow".to_owned());
-            let pause = self.random.faults.within(QUORUM_NS.0, QUORUM_NS.1);
+            let pause = rng.within(QUORUM_NS.0, QUORUM_NS.1);
             self.replicas.propose(stream.name(), self.now_ns + pause, publish);
-            self.after(pause, Event::QuorumDecided(stream));
+            self.after(pause, Event::QuorumDecided { stream, is_lost: rng.one_in(3) });
             return Ok(None);
         }
         Ok(Some(Input::Published(publish)))
@@ -241,9 +253,13 @@ impl World {
 
     /// Decides the publishes that waited for a quorum: they are stored, or the new leader does not know them. Most senders
     /// no longer wait for the answer.
-    pub(super) fn on_quorum_decided(&mut self, stream: PlatformStream) -> Result<(), Violation> {
+    pub(super) fn on_quorum_decided(
+        &mut self,
+        stream: PlatformStream,
+        is_lost: bool,
+    ) -> Result<(), Violation> {
         for publish in self.replicas.decided(stream.name(), self.now_ns) {
-            if !self.broker.is_up() || self.random.faults.one_in(3) {
+            if !self.broker.is_up() || is_lost {
                 self.note(|| format!("a proposal for {} is forgotten", publish.subject));
             } else {
                 self.broker_turn(Input::Published(publish))?;
@@ -283,7 +299,7 @@ impl World {
     pub(super) fn is_dropped(&mut self, node: NodeId, effect: &Effect) -> bool {
         match effect {
             Effect::Status { status: PullStatus::IdleHeartbeat { .. }, .. } => {
-                self.fault_happens(self.faults.heartbeat_lost)
+                self.draw_fault(FaultKind::HeartbeatLost, node).is_some()
             }
             Effect::Deliver(_) => {
                 let burst = match self.burst {
@@ -291,12 +307,15 @@ impl World {
                     Some(_) | None => 1,
                 };
                 self.burst = Some((self.now_ns, node, burst));
-                let is_cut = burst > BURST && self.fault_happens(self.faults.slow_consumer);
-                if is_cut {
+                if burst > BURST
+                    && let Some(rng) = &mut self.draw_fault(FaultKind::SlowConsumer, node)
+                {
                     self.note(|| format!("{node} is too slow, and cut off"));
+                    self.chance.hit(node, rng);
                     self.disconnect_node(node);
+                    return true;
                 }
-                is_cut
+                false
             }
             Effect::Status { .. }
             | Effect::Reply { .. }
@@ -309,6 +328,6 @@ impl World {
 
     /// The delay of the broker's next timer.
     pub(super) fn lateness_ns(&mut self) -> u64 {
-        if self.fault_happens(self.faults.timer_late) { self.random.faults.within(MS, LATE_NS) } else { 0 }
+        self.draw_fault(FaultKind::TimerLate, Place::Broker).map_or(0, |mut rng| rng.within(MS, LATE_NS))
     }
 }

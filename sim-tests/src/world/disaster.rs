@@ -121,23 +121,23 @@ impl World {
         disaster_state.stage = Stage::Struck;
         self.disaster_state = Some(disaster_state);
         self.oracles.suspend();
-        let window = self.random.faults.within(WINDOW_NS.0, WINDOW_NS.1);
+        let window = self.random.disaster.within(WINDOW_NS.0, WINDOW_NS.1);
         let until = self.now_ns + window;
         self.note(|| format!("{disaster_state:?}"));
         for id in self.node_ids() {
-            if self.random.faults.one_in(3) {
-                let longer = self.random.faults.within(0, 5_000) * MS;
+            if self.random.disaster.one_in(3) {
+                let longer = self.random.disaster.within(0, 5_000) * MS;
                 self.keep_down(id, until + longer)?;
             }
         }
         match disaster_state.disaster {
             Disaster::SuffixLost | Disaster::SuffixReplaced | Disaster::StreamRestored => {
-                self.lose_leader(disaster_state.stream, until)?;
+                self.lose_leader(disaster_state.stream, until, &mut self.random.disaster.fork("leader"))?;
                 self.after(window - 1, Event::LogReplaced);
             }
             Disaster::StreamRecreated => {
                 self.delete_stream(disaster_state.stream)?;
-                self.lose_leader(disaster_state.stream, until)?;
+                self.lose_leader(disaster_state.stream, until, &mut self.random.disaster.fork("leader"))?;
                 self.after(window - 1, Event::LogReplaced);
             }
             Disaster::Hole | Disaster::MessageRemoved | Disaster::StreamGone => return self.replace_log(),
@@ -177,17 +177,17 @@ impl World {
         let last = self.last_of(stream);
         match disaster {
             Disaster::SuffixLost => {
-                let lost = self.random.faults.within(1, SUFFIX_MAX.min(last.max(1)));
+                let lost = self.random.disaster.within(1, SUFFIX_MAX.min(last.max(1)));
                 self.truncate(stream, last.saturating_sub(lost))?;
             }
             Disaster::SuffixReplaced => {
-                let lost = self.random.faults.within(1, SUFFIX_MAX.min(last.max(1)));
-                let more = self.random.faults.within(0, 3);
+                let lost = self.random.disaster.within(1, SUFFIX_MAX.min(last.max(1)));
+                let more = self.random.disaster.within(0, 3);
                 self.replace(stream, last.saturating_sub(lost), last + more)?;
             }
             Disaster::StreamRestored => {
-                let to = self.random.faults.within(0, last.saturating_sub(1));
-                let new_messages = self.random.faults.within(0, last - to + 2);
+                let to = self.random.disaster.within(0, last.saturating_sub(1));
+                let new_messages = self.random.disaster.within(0, last - to + 2);
                 for (other, consumer) in super::random_faults::consumers() {
                     if other == stream {
                         let (stream, consumer) = (stream.name().to_owned(), consumer.to_string());
@@ -198,11 +198,11 @@ impl World {
                 self.replace(stream, to, to + new_messages)?;
             }
             Disaster::Hole => {
-                let mut from_seq = self.random.faults.within(1, last.max(1));
-                if self.random.faults.below(2) == 0 {
+                let mut from_seq = self.random.disaster.within(1, last.max(1));
+                if self.random.disaster.below(2) == 0 {
                     from_seq = self.next_stock_message(stream, from_seq);
                 }
-                let to_seq = from_seq + self.random.faults.below(4);
+                let to_seq = from_seq + self.random.disaster.below(4);
                 let stream = stream.name().to_owned();
                 self.broker_turn(Input::Faulted(Fault::MessagesLost { stream, from_seq, to_seq }))?;
             }
@@ -253,7 +253,7 @@ impl World {
             // Later events of an aggregate are useless without the earlier ones.
             if !dropped.contains(&message.subject)
                 && self.last_of(stream) < until
-                && self.random.faults.one_in(2)
+                && self.random.disaster.one_in(2)
             {
                 let headers = message.headers.to_headers();
                 let without_expectations =

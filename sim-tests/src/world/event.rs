@@ -1,5 +1,6 @@
 //! The events of the simulated world, as data.
 
+use crate::chance::Place;
 use crate::world::clients::Step;
 use crate::world::placement::Placing;
 use crate::world::scripted::Action;
@@ -90,21 +91,30 @@ pub enum Caller {
     },
 }
 
+impl From<Caller> for Place {
+    fn from(caller: Caller) -> Self {
+        match caller {
+            Caller::Client { .. } => Self::Clients,
+            Caller::Runner { .. } => Self::Node(NodeId::Runner),
+        }
+    }
+}
+
 /// What happens to a call that reaches a service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CallFate {
     /// It is carried out, and the answer arrives.
     Answered,
     /// It is not carried out. The answer is 429 or 503, sometimes with a `Retry-After`.
-    Unavailable,
+    Unavailable { status: u16, retry_after_ms: Option<u64> },
     /// It is carried out, but the answer is 500.
     FailsAfterwards,
     /// It is carried out, and the answer is lost.
     AnswerLost,
     /// It takes longer than the timeout.
-    Slow,
+    Slow { takes_ms: u64 },
     /// It is carried out, and the answer arrives after the timeout.
-    Late,
+    Late { late_ms: u64 },
 }
 
 /// An event in the simulated world.
@@ -135,7 +145,7 @@ pub enum Event {
     /// The process of the broker starts.
     BrokerStarted,
     /// It is decided what happens to the publishes that waited for their quorum.
-    QuorumDecided(PlatformStream),
+    QuorumDecided { stream: PlatformStream, is_lost: bool },
     /// An input arrives at the broker.
     ToBroker {
         /// The sender; `None` for operators.

@@ -34,9 +34,11 @@ pub mod scripted;
 pub mod shell;
 pub mod submit;
 
+use crate::chance::Chance;
 use crate::crashes::Crashes;
+use crate::fault_kinds::Faults;
 use crate::oracles::{Oracles, Violation};
-use crate::plan::{Faults, Plan};
+use crate::plan::Plan;
 use crate::trace::{EventId, Keep, Trace};
 use clients::Clients;
 use cloudlysis_core::aggregate::{Aggregate, RequestId};
@@ -127,12 +129,8 @@ impl Nodes {
 /// Random numbers, with a separate sequence for each purpose: more draws for one purpose do not change the others.
 #[derive(Clone, Debug)]
 pub struct RandomSources {
-    /// Which faults happen.
-    pub faults: Rng,
-    /// The delays of messages.
-    pub network: Rng,
-    /// The times of turns, and the number of their inputs.
-    pub turns: Rng,
+    /// The details of the disaster.
+    pub disaster: Rng,
     /// The requests of clients.
     pub clients: Rng,
     /// The times of transfers.
@@ -190,6 +188,7 @@ pub struct World {
     queue: BTreeMap<(u64, EventId), Scheduled>,
     trace: Trace,
     random: RandomSources,
+    chance: Chance,
     broker: SimulatedServer,
     broker_life: u64,
     broker_turn_at: Option<u64>,
@@ -259,9 +258,7 @@ impl World {
             queue: BTreeMap::new(),
             trace: Trace::new(keep),
             random: RandomSources {
-                faults: random.fork("faults"),
-                network: random.fork("network"),
-                turns: random.fork("turns"),
+                disaster: random.fork("disaster"),
                 clients: random.fork("clients"),
                 bank: random.fork("transfers"),
                 operators: random.fork("operators"),
@@ -272,6 +269,7 @@ impl World {
                 effect_operators: random.fork("effect_operators"),
                 cluster: random.fork("cluster"),
             },
+            chance: Chance::new(plan.seed, plan.random_faults.clone()),
             broker,
             broker_life: 1,
             broker_turn_at: None,
@@ -378,7 +376,7 @@ impl World {
             }
             Event::BrokerTurn => self.on_broker_turn(cause),
             Event::BrokerStarted => self.on_broker_started(),
-            Event::QuorumDecided(stream) => self.on_quorum_decided(stream),
+            Event::QuorumDecided { stream, is_lost } => self.on_quorum_decided(stream, is_lost),
             Event::ToBroker { node, life, input } => self.on_to_broker(node, life, *input),
             Event::FromBroker { node, connection, effect } => {
                 self.on_from_broker(node, connection, *effect);
@@ -460,13 +458,18 @@ impl World {
         &self.trace
     }
 
+    #[must_use]
+    pub const fn chance(&self) -> &Chance {
+        &self.chance
+    }
+
     /// The statistics so far.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let aggregates = self.nodes.aggregates.iter().map(|node| node.store.commits()).sum::<u64>();
         let runners = self.nodes.runners().map(|node| node.store.commits()).sum::<u64>();
         let commits = aggregates + self.nodes.projection.store.commits() + runners;
-        Stats { commits, ..self.stats.clone() }
+        Stats { commits, faults: self.chance.happened().len() as u64, ..self.stats.clone() }
     }
 
     /// The current time, in nanoseconds since the start of the world.

@@ -4,6 +4,8 @@ use super::clients::OrderPlan;
 use super::event::{Event, NodeId};
 use super::{MS, World};
 use crate::app::shop;
+use crate::chance::Place;
+use crate::fault_kinds::FaultKind;
 use crate::oracles::{Injected, Violation};
 use crate::plan::RETENTION_MS_LONG;
 use cloudlysis_core::outbox::{Body, Destination, Row};
@@ -15,6 +17,7 @@ use cloudlysis_core::wire::keys;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{ReadTxn, Table};
+use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_nats_core::jetstream::{Fault, Input, PullStatus, Request, StoredMessage};
 use std::ops::ControlFlow;
 
@@ -35,60 +38,70 @@ pub(crate) fn consumers() -> Vec<(PlatformStream, ConsumerName)> {
 }
 
 impl World {
+    /// If a fault of this kind happens now, the source of its details. None happens after [`Event::FaultsEnded`].
+    pub(super) fn draw_fault(&mut self, kind: FaultKind, place: impl Into<Place>) -> Option<Rng> {
+        self.chance.draw(kind, place.into(), self.faults.rate(kind))
+    }
+
     /// Draws faults whenever the broker gets a request.
-    pub(super) fn draw_faults_of_request(&mut self) {
-        if self.fault_happens(self.faults.broker_crash) {
+    pub(super) fn draw_faults_of_request(&mut self, sender: NodeId) {
+        if let Some(rng) = &mut self.draw_fault(FaultKind::BrokerCrash, sender) {
+            self.chance.hit(Place::Broker, rng);
             self.crash_broker();
             return;
         }
-        if self.fault_happens(self.faults.connection_cut) {
+        if let Some(rng) = &mut self.draw_fault(FaultKind::ConnectionCut, sender) {
             let ids = self.node_ids();
-            let id = *self.random.faults.pick(&ids);
+            let id = *rng.pick(&ids);
             self.note(|| format!("{id} is cut off"));
+            self.chance.hit(id, rng);
             self.disconnect_node(id);
         }
-        if self.fault_happens(self.faults.slow_network) {
-            let until = self.now_ns + self.random.faults.within(100, 8_000) * MS;
-            let factor = *self.random.faults.pick(&[10, 100, 1_000]);
+        if let Some(rng) = &mut self.draw_fault(FaultKind::SlowNetwork, sender) {
+            let until = self.now_ns + rng.within(100, 8_000) * MS;
+            let factor = *rng.pick(&[10, 100, 1_000]);
             self.note(|| format!("everything takes {factor} times as long"));
             self.network.slow_down(until, factor);
         }
-        if self.fault_happens(self.faults.broker_moves) {
-            let fault = self.draw_broker_fault();
+        if let Some(rng) = &mut self.draw_fault(FaultKind::BrokerMoves, sender) {
+            let fault = self.draw_broker_fault(rng);
             self.send_as_operator(Input::Faulted(fault));
         }
-        if self.fault_happens(self.faults.consumer_deleted) {
-            let (stream, consumer) = self.draw_consumer();
+        if let Some(rng) = &mut self.draw_fault(FaultKind::ConsumerDeleted, sender) {
+            let (stream, consumer) = Self::draw_consumer(rng);
             let request = Request::ConsumerDelete { stream, consumer };
             self.send_as_operator(Input::Requested { reply: "operator".to_owned(), request });
         }
-        if self.fault_happens(self.faults.node_kill) {
-            self.with_random_node(|world, id| drop(world.kill_between_turns(id)));
+        if let Some(rng) = &mut self.draw_fault(FaultKind::NodeKill, sender) {
+            self.with_random_node(rng, |world, id| drop(world.kill_between_turns(id)));
         }
-        if self.fault_happens(self.faults.drain) {
-            let deadline_ms = self.random.faults.within(0, 6_000);
-            self.with_random_node(|world, id| world.drain_node(id, deadline_ms));
+        if let Some(rng) = &mut self.draw_fault(FaultKind::Drain, sender) {
+            let deadline_ms = rng.within(0, 6_000);
+            self.with_random_node(rng, |world, id| world.drain_node(id, deadline_ms));
         }
-        if self.fault_happens(self.faults.clock_jump) {
-            let by = i64::try_from(self.random.faults.below(1_200_000)).unwrap_or_default() - 600_000;
-            self.with_random_node(|world, id| world.jump_clock(id, by));
+        if let Some(rng) = &mut self.draw_fault(FaultKind::ClockJump, sender) {
+            let by = i64::try_from(rng.below(1_200_000)).unwrap_or_default() - 600_000;
+            self.with_random_node(rng, |world, id| world.jump_clock(id, by));
         }
         // After the retention, a repeated event would cause its effects again.
-        if self.plan.retention_ms == RETENTION_MS_LONG && self.fault_happens(self.faults.republish) {
-            self.republish();
+        if self.plan.retention_ms == RETENTION_MS_LONG
+            && let Some(rng) = &mut self.draw_fault(FaultKind::Republish, sender)
+        {
+            self.republish(rng);
         }
-        if self.fault_happens(self.faults.poison) {
-            self.poison();
+        if let Some(rng) = &mut self.draw_fault(FaultKind::Poison, sender) {
+            self.poison(rng);
         }
-        if self.fault_happens(self.faults.rollback) {
-            self.back_up_or_restore();
+        if let Some(rng) = &mut self.draw_fault(FaultKind::Rollback, sender) {
+            self.back_up_or_restore(rng);
         }
     }
 
-    fn with_random_node(&mut self, action: impl FnOnce(&mut Self, NodeId)) {
+    fn with_random_node(&mut self, rng: &mut Rng, action: impl FnOnce(&mut Self, NodeId)) {
         let ids = self.node_ids();
-        let id = *self.random.faults.pick(&ids);
+        let id = *rng.pick(&ids);
         if self.is_up(id) {
+            self.chance.hit(id, rng);
             action(self, id);
         }
     }
@@ -99,15 +112,14 @@ impl World {
         self.after(1, Event::ToBroker { node: None, life, input: Box::new(input) });
     }
 
-    fn draw_consumer(&mut self) -> (String, String) {
+    fn draw_consumer(rng: &mut Rng) -> (String, String) {
         let consumers = consumers();
-        let (stream, consumer) = self.random.faults.pick(&consumers);
+        let (stream, consumer) = rng.pick(&consumers);
         (stream.name().to_owned(), consumer.to_string())
     }
 
-    fn draw_broker_fault(&mut self) -> Fault {
-        let (stream, consumer) = self.draw_consumer();
-        let rng = &mut self.random.faults;
+    fn draw_broker_fault(&mut self, rng: &mut Rng) -> Fault {
+        let (stream, consumer) = Self::draw_consumer(rng);
         match rng.below(4) {
             0 => {
                 let told = if rng.one_in(2) { Some(PullStatus::LeadershipChange) } else { None };
@@ -124,23 +136,23 @@ impl World {
             }
             _ => {
                 let id = self
-                    .draw_stored(&stream)
+                    .draw_stored(&stream, rng)
                     .and_then(|message| message.headers.text(NATS_MSG_ID).map(str::to_owned));
                 Fault::MessageIdsLost { stream, ids: id.into_iter().collect() }
             }
         }
     }
 
-    fn draw_stored(&mut self, stream: &str) -> Option<StoredMessage> {
+    fn draw_stored(&self, stream: &str, rng: &mut Rng) -> Option<StoredMessage> {
         let last = self.broker.engine()?.stream(stream)?.state.last_seq;
-        let from = self.random.faults.within(1, last.max(1));
+        let from = rng.within(1, last.max(1));
         self.broker.log(stream, from).ok()?.into_iter().next()
     }
 
     /// Publishes a stored message again, after its message id was forgotten.
-    fn republish(&mut self) {
-        let stream = *self.random.faults.pick(&PlatformStream::ALL);
-        let Some(message) = self.draw_stored(stream.name()) else { return };
+    fn republish(&mut self, rng: &mut Rng) {
+        let stream = *rng.pick(&PlatformStream::ALL);
+        let Some(message) = self.draw_stored(stream.name(), rng) else { return };
         if self.oracles.is_injected(stream, message.seq) {
             return;
         }
@@ -156,9 +168,8 @@ impl World {
 
     /// Publishes an unreadable message: on the subject of an order that allows it, of an unknown effect, or of an effect
     /// that is about to be published.
-    fn poison(&mut self) {
-        let garbage =
-            *self.random.faults.pick(&["not JSON", "{}", "[]", "{\"event_type\":\"order_teleported\"}"]);
+    fn poison(&mut self, rng: &mut Rng) {
+        let garbage = *rng.pick(&["not JSON", "{}", "[]", "{\"event_type\":\"order_teleported\"}"]);
         let victims: Vec<_> = self.clients.orders.iter().filter(|order| order.victim).collect();
         let mut subjects: Vec<String> = Vec::new();
         for order in victims {
@@ -173,13 +184,13 @@ impl World {
                 subjects.push(format!("{}:more", route.subject()));
             }
         }
-        let command = CommandId::parse(&format!("garbage-{}", self.current)).expect("an id");
+        let command = CommandId::parse(&format!("garbage-{}", rng.next_u64())).expect("an id");
         for (name, class) in [("charge_card", "effect"), ("charge_card", "effect_result")] {
             subjects.push(format!("tenant.t1.{class}.{name}.{}", command.token()));
         }
         let charges = self.charges_about_to_leave();
-        let use_charge = !charges.is_empty() && self.random.faults.one_in(2);
-        let subject = self.random.faults.pick(if use_charge { &charges } else { &subjects }).clone();
+        let use_charge = !charges.is_empty() && rng.one_in(2);
+        let subject = rng.pick(if use_charge { &charges } else { &subjects }).clone();
         // The decoder tolerates effect commands without required fields. So only a message that is not JSON is unreadable
         // there.
         let garbage = if subject.contains(".effect.") { "not JSON" } else { garbage };
@@ -230,12 +241,13 @@ impl World {
     }
 
     /// Copies the store of the views, or replaces it by an earlier copy.
-    fn back_up_or_restore(&mut self) {
+    fn back_up_or_restore(&mut self, rng: &mut Rng) {
         let node = &mut self.nodes.projection;
         match self.backup.take() {
             None => self.backup = Some(node.store.clone()),
             Some(backup) => {
                 if node.life.is_some() {
+                    self.chance.hit(NodeId::Projection, rng);
                     drop(self.kill_between_turns(NodeId::Projection));
                 }
                 self.note(|| "the views are restored from a backup".to_owned());

@@ -1,4 +1,4 @@
-//! Carries out the steps of a script, and decides which of the random faults happen.
+//! Carries out the steps of a script.
 //!
 //! This module draws no random numbers, so that scripted steps do not change the rest of the run. A step is skipped if its
 //! process is down.
@@ -117,13 +117,5 @@ impl World {
             | Action::BrokerDies => self.note(|| format!("{action}: passed over, it is down")),
         }
         Ok(())
-    }
-
-    /// Whether a random fault happens now. After [`Event::FaultsEnded`] no more faults happen. All drawn faults are counted,
-    /// so that a script can select some of them by their numbers.
-    pub(super) fn fault_happens(&mut self, one_in: u64) -> bool {
-        let is_drawn = self.random.faults.one_in(one_in);
-        self.stats.faults += u64::from(is_drawn);
-        is_drawn && self.plan.random_faults.has(self.stats.faults)
     }
 }

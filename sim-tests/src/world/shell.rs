@@ -5,6 +5,7 @@ use super::event::{Event, NodeId};
 use super::node::{Fate, Node, Share, TurnEnd};
 use super::{MS, Nodes, World};
 use crate::crashes::{CrashOutcome, CrashPoint};
+use crate::fault_kinds::FaultKind;
 use crate::oracles::{Turn, Violation};
 use crate::trace::EventId;
 use cloudlysis_core::aggregate::Aggregate;
@@ -66,7 +67,7 @@ macro_rules! for_node {
 
 impl World {
     pub(super) fn turn<M: Shell>(&mut self, id: NodeId, cause: EventId) -> Result<(), Violation> {
-        let batch = *self.random.turns.pick(&[1, 4, 512]);
+        let batch = *self.chance.at(id).turns.pick(&[1, 4, 512]);
         let now_ns = self.now_ns;
         let node = M::node(&mut self.nodes, id);
         if node.turn_at != Some(now_ns) || node.life.is_none() {
@@ -75,7 +76,7 @@ impl World {
         node.turn_at = None;
         let (inputs, was_draining) = node.take_inputs(batch);
         let scripted = self.scripted_fates.remove(&id);
-        let fate = scripted.unwrap_or_else(|| self.draw_fate());
+        let fate = scripted.unwrap_or_else(|| self.draw_fate(id));
         self.stats.turns += 1;
         let event = self.current;
         self.trace.event(event, cause, now_ns, || format!("{id}: turn {fate:?} {inputs:?}"));
@@ -197,18 +198,21 @@ impl World {
         let node = M::node(&mut self.nodes, id);
         node.drop_machine();
         let inboxes = node.edge.recovered();
-        self.abandon(inboxes);
+        self.abandon(id, inboxes);
         self.break_requests(id);
         self.after(RECOVER_PAUSE_NS, Event::NodeStarted(id));
         Ok(())
     }
 
     /// Draws the result of a turn: success, or a crash point. C6 is not drawn here; it belongs to kills between two turns.
-    fn draw_fate(&mut self) -> Fate {
-        if self.fault_happens(self.faults.node_crash) {
-            let landed = self.random.faults.one_in(2);
-            let count = usize::try_from(self.random.faults.within(1, 4)).unwrap_or_default();
-            return *self.random.faults.pick(&[
+    fn draw_fate(&mut self, id: NodeId) -> Fate {
+        // Drawn for every turn, so that its moments do not depend on the other fault.
+        let mut store_fault = self.draw_fault(FaultKind::StoreFault, id);
+        if let Some(rng) = &mut self.draw_fault(FaultKind::NodeCrash, id) {
+            self.chance.hit(id, rng);
+            let landed = rng.one_in(2);
+            let count = usize::try_from(rng.within(1, 4)).unwrap_or_default();
+            return *rng.pick(&[
                 Fate::DiesBefore,
                 Fate::Commit { fate: CommitFate::Unknown { landed }, dies: true },
                 Fate::DiesAfter(Share::None),
@@ -216,9 +220,10 @@ impl World {
                 Fate::DiesAfter(Share::All),
             ]);
         }
-        if self.fault_happens(self.faults.store_fault) {
-            let landed = self.random.faults.one_in(2);
-            let fate = *self.random.faults.pick(&[
+        if let Some(rng) = &mut store_fault {
+            self.chance.hit(id, rng);
+            let landed = rng.one_in(2);
+            let fate = *rng.pick(&[
                 CommitFate::Fails(StoreFault::Full),
                 CommitFate::Fails(StoreFault::Io),
                 CommitFate::Unknown { landed },
@@ -252,7 +257,7 @@ impl World {
         for_node!(self.die(id));
         self.break_requests(id);
         let (shortest, longest) = RESTART_NS;
-        let pause = self.random.faults.within(shortest, longest);
+        let pause = self.chance.at(id).recovery.within(shortest, longest);
         self.after(pause, Event::NodeStarted(id));
         Ok(())
     }
@@ -261,7 +266,7 @@ impl World {
         let node = M::node(&mut self.nodes, id);
         node.die();
         let inboxes = node.edge.forget();
-        self.abandon(inboxes);
+        self.abandon(id, inboxes);
     }
 
     pub(super) fn on_node_started(&mut self, id: NodeId) -> Result<(), Violation> {
@@ -324,7 +329,7 @@ impl World {
 
     /// Schedules the next turn of a node, if it has something to do.
     pub(super) fn wake<M: Shell>(&mut self, id: NodeId) {
-        let soon = self.now_ns + self.random.turns.within(1_000, 500_000);
+        let soon = self.now_ns + self.chance.at(id).turns.within(1_000, 500_000);
         let node = M::node(&mut self.nodes, id);
         if node.life.is_none() {
             return;
@@ -359,7 +364,7 @@ impl World {
         for fact in facts {
             self.push_fact::<M>(id, fact);
         }
-        self.abandon(inboxes);
+        self.abandon(id, inboxes);
         self.set_connected::<M>(id, false);
         self.reconnect_later(id);
     }
@@ -396,12 +401,12 @@ impl World {
             return Err(Violation::new(Invariant::Drn2, detail));
         }
         let life = node.deaths;
-        if !id.is_runner() || self.random.faults.one_in(2) {
+        if !id.is_runner() || self.chance.at(id).recovery.one_in(2) {
             return self.end_process(id);
         }
         M::node(&mut self.nodes, id).drained = true;
         let (shortest, longest) = DRAINED_NS;
-        let delay = self.random.faults.within(shortest, longest);
+        let delay = self.chance.at(id).recovery.within(shortest, longest);
         self.after(delay, Event::DrainedEnded { node: id, life });
         Ok(())
     }

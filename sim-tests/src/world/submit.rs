@@ -2,6 +2,7 @@
 
 use super::event::{Caller, Event, NodeId};
 use super::{MS, World};
+use crate::fault_kinds::FaultKind;
 use crate::oracles::Violation;
 use cloudlysis_core::aggregate::{Aggregate, Input, Reply, RequestId};
 use cloudlysis_core::outbox::{self, CommandAccepted, CommandRefused};
@@ -13,8 +14,8 @@ use cloudlysis_core::{Invariant, Outcome, Token};
 const RPC_NS: (u64, u64) = (50_000, 5 * MS);
 
 impl World {
-    fn rpc_delay(&mut self) -> u64 {
-        self.random.network.within(RPC_NS.0, RPC_NS.1)
+    fn rpc_delay(&mut self, caller: Caller) -> u64 {
+        self.chance.at(caller).network.within(RPC_NS.0, RPC_NS.1)
     }
 
     /// How long the sender of a command waits for the answer, in milliseconds. It is usually longer than all attempts of an
@@ -25,21 +26,21 @@ impl World {
 
     /// Sends a command to one of the aggregate nodes.
     pub(super) fn submit(&mut self, caller: Caller, command: Box<Command>) {
-        let owner = self.random.network.below(u64::from(self.plan.owners));
+        let owner = self.chance.at(caller).network.below(u64::from(self.plan.owners));
         let target = NodeId::Aggregate(u8::try_from(owner).unwrap_or_default());
         self.after(self.submit_timeout_ms() * MS, Event::SubmitTimedOut(caller));
         self.oracles.on_submitted(&command);
-        if self.fault_happens(self.faults.rpc_lost) {
+        if self.draw_fault(FaultKind::RpcLost, caller).is_some() {
             self.note(|| format!("lost on the way to {target}"));
             return;
         }
-        let delay = self.rpc_delay();
+        let delay = self.rpc_delay(caller);
         self.after(delay, Event::Submitted { caller, target, command });
     }
 
     pub(super) fn on_submitted(&mut self, caller: Caller, target: NodeId, command: Box<Command>) {
         if !self.is_up(target) {
-            let delay = self.rpc_delay();
+            let delay = self.rpc_delay(caller);
             self.after(delay, Event::Replied { caller, reply: None });
             return;
         }
@@ -55,12 +56,12 @@ impl World {
         let Some((caller, command)) = self.requests.remove(&(node, request)) else { return Ok(()) };
         self.oracles.on_answered(&command, &reply)?;
         self.accept_gap(node, &command, &reply);
-        if self.fault_happens(self.faults.rpc_lost) {
+        if self.draw_fault(FaultKind::RpcLost, node).is_some() {
             self.note(|| "the answer is lost".to_owned());
             return Ok(());
         }
-        let mut delay = self.rpc_delay();
-        if self.fault_happens(self.faults.answer_late) {
+        let mut delay = self.rpc_delay(caller);
+        if self.draw_fault(FaultKind::AnswerLate, node).is_some() {
             delay += self.submit_timeout_ms() * MS;
         }
         self.after(delay, Event::Replied { caller, reply: Some(Box::new(reply)) });
@@ -72,7 +73,7 @@ impl World {
         let broken: Vec<_> = self.requests.keys().filter(|(node, _)| *node == id).copied().collect();
         for key in broken {
             let Some((caller, _)) = self.requests.remove(&key) else { continue };
-            let delay = self.rpc_delay();
+            let delay = self.rpc_delay(caller);
             self.after(delay, Event::Replied { caller, reply: None });
         }
     }

@@ -1,5 +1,6 @@
 //! The tests of the simulator and of the source tree. They are one program, so they are linked once and share the cores.
 
+mod chance;
 mod determinism;
 mod marks;
 mod mutants;

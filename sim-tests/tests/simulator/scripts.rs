@@ -1,8 +1,10 @@
 //! Tests of scripts: each one holds, and catches the injected fault that it names.
 
+use sim_tests::chance::RandomFaults;
 use sim_tests::plan::Scenario;
 use sim_tests::script::Script;
 use sim_tests::shrink::shrink;
+use sim_tests::trace::Keep;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -39,7 +41,8 @@ fn every_script_holds_and_catches_its_fault() {
 
 #[test]
 fn a_printed_script_can_be_parsed_again() {
-    let text = "# why\nscenario operators\nseed 5\norders 3\nstrikes 4 17\nat 900ms runner dies C3-landed\n\
+    let text = "# why\nscenario operators\nseed 5\norders 3\nstrikes node_crash/runner/4\n\
+                strikes call_fails/services/17\nat 900ms runner dies C3-landed\n\
                 at 2000ms effects drains 3000ms\nat 3000ms aggregate1 clock -600000ms\nat 1ms broker dies\n\
                 at 5ms projection loses-connection\nat 6ms duplicate dies\nshows DrainSendsOn by INV-DRN-5\n";
     let script = Script::parse(text).expect("a script");
@@ -57,7 +60,8 @@ fn a_syntax_error_has_its_line_number() {
         ("seed x", "`x` is no seed"),
         ("orders 0", "`orders` is a number from 1 to 64"),
         ("widgets 3", "`widgets` is nothing that can be set"),
-        ("strikes four", "`four` is no number"),
+        ("strikes four", "`four` is no fault"),
+        ("strikes node_crash/gateway/4", "`node_crash/gateway/4` is no fault"),
         ("at 3 runner dies", "`3` is not a time"),
         ("at -3s runner dies", "`-3s` is in the past"),
         ("at 3s gateway dies", "there is no `gateway`"),
@@ -84,16 +88,23 @@ fn a_script_that_does_not_catch_its_fault_is_an_error() {
     assert_eq!(nothing, "does not show ConsumerIgnoreStop: everything holds");
 }
 
-/// `shrink` finds a smaller script than the seed itself.
+/// `shrink` finds a smaller script than the seed itself, and every fault in it is needed.
 #[test]
 fn an_injected_fault_is_caught_by_a_smaller_script() {
     let fault = cloudlysis_core::faults::InjectedFault::OutboxDeleteOnUnknown;
     let found = (1..40).find_map(|seed| {
         let script = Script::of_seed(Scenario::Crashes, seed);
-        shrink(script, Some(fault), Duration::from_secs(20))
+        shrink(script, Some(fault), Duration::from_secs(300))
     });
     let shrunk = found.expect("a seed that shows it");
     assert!(shrunk.faults.1 < shrunk.faults.0, "{shrunk:?}");
     assert_eq!(shrunk.script.check(), Ok(()));
+    let RandomFaults::Only(needed) = &shrunk.script.random_faults else { panic!("{shrunk:?}") };
+    assert!(shrunk.is_complete && !needed.is_empty(), "{shrunk:?}");
+    for removed in needed {
+        let random_faults = RandomFaults::Only(needed.iter().copied().filter(|id| id != removed).collect());
+        let (failure, _) = Script { random_faults, ..shrunk.script.clone() }.run(Some(fault), Keep::Nothing);
+        assert_ne!(failure.and_then(|failure| failure.invariant()), shrunk.failure.invariant(), "{removed}");
+    }
     assert_eq!(Script::parse(&shrunk.script.to_string()), Ok(shrunk.script));
 }
