@@ -29,6 +29,11 @@ use std::num::NonZeroU64;
 
 const INCARNATION: &[u8] = b"incarnation";
 
+/// The most inputs that a node handles in one turn.
+pub const TURN_INPUTS_MAX: usize = 512;
+/// The pause before a node recovers its machine after an error of the store, in milliseconds.
+pub const RECOVER_PAUSE_MS: u64 = 1_000;
+
 /// Effects that may be performed, because the turn that caused them is committed.
 #[must_use = "released effects must be performed"]
 #[derive(Debug)]

@@ -61,12 +61,14 @@ mod load;
 mod record;
 mod reply;
 mod scheduler;
+mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use known::known_events;
 pub use limits::{CONFLICTS_PER_ATTEMPT, Config, Limits};
 pub use record::{AfterGaps, CommandRow, EvolveError, Record};
+pub use tail::TailReader;
 
 use crate::attempts::Attempts;
 use crate::consumer::{Checkpoint, MessageFingerprint, NoStream, StreamFacts};

@@ -4,7 +4,7 @@ use super::{
     ConsumerIndex, Conversation, Edge, Fact, Next, created, inspected, message_get, parse_token, requested,
     sent,
 };
-use cloudlysis_core::aggregate::{StoredEvents, Tail};
+use cloudlysis_core::aggregate::{StoredEvents, TailReader};
 use cloudlysis_core::consumer::requests::{self, Reply};
 use cloudlysis_core::consumer::{Delivery, Input as ConsumerInput, MessageFingerprint, PullEnd};
 use cloudlysis_core::outbox::Found;
@@ -17,14 +17,6 @@ use cloudlysis_nats_core::jetstream::{
     self, AckSubject, Answer, MessageBy, PullStatus, Request, StoredMessage,
 };
 use std::convert::Infallible;
-
-/// A tail being read.
-struct Load {
-    token: Token,
-    subject: String,
-    left: usize,
-    messages: Vec<StoredEvents>,
-}
 
 impl Edge {
     /// The engine sent something to one of our reply subjects.
@@ -97,27 +89,25 @@ impl Edge {
                 requests::Next::Done(outcome) => Next::Done(created(index, token, outcome)),
             },
             Conversation::Look { token } => Next::Done(Fact::MessageRead(token, found(answer))),
-            Conversation::Load { token, subject, left, messages } => {
-                self.loaded(Load { token, subject, left, messages }, answer)
-            }
+            Conversation::Load { token, subject, reader } => self.loaded(token, subject, reader, answer),
         }
     }
 
     /// One more message of a tail, or its end.
-    fn loaded(&mut self, load: Load, answer: Answer) -> Next {
-        let Load { token, subject, left, mut messages } = load;
+    fn loaded(&mut self, token: Token, subject: String, mut reader: TailReader, answer: Answer) -> Next {
         let done = |outcome| Next::Done(Fact::Loaded(token, outcome));
-        if is_error(&answer, err_code::NO_MESSAGE_FOUND) {
-            return done(Outcome::Done(Tail { messages, complete: true }));
+        let message = if is_error(&answer, err_code::NO_MESSAGE_FOUND) {
+            None
+        } else {
+            let Answer::Message(message) = answer else { return done(Outcome::Unknown) };
+            let StoredMessage { seq, headers, payload, .. } = *message;
+            Some(StoredEvents { seq, headers: headers.to_headers(), payload })
+        };
+        if let Some(tail) = reader.on_message(message) {
+            return done(Outcome::Done(tail));
         }
-        let Answer::Message(message) = answer else { return done(Outcome::Unknown) };
-        let StoredMessage { seq, headers, payload, .. } = *message;
-        messages.push(StoredEvents { seq, headers: headers.to_headers(), payload });
-        if left <= 1 {
-            return done(Outcome::Done(Tail { messages, complete: false }));
-        }
-        let by = MessageBy::NextBySubject { subject: subject.clone(), seq: seq + 1 };
-        let next = Conversation::Load { token, subject, left: left - 1, messages };
+        let by = MessageBy::NextBySubject { subject: subject.clone(), seq: reader.next_seq() };
+        let next = Conversation::Load { token, subject, reader };
         self.ask_again(next, message_get(PlatformStream::AggregateEvents, by))
     }
 

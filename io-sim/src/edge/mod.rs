@@ -1,7 +1,8 @@
 //! The adapter of one node to the simulated NATS server: effects of its machine become requests, replies become facts.
 //!
 //! Inspecting a stream and creating a consumer use the request sequences of production
-//! ([`cloudlysis_core::consumer::requests`]); loading an aggregate reads one message after the other. Each request is a
+//! ([`cloudlysis_core::consumer::requests`]). So does loading an aggregate ([`TailReader`]), but it never opens the
+//! optional consumer for a long history. Each request is a
 //! conversation with a number of its own, which is part of the reply subject. It has one deadline: without a reply by then
 //! its outcome is unknown, and a later reply is ignored.
 //!
@@ -13,7 +14,7 @@
 mod answer;
 
 use bytes::Bytes;
-use cloudlysis_core::aggregate::{StoredEvents, Tail};
+use cloudlysis_core::aggregate::{Tail, TailReader};
 use cloudlysis_core::consumer::requests::{self, Creation, Inspect, Inspection};
 use cloudlysis_core::consumer::{
     Delivery, Effect as ConsumerEffect, Input as ConsumerInput, NoStream, PositionRefused, StreamFacts,
@@ -67,7 +68,7 @@ enum Conversation {
     Inspect { index: ConsumerIndex, token: Token, inspection: Box<Inspection> },
     Create { index: ConsumerIndex, token: Token, creation: Box<Creation> },
     Look { token: Token },
-    Load { token: Token, subject: String, left: usize, messages: Vec<StoredEvents> },
+    Load { token: Token, subject: String, reader: TailReader },
 }
 
 /// What an answer leads to.
@@ -232,8 +233,9 @@ impl Edge {
         from_seq: u64,
         messages_max: usize,
     ) -> (u64, BrokerInput) {
-        let by = MessageBy::NextBySubject { subject: subject.clone(), seq: from_seq };
-        let conversation = Conversation::Load { token, subject, left: messages_max, messages: Vec::new() };
+        let reader = TailReader::new(from_seq, messages_max);
+        let by = MessageBy::NextBySubject { subject: subject.clone(), seq: reader.next_seq() };
+        let conversation = Conversation::Load { token, subject, reader };
         let (id, reply) = self.open(conversation);
         (id, requested(reply, message_get(PlatformStream::AggregateEvents, by)))
     }

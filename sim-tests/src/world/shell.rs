@@ -10,6 +10,7 @@ use crate::oracles::{Turn, Violation};
 use crate::trace::EventId;
 use cloudlysis_core::aggregate::Aggregate;
 use cloudlysis_core::drain::Report;
+use cloudlysis_core::driver::{RECOVER_PAUSE_MS, TURN_INPUTS_MAX};
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::projection::Projection;
 use cloudlysis_core::runner::Runner;
@@ -24,8 +25,6 @@ use std::fmt::Debug;
 /// was lost.
 const IDLE_TURNS_MAX: u32 = 150;
 const IDLE_NS: u64 = 300 * MS;
-/// The pause before a machine is recovered in a running process, as in `nodes::partition`.
-const RECOVER_PAUSE_NS: u64 = 1_000 * MS;
 /// The shortest and the longest time until a crashed process starts again.
 const RESTART_NS: (u64, u64) = (MS, 3_000 * MS);
 /// How long a process still runs after it has reported its drain.
@@ -67,7 +66,7 @@ macro_rules! for_node {
 
 impl World {
     pub(super) fn turn<M: Shell>(&mut self, id: NodeId, cause: EventId) -> Result<(), Violation> {
-        let batch = *self.chance.at(id).turns.pick(&[1, 4, 512]);
+        let batch = *self.chance.at(id).turns.pick(&[1, 4, TURN_INPUTS_MAX]);
         let now_ns = self.now_ns;
         let node = M::node(&mut self.nodes, id);
         if node.turn_at != Some(now_ns) || node.life.is_none() {
@@ -200,7 +199,7 @@ impl World {
         let inboxes = node.edge.recovered();
         self.abandon(id, inboxes);
         self.break_requests(id);
-        self.after(RECOVER_PAUSE_NS, Event::NodeStarted(id));
+        self.after(RECOVER_PAUSE_MS * MS, Event::NodeStarted(id));
         Ok(())
     }
 
