@@ -85,10 +85,9 @@ impl Drain {
     }
 
     /// Starts the drain. A second stop changes nothing, not even the deadline.
-    pub const fn stop(&mut self, now: Now, deadline_ms: u64) {
-        match self {
-            Self::Running => *self = Self::Stopping(Stopping { deadline: now.mono.plus_ms(deadline_ms) }),
-            Self::Stopping(_) | Self::Flushing(_) | Self::Drained(_) => {}
+    pub fn stop(&mut self, now: Now, deadline_ms: u64, faults: InjectedFaults) {
+        if !self.is_stopping() || faults.has(InjectedFault::DrainStartsAgain) {
+            *self = Self::Stopping(Stopping { deadline: now.mono.plus_ms(deadline_ms) });
         }
     }
 
@@ -109,7 +108,7 @@ impl Drain {
             Self::Stopping(Stopping { deadline }) | Self::Flushing(Flushing { deadline }) => {
                 let report = if left == Remaining::default() || faults.has(InjectedFault::DrainClaimClean) {
                     report_of(left)
-                } else if deadline <= now.mono {
+                } else if deadline <= now.mono && !faults.has(InjectedFault::DrainIgnoreDeadline) {
                     if left.in_flight > 0 {
                         cx.mark(Mark::DrainForced);
                     }
@@ -148,8 +147,11 @@ pub(crate) mod tests {
     use crate::store::{ReadTxn, Visit, WriteBatch};
     use crate::{StoreFault, Table};
 
-    pub(crate) const MUTATION_TESTS: MutationTests =
-        &[(InjectedFault::DrainClaimClean, a_drain_ends_at_its_deadline_with_a_correct_report)];
+    pub(crate) const MUTATION_TESTS: MutationTests = &[
+        (InjectedFault::DrainClaimClean, a_drain_ends_at_its_deadline_with_a_correct_report),
+        (InjectedFault::DrainIgnoreDeadline, a_drain_ends_at_its_deadline_with_a_correct_report),
+        (InjectedFault::DrainStartsAgain, a_drain_ends_at_its_deadline_with_a_correct_report),
+    ];
 
     #[test]
     fn every_injected_fault_of_the_drain_is_noticed() {
@@ -181,7 +183,7 @@ pub(crate) mod tests {
     fn a_drain_waits_then_flushes_then_reports_clean() {
         let mut drain = Drain::Running;
         assert_eq!(observe(&mut drain, 0, 5, 5), None);
-        drain.stop(at(0), 1_000);
+        drain.stop(at(0), 1_000, faults());
         assert_eq!(observe(&mut drain, 10, 2, 3), None);
         assert!(matches!(drain, Drain::Stopping(_)));
         assert_eq!(observe(&mut drain, 20, 0, 3), None);
@@ -199,13 +201,13 @@ pub(crate) mod tests {
     #[test]
     fn a_drain_ends_at_its_deadline_with_a_correct_report() {
         let mut drain = Drain::Running;
-        drain.stop(at(0), 1_000);
-        drain.stop(at(900), 5_000);
+        drain.stop(at(0), 1_000, faults());
+        drain.stop(at(900), 5_000, faults());
         assert_eq!(drain.deadline(Remaining { in_flight: 1, waiting: 0 }), Some(Mono::ZERO.plus_ms(1_000)));
         let report = observe(&mut drain, 1_000, 1, 0).expect("over");
         assert!(!report.clean);
         let mut drain = Drain::Running;
-        drain.stop(at(0), 1_000);
+        drain.stop(at(0), 1_000, faults());
         let report = observe(&mut drain, 1_000, 0, 7).expect("over");
         assert!(report.clean, "waiting entries are durable");
         assert_eq!(report.left.waiting, 7);

@@ -5,7 +5,8 @@
 //! removes these lines.
 //!
 //! Each fault is noticed twice: by a mutation test of its own machine, and by an oracle of the simulator. The table in
-//! `sim-tests` names the oracle and how many seeds it may need. A test checks that every fault is in that table.
+//! `sim-tests` names the oracle and how many seeds it may need. A test checks that every fault is in that table, or
+//! is listed with the reason why no world shows it.
 
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,9 @@ macro_rules! faults {
 
 faults! {
     DriverReleaseBeforeCommit = "the driver releases effects although the commit failed";
+    RunnerTickFollowsTick = "a tick asks for the next tick as a follow-up, instead of waiting for its deadline";
     AnswerTimeoutMeansRefused = "a missing answer counts as a definite refusal";
+    AnswerErrorMeansRefused = "every error of the broker counts as a definite refusal";
     ConsumerResumeTooFar = "a consumer starts one message too far after its checkpoint";
     ConsumerIgnoreGap = "a consumer ignores that a consumer sequence was skipped";
     ConsumerTrustAckFloor = "a consumer assumes that everything up to the ack floor on the server was applied";
@@ -46,6 +49,9 @@ faults! {
     ConsumerJoinForgets = "the messages of a tenant from before it joined are not applied";
     ConsumerJoinTooSoon = "a tenant that joined counts as caught up after one message";
     ConsumerForgetPublished = "a consumer does not remember which of our own messages the stream must contain";
+    ConsumerAckAfterGap = "a delivery that is dropped after a gap is acknowledged";
+    ConsumerForgetPulls = "a consumer pulls without counting its outstanding pulls";
+    ConsumerCatchUpNotStored = "the progress of a tenant that catches up is not stored";
     OutboxTailNotPersisted = "the outbox forgets its tail when it is empty, and reuses positions";
     OutboxDeleteOnUnknown = "the outbox removes an entry without an answer";
     OutboxFreshIdPerAttempt = "every attempt has its own message id, and does not expect to be the first on its subject";
@@ -60,6 +66,12 @@ faults! {
     OutboxCursorStays = "the outbox keeps searching the disk for entries although all are in memory";
     OutboxCrowdedOut = "the entries of one tenant may fill the whole memory of the outbox";
     OutboxKeepsItsTurn = "a tenant that has more entries is served again before other tenants";
+    OutboxIdNamesAttempt = "the message id contains the number of the attempt";
+    OutboxOneTooMany = "the outbox sends one entry more than its limit allows";
+    OutboxCountsRemoved = "an entry that was removed from the table is still counted in memory";
+    OutboxConflictIsOwn = "after a conflict, the outbox assumes that the message on the subject is its own";
+    OutboxRefusalIsSuccess = "a refused entry is reported to its saga as accepted";
+    OutboxReleaseMovesCursor = "a released lane moves the cursor past entries that are only on disk";
     SagaSkipDedupe = "an instance does not remember what it has applied";
     SagaForgetInFlight = "compensation does not wait for work that is still in flight";
     SagaCompensateForwards = "compensation starts with the first step";
@@ -76,6 +88,9 @@ faults! {
     SagaRestartRepeats = "the work items of a restarted instance have the same ids as before";
     SagaUnpinsTooSoon = "a definition is deleted when the first of its instances finishes";
     SagaDispatchAhead = "an effect is dispatched while a command of its instance is still in the outbox";
+    SagaStateOnlyCached = "the work of a running instance is committed, but its new state is only cached";
+    SagaSignalIdShared = "the id of a signal in the stream does not depend on its instance";
+    SagaFirstReadsOldEvents = "a runner without sagas reads no events, so its first saga gets all old ones";
     EffectKeyPerAttempt = "every attempt of an effect has its own idempotency key";
     EffectForgetInterrupted = "a call that was interrupted by a crash is not counted as ambiguous";
     EffectRetryAtMostOnce = "an at-most-once effect is repeated after an attempt without an answer";
@@ -92,6 +107,7 @@ faults! {
     EffectNeverHeld = "effects are called before the streams are verified";
     EffectIgnoreThrottle = "a call starts although the maximum number of calls is in flight for its key";
     EffectIgnoreRate = "a call starts although the maximum number of calls per second has started for its key";
+    EffectStartNotStored = "an attempt is released although its start is not stored";
     AggregateConflictIsForeign = "after a conflict, an aggregate does not check whether its own events were stored";
     AggregateForgetUnanswered = "a command is reported as not done although an earlier append had no answer";
     AggregateNoExpectation = "an append does not send the sequence it expects";
@@ -103,15 +119,20 @@ faults! {
     AggregateUnreadableIsRefusal = "an aggregate that cannot be read counts as a refusal";
     AggregateTrustSequence = "an aggregate node does not check that a sequence still contains the same message";
     AggregateNeverAudit = "a bound aggregate node never checks its stream again";
+    AggregateRetryUnread = "after a conflict, a command is decided again without reading the stream";
+    AggregateQueueUnlimited = "the queue of one aggregate has no limit";
+    AggregateSkipUpcast = "an old payload is applied without its `upcast`";
     ProjectionStaleRow = "a view's row is computed from its value at the start of the turn";
     ProjectionSkipDedupe = "a view does not remember what it has applied";
     ProjectionForgetTenant = "the key of a view's row does not contain the tenant";
     ProjectionClearsHalf = "a crash ends the removal of a changed view's rows, and the remaining rows stay";
     ProjectionShownTooSoon = "a view counts as complete when its build begins";
     ProjectionForgetDropped = "a dropped event is not recorded";
+    ProjectionRowWithoutCheckpoint = "a view's row is committed without the checkpoint past its event";
     ScheduleFireAndKeep = "a timer that has fired stays in its tables";
     ScheduleTrustSleep = "a timer fires when the machine wakes up, without a check of the clock";
     ScheduleHalfCancelled = "a cancelled timer is removed from one table only";
+    ScheduleFireAll = "all due timers fire in one step";
     RecurringFireAndStay = "an occurrence that has fired stays the next one";
     RecurringForgetMissed = "occurrences that became due while the node was down do not fire";
     RecurringTrustSleep = "an occurrence fires when the machine wakes up, without a check of the clock";
@@ -119,6 +140,7 @@ faults! {
     RecurringPauseLeaks = "a paused schedule still fires";
     RecurringTriggerAgain = "a trigger request that was already carried out is carried out again";
     RecurringBackfillStays = "a backfill does not move on after an occurrence has fired";
+    RecurringRowNotStored = "the row of a schedule changes only in memory";
     FairnessOvertakes = "a message is applied although earlier ones of its tenant are deferred";
     FairnessForgets = "a deferred message is not stored";
     DeadLetterLetThrough = "later messages of a blocked key are applied";
@@ -126,11 +148,14 @@ faults! {
     DeadLetterCountsFirstOnly = "a group counts only the first message of each key";
     DeadLetterFreeTooSoon = "a key is no longer blocked after its first message was released, although others are stored";
     DeadLetterForgetFailed = "a dead letter that fails again is deleted";
+    DeadLetterNotStored = "a view's checkpoint passes a failed message that is not stored as a dead letter";
     RetentionTooSoon = "finished instances and effects are removed after half of their retention";
     RetentionForgetsEffect = "a settled effect is not indexed, and is never removed";
     DrainCallsOn = "a stopped runner starts new calls";
     DrainSendsOn = "the outbox still sends after the runner has reported its drain";
     DrainClaimClean = "a drain is reported as clean although work is in flight";
+    DrainIgnoreDeadline = "a drain waits for its work beyond the deadline";
+    DrainStartsAgain = "a second stop starts the drain again, with its own deadline";
 }
 
 /// The faults injected into a machine: none or one.

@@ -3,6 +3,9 @@
 //! An id also appears in the header of its machine, in the code or oracle that checks it, in the [`Halt`](crate::Halt)
 //! or panic that it causes, and beside the injected fault that must break it. A test checks that every id in the code
 //! is in this list, and that every invariant of the list is used.
+//!
+//! Each invariant has an injected fault of its own that a simulated world catches (`sim-tests/src/mutants.rs`). Otherwise
+//! `sim-tests/src/exemptions.rs` says why not, and which test covers it. A test checks this too.
 
 macro_rules! invariants {
     ($($invariant:ident = $id:literal, $sentence:literal;)*) => {
@@ -72,6 +75,8 @@ invariants! {
     Saga11 = "INV-SAGA-11", "an instance that compensates either finishes, or shows what an operator can do";
     Saga12 = "INV-SAGA-12", "messages for an instance that compensates change its state, and request no work";
     Saga13 = "INV-SAGA-13", "the id of a work item is derived from its instance and step, not from its cause";
+    Saga14 = "INV-SAGA-14", "the id of a signal belongs to one instance";
+    Saga15 = "INV-SAGA-15", "the first saga of an application ignores the events from before it was deployed";
     Keep1 = "INV-KEEP-1", "a finished row is indexed once, and removed when its retention is over";
     Eff1 = "INV-EFF-1", "the start of an attempt is durable before the attempt is released";
     Eff2 = "INV-EFF-2", "the idempotency key is the same in every attempt";
@@ -102,6 +107,7 @@ invariants! {
     Agg6 = "INV-AGG-6", "the stored state equals the fold of the stream up to its last sequence, under the definition that it names; nothing is decided on the state of another definition";
     Agg7 = "INV-AGG-7", "a refusal is decided only on a state read from the stream after the command arrived";
     Agg8 = "INV-AGG-8", "the stream still contains the last event seen and everything before it, or the node stops";
+    Agg9 = "INV-AGG-9", "a payload that was stored in an earlier form is converted by `upcast` before it is applied";
     Prj1 = "INV-PRJ-1", "a view's row and the checkpoint past its event are stored in one commit";
     Prj2 = "INV-PRJ-2", "a view equals the fold of the stream up to its checkpoint, without deferred events";
     Prj3 = "INV-PRJ-3", "per source, the versions applied or dropped are contiguous, and only operators drop events";

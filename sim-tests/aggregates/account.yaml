@@ -1,6 +1,6 @@
 # Money of one customer: never less than nothing, and only what moved here or away.
 aggregate: account
-initial_state: { balance: 0 }
+initial_state: { balance: 0, currency: EUR }
 
 commands:
   deposit:
@@ -15,6 +15,13 @@ commands:
     - events: [{ type: credited, payload: { cents: = command.payload.cents } }]
 
 events:
-  deposited: { set: { balance: = state.balance + event.payload.cents } }
+  # Deposits are stored in an earlier form. The state shows whether they were converted.
+  deposited:
+    upcast:
+      - when: "!has(event.payload.currency)"
+        payload: { cents: = event.payload.cents, currency: EUR }
+    set:
+      balance: = state.balance + event.payload.cents
+      currency: "= has(event.payload.currency) ? event.payload.currency : 'missing'"
   withdrawn: { set: { balance: = state.balance - event.payload.cents } }
   credited: { set: { balance: = state.balance + event.payload.cents } }

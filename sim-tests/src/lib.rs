@@ -17,6 +17,7 @@
 //! | [`script`] | scenarios as text files: actions on a world, and the expected result |
 //! | [`shrink`] | reduces a failing world to a small script |
 //! | [`mutants`] | all injected faults, with the oracles that must catch them |
+//! | [`exemptions`] | the invariants without an injected fault in a world, and why |
 //! | [`grid`] | the effects of each disaster on each kind of node |
 //! | [`crashes`] | counts at which points processes crashed, and with which result |
 //! | [`report`] | the text output for `sim` and for the tests |
@@ -36,6 +37,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub mod app;
 pub mod chance;
 pub mod crashes;
+pub mod exemptions;
 pub mod fault_kinds;
 pub mod grid;
 pub mod mutants;

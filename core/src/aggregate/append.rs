@@ -65,7 +65,7 @@ impl Aggregate {
         let mut next = record;
         let mut events = message.events.iter();
         if let Some(error) =
-            events.find_map(|event| next.evolve(definition, (&message, event), self.config.gas_max).err())
+            events.find_map(|event| next.evolve(definition, (&message, event), &self.config).err())
         {
             self.on_inapplicable_event(now, key, (expected_seq, &error), cx);
             return;
@@ -147,6 +147,9 @@ impl Aggregate {
                 if let Some(current) = self.queues.get_mut(&key).and_then(|queue| queue.current.as_mut()) {
                     current.conflicted = true;
                     current.conflicts += 1;
+                }
+                if self.config.faults.has(InjectedFault::AggregateRetryUnread) {
+                    return self.proceed(now, &key, cx);
                 }
                 self.load_tail(now, &key, cx);
             }

@@ -59,7 +59,8 @@ impl Aggregate {
             .get(&key)
             .map_or(0, |queue| queue.waiting.len() + usize::from(queue.current.is_some()));
         if !self.scheduler.has_capacity(&key.tenant, self.commands, &limits)
-            || queued >= limits.commands_per_aggregate_max
+            || (queued >= limits.commands_per_aggregate_max
+                && !self.config.faults.has(InjectedFault::AggregateQueueUnlimited))
         {
             cx.mark(Mark::AggregateBusy);
             return reject(cx, Reply::Busy { reason: "too_many_commands" });

@@ -196,7 +196,7 @@ impl Aggregate {
         }
         let tip = record.tip();
         for event in &decoded.events {
-            if let Err(error) = tip.evolve(definition, (&decoded, event), self.config.gas_max) {
+            if let Err(error) = tip.evolve(definition, (&decoded, event), &self.config) {
                 return Ok(Err(FoldError::Unreadable(error.to_string())));
             }
         }

@@ -48,6 +48,7 @@
 //!   names. If the definition has changed, the history is read again from the first event before anything is decided.
 //! - INV-AGG-7: a refusal is decided only on a state read from the stream after the command arrived.
 //! - INV-AGG-8: the stream still contains the last event seen and everything before it, or the node stops.
+//! - INV-AGG-9: a payload that was stored in an earlier form is converted by `upcast` before it is applied.
 //!
 //! Not here: who may send a command, and what it means. Which command starts next: `scheduler`.
 
@@ -425,7 +426,7 @@ impl Machine for Aggregate {
                 Ok(())
             }
             Input::Stopped { deadline_ms } => {
-                self.drain.stop(now, deadline_ms);
+                self.drain.stop(now, deadline_ms, self.config.faults);
                 Ok(())
             }
             Input::Resumed(key) => self.proceed(now, &key, cx),

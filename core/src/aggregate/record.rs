@@ -1,6 +1,7 @@
 //! The stored rows of an aggregate: its state, its commands and its refusals.
 
 use super::AggregateKey;
+use super::limits::Config;
 use crate::cx::Cx;
 use crate::faults::{InjectedFault, InjectedFaults};
 use crate::halt::Halt;
@@ -179,7 +180,7 @@ impl Record {
         &mut self,
         definition: &AggregateDef,
         (message, event): (&EventMessage, &Event),
-        gas_max: u64,
+        config: &Config,
     ) -> Result<(), EvolveError> {
         if event.kind.as_str() == COMMAND_REFUSED {
             self.version += 1;
@@ -188,10 +189,12 @@ impl Record {
         let (kind, program) =
             definition.event(&event.kind).ok_or_else(|| EvolveError::UnknownEvent(event.kind.clone()))?;
         let version = self.version + 1;
-        let mut gas = Gas::new(gas_max);
+        let mut gas = Gas::new(config.gas_max);
         let failed = |error| EvolveError::Program { event: event.kind.clone(), error };
         let mut input = message.program_input(kind, &event.payload, version);
-        if let Some(upcast) = definition.upcasts.get(kind) {
+        if let Some(upcast) = definition.upcasts.get(kind)
+            && !config.faults.has(InjectedFault::AggregateSkipUpcast)
+        {
             input = upcast.apply(input, &mut gas).map_err(failed)?;
         }
         self.state = contract::evolve(program, &self.state, &input, &mut gas).map_err(failed)?;

@@ -50,6 +50,9 @@ impl CheckpointedConsumer {
         let skipped = delivery.consumer_seq != bound.next_consumer_seq;
         if skipped && !self.config.faults.has(InjectedFault::ConsumerIgnoreGap) {
             cx.mark(Mark::ConsumerGap);
+            if self.config.faults.has(InjectedFault::ConsumerAckAfterGap) {
+                cx.emit(Effect::Ack { ack: delivery.ack.clone() });
+            }
             self.rebind_later(now, 1);
             return Admission::Drop;
         }

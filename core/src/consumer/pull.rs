@@ -3,6 +3,7 @@
 use super::audit::Audit;
 use super::{CheckpointedConsumer, Effect, Limits, Phase, PullEnd};
 use crate::cx::Cx;
+use crate::faults::InjectedFault;
 use crate::marks::Mark;
 use crate::outcome::Token;
 use crate::time::{Mono, Now};
@@ -78,7 +79,8 @@ impl CheckpointedConsumer {
     pub(super) fn fetch<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Effect>) {
         let limits = self.config.limits;
         let Phase::Bound(bound) = &mut self.phase else { return };
-        let requested = bound.requested();
+        let requested =
+            if self.config.faults.has(InjectedFault::ConsumerForgetPulls) { 0 } else { bound.requested() };
         if requested > limits.batch / 2 {
             return;
         }

@@ -317,7 +317,9 @@ impl CheckpointedConsumer {
         if let Some(catch_up) = &mut self.members.catch_up {
             catch_up.seq = stream_seq;
             let position = keys::position(stream_seq);
-            cx.put(Table::Meta, &keys::catch_up(&self.config.consumer), &position);
+            if !self.config.faults.has(InjectedFault::ConsumerCatchUpNotStored) {
+                cx.put(Table::Meta, &keys::catch_up(&self.config.consumer), &position);
+            }
         }
         if stream_seq >= self.checkpoint.seq || self.config.faults.has(InjectedFault::ConsumerJoinTooSoon) {
             self.caught_up(cx);

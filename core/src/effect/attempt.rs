@@ -298,7 +298,9 @@ impl Effects {
         entry.row.attempts += 1;
         entry.row.called_at.get_or_insert(now.wall);
         entry.row.phase = Phase::Started { incarnation: self.attempts.last().incarnation };
-        entry.write(cx);
+        if !self.config.faults.has(InjectedFault::EffectStartNotStored) {
+            entry.write(cx);
+        }
         let give_up_at = now.mono.plus_ms(definition.timeout_ms + self.config.limits.answer_slack_ms);
         let upstream = self.upstream_of(&definition.name);
         let Some(tracked) = self.tracked.get_mut(&position) else { return };

@@ -131,7 +131,11 @@ impl Outbox {
             cx.put(Table::Outbox, &keys::outbox(entry.tenant(), *position), &Row::encode(entry, now.wall));
             self.load(entry.target()).depth += 1;
             self.fair_queue.row_added(entry.tenant(), *position);
-            self.fair_queue.tracked_ahead(entry.tenant(), *position);
+            if self.config.faults.has(InjectedFault::OutboxReleaseMovesCursor) {
+                self.fair_queue.tracked_up_to(entry.tenant(), *position);
+            } else {
+                self.fair_queue.tracked_ahead(entry.tenant(), *position);
+            }
             self.append_to_lane(*position, entry, now.wall);
         }
         match self.lanes.get_mut(lane) {

@@ -123,6 +123,9 @@ impl Outbox {
                 cx.mark(Mark::OutboxHeld);
                 None
             }
+            Answer::End(End::Refused(_)) if self.config.faults.has(InjectedFault::OutboxRefusalIsSuccess) => {
+                Some(End::Accepted(super::CommandAccepted { seq: 0, version: 0 }))
+            }
             Answer::End(end) => Some(end),
             Answer::Unknown => {
                 cx.mark(Mark::OutboxRetryUnknown);
@@ -132,6 +135,9 @@ impl Outbox {
             Answer::NotDone => {
                 cx.mark(Mark::OutboxRetryBusy);
                 None
+            }
+            Answer::Conflict if self.config.faults.has(InjectedFault::OutboxConflictIsOwn) => {
+                Some(End::Published { seq: 0 })
             }
             Answer::Conflict => {
                 if !self.config.faults.has(InjectedFault::OutboxConflictIsForeign) {
@@ -278,7 +284,8 @@ impl Outbox {
         {
             cx.mark(Mark::OutboxLaneBlocked);
         }
-        while !self.on_hold && self.attempts.in_flight() < self.config.limits.in_flight_max {
+        let extra = usize::from(self.config.faults.has(InjectedFault::OutboxOneTooMany));
+        while !self.on_hold && self.attempts.in_flight() < self.config.limits.in_flight_max + extra {
             let Some(position) = self.fair_queue.next_entry() else { break };
             match fresh {
                 Some((fresh, entry)) if fresh == position => self.dispatch(now, position, entry, cx),
@@ -307,6 +314,8 @@ impl Outbox {
                         &format!("{subject}#{}.{}", token.incarnation, token.seq),
                     );
                     out
+                } else if self.config.faults.has(InjectedFault::OutboxIdNamesAttempt) {
+                    message_headers(tenant, context, stream, &format!("{subject}#{}", tracked.attempt))
                 } else {
                     message_headers(tenant, context, stream, subject)
                 };
@@ -370,7 +379,7 @@ impl Outbox {
         let Some(tracked) = self.tracked.remove(&position) else { return };
         let Tracked { tenant, lane, target, .. } = tracked;
         cx.delete(Table::Outbox, &keys::outbox(&tenant, position));
-        self.load(target).depth -= 1;
+        self.load(target).depth -= u64::from(!self.config.faults.has(InjectedFault::OutboxCountsRemoved));
         if let Some(queue) = self.lanes.get_mut(&lane) {
             queue.retain(|other| *other != position);
             match queue.front().copied() {

@@ -95,6 +95,7 @@ impl Projection {
         };
         let Some(consumer) = self.consumers.get_mut(view) else { return Ok(()) };
         consumer_cx(view, cx, |cx| match outcome {
+            Outcome::Done if self.config.faults.has(InjectedFault::ProjectionRowWithoutCheckpoint) => Ok(()),
             Outcome::Done => consumer.applied(admitted, cx),
             Outcome::Failed(_, cause) => {
                 consumer.dead_lettered(admitted, &format!("{}: {}", cause.kind, cause.detail), cx)
@@ -151,7 +152,9 @@ impl Projection {
         let result = self.read_and_project(view, definition, (subject, headers, payload), stream_seq, cx)?;
         let Err(cause) = result else { return Ok(Outcome::Done) };
         // A message without a key has none of our subjects. There is nothing to block, so it is skipped.
-        if let Some(source) = &source {
+        if let Some(source) = &source
+            && !self.config.faults.has(InjectedFault::DeadLetterNotStored)
+        {
             self.dead_letters.add(now, source, message, Some(cause.clone()), cx)?;
         }
         Ok(Outcome::Failed(source, cause))

@@ -320,7 +320,7 @@ impl Machine for Projection {
             Input::GapAccepted { key } => self.on_gap_accepted(now, key, cx),
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
             Input::Stopped { deadline_ms } => {
-                self.drain.stop(now, deadline_ms);
+                self.drain.stop(now, deadline_ms, self.config.faults);
                 self.consumers.values_mut().for_each(CheckpointedConsumer::stop);
                 Ok(())
             }

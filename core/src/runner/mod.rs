@@ -257,7 +257,7 @@ impl Machine for Runner {
         placement::check_narrowing(config.narrows, &config.tenants, &config.erased, txn)?;
         let mut consumers = BTreeMap::new();
         for source in config.mode.sources().iter().copied() {
-            let filters = route::filters(source, &sagas);
+            let filters = route::filters(source, &sagas, config.faults);
             // A consumer without filters would read the whole stream.
             let reads_nothing = filters.is_empty() || config.tenants == Tenants::from_iter([]);
             let consumer = consumer::Config {
@@ -418,7 +418,7 @@ impl Runner {
                 Ok(())
             }
             Input::Stopped { deadline_ms } => {
-                self.drain.stop(now, deadline_ms);
+                self.drain.stop(now, deadline_ms, self.config.faults);
                 self.consumers.values_mut().for_each(CheckpointedConsumer::stop);
                 Ok(())
             }
@@ -445,7 +445,12 @@ impl Runner {
                 Ok(())
             }
             Input::DeliveryApplied(pending_ack) => self.on_delivery_applied(pending_ack, cx),
-            Input::Tick(Tick) => self.on_tick(now, cx),
+            Input::Tick(Tick) => {
+                if self.config.faults.has(InjectedFault::RunnerTickFollowsTick) {
+                    cx.then(Input::Tick(Tick));
+                }
+                self.on_tick(now, cx)
+            }
         }
     }
 

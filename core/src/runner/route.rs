@@ -7,6 +7,7 @@ use crate::consumer::{Admission, Delivery};
 use crate::cx::Cx;
 use crate::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
 use crate::effect::{Arrival, Ended};
+use crate::faults::{InjectedFault, InjectedFaults};
 use crate::halt::Halt;
 use crate::manifest::{Trigger, WorkOutcome};
 use crate::marks::Mark;
@@ -29,13 +30,13 @@ use std::collections::BTreeSet;
 /// checkpoint that moves with every message shows whether one expired unread.
 ///
 /// Without sagas, the events are read too, and nothing reacts to them. So the first saga of an application does not react to
-/// events that were there before it.
-pub(super) fn filters(source: Source, sagas: &Sagas) -> Vec<Filter> {
+/// events that were there before it (INV-SAGA-15).
+pub(super) fn filters(source: Source, sagas: &Sagas, faults: InjectedFaults) -> Vec<Filter> {
     let parse = |raw: &str| Filter::parse(raw).expect("a filter of ours");
     match source {
         Source::Events => {
             let kinds: BTreeSet<Name> = sagas.in_use().flat_map(|saga| saga.aggregates()).collect();
-            if kinds.is_empty() {
+            if kinds.is_empty() && !faults.has(InjectedFault::SagaFirstReadsOldEvents) {
                 return vec![parse("tenant.*.aggregate.>")];
             }
             kinds.iter().map(Filter::aggregates).collect()
@@ -141,7 +142,9 @@ impl Runner {
     fn is_read_by_sagas(&self, subject: &str) -> bool {
         let subject = Filter::parse(subject).ok();
         subject.is_some_and(|subject| {
-            filters(Source::Events, &self.sagas).iter().any(|filter| filter.covers(&subject))
+            filters(Source::Events, &self.sagas, self.config.faults)
+                .iter()
+                .any(|filter| filter.covers(&subject))
         })
     }
 

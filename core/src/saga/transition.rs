@@ -249,7 +249,9 @@ impl Sagas {
         }
         Self::store_old_works(transition, &mut instance, cx);
         let row = instance.encode();
-        cx.put(Table::Saga, transition.key, &row);
+        if !self.config.faults.has(InjectedFault::SagaStateOnlyCached) || prior != PriorState::Running {
+            cx.put(Table::Saga, transition.key, &row);
+        }
         match (prior, instance.status.is_final()) {
             (PriorState::Missing | PriorState::Finished, false) => self.pin(transition.definition, cx)?,
             (PriorState::Running, true) => {

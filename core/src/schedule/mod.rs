@@ -151,12 +151,14 @@ impl Timers {
         if self.next_check.is_none_or(|at| at > now.mono) {
             return Ok(Vec::new());
         }
+        let fired_max = self.config.limits.fired_max;
+        let ignores_limit = self.config.faults.has(InjectedFault::ScheduleFireAll);
         let mut due = Vec::new();
         let mut next = None;
         let mut broken = None;
         cx.txn().scan(Table::TimerDue, b"", &mut |_, row| match serde_json::from_slice::<Timer>(row) {
             Ok(timer)
-                if (timer.due <= now.wall || ignores_clock) && due.len() < self.config.limits.fired_max =>
+                if (timer.due <= now.wall || ignores_clock) && (due.len() < fired_max || ignores_limit) =>
             {
                 due.push(timer);
                 ControlFlow::Continue(())
@@ -180,7 +182,8 @@ impl Timers {
             }
             self.pending -= due.len() as u64;
         }
-        if due.len() == self.config.limits.fired_max {
+        invariant!(due.len() <= fired_max, Sch4, "{} timers fire in one step", due.len());
+        if due.len() == fired_max {
             cx.mark(Mark::ScheduleCrowded);
         }
         self.next_check = next.map(|next| self.check_time(now, next));

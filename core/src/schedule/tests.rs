@@ -18,6 +18,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (InjectedFault::ScheduleFireAndKeep, a_timer_fires_at_its_time_and_is_gone),
     (InjectedFault::ScheduleTrustSleep, a_clock_put_back_delays_timers_that_have_not_fired),
     (InjectedFault::ScheduleHalfCancelled, a_cancelled_timer_never_fires),
+    (InjectedFault::ScheduleFireAll, timers_due_during_downtime_fire_in_order_a_few_at_a_time),
 ];
 
 #[test]

@@ -89,6 +89,7 @@ pub fn publish_outcome(answer: PublishAnswer, faults: InjectedFaults) -> Outcome
             | err_code::WRONG_LAST_MSG_ID => {
                 Outcome::Refused(PublishRefused::Misconfigured { err_code, description })
             }
+            _ if faults.has(InjectedFault::AnswerErrorMeansRefused) => Outcome::Refused(PublishRefused::Full),
             // In process, no leader, offline, and every unknown error: the message may still be stored.
             _ => Outcome::Unknown,
         },
@@ -100,8 +101,10 @@ pub(crate) mod tests {
     use super::*;
     use crate::bench::{MutationTests, faults, test_mutations};
 
-    pub(crate) const MUTATION_TESTS: MutationTests =
-        &[(InjectedFault::AnswerTimeoutMeansRefused, only_a_proof_gives_a_definite_outcome)];
+    pub(crate) const MUTATION_TESTS: MutationTests = &[
+        (InjectedFault::AnswerTimeoutMeansRefused, only_a_proof_gives_a_definite_outcome),
+        (InjectedFault::AnswerErrorMeansRefused, only_a_proof_gives_a_definite_outcome),
+    ];
 
     #[test]
     fn every_injected_fault_is_noticed() {

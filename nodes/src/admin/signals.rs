@@ -156,7 +156,7 @@ impl Sagas {
 
 /// The id of a signal in the stream.
 fn id_in_stream(key: &Key, signal_id: &CommandId) -> CommandId {
-    CommandId::derive(&["signal", key.correlation.as_str(), signal_id.as_str()])
+    WorkflowEvent::signal_id(&key.correlation, signal_id, InjectedFaults::NONE)
 }
 
 fn read_payload(payload: &[u8]) -> Result<Value, Fault> {

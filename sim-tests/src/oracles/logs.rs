@@ -1,6 +1,7 @@
 //! The reference logs: every message that the broker stores, with the resulting states of the aggregates.
 
 use super::Violation;
+use super::upcast::converted;
 use crate::app::shop;
 use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::program::contract;
@@ -169,7 +170,7 @@ impl Logs {
             if decoded.refusal().is_some() {
                 continue;
             }
-            let input = json!({ "type": event.kind, "payload": event.payload, "version": point.version });
+            let input = json!({ "type": event.kind, "payload": converted(event), "version": point.version });
             let program = definition.events.get(&event.kind).ok_or_else(|| {
                 broken(Invariant::Agg1, format!("{subject}: event {} is not declared", event.kind))
             })?;

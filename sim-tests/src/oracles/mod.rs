@@ -7,11 +7,14 @@
 //! | [`rows`] | every row that a node commits | INV-AGG-6, INV-CONSUMER-1, INV-CONSUMER-2, INV-CONSUMER-8, INV-DRN-1 |
 //! | | | INV-SAGA-1 to 3, 6 and 7, INV-EFF-1, 2, 4, INV-OUT-2, INV-DEAD-1 |
 //! | [`dead_letters`] | every dead letter that is removed | INV-DEAD-1, INV-DEAD-4 |
+//! | `publishes` | every publish of a node, and its outcome | INV-ANS-1, INV-AGG-3, INV-OUT-3, INV-OUT-6 |
+//! | `drain` | the end of every drain | INV-DRN-3, INV-DRN-4 |
+//! | `upcast` | every state of an account | INV-AGG-9 |
 //! | [`calls`] | every call to a service | INV-EFF-6, INV-EFF-8 |
 //! | [`timers`] | every timer that a node sets, fires or cancels | INV-SCH-2, INV-SCH-3 |
 //! | [`recurring`] | every occurrence of a schedule | INV-CRON-1 to 3, 5 to 7 |
 //! | `undoing` | every checkout that compensates | INV-SAGA-12 |
-//! | [`views`] | every row of a view, compared with the log | INV-PRJ-2, INV-DEAD-1, INV-TEN-1 |
+//! | [`views`] | every row of a view, compared with the log | INV-PRJ-1 to 4, INV-DEAD-1, INV-DEAD-2, INV-TEN-1 |
 //! | [`divergence`] | the state of nodes after a disaster, compared with the current logs | INV-DIV-1 |
 //! | [`removed_rows`] | every finished instance or effect that is removed | INV-KEEP-1, INV-SAGA-10 |
 //! | [`bank`] | the balances of all accounts at the end | INV-CONS-1 |
@@ -31,16 +34,19 @@ pub mod calls;
 mod compensation;
 pub mod dead_letters;
 pub mod divergence;
+pub(crate) mod drain;
 pub mod end;
 pub mod ledger;
 pub mod logs;
 pub mod outbox;
 mod postponed;
 mod progress;
+mod publishes;
 pub mod recurring;
 pub mod removed_rows;
 pub mod rows;
 pub mod timers;
+mod upcast;
 pub mod views;
 
 pub use answers::{Definite, of_definite};
@@ -53,7 +59,7 @@ use crate::trace::EventId;
 use crate::world::event::NodeId;
 use answers::Answers;
 use calls::Calls;
-use cloudlysis_core::aggregate::Reply;
+use cloudlysis_core::aggregate::{self, Reply};
 use cloudlysis_core::effect::operate::Verb;
 use cloudlysis_core::effect::{self, Answered, NotSent};
 use cloudlysis_core::wire::envelope::Command;
@@ -63,6 +69,7 @@ use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::store::{Change, Committed};
 use ledger::EffectRequests;
 use logs::Logs;
+use publishes::Publishes;
 use removed_rows::Forgotten;
 use rows::Rows;
 use std::fmt;
@@ -137,6 +144,7 @@ pub struct Turn<'w> {
 #[derive(Clone, Copy, Debug)]
 struct Context<'o> {
     logs: &'o Logs,
+    publishes: &'o Publishes,
     answers: &'o Answers,
     forgotten: &'o Forgotten,
     effect_requests: &'o EffectRequests,
@@ -148,6 +156,7 @@ struct Context<'o> {
 #[derive(Clone, Debug)]
 pub struct Oracles {
     logs: Logs,
+    pub(crate) publishes: Publishes,
     answers: Answers,
     rows: Rows,
     calls: Calls,
@@ -166,6 +175,7 @@ impl Oracles {
     pub fn of(plan: &Plan) -> Self {
         Self {
             logs: Logs::default(),
+            publishes: Publishes::default(),
             answers: Answers::of(plan),
             rows: Rows::new(),
             calls: Calls::default(),
@@ -200,6 +210,7 @@ impl Oracles {
         }
         let context = Context {
             logs: &self.logs,
+            publishes: &self.publishes,
             answers: &self.answers,
             forgotten: &self.forgotten,
             effect_requests: &self.effect_requests,
@@ -220,6 +231,14 @@ impl Oracles {
     /// The invariant that does not hold.
     pub fn on_published(&mut self, broker: &SimulatedServer) -> Result<(), Violation> {
         if self.suspended { Ok(()) } else { self.logs.on_published(broker) }
+    }
+
+    /// Called before an effect of an aggregate node is carried out.
+    ///
+    /// # Errors
+    /// The invariant that does not hold.
+    pub fn on_aggregate_effect(&mut self, node: NodeId, effect: &aggregate::Effect) -> Result<(), Violation> {
+        if self.suspended { Ok(()) } else { self.publishes.on_aggregate_effect(node, effect) }
     }
 
     /// Called when a command is sent, also when it is repeated.
@@ -310,6 +329,7 @@ impl Oracles {
     /// # Errors
     /// The invariant that does not hold.
     pub fn on_end(&self, end: &End<'_>) -> Result<(), Violation> {
+        self.publishes.check_ids()?;
         end::check(end, &self.logs, &self.answers, &self.forgotten, &self.effect_requests)
     }
 

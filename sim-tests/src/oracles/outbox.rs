@@ -34,7 +34,7 @@ pub(super) fn position_of(change: &Change) -> u64 {
     keys::parse_outbox(&change.key).map_or(u64::MAX, |(_, position)| position)
 }
 
-/// Checks INV-OUT-2, INV-OUT-8 and INV-OUT-9: an entry is removed only if it was delivered, definitely refused, or became a
+/// Checks INV-OUT-2, INV-OUT-6, INV-OUT-8 and INV-OUT-9: an entry is removed only if it was delivered, definitely refused, or became a
 /// dead letter. While its lane is blocked, no entry is delivered.
 pub(super) fn check_outbox(turn: &Turn<'_>, change: &Change, context: &Context<'_>) -> Result<(), Violation> {
     let Context { logs, answers, retry_ms_max, .. } = *context;
@@ -59,6 +59,9 @@ pub(super) fn check_outbox(turn: &Turn<'_>, change: &Change, context: &Context<'
     }
     let is_delivered = match &entry.body {
         Body::Command(command) => answers.was_answered(command),
+        Body::Message { subject, .. } if context.publishes.has_unread_conflict(subject) => {
+            return Err(broken(Invariant::Out6, turn, change, "is removed after a conflict without a read"));
+        }
         Body::Message { stream, subject, .. } => {
             let stream = match stream {
                 Destination::Commands => PlatformStream::WorkflowCommands,

@@ -7,7 +7,7 @@ use super::outbox::check_outbox;
 use super::postponed::is_postponed;
 use super::progress::{Progress, checkpoint_seq};
 use super::removed_rows::Forgotten;
-use super::{Context, Turn, Violation};
+use super::{Context, Turn, Violation, upcast};
 use crate::app::{next_edition, shop, state_under};
 use crate::world::event::NodeId;
 use crate::world::random_faults::consumers;
@@ -313,6 +313,7 @@ fn missing_reminder(
 fn check_aggregate(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Result<(), Violation> {
     let Some(row) = &change.after else { return Ok(()) };
     let record = Record::decode(row).map_err(|halt| unreadable(&halt))?;
+    upcast::check(turn, change, &record.state)?;
     let point = logs
         .history_of_row(&change.key)
         .and_then(|history| history.points.iter().find(|point| point.seq == record.last_seq));

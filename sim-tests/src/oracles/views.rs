@@ -89,7 +89,7 @@ impl Views {
             fold.update_definition(turn)?;
             fold.apply_released(turn, &mut keys)?;
             fold.advance(Progress::after(turn, &fold.consumer)?, turn, &mut keys)?;
-            fold.check_blocked_sources(turn, true, &mut keys)?;
+            fold.check_blocked_sources(turn, true, 0, &mut keys)?;
         }
         let scanned = turn.rows.scan(Table::View, b"", &mut |key, _| {
             keys.insert(key.to_vec());
@@ -113,11 +113,12 @@ impl Views {
             } else {
                 Progress::change(turn, changes, &fold.consumer)?.map(|(_, after)| after)
             };
+            let seq_before = fold.reach.seq;
             fold.apply_released(turn, &mut touched)?;
             if let Some(after) = after {
                 fold.advance(after, turn, &mut touched)?;
             }
-            fold.check_blocked_sources(turn, is_new, &mut touched)?;
+            fold.check_blocked_sources(turn, is_new, seq_before, &mut touched)?;
         }
         for change in changes.iter().filter(|change| change.table == Table::View) {
             let is_removed = change.after.is_none() && cleared.iter().any(|view| is_of(view, &change.key));
@@ -149,6 +150,12 @@ fn accepted_by(message: &StoredMessage) -> Option<String> {
 /// The violation for a changed row to which no event belongs: either an event of another tenant changed it, or nothing did.
 fn stray(change: &Change, touched: &BTreeSet<Vec<u8>>) -> Violation {
     let key = text(&change.key);
+    if touched.is_empty() && change.after.is_some() {
+        return Violation::new(
+            Invariant::Prj1,
+            format!("row {key} is stored, but no checkpoint passes an event"),
+        );
+    }
     let without_tenant = |key: &str| {
         let mut parts: Vec<String> = key.split(':').map(str::to_owned).collect();
         parts.remove(1);
@@ -314,6 +321,7 @@ impl Fold {
         &mut self,
         turn: &Turn<'_>,
         is_new: bool,
+        seq_before: u64,
         touched: &mut BTreeSet<Vec<u8>>,
     ) -> Result<(), Violation> {
         for (subject, blocked) in std::mem::take(&mut self.blocked) {
@@ -346,7 +354,10 @@ impl Fold {
                 if !is_new && (applied.contains(&false) || state != source) {
                     let detail =
                         format!("{released} messages of {subject} left; it says {source:?}, was {before:?}");
-                    return Err(broken(Invariant::Prj3, self, &detail));
+                    // A message that the checkpoint has only just passed was not released: it was never stored.
+                    let invariant =
+                        if blocked[0].seq > seq_before { Invariant::Dead2 } else { Invariant::Prj3 };
+                    return Err(broken(invariant, self, &detail));
                 }
                 self.sources.insert(subject.clone(), source);
             }

@@ -41,6 +41,10 @@ impl Shell for Aggregate {
         Input::Stopped { deadline_ms }
     }
 
+    fn deadline_of_stop(input: &Input) -> Option<u64> {
+        if let Input::Stopped { deadline_ms } = input { Some(*deadline_ms) } else { None }
+    }
+
     /// Every start uses the other edition, so that rows of the previous one are always there.
     fn apply_deployment(config: &mut Config, _: &mut Rng) {
         let next = if config.definitions == shop().aggregates { next_edition() } else { shop() };
@@ -63,6 +67,7 @@ impl Shell for Aggregate {
     }
 
     fn perform(world: &mut World, id: NodeId, effect: Effect) -> Result<(), Violation> {
+        world.oracles.on_aggregate_effect(id, &effect)?;
         let edge = world.edge(id);
         let connection = edge.connection();
         let request = match effect {

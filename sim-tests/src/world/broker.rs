@@ -182,6 +182,7 @@ impl World {
             WrongAnswer::DoneButNotAvailable => (true, failed(err_code::NOT_AVAILABLE)),
         };
         if done {
+            self.oracles.publishes.on_carried_out(&reply);
             self.broker_turn(without_reply)?;
         }
         self.deliver(Effect::Reply { to: reply, answer });
@@ -252,15 +253,25 @@ impl World {
         self.at(at, Event::FromBroker { node, connection, effect: Box::new(effect) });
     }
 
-    pub(super) fn on_from_broker(&mut self, id: NodeId, connection: u64, effect: Effect) {
+    pub(super) fn on_from_broker(
+        &mut self,
+        id: NodeId,
+        connection: u64,
+        effect: Effect,
+    ) -> Result<(), Violation> {
         if self.edge(id).connection() != connection || !self.is_connected(id) {
-            return;
+            return Ok(());
         }
+        let was_carried_out = self.oracles.publishes.was_carried_out(&effect);
         match self.edge(id).received(effect) {
             Next::Ask(conversation, input) => self.send_request(id, connection, (conversation, input)),
-            Next::Done(fact) => self.push_fact_to(id, fact),
+            Next::Done(fact) => {
+                self.oracles.publishes.on_fact(id, &fact, was_carried_out)?;
+                self.push_fact_to(id, fact);
+            }
             Next::Ignored => {}
         }
+        Ok(())
     }
 
     pub(super) fn on_request_timed_out(&mut self, id: NodeId, connection: u64, conversation: u64) {

@@ -378,10 +378,7 @@ impl World {
             Event::BrokerStarted => self.on_broker_started(),
             Event::QuorumDecided { stream, is_lost } => self.on_quorum_decided(stream, is_lost),
             Event::ToBroker { node, life, input } => self.on_to_broker(node, life, *input),
-            Event::FromBroker { node, connection, effect } => {
-                self.on_from_broker(node, connection, *effect);
-                Ok(())
-            }
+            Event::FromBroker { node, connection, effect } => self.on_from_broker(node, connection, *effect),
             Event::RequestTimedOut { node, connection, conversation } => {
                 self.on_request_timed_out(node, connection, conversation);
                 Ok(())

@@ -5,6 +5,7 @@
 //!          C1        C2  C3    C4             C5
 //! ```
 
+use crate::oracles::drain::Stops;
 use crate::plan::Plan;
 use crate::world::event::NodeId;
 use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Invariant, Machine, MarkCounts, StoreFault};
@@ -57,6 +58,7 @@ impl Share {
 pub struct Life<M> {
     pub driver: Driver<M>,
     pub clock: Clock,
+    pub(crate) stops: Stops,
 }
 
 #[derive(Clone, Debug)]
@@ -158,7 +160,7 @@ where
         (self.draining, self.drained) = (false, false);
         let driver = Driver::recover(self.config.clone(), &mut self.store, self.checks, self.injected)?;
         self.store.take_changes();
-        self.life = Some(Life { driver, clock });
+        self.life = Some(Life { driver, clock, stops: Stops::default() });
         Ok(())
     }
 

@@ -59,6 +59,10 @@ impl Shell for Projection {
         Input::Stopped { deadline_ms }
     }
 
+    fn deadline_of_stop(input: &Input) -> Option<u64> {
+        if let Input::Stopped { deadline_ms } = input { Some(*deadline_ms) } else { None }
+    }
+
     fn apply_deployment(config: &mut Config, random: &mut Rng) {
         let app = if random.one_in(2) { shop() } else { next_edition() };
         config.definitions.clone_from(&app.projections);

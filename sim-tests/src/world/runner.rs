@@ -86,6 +86,10 @@ impl Shell for Runner {
         Input::Stopped { deadline_ms }
     }
 
+    fn deadline_of_stop(input: &Input) -> Option<u64> {
+        if let Input::Stopped { deadline_ms } = input { Some(*deadline_ms) } else { None }
+    }
+
     fn fact(_: &Config, fact: Fact) -> Option<Input> {
         match fact {
             Fact::Consumer(consumer, input) => Some(Input::Consumer { source: source(consumer)?, input }),
@@ -161,6 +165,7 @@ impl Shell for Runner {
 
 impl World {
     fn perform_outbox_effect(&mut self, id: NodeId, effect: outbox::Effect) {
+        self.oracles.publishes.on_outbox_effect(id, &effect);
         let edge = self.edge(id);
         let connection = edge.connection();
         let request = match effect {

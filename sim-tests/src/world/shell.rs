@@ -37,6 +37,8 @@ pub(super) trait Shell: Machine<Input: Debug, Effect: Debug, Config: Clone> {
     fn connection_changed(connected: bool) -> Self::Input;
     /// The input that asks the node to drain.
     fn stopped(deadline_ms: u64) -> Self::Input;
+    /// The deadline in milliseconds, if the input asks the node to drain.
+    fn deadline_of_stop(input: &Self::Input) -> Option<u64>;
     /// Converts a result from the broker connection into an input of the machine.
     fn fact(config: &Self::Config, fact: Fact) -> Option<Self::Input>;
     /// Number of requests without an answer.
@@ -89,6 +91,11 @@ impl World {
         M::before_turn(self, id, &inputs);
         let was_idle = inputs.is_empty();
         let node = M::node(&mut self.nodes, id);
+        if let Some(life) = &mut node.life {
+            for deadline_ms in inputs.iter().filter_map(M::deadline_of_stop) {
+                life.stops.on_stop(life.clock.now(now_ns).mono.plus_ms(deadline_ms));
+            }
+        }
         let Some(report) = node.turn(now_ns, inputs, fate) else { return Ok(()) };
         // If the turn committed nothing, the scripted crash applies to the next commit.
         if let Some(commit_fate @ Fate::Commit { .. }) = scripted
@@ -137,6 +144,9 @@ impl World {
                     })?;
                 }
                 self.release::<M>(id, effects, fate)?;
+                if let Some(life) = &M::node(&mut self.nodes, id).life {
+                    life.stops.after_turn(id, life.clock.now(now_ns).mono)?;
+                }
             }
             TurnEnd::Faulted(fault) => self.on_store_fault::<M>(id, fault, fate)?,
             TurnEnd::Halted(Halt::Fenced(fence)) if self.had_disaster() => {
@@ -387,6 +397,10 @@ impl World {
             node.draining = true;
             node.before_stop = Some(node.inbox.len());
             self.push::<M>(id, M::stopped(deadline_ms));
+            // A second stop must not shorten the drain (INV-DRN-4).
+            if self.chance.at(id).recovery.one_in(2) {
+                self.push::<M>(id, M::stopped(0));
+            }
         }
     }
 
@@ -398,6 +412,9 @@ impl World {
         if report.clean && in_flight > 0 {
             let detail = format!("{id} drained clean with {in_flight} requests in flight");
             return Err(Violation::new(Invariant::Drn2, detail));
+        }
+        if let Some(life) = &mut node.life {
+            life.stops.on_report(id, life.clock.now(self.now_ns).mono, report)?;
         }
         let life = node.deaths;
         if !id.is_runner() || self.chance.at(id).recovery.one_in(2) {

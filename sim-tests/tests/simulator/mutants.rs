@@ -1,22 +1,16 @@
 //! Tests that each injected fault is caught by its oracle, within its budget of seeds.
 
+use cloudlysis_core::Invariant;
 use cloudlysis_core::faults::InjectedFault;
+use sim_tests::exemptions::{EXEMPT_FAULTS, EXEMPT_INVARIANTS, Exemption};
 use sim_tests::mutants::MUTANTS;
 use sim_tests::report;
-use std::io;
-
-/// `SagaReplayOvertakes`: an aggregate never appends events after a message that it cannot read. So an event waits behind an
-/// unreadable message only if another producer publishes too, and no world has one. The fault was not caught in 1,500
-/// worlds. The mutation tests of the runner catch it. Backlog row RUN-14: add a world with a second producer.
-///
-/// `OutboxLooksAtLast`: the fault shows only if another message is published right behind the outbox's own message. That is
-/// too rare in these worlds. The mutation tests of the outbox catch it.
-const TOO_RARE: [InjectedFault; 2] = [InjectedFault::SagaReplayOvertakes, InjectedFault::OutboxLooksAtLast];
+use std::path::Path;
+use std::{fs, io};
 
 #[test]
 fn every_injected_fault_is_caught_by_its_oracle() {
-    let mut alive = report::mutants(&mut io::stdout(), 1, None).expect("standard output");
-    alive.retain(|mutant| !TOO_RARE.contains(&mutant.fault));
+    let alive = report::mutants(&mut io::stdout(), 1, None).expect("standard output");
     assert_eq!(alive, Vec::<&sim_tests::mutants::Mutant>::new());
 }
 
@@ -24,6 +18,26 @@ fn every_injected_fault_is_caught_by_its_oracle() {
 fn every_injected_fault_is_listed_once() {
     for fault in InjectedFault::ALL {
         let rows = MUTANTS.iter().filter(|mutant| mutant.fault == *fault).count();
-        assert_eq!(rows, 1, "{fault:?}");
+        assert_eq!(rows + usize::from(EXEMPT_FAULTS.contains(fault)), 1, "{fault:?}");
+    }
+}
+
+#[test]
+fn every_invariant_has_either_a_fault_of_its_own_or_an_exemption() {
+    for invariant in Invariant::ALL {
+        // A fault that another oracle may catch instead proves nothing about this one.
+        let has_fault = MUTANTS.iter().any(|mutant| mutant.killed_by == [*invariant]);
+        let exemptions = EXEMPT_INVARIANTS.iter().filter(|other| other.invariant == *invariant).count();
+        assert_eq!(usize::from(has_fault) + exemptions, 1, "{}", invariant.id());
+    }
+}
+
+#[test]
+fn every_exemption_has_a_reason_and_a_test_that_exists() {
+    for Exemption { invariant, reason, file, test } in EXEMPT_INVARIANTS {
+        let text =
+            fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).expect(file);
+        assert!(text.contains(&format!("fn {test}(")), "{file} has no test {test}");
+        assert!(!reason.is_empty(), "{}", invariant.id());
     }
 }

@@ -143,3 +143,14 @@ fn events_are_read_under_their_former_names() {
         known_events(&bench.store).expect("reads").into_keys().map(|event| event.1.to_string()).collect();
     assert_eq!(known, ["deposited", "paid_in"], "what the next start can look for");
 }
+
+#[test]
+pub(super) fn old_payloads_are_converted_before_they_are_applied() {
+    let mut log = EventLog::new(Style::Single);
+    let old_node = with_deposits(current_definition(), &mut log);
+    let converting =
+        account("deposited: {", "deposited: { upcast: [{ payload: { cents: = event.payload.cents * 2 } }],");
+    let mut bench = deployed(&old_node, converting, &mut log);
+    submit(&mut bench, &mut log, 4, account_command("withdraw", "c-4", 1));
+    assert_eq!(state(&bench), json!({ "balance": 599 }), "INV-AGG-9");
+}

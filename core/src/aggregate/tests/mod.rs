@@ -46,6 +46,9 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (InjectedFault::AggregateSkipsGap, gap::commands_wait_until_missing_events_are_accepted),
     (InjectedFault::AggregateUnreadableIsRefusal, gap::an_unreadable_aggregate_is_no_refusal),
     (InjectedFault::AggregateSnapshotOffByOne, script::the_stored_state_is_the_fold_of_the_stream),
+    (InjectedFault::AggregateRetryUnread, script::a_command_is_decided_again_after_a_conflict),
+    (InjectedFault::AggregateQueueUnlimited, script::queues_are_limited),
+    (InjectedFault::AggregateSkipUpcast, definitions::old_payloads_are_converted_before_they_are_applied),
 ];
 
 #[test]

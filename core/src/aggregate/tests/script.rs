@@ -106,7 +106,7 @@ pub(super) fn a_refusal_is_decided_on_the_current_stream() {
 }
 
 #[test]
-fn a_command_is_decided_again_after_a_conflict() {
+pub(super) fn a_command_is_decided_again_after_a_conflict() {
     let mut log = EventLog::new(Style::Single);
     let mut bench = bench(&mut log);
     submit(&mut bench, &mut log, 1, add("tea", "c-1", 2));
@@ -320,7 +320,7 @@ fn commands_for_one_aggregate_run_one_after_the_other() {
 }
 
 #[test]
-fn queues_are_limited() {
+pub(super) fn queues_are_limited() {
     let mut log = EventLog::new(Style::Single);
     let mut bench = bench(&mut log);
     let one = bench.turn((1..=4).map(|n| commanded(n, add("tea", &format!("c-{n}"), 1))));

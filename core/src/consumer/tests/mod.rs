@@ -42,6 +42,9 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (InjectedFault::ConsumerJoinForgets, tenants::a_joining_tenant_catches_up_and_then_all_continue),
     (InjectedFault::ConsumerJoinTooSoon, tenants::a_joining_tenant_catches_up_and_then_all_continue),
     (InjectedFault::ConsumerCheckpointLate, script::messages_that_do_not_match_leave_no_gap),
+    (InjectedFault::ConsumerAckAfterGap, script::a_gap_in_the_deliveries_makes_the_consumer_bind_again),
+    (InjectedFault::ConsumerForgetPulls, script::pulls_never_request_more_than_the_limit),
+    (InjectedFault::ConsumerCatchUpNotStored, tenants::a_joining_tenant_catches_up_and_then_all_continue),
 ];
 
 #[test]

@@ -306,7 +306,7 @@ pub(super) fn messages_that_do_not_match_leave_no_gap() {
 }
 
 #[test]
-fn pulls_never_request_more_than_the_limit() {
+pub(super) fn pulls_never_request_more_than_the_limit() {
     let (mut bench, mut upstream) = bound(20);
     let mut max = upstream.requested();
     // The consumer pulls again when half a batch is left.

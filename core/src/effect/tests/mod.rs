@@ -59,6 +59,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (InjectedFault::EffectIgnoreRate, throttles::calls_per_second_do_not_exceed_the_limit_of_their_key),
     (InjectedFault::EffectIgnoreTime, time::an_effect_needs_attention_after_its_time_limit),
     (InjectedFault::EffectCursorStays, circuit::closed_effects_behind_an_evicted_one_cause_no_further_reads),
+    (InjectedFault::EffectStartNotStored, script::a_command_is_stored_called_and_settled_with_its_result),
 ];
 
 #[test]

@@ -23,7 +23,7 @@ fn next_attempt(bench: &mut Bench<TestRunner>) -> Effect {
 }
 
 #[test]
-fn a_command_is_stored_called_and_settled_with_its_result() {
+pub(super) fn a_command_is_stored_called_and_settled_with_its_result() {
     let mut bench = bench();
     let call = only(bench.turn([received(charge("w-1"))]));
     let Effect::Execute { tenant, effect, attempt, request, timeout_ms, context, .. } = &call;

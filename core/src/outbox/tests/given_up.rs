@@ -191,7 +191,7 @@ fn release_and_settle(mut bench: Bench<Relay>) {
 }
 
 #[test]
-fn entries_on_disk_before_a_released_one_are_not_skipped() {
+pub(super) fn entries_on_disk_before_a_released_one_are_not_skipped() {
     release_and_settle(with_given_up_lane_behind_a_long_one(1));
 }
 

@@ -31,6 +31,8 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         InjectedFault::ProjectionForgetDropped,
         redrive::a_dropped_event_is_recorded_and_later_events_are_applied,
     ),
+    (InjectedFault::ProjectionRowWithoutCheckpoint, script::a_row_and_its_checkpoint_are_one_commit),
+    (InjectedFault::DeadLetterNotStored, script::a_dead_letter_and_the_checkpoint_are_one_commit),
 ];
 
 #[test]

@@ -49,7 +49,7 @@ fn messages_of_one_turn_are_applied_one_after_the_other() {
 }
 
 #[test]
-fn a_row_and_its_checkpoint_are_one_commit() {
+pub(super) fn a_row_and_its_checkpoint_are_one_commit() {
     for landed in [Committed::Yes, Committed::No] {
         let mut upstream = Upstream::new();
         let mut bench = bound(STOCK, &mut upstream);
@@ -205,7 +205,7 @@ fn an_event_that_cannot_be_applied_blocks_its_source_and_changes_no_row() {
 }
 
 #[test]
-fn a_dead_letter_and_the_checkpoint_are_one_commit() {
+pub(super) fn a_dead_letter_and_the_checkpoint_are_one_commit() {
     for landed in [Committed::Yes, Committed::No] {
         let mut upstream = Upstream::new();
         let mut bench = bound(STOCK, &mut upstream);

@@ -13,6 +13,7 @@ mod redrive;
 mod replay;
 mod retention;
 mod script;
+mod signals;
 
 use super::operate::{self, Operation, OperationResult};
 use super::{Config, Effect, Input, KeyBlocked, Mode, Runner, Source};
@@ -57,6 +58,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         InjectedFault::RetentionForgetsEffect,
         retention::finished_instances_and_effects_are_removed_after_their_retention,
     ),
+    (InjectedFault::RunnerTickFollowsTick, replay::a_replayed_event_starts_an_instance_once),
+    (InjectedFault::SagaStateOnlyCached, script::an_effect_is_dispatched_in_the_commit_of_its_saga),
+    (InjectedFault::SagaSignalIdShared, signals::the_id_of_a_signal_belongs_to_one_instance),
+    (InjectedFault::SagaFirstReadsOldEvents, replay::the_first_saga_of_an_application_ignores_old_events),
 ];
 
 #[test]

@@ -56,7 +56,7 @@ impl World {
 }
 
 #[test]
-fn the_first_saga_of_an_application_ignores_old_events() {
+pub(super) fn the_first_saga_of_an_application_ignores_old_events() {
     let mut world = World::new(Config { sagas: BTreeMap::new(), ..config() });
     world.place_order("acme", "o-1");
     world.run();
@@ -68,7 +68,7 @@ fn the_first_saga_of_an_application_ignores_old_events() {
 }
 
 #[test]
-fn a_replayed_event_starts_an_instance_once() {
+pub(super) fn a_replayed_event_starts_an_instance_once() {
     let mut world = World::with_odd_saga(LATE);
     world.place_order("acme", "o-1");
     world.run();

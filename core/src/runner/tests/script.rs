@@ -126,7 +126,7 @@ fn each_half_reads_only_its_own_streams() {
 }
 
 #[test]
-fn an_effect_is_dispatched_in_the_commit_of_its_saga() {
+pub(super) fn an_effect_is_dispatched_in_the_commit_of_its_saga() {
     for landed in [Committed::Yes, Committed::No] {
         let mut world = World::bound_with(Dispatch::Commit);
         world.place_order("acme", "o-1");

@@ -260,7 +260,9 @@ impl Recurring {
 
     /// Stages a row, and updates memory.
     fn write<I, E>(&mut self, key: RowKey, row: Row, cx: &mut Cx<'_, I, E>) {
-        cx.put(Table::Recurring, &key.encode(), &row.encode());
+        if !self.config.faults.has(InjectedFault::RecurringRowNotStored) {
+            cx.put(Table::Recurring, &key.encode(), &row.encode());
+        }
         self.index(key, row);
     }
 

@@ -1,6 +1,7 @@
 //! Messages for one saga instance: a timer that fired, or a signal from outside.
 
 use super::{DecodeError, agree};
+use crate::faults::{InjectedFault, InjectedFaults};
 use crate::wire::context::Context;
 use crate::wire::headers::Headers;
 use crate::wire::id::{CommandId, EntityId, Name, TenantId};
@@ -58,6 +59,14 @@ struct Wire {
 }
 
 impl WorkflowEvent {
+    /// The id of a signal in the stream. Ids there are unique only within a saga, but the id that a caller has chosen belongs
+    /// to one instance (INV-SAGA-14).
+    #[must_use]
+    pub fn signal_id(correlation: &EntityId, chosen: &CommandId, faults: InjectedFaults) -> CommandId {
+        let instance = if faults.has(InjectedFault::SagaSignalIdShared) { "" } else { correlation.as_str() };
+        CommandId::derive(&["signal", instance, chosen.as_str()])
+    }
+
     #[must_use]
     pub fn route(&self) -> Route {
         Route::WorkflowEvent { tenant: self.tenant.clone(), saga: self.saga.clone(), id: self.id.clone() }

@@ -37,6 +37,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (InjectedFault::RecurringPauseLeaks, operating::a_paused_schedule_catches_up_when_it_is_resumed),
     (InjectedFault::RecurringTriggerAgain, operating::a_trigger_fires_one_occurrence_for_each_key),
     (InjectedFault::RecurringBackfillStays, backfilling::a_backfill_fires_past_occurrences_in_order),
+    (InjectedFault::RecurringRowNotStored, script::each_occurrence_fires_at_its_time_and_once),
 ];
 
 #[test]

@@ -1,0 +1,118 @@
+//! Checks what nodes publish, and what they conclude from the answers.
+
+use super::Violation;
+use crate::world::event::NodeId;
+use cloudlysis_core::wire::answer::PublishRefused;
+use cloudlysis_core::wire::headers::NATS_MSG_ID;
+use cloudlysis_core::{Invariant, Outcome, Token, aggregate, outbox};
+use cloudlysis_io_sim::edge::{Fact, Publisher};
+use cloudlysis_nats_core::jetstream::Effect;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What is known about the message of one outbox entry.
+#[derive(Clone, Debug, Default)]
+struct Message {
+    /// The message ids of its attempts.
+    ids: BTreeSet<Option<String>>,
+    had_conflict: bool,
+    /// Whether the broker acknowledged it, or its subject was read.
+    is_verified: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Publishes {
+    /// The messages of outboxes, by subject.
+    messages: BTreeMap<String, Message>,
+    /// The subjects of attempts without an answer.
+    attempts: BTreeMap<(NodeId, Token), String>,
+    /// The last append to each subject that was not read since, while its command is open.
+    appends: BTreeMap<(NodeId, String), Token>,
+    /// The reply subjects of requests that were carried out, but answered with an error.
+    carried_out: BTreeSet<String>,
+}
+
+impl Publishes {
+    /// Checks INV-AGG-3: between two appends of one command, the stream is read.
+    pub(crate) fn on_aggregate_effect(
+        &mut self,
+        node: NodeId,
+        effect: &aggregate::Effect,
+    ) -> Result<(), Violation> {
+        match effect {
+            aggregate::Effect::Append { token, subject, .. } => {
+                let earlier = self.appends.insert((node, subject.clone()), *token);
+                if earlier.is_some_and(|earlier| earlier.incarnation == token.incarnation) {
+                    let detail = format!("{node} appends to {subject} again without reading it");
+                    return Err(Violation::new(Invariant::Agg3, detail));
+                }
+            }
+            aggregate::Effect::Load { subject, .. } => drop(self.appends.remove(&(node, subject.clone()))),
+            // A reply does not name its aggregate, so any command of the node may have ended.
+            aggregate::Effect::Reply { .. } => self.appends.retain(|(other, _), _| *other != node),
+            aggregate::Effect::Inspect { .. } | aggregate::Effect::Drained(_) => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn on_outbox_effect(&mut self, node: NodeId, effect: &outbox::Effect) {
+        match effect {
+            outbox::Effect::Publish { token, subject, headers, .. } => {
+                self.attempts.insert((node, *token), subject.clone());
+                let id = headers.get(NATS_MSG_ID).map(str::to_owned);
+                self.messages.entry(subject.clone()).or_default().ids.insert(id);
+            }
+            outbox::Effect::ReadMessage { subject, .. } => {
+                self.messages.entry(subject.clone()).or_default().is_verified = true;
+            }
+            outbox::Effect::Submit { .. } => {}
+        }
+    }
+
+    /// Called when the broker carries out a request, but answers with an error.
+    pub(crate) fn on_carried_out(&mut self, reply: &str) {
+        self.carried_out.insert(reply.to_owned());
+    }
+
+    /// Whether this is such an answer.
+    pub(crate) fn was_carried_out(&self, answer: &Effect) -> bool {
+        matches!(answer, Effect::Reply { to, .. } if self.carried_out.contains(to))
+    }
+
+    /// Checks INV-ANS-1: a publish that was carried out does not count as refused.
+    pub(crate) fn on_fact(
+        &mut self,
+        node: NodeId,
+        fact: &Fact,
+        was_carried_out: bool,
+    ) -> Result<(), Violation> {
+        let Fact::Published(publisher, token, outcome) = fact else { return Ok(()) };
+        if was_carried_out && matches!(outcome, Outcome::Refused(_)) {
+            let detail = format!("a publish of {node} was carried out, but its outcome is {outcome:?}");
+            return Err(Violation::new(Invariant::Ans1, detail));
+        }
+        if *publisher == Publisher::Outbox
+            && let Some(subject) = self.attempts.remove(&(node, *token))
+        {
+            let message = self.messages.entry(subject).or_default();
+            message.had_conflict |= matches!(outcome, Outcome::Refused(PublishRefused::Conflict));
+            message.is_verified |= matches!(outcome, Outcome::Done(_));
+        }
+        Ok(())
+    }
+
+    /// Whether an outbox knows nothing about this subject, except that there was a conflict.
+    pub(super) fn has_unread_conflict(&self, subject: &str) -> bool {
+        self.messages.get(subject).is_some_and(|message| message.had_conflict && !message.is_verified)
+    }
+
+    /// Checks INV-OUT-3: all attempts of an entry had the same message id. This is done at the end, so that the harm of
+    /// different ids, a message that is stored twice, is reported first.
+    pub(super) fn check_ids(&self) -> Result<(), Violation> {
+        match self.messages.iter().find(|(_, message)| message.ids.len() > 1) {
+            Some((subject, Message { ids, .. })) => {
+                Err(Violation::new(Invariant::Out3, format!("{subject} was sent with the ids {ids:?}")))
+            }
+            None => Ok(()),
+        }
+    }
+}
