@@ -33,6 +33,10 @@ impl Progress {
         changes: &[Change],
         consumer: &ConsumerName,
     ) -> Result<Option<(Self, Self)>, Violation> {
+        // Most turns change neither table, and building the keys takes time.
+        if !changes.iter().any(|change| matches!(change.table, Table::Checkpoint | Table::Meta)) {
+            return Ok(None);
+        }
         let rows = [
             (Table::Checkpoint, keys::checkpoint(consumer)),
             (Table::Meta, keys::tenants(consumer)),

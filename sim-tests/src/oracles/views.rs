@@ -61,6 +61,8 @@ struct Source {
 #[derive(Clone, Debug)]
 pub struct Views {
     folds: Vec<Fold>,
+    /// Whether this store was checked before. Then a turn without changes needs no check.
+    was_checked: bool,
 }
 
 fn broken(invariant: Invariant, fold: &Fold, detail: &str) -> Violation {
@@ -74,7 +76,7 @@ fn text(key: &[u8]) -> String {
 impl Views {
     pub(super) fn new() -> Self {
         let folds = shop().projections.keys().map(|name| Fold::new(name.clone(), None)).collect();
-        Self { folds }
+        Self { folds, was_checked: false }
     }
 
     /// Called after the store was replaced by an older one: all rows are checked again at the next commit.
@@ -100,6 +102,9 @@ impl Views {
     }
 
     pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
+        if std::mem::replace(&mut self.was_checked, true) && changes.is_empty() {
+            return Ok(());
+        }
         let mut touched = BTreeSet::new();
         let mut cleared = BTreeSet::new();
         for fold in &mut self.folds {

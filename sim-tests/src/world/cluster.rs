@@ -270,6 +270,10 @@ impl World {
 
     /// Records the extents of all streams. Called after every turn of the broker.
     pub(super) fn record_extents(&mut self) {
+        // Only outdated answers and disasters need them.
+        if self.plan.faults.info_stale == 0 && self.plan.disaster.is_none() {
+            return;
+        }
         for stream in PlatformStream::ALL {
             let Some(state) = self.broker.engine().and_then(|engine| engine.stream(stream.name())) else {
                 continue;

@@ -24,8 +24,9 @@ impl World {
             return self.on_end_checked_after_disaster();
         }
         let faults_ended_at = self.faults_ended_at.unwrap_or(self.now_ns);
+        let is_overdue = self.now_ns > faults_ended_at + LIVENESS_NS;
         let other = self.unfinished().map(|what| (Invariant::Live1, what));
-        match other.or_else(|| self.nodes.runners().find_map(unfinished_saga)) {
+        match other.or_else(|| self.nodes.runners().find_map(|node| unfinished_saga(node, is_overdue))) {
             None => {
                 self.ended = true;
                 self.check_nodes()?;
@@ -42,7 +43,7 @@ impl World {
                 };
                 self.oracles.on_end(&end)
             }
-            Some((invariant, what)) if self.now_ns > faults_ended_at + LIVENESS_NS => {
+            Some((invariant, what)) if is_overdue => {
                 let detail = format!("{} s after the faults ended: {what}", LIVENESS_NS / MS / 1_000);
                 Err(Violation::new(invariant, detail))
             }
@@ -151,8 +152,8 @@ impl World {
 }
 
 /// Checks INV-SAGA-11: an instance that has not finished, although nothing else is open. Instances that compensate are
-/// reported first.
-fn unfinished_saga(node: &Node<Runner>) -> Option<(Invariant, String)> {
+/// reported first. Until the time is over nothing is reported, so any instance will do.
+fn unfinished_saga(node: &Node<Runner>, is_overdue: bool) -> Option<(Invariant, String)> {
     node.life.as_ref()?;
     let mut open: Option<(Invariant, String)> = None;
     let rows = node.store.committed();
@@ -166,7 +167,7 @@ fn unfinished_saga(node: &Node<Runner>) -> Option<(Invariant, String)> {
             }
             Err(halt) => (Invariant::Drv2, halt.to_string()),
         };
-        if problem.0 != Invariant::Live1 {
+        if problem.0 != Invariant::Live1 || !is_overdue {
             open = Some(problem);
             return ControlFlow::Break(());
         }
