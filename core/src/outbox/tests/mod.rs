@@ -45,7 +45,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (InjectedFault::OutboxGivesUpAtOnce, given_up::a_failing_entry_is_retried_for_the_configured_time),
     (InjectedFault::OutboxCursorStays, script::a_restart_with_gaps_after_the_last_entry_does_not_spin),
     (InjectedFault::OutboxIdNamesAttempt, script::every_attempt_has_the_message_id_of_its_entry),
-    (InjectedFault::OutboxOneTooMany, script::the_number_of_entries_in_flight_is_limited),
+    (InjectedFault::OutboxOneTooMany, tenants::the_limit_of_entries_in_flight_is_for_all_tenants),
     (InjectedFault::OutboxCountsRemoved, script::positions_are_never_reused),
     (InjectedFault::OutboxConflictIsOwn, script::after_a_conflict_the_message_on_the_subject_is_read),
     (InjectedFault::OutboxRefusalIsSuccess, script::after_a_conflict_the_message_on_the_subject_is_read),

@@ -206,7 +206,7 @@ fn a_refused_entry_does_not_block_its_lane() {
 }
 
 #[test]
-pub(super) fn the_number_of_entries_in_flight_is_limited() {
+fn the_number_of_entries_in_flight_is_limited() {
     let mut bench = bench();
     let entries = ["w-1", "w-2", "w-3", "w-4", "w-5", "w-6", "w-7"].map(result);
     let mut effects = enqueue(&mut bench, entries);

@@ -85,6 +85,13 @@ fn the_number_of_entries_in_flight_of_one_tenant_is_limited() {
 }
 
 #[test]
+pub(super) fn the_limit_of_entries_in_flight_is_for_all_tenants() {
+    let mut bench = bench(LIMITS);
+    assert_eq!(enqueue(&mut bench, results("acme", 1..=2)).len(), LIMITS.in_flight_max);
+    assert_eq!(enqueue(&mut bench, results("zeta", 1..=1)), [], "INV-OUT-4");
+}
+
+#[test]
 fn the_oldest_entry_and_the_load_by_target_are_reported() {
     let mut bench = bench(LIMITS);
     let began = bench.now.wall;
