@@ -107,6 +107,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     InjectedFault::SagaReplayOvertakes,
     // Another message must be published right behind the outbox's own message. That is too rare.
     InjectedFault::OutboxLooksAtLast,
+    // A lane must be released while earlier entries of its tenant are only on disk. That is too rare.
+    InjectedFault::OutboxReleaseMovesCursor,
     // See INV-SAGA-14 and INV-SAGA-15 above.
     InjectedFault::SagaSignalIdShared,
     InjectedFault::SagaFirstReadsOldEvents,

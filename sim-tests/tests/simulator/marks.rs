@@ -13,17 +13,19 @@ const NEEDS_TWO_NODES: Mark = Mark::AggregateGapAccepted;
 
 /// Worlds that together reached everything, each with its seed. They run first, to save time. When the machines change, worlds
 /// change too: then all worlds of the test run.
-const FIRST: [(u64, Scenario); 10] = [
+const FIRST: [(u64, Scenario); 12] = [
     (262, Scenario::Everything),
-    (136, Scenario::Everything),
-    (522, Scenario::Operators),
+    (669, Scenario::Crashes),
+    (215, Scenario::Cluster),
+    (693, Scenario::Operators),
     (240, Scenario::Disaster),
-    (678, Scenario::Crashes),
-    (442, Scenario::Everything),
+    (375, Scenario::Services),
+    (648, Scenario::Operators),
     (76, Scenario::Disaster),
-    (651, Scenario::Crashes),
-    (378, Scenario::Operators),
-    (491, Scenario::Network),
+    (93, Scenario::Crashes),
+    (259, Scenario::Owners),
+    (135, Scenario::Operators),
+    (522, Scenario::Operators),
 ];
 
 /// The marks that no world hit.

@@ -94,7 +94,9 @@ fn an_injected_fault_is_caught_by_a_smaller_script() {
     let fault = cloudlysis_core::faults::InjectedFault::OutboxDeleteOnUnknown;
     let found = (1..40).find_map(|seed| {
         let script = Script::of_seed(Scenario::Crashes, seed);
-        shrink(script, Some(fault), Duration::from_secs(300))
+        // A world that fails at its first faults has none to spare.
+        let faults = script.run(Some(fault), Keep::Nothing).1?.stats().faults;
+        if faults < 4 { None } else { shrink(script, Some(fault), Duration::from_secs(300)) }
     });
     let shrunk = found.expect("a seed that shows it");
     assert!(shrunk.faults.1 < shrunk.faults.0, "{shrunk:?}");
