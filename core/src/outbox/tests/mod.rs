@@ -48,7 +48,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (InjectedFault::OutboxOneTooMany, tenants::the_limit_of_entries_in_flight_is_for_all_tenants),
     (InjectedFault::OutboxCountsRemoved, script::positions_are_never_reused),
     (InjectedFault::OutboxConflictIsOwn, script::after_a_conflict_the_message_on_the_subject_is_read),
-    (InjectedFault::OutboxRefusalIsSuccess, script::after_a_conflict_the_message_on_the_subject_is_read),
+    (InjectedFault::OutboxRefusalIsSuccess, script::the_answer_to_a_command_ends_its_entry),
     (
         InjectedFault::OutboxReleaseMovesCursor,
         given_up::entries_on_disk_before_a_released_one_are_not_skipped,

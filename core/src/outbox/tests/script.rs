@@ -59,7 +59,7 @@ fn a_message_is_stored_published_and_then_removed() {
 }
 
 #[test]
-fn the_answer_to_a_command_ends_its_entry() {
+pub(super) fn the_answer_to_a_command_ends_its_entry() {
     let mut bench = bench();
     let effects = enqueue(&mut bench, [command("o-1", "w-1"), command("o-2", "w-2")]);
     assert_eq!(summary(&effects), ["submit w-1", "submit w-2"]);
