@@ -29,6 +29,7 @@ mod tests;
 use crate::telemetry::{self, attention};
 use backlog::Backlog;
 use cloudlysis_core::drain::{Remaining, Report};
+use cloudlysis_core::driver::{RECOVER_PAUSE_MS, TURN_INPUTS_MAX};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Machine, MarkCounts, Mono, Now, StoreFault};
 use cloudlysis_io_nats::clock::Clock;
@@ -48,14 +49,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// Capacity of the input channel. Every sender has its own limit; this one applies to all of them together.
 pub const INPUTS_MAX: usize = 4096;
-/// Maximum number of inputs in one turn.
-const TURN_INPUTS_MAX: usize = 512;
 /// The interval at which metrics are updated.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 /// An idle partition runs a checkpoint after this time, so that readers see the new rows.
 const IDLE_MAX: Duration = Duration::from_millis(5);
 /// Pause before the machine is recovered, so that a store that fails repeatedly is not overloaded.
-const RECOVER_PAUSE: Duration = Duration::from_secs(1);
+const RECOVER_PAUSE: Duration = Duration::from_millis(RECOVER_PAUSE_MS);
 /// The fault of a store is reported for this time after the recovery, if nothing is stored in the meantime.
 const FAULT_SHOWN: Duration = Duration::from_secs(10);
 

@@ -53,6 +53,8 @@
 //! - INV-SAGA-11: an instance that compensates either finishes, or shows what an operator can do.
 //! - INV-SAGA-12: messages for an instance that compensates change its state, and request no work.
 //! - INV-SAGA-13: the id of a work item is derived from its instance and step, not from its cause.
+//! - INV-SAGA-14: the id of a signal belongs to one instance.
+//! - INV-SAGA-15: the first saga of an application ignores the events from before it was deployed.
 //!
 //! Limits: work items in flight for one instance ([`WORKS_MAX`]), ended work items in its row ([`WORKS_KEPT`]),
 //! messages held for it ([`HELD_MAX`]), definitions in use ([`DEFINITIONS_MAX`]), state size and work items per

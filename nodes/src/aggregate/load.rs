@@ -12,13 +12,10 @@
 //! consumer can be behind.
 
 use cloudlysis_core::Outcome;
-use cloudlysis_core::aggregate::{StoredEvents, Tail};
+use cloudlysis_core::aggregate::{StoredEvents, Tail, TailReader};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::history::History;
-
-/// The number of messages that are requested one by one, before a consumer is used.
-const ONE_BY_ONE_MAX: usize = 8;
 
 pub(super) async fn tail(
     broker: &JetStreamClient,
@@ -27,32 +24,28 @@ pub(super) async fn tail(
     messages_max: usize,
 ) -> Outcome<Tail, std::convert::Infallible> {
     let stream = PlatformStream::AggregateEvents;
-    let mut messages: Vec<StoredEvents> = Vec::new();
-    let mut next = from_seq;
-    while messages.len() < messages_max {
-        if messages.len() == ONE_BY_ONE_MAX
-            && let Some(history) = History::open(broker, stream, subject, next).await
+    let mut reader = TailReader::new(from_seq, messages_max);
+    loop {
+        if let Some(batch) = reader.consumer_batch()
+            && let Some(history) = History::open(broker, stream, subject, reader.next_seq()).await
         {
-            for message in history.read(messages_max - messages.len()).await {
-                next = message.seq + 1;
-                messages.push(message);
-            }
-            if messages.len() >= messages_max {
-                break;
+            for message in history.read(batch).await {
+                if let Some(tail) = reader.on_message(Some(message)) {
+                    return Outcome::Done(tail);
+                }
             }
         }
-        match broker.message(stream.name(), MessageSelector::NextOn(subject, next)).await {
-            ApiAnswer::Ok(Some(message)) => {
-                next = message.seq + 1;
-                messages.push(StoredEvents {
-                    seq: message.seq,
-                    headers: message.headers,
-                    payload: message.payload,
-                });
-            }
-            ApiAnswer::Ok(None) => return Outcome::Done(Tail { messages, complete: true }),
-            ApiAnswer::Error(_) | ApiAnswer::NoAnswer => return Outcome::Unknown,
+        let next = MessageSelector::NextOn(subject, reader.next_seq());
+        let ApiAnswer::Ok(message) = broker.message(stream.name(), next).await else {
+            return Outcome::Unknown;
+        };
+        let events = message.map(|message| StoredEvents {
+            seq: message.seq,
+            headers: message.headers,
+            payload: message.payload,
+        });
+        if let Some(tail) = reader.on_message(events) {
+            return Outcome::Done(tail);
         }
     }
-    Outcome::Done(Tail { messages, complete: false })
 }

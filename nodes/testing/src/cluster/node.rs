@@ -67,7 +67,7 @@ pub(super) enum Process {
 #[derive(Clone, Debug)]
 pub(crate) struct Node<M: Machine> {
     pub(crate) store: SimStore,
-    pub(super) config: M::Config,
+    pub(crate) config: M::Config,
     pub(super) process: Process,
     pub(super) edge: Edge,
     pub(super) next_fault: Option<NodeFault>,

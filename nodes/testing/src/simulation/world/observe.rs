@@ -136,7 +136,7 @@ impl World<'_> {
                     json!({ "id": id, "name": name, "payload": payload, "timestamp": message.timestamp });
                 self.data.push(tenant, Collection::Events, aggregate, item);
             }
-            if let Err(error) = record.evolve(def, (message, event), GAS_MAX_DEFAULT) {
+            if let Err(error) = record.evolve(def, (message, event), &self.cluster.aggregate.config) {
                 return Err(Violation::new(
                     format!("event {aggregate}.{name} cannot be applied"),
                     location(&record),
