@@ -71,6 +71,7 @@ async fn the_first_story_of_the_manual_is_what_the_program_prints() {
     let (command, story) = block.and_then(|block| block.split_once('\n')).expect("a command and its output");
     let command = command.replace("examples/", &format!("{SHOP}/../"));
     let (out, _) = run(1, &command.split(' ').collect::<Vec<_>>()).await;
+    let out = out.replace(&format!("{SHOP}/../"), "examples/");
     let end = story.split('…').try_fold(out.as_str(), |rest, part| Some(rest.split_once(part.trim())?.1));
     assert!(end.is_some(), "{out}");
 }

@@ -59,6 +59,8 @@ pub(super) struct Commands {
     /// The commands whose events are in the stream.
     pub(super) stored: BTreeSet<WorkKey>,
     refused: BTreeSet<WorkKey>,
+    /// The sequences of the messages that stand for the events of recorded commands.
+    pub(super) placeholders: BTreeMap<WorkKey, u64>,
 }
 
 fn key(command: &Command) -> WorkKey {
@@ -85,7 +87,7 @@ impl World<'_> {
             CommandEvent::Due(at, pause_ms) => self.send_request(at, pause_ms)?,
             CommandEvent::Repeated(sent) => self.send(sent.caller, sent.command),
             CommandEvent::Arrived(sent) if self.simulation.recording.is_some() => {
-                let reply = self.recorded_reply(&key(&sent.command));
+                let reply = self.recorded_reply(&sent.command);
                 self.answer(sent, reply);
             }
             CommandEvent::Arrived(sent) if self.cluster.aggregate.is_up() => {

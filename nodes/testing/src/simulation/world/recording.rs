@@ -4,6 +4,10 @@ use super::observe::Step;
 use super::{WorkKey, World};
 use cloudlysis_core::aggregate::Reply;
 use cloudlysis_core::program::contract::Refusal;
+use cloudlysis_core::wire::envelope::{Command, Event, EventMessage};
+use cloudlysis_core::wire::headers::NATS_MSG_ID;
+use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::keys;
 use serde_json::Value;
 
 impl World<'_> {
@@ -29,14 +33,44 @@ impl World<'_> {
         Some((outcome.is_done(), payload.clone()))
     }
 
-    pub(super) fn recorded_reply(&self, key: &WorkKey) -> Reply {
+    pub(super) fn recorded_reply(&mut self, command: &Command) -> Reply {
+        let key = &(command.tenant.clone(), command.command_id.clone());
         let (is_done, payload) = self.recorded_outcome(key).unwrap_or((true, Value::Null));
         if !is_done {
             let text = |field: &str| payload[field].as_str().unwrap_or_default();
             return Reply::Refused(Refusal::new(text("code"), text("message")));
         }
-        // Not the recorded sequence: the runner would find that this stream has lost messages.
-        let (seq, version) = (self.observed.last_event, payload["version"].as_u64().unwrap_or(1));
+        if !self.cluster.broker.is_up() {
+            return Reply::Unknown;
+        }
+        let seq =
+            self.commands.placeholders.get(key).copied().unwrap_or_else(|| self.publish_placeholder(command));
+        self.commands.placeholders.insert(key.clone(), seq);
+        let version = payload["version"].as_u64().unwrap_or(1);
         Reply::Accepted { command_id: key.1.clone(), seq, version, duplicate: false }
+    }
+
+    /// Stores an event that no saga reads, and returns its sequence. The runner checks that the stream contains the message
+    /// of each accepted command.
+    fn publish_placeholder(&mut self, command: &Command) -> u64 {
+        let Command { tenant, aggregate, id, command_id, context, .. } = command.clone();
+        let mut headers = context.headers(&tenant);
+        headers.append(NATS_MSG_ID, &keys::event_message_id(&tenant, &aggregate, &id, Some(&command_id)));
+        let events = vec![Event {
+            kind: Name::parse("simulation_placeholder").expect("a name"),
+            payload: Value::Null,
+        }];
+        let message = EventMessage {
+            tenant,
+            aggregate,
+            id,
+            version: 0,
+            events,
+            command_id: Some(command_id),
+            timestamp: None,
+            context,
+        };
+        self.cluster.publish(message.route().subject().to_string(), headers, message.encode());
+        self.observed.last_event + 1
     }
 }
