@@ -4,8 +4,9 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::{env, fs};
 
-const PROTOS: [&str; 4] = [
+const PROTOS: [&str; 5] = [
     "aggregate/gateway/v1/command.proto",
+    "node/admin/v1/node.proto",
     "projection/gateway/v1/query.proto",
     "runner/admin/v1/admin.proto",
     "runner/gateway/v1/signal.proto",

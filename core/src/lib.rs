@@ -31,6 +31,7 @@
 //! | [`fairness`] | time slices: one tenant cannot delay the messages of the others |
 //! | [`erasure`] | how a tenant is erased, and which messages may be missing afterwards |
 //! | [`runner`] | connects sagas, outbox, effects and schedules of one partition; retention |
+//! | [`access`] | roles and grants: who may do what, for which tenant |
 //! | [`operator`] | the reasons that operators give, and the refusals that they get |
 //! | [`manifest`], [`program`] | the manifests of an application, and how its programs run |
 //! | [`calendar`] | when a schedule is due next, in its time zone |
@@ -53,6 +54,7 @@
 //!   fault in [`InjectedFault`] that the oracle must catch.
 
 #![forbid(unsafe_code)]
+pub mod access;
 pub mod aggregate;
 mod attempts;
 pub mod backoff;
@@ -71,6 +73,7 @@ pub mod fairness;
 pub mod faults;
 pub mod halt;
 pub mod invariants;
+mod json;
 pub mod manifest;
 pub mod marks;
 pub mod operator;

@@ -27,6 +27,17 @@ impl Reason {
         if fits { Ok(Self(text.to_owned())) } else { Err(ReasonError) }
     }
 
+    /// Adds the name of the operator. It does not count towards the limit.
+    #[must_use]
+    pub fn by(self, operator: &str) -> Self {
+        Self(format!("{} (by {operator})", self.0))
+    }
+
+    /// A reason that was checked before it was stored.
+    pub(crate) fn stored(text: &str) -> Self {
+        Self(text.to_owned())
+    }
+
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

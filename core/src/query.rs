@@ -12,9 +12,10 @@
 #[cfg(test)]
 mod tests;
 
+use crate::access::RowRules;
 use crate::halt::Halt;
 use crate::projection::ViewRow;
-use crate::store::{ReadTxn, Table, scan_prefix};
+use crate::store::{ReadTxn, Table, try_scan};
 use crate::wire::id::{EntityId, Name, TenantId};
 use crate::wire::keys;
 use crate::wire::token;
@@ -28,6 +29,11 @@ pub const LIMIT_DEFAULT: usize = 100;
 /// Most bytes of rows in one page; a page may end early because of it. A full page with its ids fits into 4 MiB, the
 /// default message limit of gRPC clients.
 const PAGE_BYTES_MAX: usize = 3 << 20;
+
+/// Most rows that one query examines.
+pub const EXAMINED_MAX: usize = 20_000;
+/// The limit for the bytes that one query examines, plus the gas of its row rules.
+const COST_MAX: u64 = 16 << 20;
 
 /// A row with its id.
 #[derive(Clone, PartialEq, Debug)]
@@ -97,6 +103,9 @@ pub fn version(
 
 /// Reads a page of at most `limit` rows, after the row with the id `after`.
 ///
+/// With `rules`, the page has only visible rows. It ends early after [`EXAMINED_MAX`] rows. Only then can `next` be the id of
+/// a row that is not visible.
+///
 /// # Errors
 /// When the store cannot be read.
 pub fn list(
@@ -105,6 +114,7 @@ pub fn list(
     name: &Name,
     after: Option<&EntityId>,
     limit: usize,
+    rules: Option<&RowRules<'_>>,
 ) -> Result<Page, Halt> {
     let limit = limit.clamp(1, LIMIT_MAX);
     let prefix = keys::view_prefix(tenant, name);
@@ -115,39 +125,30 @@ pub fn list(
         from.push(0);
     }
     let mut page = Page { rows: Vec::new(), next: None };
-    let mut bytes = 0;
-    let mut broken = None;
-    let mut visit = |key: &[u8], row: &[u8]| {
+    let (mut bytes, mut examined, mut cost, mut last) = (0, 0, 0, None);
+    try_scan(txn, Table::View, &from, &mut |key, row| {
         if !key.starts_with(&prefix) {
-            return ControlFlow::Break(());
+            return Ok(ControlFlow::Break(()));
         }
+        if examined == EXAMINED_MAX || cost > COST_MAX {
+            page.next = last.take();
+            return Ok(ControlFlow::Break(()));
+        }
+        let corrupt = || Halt::Corrupt { table: Table::View, detail: "a key is not the key of a row".into() };
+        let (id, ViewRow { seq, value }) = (keys::view_id(key).ok_or_else(corrupt)?, ViewRow::decode(row)?);
+        (examined, cost, last) = (examined + 1, cost + row.len() as u64, Some(id.clone()));
+        let visible = match rules {
+            Some(rules) => rules.apply(id.as_str(), value, &mut cost),
+            None => Some(value),
+        };
+        let Some(value) = visible else { return Ok(ControlFlow::Continue(())) };
         if page.rows.len() >= limit || (bytes + row.len() > PAGE_BYTES_MAX && !page.rows.is_empty()) {
             page.next = page.rows.last().map(|row| row.id.clone());
-            return ControlFlow::Break(());
+            return Ok(ControlFlow::Break(()));
         }
         bytes += row.len();
-        match (keys::view_id(key), ViewRow::decode(row)) {
-            (Some(id), Ok(ViewRow { seq, value })) => {
-                page.rows.push(Row { id, seq, value });
-                ControlFlow::Continue(())
-            }
-            (None, _) => {
-                broken = Some(Halt::Corrupt {
-                    table: Table::View,
-                    detail: "a key is not the key of a row".into(),
-                });
-                ControlFlow::Break(())
-            }
-            (Some(_), Err(halt)) => {
-                broken = Some(halt);
-                ControlFlow::Break(())
-            }
-        }
-    };
-    if after.is_some() {
-        txn.scan(Table::View, &from, &mut visit)?;
-    } else {
-        scan_prefix(txn, Table::View, &prefix, &mut visit)?;
-    }
-    broken.map_or(Ok(page), Err)
+        page.rows.push(Row { id, seq, value });
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(page)
 }

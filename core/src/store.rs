@@ -7,6 +7,9 @@
 //! Two adapters implement them: `io-nats` with LMDB, `io-sim` with a store that can crash.
 
 pub mod memory;
+mod of_tenant;
+
+pub(crate) use of_tenant::OfTenant;
 
 use crate::halt::{Halt, StoreFault};
 use std::fmt;

@@ -98,7 +98,25 @@ impl Wall {
     #[must_use]
     pub fn rfc3339(self) -> String {
         let ms = i64::try_from(self.min(Self::MAX).0).unwrap_or(i64::MAX);
-        format!("{:.3}Z", EPOCH.saturating_add(SignedDuration::from_millis(ms)))
+        let at = EPOCH.saturating_add(SignedDuration::from_millis(ms));
+        // Every transition needs several times, and the general printer is slow.
+        let mut text = *b"0000-00-00T00:00:00.000Z";
+        let [month, day, hour, minute, second] =
+            [at.month(), at.day(), at.hour(), at.minute(), at.second()].map(i16::from);
+        for (digits, mut number) in [
+            (0..4, at.year()),
+            (5..7, month),
+            (8..10, day),
+            (11..13, hour),
+            (14..16, minute),
+            (17..19, second),
+            (20..23, at.millisecond()),
+        ] {
+            for digit in text[digits].iter_mut().rev() {
+                (*digit, number) = (b'0' + (number % 10) as u8, number / 10);
+            }
+        }
+        String::from_utf8(text.to_vec()).expect("digits are ASCII")
     }
 }
 

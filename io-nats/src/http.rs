@@ -235,10 +235,16 @@ fn retry_after_ms(value: &str, now: SystemTime) -> Option<u64> {
 }
 
 /// An error and its causes in one line, without the URL, because it may contain a token.
-fn causes(error: reqwest::Error) -> String {
-    let error = error.without_url();
+#[must_use]
+pub fn causes(error: reqwest::Error) -> String {
+    with_causes(&error.without_url())
+}
+
+/// An error and its causes in one line.
+#[must_use]
+pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut line = error.to_string();
-    let mut cause = std::error::Error::source(&error);
+    let mut cause = error.source();
     while let Some(next) = cause {
         let text = next.to_string();
         if !line.contains(&text) {

@@ -4,6 +4,7 @@ mod load;
 pub mod share;
 pub mod unknown;
 
+use crate::admin::forwarded::log_call;
 use crate::partition::Edge;
 use crate::proto::command::command_service_server::CommandService;
 use crate::proto::command::submit_response::Outcome as WireOutcome;
@@ -222,7 +223,14 @@ impl Drop for RemoveOnDrop {
 #[tonic::async_trait]
 impl CommandService for Commands {
     async fn submit(&self, request: Request<SubmitRequest>) -> Result<Response<SubmitResponse>, Status> {
-        let reply = match parse(request.into_inner()) {
+        log_call("Submit", request.metadata().as_ref());
+        Ok(Response::new(self.answer(request.into_inner()).await))
+    }
+}
+
+impl Commands {
+    pub(crate) async fn answer(&self, request: SubmitRequest) -> SubmitResponse {
+        let reply = match parse(request) {
             Ok(command) => {
                 let Context { correlation_id, traceparent, .. } = &command.context;
                 tracing::debug!(
@@ -238,7 +246,7 @@ impl CommandService for Commands {
             }
             Err(refusal) => Reply::Invalid(refusal),
         };
-        Ok(Response::new(SubmitResponse { outcome: Some(outcome(reply)) }))
+        SubmitResponse { outcome: Some(outcome(reply)) }
     }
 }
 
@@ -282,6 +290,34 @@ fn precondition(condition: wire::Precondition) -> Result<Precondition, Refusal> 
     Ok(Precondition { if_match, if_none_match })
 }
 
+impl From<&Context> for wire::Context {
+    fn from(context: &Context) -> Self {
+        Self {
+            correlation_id: context.correlation_id.clone(),
+            traceparent: context.traceparent.as_ref().map(TraceParent::as_str).unwrap_or_default().to_owned(),
+            tracestate: context.tracestate.clone().unwrap_or_default(),
+            causation_id: context.causation_id.clone().unwrap_or_default(),
+        }
+    }
+}
+
+impl wire::Context {
+    /// A missing correlation id is derived from the id of the command.
+    pub(crate) fn read(&self, command_id: &str) -> Context {
+        let lookup = |name: &str| {
+            let value = match name {
+                "x-correlation-id" => &self.correlation_id,
+                "traceparent" => &self.traceparent,
+                "tracestate" => &self.tracestate,
+                "x-causation-id" => &self.causation_id,
+                _ => return None,
+            };
+            (!value.is_empty()).then_some(value.as_str())
+        };
+        Context::extract(lookup, command_id)
+    }
+}
+
 /// Parses a request. An error names the wrong field.
 fn parse(request: SubmitRequest) -> Result<Command, Refusal> {
     let invalid = |field: &str, error: &dyn std::fmt::Display| {
@@ -304,17 +340,6 @@ fn parse(request: SubmitRequest) -> Result<Command, Refusal> {
         serde_json::from_slice(&request.payload).map_err(|error| invalid("payload", &error))?
     };
     let precondition = request.precondition.map(precondition).transpose()?;
-    let context = request.context.unwrap_or_default();
-    let lookup = |name: &str| {
-        let value = match name {
-            "x-correlation-id" => &context.correlation_id,
-            "traceparent" => &context.traceparent,
-            "tracestate" => &context.tracestate,
-            "x-causation-id" => &context.causation_id,
-            _ => return None,
-        };
-        (!value.is_empty()).then_some(value.as_str())
-    };
     Ok(Command {
         tenant: TenantId::parse(&request.tenant_id).map_err(|error| invalid("tenant_id", &error))?,
         aggregate: Name::parse(&request.aggregate_type).map_err(|error| invalid("aggregate_type", &error))?,
@@ -322,7 +347,7 @@ fn parse(request: SubmitRequest) -> Result<Command, Refusal> {
         name: Name::parse(&request.command).map_err(|error| invalid("command", &error))?,
         payload,
         command_id: CommandId::parse(&request.command_id).map_err(|error| invalid("command_id", &error))?,
-        context: Context::extract(lookup, &request.command_id),
+        context: request.context.unwrap_or_default().read(&request.command_id),
         record_refusal: request.record_refusal,
         precondition,
     })

@@ -16,6 +16,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use thiserror::Error;
 
+/// Returns the application that the process uses now.
+pub type CurrentApp = Arc<dyn Fn() -> Arc<App> + Send + Sync>;
+
 #[derive(Debug, Error)]
 pub enum ApplicationError {
     /// A file or the folder cannot be read.

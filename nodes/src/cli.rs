@@ -1,5 +1,6 @@
 //! The command line of the program `cloudlysis`. The doc comments of commands and options are its help texts.
 
+mod access;
 mod aggregate;
 mod application;
 mod audit;
@@ -7,6 +8,7 @@ mod bench;
 mod broker;
 mod command;
 mod completions;
+mod dev;
 mod dlq;
 mod effect;
 mod event;
@@ -22,13 +24,17 @@ mod validate;
 
 use application::parse_var;
 
+pub use access::{AccessVerb, CheckArguments, KeyVerb};
 pub use aggregate::Aggregate;
 pub use application::ApplicationArguments;
 pub use audit::Audit;
-pub use bench::{Bench, BenchBrokerArguments, BenchSagaArguments, Durability};
+pub use bench::{
+    Bench, BenchBrokerArguments, BenchEffects, BenchGatewayArguments, BenchSagaArguments, Durability,
+};
 pub use broker::BrokerAccess;
 pub use command::CommandArguments;
 pub use completions::{CompletionsArguments, Shell};
+pub use dev::{BrokerArguments, DevArguments, DispatchArgument};
 pub use dlq::{Dlq, DlqNode, KeyArguments, SelectionArguments};
 pub use effect::{Effect, Outcome, RetriedEffects, Stage as EffectStage};
 pub use event::{Event, EventsArguments};
@@ -47,12 +53,8 @@ pub use validate::ValidateArguments;
 use crate::telemetry::LogFormat;
 use crate::time_zones;
 use clap::{Args, Parser, Subcommand};
-use cloudlysis_core::saga::Dispatch;
 use cloudlysis_io_nats::address::Address;
-use cloudlysis_nats_server::server::options::SyncPolicy;
-use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 /// Event-sourced aggregates, projections, sagas and effects on NATS JetStream.
 #[derive(Debug, Parser)]
@@ -90,6 +92,12 @@ pub enum Command {
     Openapi(ApplicationArguments),
     /// Print a JSON Schema of manifests, for editors.
     Schema(SchemaArguments),
+    /// Explain what a caller may do.
+    #[command(subcommand)]
+    Access(AccessVerb),
+    /// Create API keys.
+    #[command(subcommand)]
+    Key(KeyVerb),
     /// Run one node.
     #[command(subcommand)]
     Serve(Box<Serve>),
@@ -145,14 +153,26 @@ pub struct NodeArguments {
     /// Id of the tenant; `_` is the default tenant.
     ///
     /// Without it, `saga ls`, `schedule ls`, `effect ls`, `audit`, `dlq` and `event` include all tenants; all other commands
-    /// use the default tenant.
+    /// use the default tenant. A gateway with access rules uses the tenant of a caller who has only one.
     #[arg(help_heading = COMMON, long, env = "CLOUDLYSIS_TENANT")]
     pub tenant: Option<String>,
-    /// File with the node's token.
+    /// File with an API key, a JWT, or the admin token of the node.
     ///
     /// By default, the token is read from the variable CLOUDLYSIS_TOKEN.
     #[arg(help_heading = COMMON, long, env = "CLOUDLYSIS_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
+    /// File with the CA certificates that verify the node; by default, those of the system.
+    #[arg(help_heading = COMMON, long, env = "CLOUDLYSIS_CA_FILE", value_name = "FILE")]
+    pub ca_file: Option<PathBuf>,
+    /// File with a client certificate.
+    #[arg(help_heading = COMMON, long, env = "CLOUDLYSIS_CERT_FILE", value_name = "FILE", requires = "key_file")]
+    pub cert_file: Option<PathBuf>,
+    /// File with the private key of the client certificate.
+    #[arg(help_heading = COMMON, long, env = "CLOUDLYSIS_KEY_FILE", value_name = "FILE", requires = "cert_file")]
+    pub key_file: Option<PathBuf>,
+    /// Name of the node behind a gateway, if several could serve the request.
+    #[arg(help_heading = COMMON, long, value_name = "NAME")]
+    pub target: Option<String>,
     /// Print JSON.
     #[arg(help_heading = COMMON, long)]
     pub json: bool,
@@ -364,105 +384,4 @@ pub enum NodeVerb {
         #[arg(long)]
         deadline_ms: Option<u64>,
     },
-}
-
-#[derive(Debug, Args)]
-pub struct DevArguments {
-    #[command(flatten)]
-    pub application: ApplicationArguments,
-    /// NATS server with JetStream; by default, a broker runs in this process.
-    #[arg(long, env = "CLOUDLYSIS_BROKER", hide_env_values = true)]
-    pub broker: Option<Address>,
-    #[command(flatten)]
-    pub access: BrokerAccess,
-    /// Address of the embedded broker; if the port is in use, the next free one is used.
-    #[arg(
-        long,
-        default_value = "127.0.0.1:4222",
-        env = "CLOUDLYSIS_BROKER_LISTEN",
-        conflicts_with = "broker"
-    )]
-    pub broker_listen: SocketAddr,
-    /// How often the embedded broker syncs to disk: `always` (before each acknowledgement) or an interval such as `2m`.
-    #[arg(long, default_value = "2m", value_parser = parse_sync, env = "CLOUDLYSIS_BROKER_SYNC")]
-    pub broker_sync: SyncPolicy,
-    /// Data directory of the nodes.
-    #[arg(long, default_value = ".cloudlysis", env = "CLOUDLYSIS_DATA")]
-    pub data: PathBuf,
-    /// Address of the gateway.
-    #[arg(long, default_value = "127.0.0.1:8080", env = "CLOUDLYSIS_LISTEN")]
-    pub listen: String,
-    /// Also start the services that app.yaml lists under `dev`.
-    #[arg(long)]
-    pub services: bool,
-    /// Do not load manifests when they are saved.
-    #[arg(long)]
-    pub no_watch: bool,
-    /// Directory with one file for each secret.
-    ///
-    /// A secret without a file is read from the variable CLOUDLYSIS_SECRETS__NAME.
-    #[arg(long, value_name = "DIR", env = "CLOUDLYSIS_SECRETS_DIR")]
-    pub secrets_dir: Option<PathBuf>,
-    /// Take over consumers that belong to another data directory.
-    #[arg(long)]
-    pub adopt: bool,
-    /// File with the token that is required for requests to /admin.
-    #[arg(long, env = "CLOUDLYSIS_ADMIN_TOKEN_FILE", value_name = "FILE")]
-    pub admin_token_file: Option<PathBuf>,
-    #[command(flatten)]
-    pub dispatch: DispatchArgument,
-    /// Allow a listen address that other machines can reach, although there is no authentication.
-    #[arg(long)]
-    pub allow_unauthenticated: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct BrokerArguments {
-    /// Address for client connections.
-    #[arg(long, default_value = "127.0.0.1:4222", env = "CLOUDLYSIS_BROKER_LISTEN")]
-    pub listen: SocketAddr,
-    /// Data directory of the streams.
-    #[arg(long, default_value = ".cloudlysis/broker", env = "CLOUDLYSIS_BROKER_DATA")]
-    pub data: PathBuf,
-    /// How often the broker syncs to disk: `always` (before each acknowledgement) or an interval such as `2m`.
-    #[arg(long, default_value = "2m", value_parser = parse_sync, env = "CLOUDLYSIS_BROKER_SYNC")]
-    pub sync: SyncPolicy,
-    /// Allow a listen address that other machines can reach, although there is no authentication.
-    #[arg(long)]
-    pub allow_unauthenticated: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct DispatchArgument {
-    /// How effects are dispatched: `commit` (inside the runner's commit; default) or `broker` (as messages).
-    #[arg(long, value_parser = parse_dispatch, env = "CLOUDLYSIS_DISPATCH")]
-    dispatch: Option<Dispatch>,
-    /// Earlier name of --dispatch.
-    #[arg(long, value_name = "DISPATCH", value_parser = parse_dispatch, env = "CLOUDLYSIS_HAND_OVER")]
-    hand_over: Option<Dispatch>,
-}
-
-impl DispatchArgument {
-    #[must_use]
-    pub fn get(&self) -> Dispatch {
-        self.dispatch.or(self.hand_over).unwrap_or(Dispatch::Commit)
-    }
-}
-
-fn parse_dispatch(text: &str) -> Result<Dispatch, String> {
-    Dispatch::parse(text).ok_or_else(|| "expected `commit` or `broker`".into())
-}
-
-fn parse_sync(text: &str) -> Result<SyncPolicy, String> {
-    if text == "always" {
-        return Ok(SyncPolicy::Always);
-    }
-    let interval: jiff::SignedDuration =
-        text.parse().map_err(|error| format!("{error}; expected `always` or an interval such as `2m`"))?;
-    let interval = Duration::try_from(interval).map_err(|_| "the interval is negative".to_owned())?;
-    if interval.is_zero() {
-        Err("the interval is 0; use `always` to sync before each acknowledgement".into())
-    } else {
-        Ok(SyncPolicy::Every(interval))
-    }
 }

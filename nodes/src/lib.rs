@@ -7,12 +7,14 @@
 //! |---|---|
 //! | [`partition`] | the loop that runs a machine: one thread, one store, one driver |
 //! | [`aggregate`], [`projection`], [`runner`] | the node types: each performs the effects of its machine |
-//! | [`gateway`] | the HTTP API for clients; it calls the other nodes over gRPC |
+//! | [`gateway`] | the API for clients and operators; it checks their rights, and calls the other nodes over gRPC |
 //! | [`openapi`] | the description of an application's HTTP API |
 //! | [`server`], [`problem`] | the listener of a node, and its error responses |
 //! | [`upstream`] | connections to other nodes |
 //! | [`settings`] | the configuration of a node |
-//! | [`token`], [`loopback`] | access control |
+//! | `authentication` | tokens, API keys and certificates of a gateway's callers |
+//! | [`token`], [`loopback`] | access control of the other nodes, and of a gateway without rules |
+//! | [`tls`], [`watched`] | certificates; files that are loaded again when they change |
 //! | [`admin`] | the API for operators, over HTTP and gRPC |
 //! | [`probes`], [`introspection`] | `/health`, `/ready`, `/metrics`, `/info`; gRPC health checks and reflection |
 //! | [`stream_usage`] | monitors how full the streams are |
@@ -27,6 +29,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub mod admin;
 pub mod aggregate;
 pub mod application;
+mod authentication;
 pub mod bench;
 mod body;
 pub mod cli;
@@ -49,8 +52,10 @@ pub mod stream_usage;
 pub mod telemetry;
 mod testing;
 pub mod time_zones;
+pub mod tls;
 pub mod token;
 pub mod upstream;
+pub mod watched;
 
 use cloudlysis_core::program::Natives;
 use std::process::ExitCode;
@@ -75,6 +80,9 @@ pub mod proto {
     }
     pub mod query {
         tonic::include_proto!("projection.gateway.v1");
+    }
+    pub mod node {
+        tonic::include_proto!("node.admin.v1");
     }
     pub mod signal {
         tonic::include_proto!("runner.gateway.v1");

@@ -15,6 +15,7 @@
 //! either, because behind a proxy the name in `host` is another one.
 
 use crate::admin::fault::{Fault, Kind};
+use crate::problem::is_grpc;
 use crate::server::ListenerAccess;
 use crate::token::Guard;
 use axum::Router;
@@ -33,9 +34,9 @@ impl ListenerAccess {
 
     /// Returns `true` if requests to this address are accepted without authentication because they are local.
     fn trusts_local_requests(&self, address: SocketAddr) -> bool {
-        let requires_token = self.admin.as_ref().is_none_or(Guard::requires_token);
+        let requires_credentials = self.admin.as_ref().is_none_or(Guard::requires_credentials);
         let is_open =
-            self.unauthenticated == Some(false) || (self.unauthenticated.is_none() && !requires_token);
+            self.unauthenticated == Some(false) || (self.unauthenticated.is_none() && !requires_credentials);
         is_open && address.ip().is_loopback()
     }
 }
@@ -45,10 +46,8 @@ async fn check_headers(request: Request, next: Next) -> Response {
     match refusal(uri_host, request.headers()) {
         None => next.run(request).await,
         Some(detail) => {
-            let grpc = request.headers().get(header::CONTENT_TYPE);
-            let is_grpc = grpc.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
             let fault = Fault::new(Kind::Forbidden, "not_from_here", detail);
-            if is_grpc { fault.into_grpc() } else { fault.into_response() }
+            if is_grpc(request.headers()) { fault.into_grpc() } else { fault.into_response() }
         }
     }
 }
@@ -109,7 +108,7 @@ mod tests {
         let address = listener.local_addr().expect("an address");
         let router = openness.check_origin(address, Router::new().route("/kill", post(|| async {})));
         let (_stop, stopping) = watch::channel(false);
-        let server = server::serve(listener, router, stopping);
+        let server = server::serve(listener, None, router, stopping);
         let status = async |headers: &[(&str, &str)]| {
             let mut request = reqwest::Client::new().post(format!("http://{address}/kill"));
             for (name, value) in headers {

@@ -17,6 +17,7 @@
 //!
 //! The health does not depend on the broker. `/livez`, `/readyz` and `/healthz` are aliases.
 
+use crate::gateway::Gateway;
 use crate::partition::Status;
 use crate::stream_usage::{self, StreamUsage};
 use crate::telemetry;
@@ -37,6 +38,14 @@ use tokio::sync::watch;
 #[derive(Clone)]
 pub struct Probes {
     inner: Arc<Inner>,
+    gateway: Option<Arc<Gateway>>,
+}
+
+/// What a gateway adds to `/ready`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) not_ready: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 struct Inner {
@@ -109,13 +118,24 @@ impl Probes {
             }
             None => watch::channel(StreamUsage::default()).1,
         };
-        Self { inner: Arc::new(Inner { started, broker, partitions, streams, draining, metrics, info }) }
+        Self {
+            inner: Arc::new(Inner { started, broker, partitions, streams, draining, metrics, info }),
+            gateway: None,
+        }
+    }
+
+    pub(crate) fn with_gateway(self, gateway: &Arc<Gateway>) -> Self {
+        Self { gateway: Some(Arc::clone(gateway)), ..self }
+    }
+
+    fn findings(&self) -> Findings {
+        self.gateway.as_deref().map(Gateway::findings).unwrap_or_default()
     }
 
     /// The reasons why the process is not ready; empty if it is.
     #[must_use]
     pub fn not_ready(&self) -> Vec<String> {
-        let mut reasons = Vec::new();
+        let mut reasons = self.findings().not_ready;
         if *self.inner.draining.borrow() {
             reasons.push("draining".to_owned());
         }
@@ -150,15 +170,38 @@ impl Probes {
         self.inner.draining.clone()
     }
 
+    pub(crate) fn metrics(&self) -> Response {
+        let inner = &self.inner;
+        if let Some(broker) = &inner.broker {
+            telemetry::broker(broker.is_connected(), broker.reconnects());
+        }
+        for (name, status) in &inner.partitions {
+            telemetry::partition_status(name, &status.borrow(), *inner.draining.borrow());
+        }
+        let text = inner.metrics.render();
+        ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
+    }
+
+    pub(crate) fn info(&self) -> Response {
+        Json((self.inner.info)()).into_response()
+    }
+
     pub fn router(&self) -> Router {
+        Router::new()
+            .route("/metrics", get(async |State(probes): State<Self>| probes.metrics()))
+            .route("/info", get(async |State(probes): State<Self>| probes.info()))
+            .with_state(self.clone())
+            .merge(self.health_router())
+    }
+
+    /// Only `/health` and `/ready`. A gateway checks the rights for the other probes.
+    pub(crate) fn health_router(&self) -> Router {
         Router::new()
             .route("/health", get(health))
             .route("/healthz", get(health))
             .route("/livez", get(health))
             .route("/ready", get(ready))
             .route("/readyz", get(ready))
-            .route("/metrics", get(metrics))
-            .route("/info", get(info))
             .with_state(self.clone())
     }
 }
@@ -188,24 +231,9 @@ async fn ready(State(probes): State<Probes>) -> (StatusCode, Json<Value>) {
     body["ready"] = reasons.is_empty().into();
     body["reasons"] = reasons.into();
     body["catching_up"] = probes.catching_up().into();
-    body["warnings"] = probes.inner.streams.borrow().warnings.clone().into();
+    body["warnings"] =
+        [probes.findings().warnings, probes.inner.streams.borrow().warnings.clone()].concat().into();
     (status, Json(body))
-}
-
-async fn metrics(State(probes): State<Probes>) -> Response {
-    let inner = &probes.inner;
-    if let Some(broker) = &inner.broker {
-        telemetry::broker(broker.is_connected(), broker.reconnects());
-    }
-    for (name, status) in &inner.partitions {
-        telemetry::partition_status(name, &status.borrow(), *inner.draining.borrow());
-    }
-    let text = inner.metrics.render();
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
-}
-
-async fn info(State(probes): State<Probes>) -> Json<Value> {
-    Json((probes.inner.info)())
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! The error responses of the HTTP API, as RFC 9457 problem details.
 
-use axum::extract::Request;
+use crate::admin::fault::CODE_METADATA;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
+use tonic::{Code, Status};
 
 /// An error response. `code` is stable, so that programs can compare it. `detail` is text for people.
 #[derive(Clone, PartialEq, Debug)]
@@ -59,6 +59,14 @@ impl Problem {
         }))
     }
 
+    pub(crate) fn code(&self) -> &str {
+        &self.0.code
+    }
+
+    pub(crate) fn detail(&self) -> &str {
+        &self.0.detail
+    }
+
     /// Marks the error as retryable after this time.
     #[must_use]
     pub fn retryable(mut self, after_ms: u64) -> Self {
@@ -106,7 +114,10 @@ impl IntoResponse for Problem {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         if status == StatusCode::UNAUTHORIZED {
-            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            // RFC 6750, 3.1: this error tells a client to get a new token.
+            let challenge =
+                if self.0.code == "invalid_token" { "Bearer error=\"invalid_token\"" } else { "Bearer" };
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         }
         if let Some(after_ms) = self.0.retry_after_ms {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(after_ms.div_ceil(1_000)));
@@ -115,15 +126,41 @@ impl IntoResponse for Problem {
     }
 }
 
-/// Middleware that turns the error responses of the HTTP library, which are empty or plain text, into problem details.
-/// Responses to gRPC clients are not changed.
-pub async fn or_problem(request: Request, next: Next) -> Response {
-    let has_type = |headers: &HeaderMap, kind: &str| {
-        let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        value.is_some_and(|value| value.starts_with(kind))
-    };
-    let is_grpc = has_type(request.headers(), "application/grpc");
-    let mut response = next.run(request).await;
+impl From<Problem> for Status {
+    fn from(Problem(problem): Problem) -> Self {
+        let code = match problem.status {
+            400 | 413 => Code::InvalidArgument,
+            401 => Code::Unauthenticated,
+            403 => Code::PermissionDenied,
+            404 | 410 => Code::NotFound,
+            409 | 412 | 422 => Code::FailedPrecondition,
+            429 => Code::ResourceExhausted,
+            503 => Code::Unavailable,
+            504 => Code::DeadlineExceeded,
+            _ => Code::Internal,
+        };
+        let mut status = Self::new(code, problem.detail);
+        if let Ok(code) = problem.code.parse() {
+            status.metadata_mut().insert(CODE_METADATA, code);
+        }
+        if let Some(after_ms) = problem.retry_after_ms {
+            status.metadata_mut().insert("grpc-retry-pushback-ms", after_ms.into());
+        }
+        status
+    }
+}
+
+fn has_type(headers: &HeaderMap, kind: &str) -> bool {
+    headers.get(header::CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(kind.as_bytes()))
+}
+
+/// Whether a request comes from a gRPC client. These need an error as a gRPC status, not as problem details.
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    has_type(headers, "application/grpc")
+}
+
+/// Turns the error responses of the HTTP library, which are empty or plain text, into problem details.
+pub(crate) fn or_problem(mut response: Response) -> Response {
     let (code, detail) = match response.status() {
         StatusCode::NOT_FOUND => (
             "unknown_route",
@@ -135,12 +172,14 @@ pub async fn or_problem(request: Request, next: Next) -> Response {
         StatusCode::PAYLOAD_TOO_LARGE => ("payload_too_large", "the body is too large for this path"),
         _ => return response,
     };
-    if is_grpc || has_type(response.headers(), "application/") {
+    if has_type(response.headers(), "application/") {
         return response;
     }
-    let allow = response.headers_mut().remove(header::ALLOW);
     let mut problem = Problem::new(response.status(), code, detail).into_response();
-    problem.headers_mut().extend(allow.map(|allow| (header::ALLOW, allow)));
+    let mut others = std::mem::take(response.headers_mut());
+    others.remove(header::CONTENT_TYPE);
+    others.remove(header::CONTENT_LENGTH);
+    problem.headers_mut().extend(others);
     problem
 }
 
@@ -164,7 +203,7 @@ mod tests {
         let listener = server::bind("127.0.0.1:0", &openness).await.expect("a listener");
         let address = listener.local_addr().expect("an address");
         let (_stop, stopping) = watch::channel(false);
-        let _server = server::serve(listener, router, stopping);
+        let _server = server::serve(listener, None, router, stopping);
         cloudlysis_io_nats::install_tls_provider();
         let client = reqwest::Client::builder().no_proxy().build().expect("a client");
         let send = async |method: &str, path: &str, kind: &str, body: &'static str| {

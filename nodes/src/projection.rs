@@ -1,11 +1,15 @@
 //! The projection node: passes messages from JetStream to its machine, and answers queries over gRPC from snapshots.
 
+mod row_rules;
+
+use crate::admin::forwarded::log_call;
 use crate::admin::operator::{OperatorClient, PendingRequests};
 use crate::partition::Edge;
 use crate::proto::query::query_service_server::QueryService;
 use crate::proto::query::{self as wire, GetRequest, GetResponse, ListRequest, ListResponse};
 use crate::telemetry::message_spans::UnsettledSpans;
 use crate::telemetry::{self, attention};
+use cloudlysis_core::access::RowRules;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::erasure::{Erased, TENANT_ERASED};
 use cloudlysis_core::manifest::App;
@@ -20,16 +24,19 @@ use cloudlysis_core::{Halt, ReadTxn};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::consumer::{ConsumerEdge, Report as ConsumerReport, ReportSink};
 use cloudlysis_io_nats::store::{Snapshots, Statistics};
+use row_rules::{CompiledRules, Cursors};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 /// The stream from which views are built.
 const STREAM: PlatformStream = PlatformStream::AggregateEvents;
+/// Pages that are read at the same time. Each one takes a thread, and one of the store's 126 readers.
+const PAGES_AT_ONCE_MAX: usize = 16;
 /// Metadata that marks the response "this view does not have all its rows yet". Without it, the gateway would assume that
 /// the node is not available.
 const INCOMPLETE: &str = "cloudlysis-view-incomplete";
@@ -203,18 +210,29 @@ pub struct Queries {
     tenants: watch::Receiver<Tenants>,
     erased: watch::Receiver<Erased>,
     snapshots: Snapshots,
+    rules: Arc<CompiledRules>,
+    cursors: Arc<Cursors>,
+    pages: Arc<Semaphore>,
 }
 
 impl Queries {
     /// Creates the service for the views of this application, and for these tenants.
     #[must_use]
-    pub const fn new(
+    pub fn new(
         app: watch::Receiver<Arc<App>>,
         tenants: watch::Receiver<Tenants>,
         erased: watch::Receiver<Erased>,
         snapshots: Snapshots,
     ) -> Self {
-        Self { app, tenants, erased, snapshots }
+        Self {
+            app,
+            tenants,
+            erased,
+            snapshots,
+            rules: Arc::default(),
+            cursors: Arc::new(Cursors::new()),
+            pages: Arc::new(Semaphore::new(PAGES_AT_ONCE_MAX)),
+        }
     }
 
     /// Parses the tenant and the view of a query, and returns them with the hash of the view's definition.
@@ -272,12 +290,10 @@ fn row(row: query::Row) -> wire::Row {
     wire::Row { id: row.id.to_string(), seq: row.seq, value }
 }
 
-#[tonic::async_trait]
-impl QueryService for Queries {
-    async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        let GetRequest { tenant_id, view, id } = request.into_inner();
-        let (tenant, view, hash) = self.scope(&tenant_id, &view)?;
-        let id = EntityId::parse(&id).map_err(|error| invalid("id", &error))?;
+impl Queries {
+    pub(crate) fn row(&self, GetRequest { tenant_id, view, id }: &GetRequest) -> Result<GetResponse, Status> {
+        let (tenant, view, hash) = self.scope(tenant_id, view)?;
+        let id = EntityId::parse(id).map_err(|error| invalid("id", &error))?;
         let found = self
             .snapshots
             .read(|rows| {
@@ -289,35 +305,67 @@ impl QueryService for Queries {
             .map_err(|halt| unavailable(&halt))?
             .ok_or_else(|| incomplete(&view))?;
         let (found, version) = found;
-        Ok(Response::new(GetResponse { version: version.filter(|_| found.is_some()), row: found.map(row) }))
+        Ok(GetResponse { version: version.filter(|_| found.is_some()), row: found.map(row) })
     }
 
-    async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
-        let ListRequest { tenant_id, view, after, limit } = request.into_inner();
+    fn page(
+        &self,
+        ListRequest { tenant_id, view, after, limit, row_rules }: ListRequest,
+    ) -> Result<ListResponse, Status> {
         let (tenant, view, hash) = self.scope(&tenant_id, &view)?;
-        let after = if after.is_empty() {
-            None
-        } else {
-            Some(EntityId::parse(&after).map_err(|error| invalid("after", &error))?)
-        };
+        let scope = format!("{tenant}:{view}");
+        let (known, position) = self.cursors.open(&scope, &after);
+        let after = (!position.is_empty())
+            .then(|| EntityId::parse(&position))
+            .transpose()
+            .map_err(|error| invalid("after", &error))?;
         let limit = match usize::try_from(limit).unwrap_or(usize::MAX) {
             0 => LIMIT_DEFAULT,
             limit if limit <= LIMIT_MAX => limit,
             limit => return Err(invalid("limit", &format!("{limit} is more than {LIMIT_MAX}"))),
         };
-        let (snapshots, name) = (self.snapshots.clone(), view.clone());
-        // A page can have megabytes, so it is not read on a thread of the runtime.
-        let page = tokio::task::spawn_blocking(move || {
-            let list = |rows: &dyn ReadTxn| query::list(rows, &tenant, &view, after.as_ref(), limit);
-            snapshots.read(|rows| read_if_complete(rows, (&tenant, &view, &hash), || list(rows)))
+        let rules = row_rules
+            .map(|rules| {
+                self.rules.compile(&rules).ok_or_else(|| Status::internal("the row rules cannot be read"))
+            })
+            .transpose()?;
+        let rules = rules.as_ref().map(|(rules, caller, claims)| RowRules {
+            rules,
+            caller,
+            claims,
+            tenant: tenant_id.into(),
         });
-        let page = page
-            .await
-            .map_err(|error| unavailable(&error))?
+        let list =
+            |rows: &dyn ReadTxn| query::list(rows, &tenant, &view, after.as_ref(), limit, rules.as_ref());
+        let page = self
+            .snapshots
+            .read(|rows| read_if_complete(rows, (&tenant, &view, &hash), || list(rows)))
             .map_err(|fault| unavailable(&fault))?
             .map_err(|halt| unavailable(&halt))?
-            .ok_or_else(|| incomplete(&name))?;
-        let next = page.next.map(|id| id.to_string()).unwrap_or_default();
-        Ok(Response::new(ListResponse { rows: page.rows.into_iter().map(row).collect(), next }))
+            .ok_or_else(|| incomplete(&view))?;
+        let known = page.rows.last().map_or(known, |row| row.id.as_str());
+        let next = page.next.map(|next| self.cursors.seal(&scope, known, next.as_str())).unwrap_or_default();
+        Ok(ListResponse {
+            rows: page.rows.into_iter().map(row).collect(),
+            next,
+            row_rules_applied: rules.is_some(),
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl QueryService for Queries {
+    async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
+        log_call("Get", request.metadata().as_ref());
+        self.row(request.get_ref()).map(Response::new)
+    }
+
+    async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
+        log_call("List", request.metadata().as_ref());
+        let (queries, request) = (self.clone(), request.into_inner());
+        let permit = Arc::clone(&self.pages).acquire_owned().await;
+        // A page can have megabytes, so it is not read on a thread of the runtime.
+        let page = tokio::task::spawn_blocking(move || (queries.page(request), permit)).await;
+        page.map_err(|error| unavailable(&error))?.0.map(Response::new)
     }
 }

@@ -4,11 +4,11 @@ pub mod signals;
 
 use crate::admin::operator::{OperatorClient, PendingRequests};
 use crate::partition::Edge;
-use crate::proto::command::command_service_client::CommandServiceClient;
 use crate::proto::command::submit_response::Outcome as WireOutcome;
 use crate::proto::command::{self as wire, SubmitRequest};
 use crate::telemetry::message_spans::UnsettledSpans;
 use crate::telemetry::{self, attention, trace_headers, traces};
+use crate::upstream::{Call, Upstream};
 use cloudlysis_core::aggregate::Reply;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::effect::{self, NotSent};
@@ -20,7 +20,6 @@ use cloudlysis_core::program::payload::FieldError;
 use cloudlysis_core::runner::{Effect, Input, Runner, Source};
 use cloudlysis_core::saga::Finished;
 use cloudlysis_core::wire::answer::publish_outcome;
-use cloudlysis_core::wire::context::TraceParent;
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
 use cloudlysis_core::wire::id::Name;
@@ -40,8 +39,6 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
-use tonic::Request;
-use tonic::transport::Channel;
 use tracing::{Instrument, Span};
 
 /// Sends the reports of a stream's consumer to the partition as inputs.
@@ -74,7 +71,7 @@ impl ReportSink for SourceSink {
 pub struct Targets {
     pub broker: JetStreamClient,
     /// The connection for commands to aggregates.
-    pub commands: Channel,
+    pub commands: Upstream,
     /// The deadline of a command.
     pub command_deadline: Duration,
     /// The application, which a reload can change.
@@ -212,7 +209,7 @@ impl RunnerEdge {
         let started = Instant::now();
         match effect {
             outbox::Effect::Submit { token, command } => {
-                let client = CommandServiceClient::new(self.targets.commands.clone());
+                let client = self.targets.commands.clone();
                 let deadline = self.targets.command_deadline;
                 let span = traces::submit(&command);
                 self.spawn_and_report(async move {
@@ -402,36 +399,31 @@ impl Edge<Runner> for RunnerEdge {
     }
 }
 
-/// Submits a command. After an error the outcome is unknown.
+/// Submits a command. After an error the outcome is unknown. That includes a denial by the gateway: a missing grant must not
+/// make sagas compensate.
 async fn submit(
-    mut client: CommandServiceClient<Channel>,
+    client: Upstream,
     command: Command,
     deadline: Duration,
 ) -> Outcome<CommandAccepted, CommandRefused> {
-    let context = &command.context;
-    let mut request = Request::new(SubmitRequest {
+    let request = SubmitRequest {
         tenant_id: command.tenant.to_string(),
         aggregate_type: command.aggregate.to_string(),
         aggregate_id: command.id.to_string(),
         command: command.name.to_string(),
         payload: serde_json::to_vec(&command.payload).expect("JSON values serialise"),
         command_id: command.command_id.to_string(),
-        context: Some(wire::Context {
-            correlation_id: context.correlation_id.clone(),
-            traceparent: context.traceparent.as_ref().map(TraceParent::as_str).unwrap_or_default().to_owned(),
-            tracestate: context.tracestate.clone().unwrap_or_default(),
-            causation_id: context.causation_id.clone().unwrap_or_default(),
-        }),
+        context: Some((&command.context).into()),
         record_refusal: command.record_refusal,
         precondition: None,
-    });
-    request.set_timeout(deadline);
-    let Ok(response) = client.submit(request).await else { return Outcome::Unknown };
+    };
+    let call = Call { context: Some(&command.context), ..Call::within(deadline) };
+    let Ok(response) = client.submit(request, call).await else { return Outcome::Unknown };
     let refusal = |wire::Refusal { code, message, errors }| {
         let error = |wire::FieldError { field, message }| FieldError { field, message };
         Refusal { code, message, errors: errors.into_iter().map(error).collect() }
     };
-    let reply = match response.into_inner().outcome {
+    let reply = match response.outcome {
         Some(WireOutcome::Accepted(accepted)) => Reply::Accepted {
             command_id: command.command_id,
             seq: accepted.stream_seq,

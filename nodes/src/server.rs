@@ -6,11 +6,10 @@
 pub(crate) mod connection;
 pub mod id_in_query;
 
-use crate::problem::or_problem;
 use crate::shutdown::stopped;
+use crate::tls::ServerTls;
 use crate::token::Guard;
 use axum::Router;
-use axum::middleware::{from_fn, map_request};
 use axum::serve::Listener;
 use rustix::process::{Resource, getrlimit};
 use std::net::SocketAddr;
@@ -21,7 +20,6 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
-use tower_http::timeout::RequestBodyTimeoutLayer;
 
 /// Maximum number of connections of one listener.
 pub const CONNECTIONS_MAX: usize = 10_000;
@@ -39,10 +37,14 @@ pub enum ListenError {
     Bind { address: String, source: std::io::Error },
     /// Without authentication, everyone on the network could send commands.
     #[error(
-        "{0} is not a loopback address, and commands and queries are not authenticated: add a proxy that authenticates \
-         clients, and start with --allow-unauthenticated"
+        "{0} is not a loopback address, and callers are not authenticated: enforce access rules with --access FILE \
+         (docs/operations/access.md), or add a proxy that authenticates callers and start with --allow-unauthenticated"
     )]
     Unauthenticated(SocketAddr),
+    #[error(
+        "{0} is not a loopback address, and clients are not authenticated: add --tls-client-ca-file or --allow-unauthenticated"
+    )]
+    OpenBroker(SocketAddr),
     /// Without a token, everyone on the network could use the API for operators.
     #[error(
         "{0} can be reached from other machines, and /admin is not protected: set a token with --admin-token-file"
@@ -53,14 +55,14 @@ pub enum ListenError {
 /// Which requests a listener serves, and how they are protected.
 #[derive(Clone, Debug)]
 pub struct ListenerAccess {
-    /// `None` if neither commands nor queries are served. Otherwise the value of `--allow-unauthenticated`.
+    /// `None` if other machines need credentials for commands and queries. Otherwise the value of `--allow-unauthenticated`.
     pub unauthenticated: Option<bool>,
     /// The guard of `/admin`, if that is served.
     pub admin: Option<Guard>,
 }
 
-/// Binds a listener. Commands and queries are not authenticated, so other addresses than loopback need
-/// `--allow-unauthenticated`. `/admin` needs a token there.
+/// Binds a listener. Other addresses than loopback need authentication or `--allow-unauthenticated`. `/admin` always needs
+/// credentials there.
 ///
 /// # Errors
 /// [`ListenError`] if the address cannot be used, or if it is not protected as described.
@@ -74,7 +76,7 @@ pub async fn bind(address: &str, openness: &ListenerAccess) -> Result<TcpListene
     }
     // With `--allow-unauthenticated` a proxy probably forwards requests from other machines, also to a loopback address.
     let is_open = !is_loopback || openness.unauthenticated == Some(true);
-    if is_open && openness.admin.as_ref().is_some_and(|guard| !guard.requires_token()) {
+    if is_open && openness.admin.as_ref().is_some_and(|guard| !guard.requires_credentials()) {
         return Err(ListenError::NoToken(local));
     }
     Ok(listener)
@@ -100,20 +102,25 @@ pub async fn finish(server: JoinHandle<()>) {
 
 /// Serves until `stop` is `true`, and then finishes the requests in flight.
 #[must_use]
-pub fn serve(listener: TcpListener, router: Router, stop: watch::Receiver<bool>) -> JoinHandle<()> {
-    serve_with_limit(listener, router, stop, connections_max())
+pub fn serve(
+    listener: TcpListener,
+    tls: Option<ServerTls>,
+    router: Router,
+    stop: watch::Receiver<bool>,
+) -> JoinHandle<()> {
+    serve_with_limit(listener, tls, router, stop, connections_max())
 }
 
 fn serve_with_limit(
     mut listener: TcpListener,
+    tls: Option<ServerTls>,
     router: Router,
     mut stop: watch::Receiver<bool>,
     connections_max: usize,
 ) -> JoinHandle<()> {
     tokio::spawn(async move {
-        let router = router.layer(from_fn(or_problem)).layer(RequestBodyTimeoutLayer::new(BODY_PAUSE_MAX));
-        // This must run before the routing, because it changes the path.
-        let router = Router::new().fallback_service(router).layer(map_request(id_in_query::into_path));
+        // This prepares the routes once, and not for each request.
+        let router: Router = router.with_state(());
         let permits = Arc::new(Semaphore::new(connections_max));
         loop {
             let (stream, _) = tokio::select! {
@@ -126,12 +133,15 @@ fn serve_with_limit(
                     connections_max,
                     "connection refused: the maximum number of connections is reached"
                 );
-                tokio::spawn(connection::refuse(stream));
+                // With TLS it is only closed: an answer would cost a handshake.
+                if tls.is_none() {
+                    tokio::spawn(connection::refuse(stream));
+                }
                 continue;
             };
-            let (router, stop) = (router.clone(), stop.clone());
+            let (tls, router, stop) = (tls.clone(), router.clone(), stop.clone());
             tokio::spawn(async move {
-                connection::serve(stream, router, stop).await;
+                connection::serve(stream, tls, router, stop).await;
                 drop(permit);
             });
         }
@@ -194,7 +204,7 @@ mod tests {
         let listener = bind("127.0.0.1:0", &openness(None, None)).await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let (stop, stopping) = watch::channel(false);
-        drop(serve_with_limit(listener, router, stopping, connections_max));
+        drop(serve_with_limit(listener, None, router, stopping, connections_max));
         (address, stop)
     }
 

@@ -1,25 +1,28 @@
-//! Protects `/admin`, and the same API over gRPC, with a token.
+//! Protects a node with a token or with client certificates. A caller with either may do everything.
 //!
 //! A node stores only a digest of its token, and compares digests in constant time. Probes and metrics need no token,
 //! because monitoring must not require the permission to stop a node.
 
 use crate::admin::fault::{Fault, Kind};
+use crate::problem::is_grpc;
+use crate::tls::ClientNames;
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, header};
+use axum::http::{Extensions, HeaderMap, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use sha2::{Digest, Sha256};
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use subtle::ConstantTimeEq;
 use thiserror::Error;
 
 /// Minimum length of a token in characters, so that it cannot be guessed.
 const LENGTH_MIN: usize = 16;
 /// Maximum length of a token in characters, so that it fits into a header.
-const LENGTH_MAX: usize = 1_024;
+pub(crate) const LENGTH_MAX: usize = 32 << 10;
 
 /// Why a token cannot be used.
 #[derive(Debug, Error)]
@@ -72,65 +75,78 @@ impl Token {
     }
 }
 
-/// Accepts requests that have the token. Without a token, it accepts all requests.
+/// Accepts requests that have the token, or a client certificate with one of the names. Without both, it accepts all.
 #[derive(Clone, Debug)]
-pub struct Guard(Option<[u8; 32]>);
+pub struct Guard {
+    token: Option<[u8; 32]>,
+    clients: Arc<[String]>,
+}
 
 impl Guard {
     /// Creates a guard for this token, or an open one.
     #[must_use]
     pub fn new(token: Option<&Token>) -> Self {
-        Self(token.map(|token| digest(token.as_str())))
+        Self { token: token.map(|token| digest(token.as_str())), clients: Arc::default() }
     }
 
-    /// Whether requests need a token.
     #[must_use]
-    pub const fn requires_token(&self) -> bool {
-        self.0.is_some()
+    pub fn with_clients<'n>(self, names: impl Iterator<Item = &'n str>) -> Self {
+        Self { clients: names.map(str::to_owned).collect(), ..self }
+    }
+
+    #[must_use]
+    pub fn requires_credentials(&self) -> bool {
+        self.token.is_some() || !self.clients.is_empty()
+    }
+
+    pub(crate) fn check(&self, headers: &HeaderMap, extensions: &Extensions) -> Result<(), Fault> {
+        let mut names = extensions.get::<ClientNames>().into_iter().flat_map(|names| names.0.iter());
+        let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        if names.any(|name| self.clients.contains(name)) || self.admits(authorization) {
+            return Ok(());
+        }
+        let detail = match self.token {
+            Some(_) => "a token is required: send the token of the node as `authorization: Bearer <token>`",
+            None => {
+                "a client certificate is required, with a name in the setting `tls.client_names` of the node"
+            }
+        };
+        Err(Fault::new(Kind::Unauthenticated, "unauthorised", detail))
     }
 
     /// Whether a request with this `authorization` header is accepted.
-    #[must_use]
-    pub fn admits(&self, authorization: Option<&str>) -> bool {
-        let Some(expected) = &self.0 else { return true };
-        let credentials = authorization.and_then(|value| value.split_once(' '));
-        let credentials = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        credentials.is_some_and(|(_, token)| digest(token.trim()).ct_eq(expected).into())
+    fn admits(&self, authorization: Option<&str>) -> bool {
+        let Some(expected) = &self.token else { return self.clients.is_empty() };
+        authorization.and_then(bearer).is_some_and(|token| digest(token).ct_eq(expected).into())
     }
 
     /// Adds the check to these routes.
     pub fn around(&self, router: Router) -> Router {
         // `route_layer` panics if the router has no routes.
         if router.has_routes() {
-            router.route_layer(from_fn_with_state(self.clone(), check_token))
+            router.route_layer(from_fn_with_state(self.clone(), check_credentials))
         } else {
             router
         }
     }
 }
 
-fn digest(text: &str) -> [u8; 32] {
+/// The token in an `authorization` header.
+pub(crate) fn bearer(authorization: &str) -> Option<&str> {
+    let (scheme, token) = authorization.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+pub(crate) fn digest(text: &str) -> [u8; 32] {
     Sha256::digest(text.as_bytes()).into()
 }
 
-/// Whether a request comes from a gRPC client. These need an error as a gRPC status, not as problem details.
-fn is_grpc(headers: &HeaderMap) -> bool {
-    headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
-}
-
-async fn check_token(
-    State(guard): State<Guard>,
-    headers: HeaderMap,
-    request: Request,
-    next: Next,
-) -> Response {
-    let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    if guard.admits(authorization) {
-        return next.run(request).await;
+async fn check_credentials(State(guard): State<Guard>, request: Request, next: Next) -> Response {
+    match guard.check(request.headers(), request.extensions()) {
+        Ok(()) => next.run(request).await,
+        Err(fault) if is_grpc(request.headers()) => fault.into_grpc(),
+        Err(fault) => fault.into_response(),
     }
-    let detail = "a token is required: send the token of the node as `authorization: Bearer <token>`";
-    let fault = Fault::new(Kind::Unauthenticated, "unauthorised", detail);
-    if is_grpc(&headers) { fault.into_grpc() } else { fault.into_response() }
 }
 
 #[cfg(test)]

@@ -1,138 +1,188 @@
-//! Connections to other nodes.
+//! Calls to other nodes, over gRPC or inside the process.
 //!
 //! ```text
-//! http://aggregate:8081 ─► the name has one address      ─► one connection, by name
-//!                       └► the name has several addresses ─► one connection to each; the calls are distributed
+//! call ─► Upstream ─► remote: an address whose circuit is closed, retries ─► pool: a connection ─► exchange
+//!                  └► local: the services of this process, without a socket
 //! ```
 //!
-//! A connection is opened at its first use, and reopened when it is lost. Pings detect nodes that have disappeared, so that
-//! calls do not wait for them. Names are resolved every few seconds, because containers are started and stopped.
-//!
-//! Only the addresses of one family (IPv4 or IPv6) are used: `localhost` often has one address of each, for the same node.
+//! Every call has a deadline. An error says whether the call was certainly not processed ([`was_not_sent`]).
 
-use cloudlysis_io_nats::address::Address;
-use h2::Reason;
-use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+mod circuit;
+mod exchange;
+mod pool;
+mod remote;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use pool::{Bearer, Pool, PoolOptions};
+pub use remote::UpstreamError;
+
+use crate::aggregate::Commands;
+use crate::projection::Queries;
+use crate::proto::command::submit_response::Outcome;
+use crate::proto::command::{SubmitRequest, SubmitResponse, Unknown};
+use crate::proto::query::{GetRequest, GetResponse};
+use axum::Router;
+use cloudlysis_core::wire::context::Context;
+use prost::Message;
+use remote::Remote;
+use std::sync::Arc;
 use std::time::Duration;
-use thiserror::Error;
-use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
 use tonic::metadata::MetadataValue;
-use tonic::transport::channel::Change;
-use tonic::transport::{Channel, Endpoint};
-use tonic::{ConnectError, Request, Response, Status};
 
-/// Maximum size of a response in bytes. Nodes send smaller ones.
-pub const ANSWER_BYTES_MAX: usize = 16 << 20;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-const PING_EVERY: Duration = Duration::from_secs(10);
-const PING_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval at which names are resolved.
-const RESOLVE_EVERY: Duration = Duration::from_secs(5);
-/// Maximum number of attempts for a call that was not sent.
-const ATTEMPTS_MAX: u32 = 3;
-/// The metadata key in the responses of [`not_taken`].
+pub(crate) const REQUEST_ID_HEADER: &str = "x-request-id";
+/// The name of the authenticated caller. A gateway sets it, and never copies it from a request.
+pub(crate) const CALLER_HEADER: &str = "cloudlysis-caller";
+/// The metadata key in the responses of [`not_processed`].
 const NOT_TAKEN: &str = "cloudlysis-not-taken";
-/// Capacity of the channel for changed addresses.
-const CHANGES_MAX: usize = 64;
 
-/// The configured address of a node is invalid.
-#[derive(Debug, Error)]
-#[error("invalid address of a node `{url}`: {source}; use http://host:port")]
-pub struct UpstreamError {
-    url: Address,
-    source: tonic::transport::Error,
+/// The deadline and the metadata of a call.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Call<'a> {
+    pub(crate) deadline: Instant,
+    /// The client chose the deadline. Then a timeout must not open a circuit for all other clients.
+    pub(crate) is_shortened: bool,
+    pub(crate) context: Option<&'a Context>,
+    pub(crate) request_id: Option<&'a str>,
+    pub(crate) caller: Option<&'a str>,
 }
 
-/// The target of a connection.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-enum Target {
-    /// The address to which the name resolves when the connection is opened.
-    Name,
-    /// One of several addresses of a name.
-    Address(SocketAddr),
-}
-
-/// Opens a channel to another node, or to several nodes with one name.
-///
-/// # Errors
-/// If the URL is invalid.
-pub fn channel(url: &str) -> Result<Channel, UpstreamError> {
-    let endpoint = endpoint(url)?;
-    let host = endpoint.uri().host().unwrap_or_default().to_owned();
-    let port = endpoint.uri().port_u16().unwrap_or(80);
-    if host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
-        return Ok(endpoint.connect_lazy());
+impl Call<'_> {
+    pub(crate) fn within(time: Duration) -> Self {
+        Self {
+            deadline: Instant::now() + time,
+            is_shortened: false,
+            context: None,
+            request_id: None,
+            caller: None,
+        }
     }
-    let (channel, changes) = Channel::balance_channel(CHANGES_MAX);
-    tokio::spawn(update_targets(endpoint, changes, RESOLVE_EVERY, move || {
-        let host = host.clone();
-        async move { Some(tokio::net::lookup_host((host, port)).await.ok()?.collect()) }
-    }));
-    Ok(channel)
 }
 
-fn endpoint(url: &str) -> Result<Endpoint, UpstreamError> {
-    let fault = |source| UpstreamError { url: url.into(), source };
-    let endpoint = Endpoint::from_shared(url.to_owned()).map_err(fault)?;
-    Ok(endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(PING_EVERY)
-        .keep_alive_timeout(PING_TIMEOUT)
-        .keep_alive_while_idle(true))
+/// When a call may be repeated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Retry {
+    IfNotSent,
+    /// Also if its answer was lost, within the retry budget.
+    Idempotent,
 }
 
-/// The targets of a name with these addresses.
-fn targets(addresses: &[SocketAddr]) -> BTreeSet<Target> {
-    let of_family = |is_v4| -> BTreeSet<Target> {
-        addresses.iter().filter(|address| address.is_ipv4() == is_v4).copied().map(Target::Address).collect()
-    };
-    let multiple = [of_family(true), of_family(false)].into_iter().find(|family| family.len() > 1);
-    multiple.unwrap_or_else(|| [Target::Name].into())
+/// The nodes of this process.
+#[derive(Debug)]
+pub(crate) struct Local {
+    pub(crate) commands: Commands,
+    pub(crate) queries: Option<Queries>,
+    /// All other gRPC services.
+    pub(crate) router: Router,
 }
 
-/// Updates the targets of a channel when the addresses of its name change, until the channel is dropped.
-async fn update_targets<F>(
-    endpoint: Endpoint,
-    changes: mpsc::Sender<Change<Target, Endpoint>>,
-    every: Duration,
-    look_up: impl Fn() -> F,
-) where
-    F: Future<Output = Option<Vec<SocketAddr>>>,
-{
-    let mut known = BTreeSet::new();
-    loop {
-        // If the name cannot be resolved at the moment, the known addresses are kept.
-        let wanted = match look_up().await {
-            Some(addresses) => targets(&addresses),
-            None if known.is_empty() => targets(&[]),
-            None => known.clone(),
+/// A node, or several equal nodes with one host name.
+#[derive(Clone, Debug)]
+pub struct Upstream(Kind);
+
+#[derive(Clone, Debug)]
+enum Kind {
+    Local(Arc<Local>),
+    Remote(Arc<Remote>),
+}
+
+impl Upstream {
+    /// `name` is for logs and metrics.
+    pub(crate) fn remote(name: String, url: &str, pool: &Arc<Pool>) -> Result<Self, UpstreamError> {
+        Remote::start(name, url, pool).map(Kind::Remote).map(Self)
+    }
+
+    pub(crate) fn local(nodes: Local) -> Self {
+        Self(Kind::Local(Arc::new(nodes)))
+    }
+
+    /// The aggregate node of this process.
+    pub(crate) fn of_commands(commands: Commands) -> Self {
+        Self::local(Local { commands, queries: None, router: Router::new() })
+    }
+
+    /// `None` if the node is in this process.
+    pub(crate) fn name(&self) -> Option<&str> {
+        match &self.0 {
+            Kind::Local(_) => None,
+            Kind::Remote(remote) => Some(&remote.name),
+        }
+    }
+
+    /// Calls the unary method with this path.
+    pub(crate) async fn call<A: Message + Default>(
+        &self,
+        path: &'static str,
+        message: &impl Message,
+        retry: Retry,
+        call: Call<'_>,
+    ) -> Result<A, Status> {
+        exchange::decode(self.call_encoded(path, &message.encode_to_vec(), retry, call).await?)
+    }
+
+    pub(crate) async fn call_encoded(
+        &self,
+        path: &'static str,
+        message: &[u8],
+        retry: Retry,
+        call: Call<'_>,
+    ) -> Result<bytes::Bytes, Status> {
+        let request = exchange::frame(message);
+        // Boxed, so that the futures of requests stay small.
+        Ok(match &self.0 {
+            Kind::Local(local) => Box::pin(exchange::in_process(&local.router, path, request, call)).await?,
+            Kind::Remote(remote) => Box::pin(remote.call(path, request, retry, call)).await?.body,
+        })
+    }
+
+    /// Submits a command. If the answer is lost, it is sent again with the same id.
+    pub(crate) async fn submit(
+        &self,
+        message: SubmitRequest,
+        call: Call<'_>,
+    ) -> Result<SubmitResponse, Status> {
+        let remote = match &self.0 {
+            Kind::Local(local) => {
+                return timeout_at(call.deadline, local.commands.answer(message))
+                    .await
+                    .map_err(|_| timed_out());
+            }
+            Kind::Remote(remote) => remote,
         };
-        // New targets are added before old ones are removed, so that there is always one.
-        for target in wanted.difference(&known) {
-            let target_endpoint = match target {
-                Target::Name => Ok(endpoint.clone()),
-                Target::Address(address) => self::endpoint(&format!("http://{address}"))
-                    .map(|by_address| by_address.origin(endpoint.uri().clone())),
-            };
-            let Ok(target_endpoint) = target_endpoint else { continue };
-            if changes.send(Change::Insert(target.clone(), target_endpoint)).await.is_err() {
-                return;
-            }
+        // The outbox of a runner repeats its commands itself.
+        let retry = if message.record_refusal { Retry::IfNotSent } else { Retry::Idempotent };
+        let path = "/aggregate.gateway.v1.CommandService/Submit";
+        let answer = Box::pin(remote.call(path, exchange::encode(&message), retry, call)).await?;
+        let response: SubmitResponse = exchange::decode(answer.body)?;
+        // A refusal proves nothing about an earlier attempt, which may still be carried out (INV-ANS-1).
+        if answer.after_lost_attempt && !matches!(response.outcome, Some(Outcome::Accepted(_))) {
+            return Ok(SubmitResponse { outcome: Some(Outcome::Unknown(Unknown {})) });
         }
-        for target in known.difference(&wanted) {
-            if changes.send(Change::Remove(target.clone())).await.is_err() {
-                return;
-            }
+        Ok(response)
+    }
+
+    pub(crate) async fn get_row(&self, message: &GetRequest, call: Call<'_>) -> Result<GetResponse, Status> {
+        if let Kind::Local(local) = &self.0
+            && let Some(queries) = &local.queries
+        {
+            return queries.row(message);
         }
-        known = wanted;
-        tokio::select! {
-            () = tokio::time::sleep(every) => {}
-            () = changes.closed() => return,
+        self.call("/projection.gateway.v1.QueryService/Get", message, Retry::Idempotent, call).await
+    }
+
+    /// Whether one of the nodes is ready; `None` if none answers.
+    pub(crate) async fn probe(&self, call: Call<'_>) -> Option<bool> {
+        match &self.0 {
+            Kind::Local(_) => Some(true),
+            Kind::Remote(remote) => remote.probe(call).await,
         }
     }
+}
+
+fn timed_out() -> Status {
+    Status::deadline_exceeded("the node did not answer in time")
 }
 
 /// The response of a node that has not processed the call. The gateway can repeat the call.
@@ -143,119 +193,8 @@ pub fn not_processed(detail: &str) -> Status {
     status
 }
 
-/// Whether it is certain that a call was not processed: there was no connection, or the node refused the call before
-/// processing it (RFC 9113, 6.8 and 8.7). It can be repeated, also on another node.
+/// Whether it is certain that a call was not processed. It can be repeated, also on another node.
 #[must_use]
 pub fn was_not_sent(status: &Status) -> bool {
-    if status.metadata().contains_key(NOT_TAKEN) {
-        return true;
-    }
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        if error.is::<ConnectError>() || error.downcast_ref().is_some_and(is_unprocessed) {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
-}
-
-fn is_unprocessed(error: &h2::Error) -> bool {
-    let reason = error.reason();
-    // A node that shuts down sends the number of the last stream that it processes. Later streams get this error.
-    let came_too_late = error.is_go_away() && error.is_remote() && reason == Some(Reason::NO_ERROR);
-    came_too_late || (error.is_reset() && reason == Some(Reason::REFUSED_STREAM))
-}
-
-/// Makes a call that must not be processed twice. It is repeated only if it was certainly not processed. If the name has
-/// several nodes, another one may answer.
-///
-/// # Errors
-/// The error of the last attempt.
-pub async fn at_most_once<Q: Clone, A, F>(
-    message: &Q,
-    deadline: Duration,
-    mut call: impl FnMut(Request<Q>) -> F,
-) -> Result<A, Status>
-where
-    F: Future<Output = Result<Response<A>, Status>>,
-{
-    let mut attempt = 1;
-    loop {
-        let mut request = Request::new(message.clone());
-        request.set_timeout(deadline);
-        match call(request).await {
-            Err(status) if was_not_sent(&status) && attempt < ATTEMPTS_MAX => attempt += 1,
-            result => return result.map(Response::into_inner),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::proto::command::SubmitRequest;
-    use crate::proto::command::command_service_client::CommandServiceClient;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
-
-    /// Whether the client has sent the headers of a call. The first 24 bytes of an HTTP/2 connection are fixed. Then frames
-    /// follow, each with its length and type at the beginning.
-    fn has_headers(sent: &[u8]) -> bool {
-        let mut at = 24;
-        while let Some(&[a, b, c, kind, ..]) = sent.get(at..) {
-            if kind == 1 {
-                return true;
-            }
-            at += 9 + usize::from(a) * 65_536 + usize::from(b) * 256 + usize::from(c);
-        }
-        false
-    }
-
-    /// Calls a node that answers with these frames, and returns the error.
-    async fn error_after(frames: &'static [u8]) -> Status {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let url = format!("http://{}", listener.local_addr().expect("an address"));
-        let node = tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.expect("a connection");
-            let (mut read, mut received) = ([0; 4_096], Vec::new());
-            while !has_headers(&received) {
-                let count = stream.read(&mut read).await.expect("a request");
-                received.extend_from_slice(&read[..count]);
-            }
-            stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.expect("settings");
-            stream.write_all(frames).await.expect("an answer");
-            while stream.read(&mut read).await.is_ok_and(|count| count > 0) {}
-        });
-        let mut client = CommandServiceClient::new(channel(&url).expect("a URL"));
-        let status = client.submit(SubmitRequest::default()).await.expect_err("no answer");
-        node.abort();
-        status
-    }
-
-    #[tokio::test]
-    async fn refused_and_late_calls_count_as_not_sent() {
-        let refused = [0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 7];
-        let cancelled = [0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8];
-        let too_late = crate::server::connection::GO_AWAY;
-        for (frames, expected) in [(&refused[..], true), (&too_late[..], true), (&cancelled[..], false)] {
-            let frames: &'static [u8] = Box::leak(frames.into());
-            let status = error_after(frames).await;
-            assert_eq!(was_not_sent(&status), expected, "{frames:?}: {status:?}");
-        }
-    }
-
-    #[test]
-    fn calls_are_distributed_over_the_addresses_of_one_family() {
-        let parse = |text: &[&str]| -> Vec<SocketAddr> {
-            text.iter().map(|address| address.parse().expect("an address")).collect()
-        };
-        let by_name: BTreeSet<Target> = [Target::Name].into();
-        for one_node in [&["127.0.0.1:1", "[::1]:1"][..], &["10.0.0.1:1"], &[]] {
-            assert_eq!(targets(&parse(one_node)), by_name, "{one_node:?}");
-        }
-        let three = parse(&["10.0.0.1:1", "10.0.0.2:1", "[fd00::1]:1"]);
-        let two: BTreeSet<Target> = three[..2].iter().copied().map(Target::Address).collect();
-        assert_eq!(targets(&three), two);
-    }
+    status.metadata().contains_key(NOT_TAKEN)
 }

@@ -169,7 +169,7 @@ impl Record {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a record serialises")
+        crate::json::encode(self)
     }
 
     /// Applies one event.

@@ -62,7 +62,8 @@ impl DeadLetterKey {
     }
 
     fn compose(kind: &str, parts: &[&str], last: &str) -> Option<Self> {
-        let mut key = format!("deadletter:{kind}");
+        let mut key = String::with_capacity(128);
+        key.extend(["deadletter:", kind]);
         for part in parts {
             key.push(':');
             token::escape_into(&mut key, part);

@@ -5,7 +5,7 @@ use super::rows::{Edited, GroupRow, KeyRow, MessageRow};
 use super::selection::{Selection, SelectionId};
 use super::{DeadLetterKey, DeadLetters, Subject};
 use crate::halt::Halt;
-use crate::store::{ReadTxn, Table, try_scan};
+use crate::store::{OfTenant, ReadTxn, Table, try_scan};
 use crate::time::Wall;
 use crate::wire::id::TenantId;
 use serde::{Deserialize, Serialize};
@@ -121,7 +121,7 @@ impl DeadLetters {
             let found = Self::find(txn, key)?.filter(|blocked| matches_filter(which, blocked));
             return Ok(Page { items: found.into_iter().collect(), next: None });
         }
-        page(txn, Table::DeadLetterKey, after, max, |key, row| {
+        page(&OfTenant(txn, which.tenant.as_ref()), Table::DeadLetterKey, after, max, |key, row| {
             Ok(Some(blocked_key(key, KeyRow::decode(row)?)).filter(|blocked| matches_filter(which, blocked)))
         })
     }

@@ -144,8 +144,7 @@ impl Effects {
             cx.put(Table::Ended, &keys::finished(FinishedKind::Effect, now.wall, &entry.key), b"");
         }
         let Entry { tenant, command_id, row, .. } = entry;
-        let size = serde_json::to_vec(&payload).map_or(usize::MAX, |json| json.len());
-        let payload = if size > PAYLOAD_BYTES_MAX {
+        let payload = if let Some(size) = crate::json::size_above(&payload, PAYLOAD_BYTES_MAX) {
             json!({ "truncated": true, "bytes": size, "note": "the answer was too large" })
         } else {
             payload
@@ -328,7 +327,7 @@ impl Effects {
     /// INV-EFF-2: the key contains the tenant and the command, but not the attempt. Command ids are unique for one tenant
     /// only, and a service may work for several tenants.
     fn idempotency_key(&self, tenant: &TenantId, command_id: &CommandId, attempt: u32) -> String {
-        let key = format!("{}:{}", tenant.token(), command_id.token());
+        let key = [tenant.token(), command_id.token()].join(":");
         if self.config.faults.has(InjectedFault::EffectKeyPerAttempt) {
             format!("{key}#{attempt}")
         } else {

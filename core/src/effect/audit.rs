@@ -17,7 +17,7 @@
 
 use super::ledger::{LedgerRow, Phase};
 use crate::halt::Halt;
-use crate::store::{ReadTxn, Table};
+use crate::store::{OfTenant, ReadTxn, Table};
 use crate::time::Wall;
 use crate::wire::envelope::EffectOutcome;
 use crate::wire::id::{CommandId, Name, TenantId};
@@ -133,7 +133,7 @@ pub fn audit(
     let mut page = Page::default();
     let mut seen = 0;
     let mut broken = None;
-    txn.scan(Table::Effect, from, &mut |key, row| {
+    OfTenant(txn, tenant).scan(Table::Effect, from, &mut |key, row| {
         if seen == rows_max {
             page.next = Some(key.to_vec());
             return ControlFlow::Break(());
@@ -147,9 +147,6 @@ pub fn audit(
             });
             return ControlFlow::Break(());
         };
-        if tenant.is_some_and(|tenant| *tenant != tenant_id) {
-            return ControlFlow::Continue(());
-        }
         let verdict = Verdict::of(&row);
         page.counts.entry(row.effect.clone()).or_default().count(verdict);
         if !matches!(verdict, Verdict::Once | Verdict::Refused | Verdict::ByHand | Verdict::Open) {

@@ -9,7 +9,7 @@ use crate::manifest::Rate;
 use crate::time::Mono;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Bucket {
+pub struct Bucket {
     /// The time for one new permit, in nanoseconds.
     interval_ns: u64,
     burst: u64,
@@ -18,24 +18,33 @@ pub(super) struct Bucket {
 
 impl Bucket {
     /// An empty bucket.
-    pub(super) const fn new(rate: Rate, now: Mono) -> Self {
+    #[must_use]
+    pub const fn new(rate: Rate, now: Mono) -> Self {
         let interval_ns = 1_000_000_000_u64.div_ceil(rate.per_second);
         let full_at = Mono::from_ns(now.as_ns().saturating_add(interval_ns.saturating_mul(rate.burst)));
         Self { interval_ns, burst: rate.burst, full_at }
     }
 
+    /// A bucket with all its permits.
+    #[must_use]
+    pub const fn full(rate: Rate, now: Mono) -> Self {
+        Self { full_at: now, ..Self::new(rate, now) }
+    }
+
     /// When the bucket is full, if no call starts before.
-    pub(super) const fn full_at(&self) -> Mono {
+    #[must_use]
+    pub const fn full_at(&self) -> Mono {
         self.full_at
     }
 
     /// When the next call may start.
-    pub(super) const fn opens_at(&self) -> Mono {
+    #[must_use]
+    pub const fn opens_at(&self) -> Mono {
         Mono::from_ns(self.full_at.as_ns().saturating_sub(self.interval_ns * (self.burst - 1)))
     }
 
     /// Uses one permit for a call that starts now.
-    pub(super) fn take(&mut self, now: Mono) {
+    pub fn take(&mut self, now: Mono) {
         self.full_at = Mono::from_ns(self.full_at.max(now).as_ns().saturating_add(self.interval_ns));
     }
 }

@@ -215,7 +215,7 @@ impl LedgerRow {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a ledger row serialises")
+        crate::json::encode(self)
     }
 
     /// # Errors

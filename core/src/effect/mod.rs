@@ -53,7 +53,7 @@
 mod answers;
 mod attempt;
 pub mod audit;
-mod bucket;
+pub mod bucket;
 mod circuit;
 mod doubt;
 mod evicted;

@@ -35,13 +35,13 @@ impl Entry {
     /// The value of `command` in the expressions of the manifest.
     pub(super) fn command(&self) -> Value {
         let payload = self.row.call.as_ref().map(|call| &call.payload);
-        json!({
-            "name": self.row.effect,
-            "tenant_id": self.tenant,
-            "command_id": self.command_id,
-            "payload": payload,
-            "timestamp": self.row.since.rfc3339(),
-        })
+        crate::json::object([
+            ("command_id", json!(self.command_id)),
+            ("name", json!(self.row.effect)),
+            ("payload", payload.cloned().unwrap_or_default()),
+            ("tenant_id", json!(self.tenant)),
+            ("timestamp", self.row.since.rfc3339().into()),
+        ])
     }
 
     pub(super) fn write<I>(&mut self, cx: &mut Cx<'_, I, Effect>) {

@@ -5,7 +5,7 @@
 
 use super::ledger::{LedgerRow, Phase};
 use crate::halt::Halt;
-use crate::store::{ReadTxn, Table};
+use crate::store::{OfTenant, ReadTxn, Table};
 use crate::wire::id::{CommandId, Name, TenantId};
 use crate::wire::keys;
 use serde::{Deserialize, Serialize};
@@ -66,6 +66,7 @@ pub struct Page {
 /// # Errors
 /// When a row cannot be read.
 pub fn list(txn: &dyn ReadTxn, which: &EffectFilter, from: &[u8], limit: usize) -> Result<Page, Halt> {
+    let txn = &OfTenant(txn, which.tenant.as_ref());
     if which.stage == Some(Stage::NeedsAttention) {
         return list_needing_attention(txn, which, from, limit);
     }

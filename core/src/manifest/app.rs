@@ -27,6 +27,7 @@ use super::schedule::ScheduleDef;
 use super::variables::{Overrides, Variables};
 use super::yaml::{self, Node, Span, first_of};
 use super::{schemas, secret};
+use crate::access::{Roles, role};
 use crate::program::Natives;
 use crate::wire::id::Name;
 use serde_json::Value;
@@ -63,6 +64,7 @@ pub struct App {
     pub sagas: BTreeMap<Name, Arc<SagaDef>>,
     pub effects: BTreeMap<Name, Arc<EffectDef>>,
     pub schedules: BTreeMap<Name, Arc<ScheduleDef>>,
+    pub roles: Roles,
     /// The schemas in files, by path. Schemas of payloads can refer to them.
     pub schema_files: Arc<BTreeMap<String, Value>>,
     /// The constants and functions of `definitions.yaml`, for simulations.
@@ -142,6 +144,7 @@ impl App {
             }
         }
         let schema_files = Arc::new(schema_files);
+        let mut roles = Vec::new();
         for file in others {
             let mut node = match yaml::parse(&file.path, &file.text) {
                 Ok(node) => node,
@@ -171,7 +174,11 @@ impl App {
                 continue;
             }
             shared.add_to(&mut node, &mut reader);
-            parts.read(file, node, &mut reader);
+            if file.path.starts_with("access/") {
+                roles.push((file, node));
+            } else {
+                parts.read(file, node, &mut reader);
+            }
         }
         if !definitions::have_errors(&errors) {
             vars.check_all_used(&overrides.explicit, header.vars, &mut Reader::new(&main.path, &mut errors));
@@ -179,7 +186,7 @@ impl App {
         }
         let (warnings, errors): (Vec<_>, Vec<_>) = errors.into_iter().partition(|entry| entry.is_warning);
         match header.name {
-            Some(name) if errors.is_empty() => Ok(Self {
+            Some(name) if errors.is_empty() => Self {
                 name,
                 renamed_from: header.renamed_from,
                 aggregates: parts.aggregates.into_defs(),
@@ -188,14 +195,23 @@ impl App {
                 effects: parts.effects.into_defs(),
                 natives: natives.clone(),
                 schedules: parts.schedules.into_defs(),
+                roles: Roles::new(),
                 schema_files,
                 definitions: shared,
                 egress: header.egress,
                 dev_services: header.dev_services,
                 warnings,
-            }),
+            }
+            .with_roles(&roles),
             _ => Err(errors),
         }
+    }
+
+    fn with_roles(mut self, files: &[(&SourceFile, Node)]) -> Result<Self, Vec<Diagnostic>> {
+        let mut found = Vec::new();
+        self.roles = role::read_all(&self, files, &mut found);
+        self.warnings.extend(found.extract_if(.., |entry| entry.is_warning));
+        if found.is_empty() { Ok(self) } else { Err(found) }
     }
 }
 

@@ -127,12 +127,12 @@ impl SharedDefinitions {
 }
 
 /// Makes the definitions of a stored manifest available to its expressions.
-pub(super) fn use_stored(manifest: &Node, reader: &mut Reader<'_>) {
+pub(crate) fn use_stored(manifest: &Node, reader: &mut Reader<'_>) {
     SharedDefinitions::default().add_to(&mut manifest.clone(), reader);
 }
 
 /// Accepts the field with the definitions of a manifest. They were read before.
-pub(super) fn accept(fields: &mut Fields<'_>) {
+pub(crate) fn accept(fields: &mut Fields<'_>) {
     fields.optional(DEFINE);
 }
 

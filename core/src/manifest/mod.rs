@@ -10,6 +10,7 @@
 //!   sagas/*.yaml         correlation, on_event, timers, signals, compensation
 //!   schedules/*.yaml     sagas, commands and effects that are started regularly
 //!   effects/*.yaml       calls to services: request, timeout, retry, meaning of statuses
+//!   access/*.yaml        roles: what callers may do
 //! ```
 //!
 //! Loading does not stop at the first error: it reports all errors that it can find, with their positions in the files.
@@ -20,7 +21,7 @@
 
 mod aggregate;
 mod app;
-mod definitions;
+pub(crate) mod definitions;
 pub mod diagnostic;
 mod effect;
 mod egress;

@@ -13,7 +13,7 @@ use super::reader::Reader;
 use super::renamed::EventNames;
 use super::saga::SagaDef;
 use super::schedule::{ROWS_MAX, ScheduleDef, ScheduleTarget};
-use super::suggest::closest;
+use super::suggest::proposal;
 use super::trigger::{Trigger, WorkKind, WorkOutcome};
 use super::unhandled;
 use super::yaml::{Node, Span, Yaml, first_of};
@@ -333,12 +333,7 @@ fn unknown<'k>(
     span: Span,
     reader: &mut Reader<'_>,
 ) {
-    let known: Vec<&str> = known.map(Name::as_str).collect();
-    let help = match closest(name.as_str(), known.iter().copied()) {
-        Some(close) => format!("did you mean `{close}`?"),
-        None => format!("known: {}", known.join(", ")),
-    };
-    reader.error(span, message, Some(help));
+    reader.error(span, message, Some(proposal(name.as_str(), known.map(Name::as_str))));
 }
 
 /// The folder of a file.

@@ -1,7 +1,7 @@
 //! Reads typed values from a YAML tree. All errors are collected; reading does not stop at the first one.
 
 use super::diagnostic::Diagnostic;
-use super::suggest::closest;
+use super::suggest::{closest, proposal};
 use super::yaml::{Key, Node, Span, Yaml};
 use crate::calendar::Zones;
 use crate::program::fields::{FieldRead, KnownFields};
@@ -188,6 +188,31 @@ impl<'f> Reader<'f> {
                 None
             }
         }
+    }
+
+    /// A text that must be one of the known names. `what` is their kind.
+    pub(crate) fn one_of<'k>(
+        &mut self,
+        node: &Node,
+        what: &str,
+        known: impl Iterator<Item = &'k str> + Clone,
+    ) -> Option<&'k str> {
+        let text = self.text(node)?;
+        let found = known.clone().find(|name| *name == text);
+        if found.is_none() {
+            self.unknown(node.span, what, &text, known);
+        }
+        found
+    }
+
+    pub(crate) fn unknown<'k>(
+        &mut self,
+        span: Span,
+        what: &str,
+        name: &str,
+        known: impl Iterator<Item = &'k str>,
+    ) {
+        self.error(span, format!("unknown {what} `{name}`"), Some(proposal(name, known)));
     }
 
     pub fn key_name(&mut self, key: &Key) -> Option<Name> {

@@ -59,7 +59,7 @@ pub struct SagaDef {
     pub hash: String,
     pub(crate) names: EventNames,
     /// The work items that the saga may start, with their positions.
-    pub(super) works: BTreeMap<Name, (WorkKind, Span)>,
+    pub(crate) works: BTreeMap<Name, (WorkKind, Span)>,
 }
 
 impl SagaDef {

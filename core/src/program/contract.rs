@@ -204,11 +204,12 @@ fn output(detail: impl Into<String>) -> ProgramError {
 }
 
 fn bounded(value: Value, what: &str, bytes_max: usize) -> Result<Value, ProgramError> {
-    let bytes = serde_json::to_vec(&value).map_or(usize::MAX, |json| json.len());
-    if bytes > bytes_max {
-        return Err(output(format!("{what} has {bytes} bytes; at most {bytes_max} are allowed")));
-    }
-    Ok(value)
+    check_size(&value, what, bytes_max).map(|()| value)
+}
+
+fn check_size(value: &Value, what: &str, bytes_max: usize) -> Result<(), ProgramError> {
+    let too_large = |bytes| Err(output(format!("{what} has {bytes} bytes; at most {bytes_max} are allowed")));
+    crate::json::size_above(value, bytes_max).map_or(Ok(()), too_large)
 }
 
 /// Applies `state` (replaces the value) and `set` (replaces single fields) to the current value. Returns `None` if the
@@ -347,20 +348,16 @@ pub fn project(
 
 fn work_items(sections: &mut Map<String, Value>) -> Result<Vec<WorkItem>, ProgramError> {
     let Some(work) = sections.remove("work") else { return Ok(Vec::new()) };
-    let work: Vec<WorkItem> =
-        serde_json::from_value(work).map_err(|error| output(format!("`work`: {error}")))?;
+    let work = Vec::<WorkItem>::deserialize(&work).map_err(|error| output(format!("`work`: {error}")))?;
     if work.len() > WORK_MAX {
         return Err(output(format!("{} work items; at most {WORK_MAX} are allowed", work.len())));
     }
-    work.into_iter()
-        .map(|item| {
-            let (Target::Command(CommandTarget { payload, .. }) | Target::Effect { payload, .. }) =
-                &item.target;
-            bounded(payload.clone(), "the payload of a work item", PAYLOAD_BYTES_MAX)?;
-            bounded(item.item.clone().unwrap_or_default(), "`item` of a work item", ITEM_BYTES_MAX)?;
-            Ok(item)
-        })
-        .collect()
+    for WorkItem { item, target, .. } in &work {
+        let (Target::Command(CommandTarget { payload, .. }) | Target::Effect { payload, .. }) = target;
+        check_size(payload, "the payload of a work item", PAYLOAD_BYTES_MAX)?;
+        item.iter().try_for_each(|item| check_size(item, "`item` of a work item", ITEM_BYTES_MAX))?;
+    }
+    Ok(work)
 }
 
 /// Parses a duration as it is written in manifests, such as `500ms`, `90s`, `15m` or `2h 30m`. Returns milliseconds.

@@ -211,8 +211,7 @@ impl Expression {
     /// # Errors
     /// [`ProgramError`] when the evaluation fails.
     pub fn run(&self, inputs: &[(&str, &Value)], gas: &mut Gas) -> Result<Value, ProgramError> {
-        let scope = bind(inputs, &self.zones);
-        self.expr.eval_json(&scope, gas)
+        self.expr.read(inputs, gas).unwrap_or_else(|| self.expr.eval_json(&bind(inputs, &self.zones), gas))
     }
 }
 
@@ -244,7 +243,7 @@ impl ValueTemplate {
     /// [`ProgramError`] when an evaluation fails.
     pub fn run(&self, inputs: &[(&str, &Value)], gas: &mut Gas) -> Result<Value, ProgramError> {
         let scope = bind(inputs, &self.zones);
-        self.template.fill(&scope, gas)
+        self.template.fill(inputs, &scope, gas)
     }
 }
 
@@ -436,7 +435,7 @@ impl Program for DagProgram {
         evaluate(&self.steps, &case.needs, &mut evaluated, &mut scope, gas)?;
         for (name, output) in &case.sections {
             let value = match output {
-                Output::Template(template) => template.fill(&scope, gas)?,
+                Output::Template(template) => template.fill(inputs, &scope, gas)?,
                 Output::Expr(expr) => expr.eval_json(&scope, gas)?,
             };
             out.insert((*name).to_owned(), value);

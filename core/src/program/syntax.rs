@@ -35,6 +35,16 @@ fn literal(value: LiteralValue) -> IdedExpr {
     IdedExpr { id: 0, expr: Node::Literal(value) }
 }
 
+/// The names in `variable.field.field`, if the node is nothing else.
+pub(super) fn path(node: &IdedExpr) -> Option<Vec<String>> {
+    if let Node::Select(select) = &node.expr
+        && !select.test
+    {
+        return Some([path(&select.operand)?, vec![select.field.clone()]].concat());
+    }
+    if let Node::Ident(name) = &node.expr { Some(vec![name.clone()]) } else { None }
+}
+
 /// Prepares an expression. Returns its cost: the number of its nodes, without the bodies of loops.
 pub(super) fn prepare(node: &mut IdedExpr, has_decimals: bool) -> u64 {
     let visit = |node: &mut IdedExpr| prepare(node, has_decimals);

@@ -93,16 +93,21 @@ impl Template {
     }
 
     /// Evaluates all expressions in the template.
-    pub(super) fn fill(&self, scope: &Context<'_, '_>, gas: &mut Gas) -> Result<Value, ProgramError> {
+    pub(super) fn fill(
+        &self,
+        inputs: &[(&str, &Value)],
+        scope: &Context<'_, '_>,
+        gas: &mut Gas,
+    ) -> Result<Value, ProgramError> {
         gas.charge(1)?;
         match self {
             Self::Literal(value) => Ok(value.clone()),
-            Self::Expr(expr) => expr.eval_json(scope, gas),
+            Self::Expr(expr) => expr.read(inputs, gas).unwrap_or_else(|| expr.eval_json(scope, gas)),
             Self::List(items) => {
                 let mut out = Vec::with_capacity(items.len());
                 for item in items {
                     let Some((variable, list)) = &item.each else {
-                        item.fill(scope, gas, &mut out)?;
+                        item.fill(inputs, scope, gas, &mut out)?;
                         continue;
                     };
                     let Value::Array(values) = list.eval_json(scope, gas)? else {
@@ -112,7 +117,7 @@ impl Template {
                     for value in &values {
                         let mut scope = scope.new_inner_scope();
                         scope.add_variable_as_val(variable.as_str(), to_cel(value));
-                        item.fill(&scope, gas, &mut out)?;
+                        item.fill(inputs, &scope, gas, &mut out)?;
                     }
                 }
                 Ok(Value::Array(out))
@@ -120,7 +125,7 @@ impl Template {
             Self::Object(entries) => {
                 let mut out = Map::new();
                 for (key, template) in entries {
-                    out.insert(key.clone(), template.fill(scope, gas)?);
+                    out.insert(key.clone(), template.fill(inputs, scope, gas)?);
                 }
                 Ok(Value::Object(out))
             }
@@ -144,10 +149,16 @@ impl Item {
         Self { each, when, template }
     }
 
-    fn fill(&self, scope: &Context<'_, '_>, gas: &mut Gas, out: &mut Vec<Value>) -> Result<(), ProgramError> {
+    fn fill(
+        &self,
+        inputs: &[(&str, &Value)],
+        scope: &Context<'_, '_>,
+        gas: &mut Gas,
+        out: &mut Vec<Value>,
+    ) -> Result<(), ProgramError> {
         let is_included = self.when.as_ref().map_or(Ok(true), |when| when.eval_bool(scope, gas))?;
         if is_included {
-            out.push(self.template.fill(scope, gas)?);
+            out.push(self.template.fill(inputs, scope, gas)?);
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Tests of queries, in a store that also contains other tenants and other views.
 
-use super::{LIMIT_MAX, Row, get, list, version};
+use super::{EXAMINED_MAX, LIMIT_MAX, Row, RowRules, get, list, version};
 use crate::bench::MemoryStore;
 use crate::halt::Halt;
 use crate::store::Table;
@@ -78,7 +78,7 @@ fn a_row_is_read_by_its_id() {
 fn pages_follow_each_other_and_stay_within_tenant_and_view() {
     let store = store();
     let page = |after: Option<&EntityId>, limit| {
-        list(&store, &tenant("acme"), &name("orders"), after, limit).expect("reads")
+        list(&store, &tenant("acme"), &name("orders"), after, limit, None).expect("reads")
     };
     let all = page(None, 100);
     assert_eq!((ids(&all.rows), all.next), (vec!["a", "ab", "b:c"], None), "INV-TEN-1");
@@ -102,13 +102,13 @@ fn pages_are_bounded_in_rows_and_bytes() {
     for row in 0..=LIMIT_MAX {
         put(&mut store, "acme", "orders", &format!("{row:05}"), 1, &json!(row));
     }
-    let page = list(&store, &tenant("acme"), &name("orders"), None, usize::MAX).expect("reads");
+    let page = list(&store, &tenant("acme"), &name("orders"), None, usize::MAX, None).expect("reads");
     assert_eq!((page.rows.len(), page.next), (LIMIT_MAX, Some(id("00999"))));
     let large = json!("x".repeat(3 << 20));
     for row in ["a", "b"] {
         put(&mut store, "acme", "large", row, 1, &large);
     }
-    let page = list(&store, &tenant("acme"), &name("large"), None, 100).expect("reads");
+    let page = list(&store, &tenant("acme"), &name("large"), None, 100, None).expect("reads");
     assert_eq!((ids(&page.rows), page.next), (vec!["a"], Some(id("a"))));
 }
 
@@ -117,7 +117,7 @@ fn an_invalid_row_halts_the_query() {
     let mut store = store();
     let key = keys::view(&tenant("acme"), &name("orders"), &id("ab"));
     store.rows.insert((Table::View, key), b"short".to_vec());
-    let halt = list(&store, &tenant("acme"), &name("orders"), None, 100).expect_err("not a row");
+    let halt = list(&store, &tenant("acme"), &name("orders"), None, 100, None).expect_err("not a row");
     assert!(matches!(halt, Halt::Corrupt { table: Table::View, .. }), "{halt}");
     let halt = get(&store, &tenant("acme"), &name("orders"), &id("ab")).expect_err("not a row");
     assert!(matches!(halt, Halt::Corrupt { table: Table::View, .. }), "{halt}");
@@ -137,7 +137,7 @@ proptest! {
             let mut found = Vec::new();
             let mut after = None;
             loop {
-                let page = list(&store, &tenant(tenant_id), &name(view), after.as_ref(), limit).expect("reads");
+                let page = list(&store, &tenant(tenant_id), &name(view), after.as_ref(), limit, None).expect("reads");
                 prop_assert!(page.rows.len() <= limit);
                 found.extend(page.rows);
                 after = page.next;
@@ -152,5 +152,27 @@ proptest! {
             prop_assert_eq!(ids(&found).into_iter().collect::<BTreeSet<_>>(), expected.collect::<BTreeSet<_>>());
             prop_assert_eq!(found.iter().map(|row| row.id.clone()).collect::<BTreeSet<_>>().len(), found.len());
         }
+    }
+}
+
+#[test]
+fn row_rules_fill_a_page_and_a_long_search_ends_early() {
+    let mut store = MemoryStore::default();
+    for nth in 0..EXAMINED_MAX + 100 {
+        let owner = if [1, 5, 9, EXAMINED_MAX + 50].contains(&nth) { "anna" } else { "ben" };
+        put(&mut store, "acme", "orders", &format!("{nth:05}"), 1, &json!({ "owner": owner }));
+    }
+    let rule =
+        crate::access::RowRule::parse(r#"{"rule": {"rows": "row.owner == caller.id"}}"#).expect("a rule");
+    let (rules, caller) = ([rule.into()], json!({ "id": "anna" }));
+    let rules = RowRules { rules: &rules, caller: &caller, claims: &Value::Null, tenant: Value::Null };
+    let mut after = None;
+    for (rows, next) in
+        [(&["00001", "00005"][..], Some("00005")), (&["00009"], Some("20005")), (&["20050"], None)]
+    {
+        let page =
+            list(&store, &tenant("acme"), &name("orders"), after.as_ref(), 2, Some(&rules)).expect("reads");
+        assert_eq!((&ids(&page.rows)[..], page.next.as_ref().map(EntityId::as_str)), (rows, next));
+        after = page.next;
     }
 }

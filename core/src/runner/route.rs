@@ -157,8 +157,9 @@ impl Runner {
     ) -> Result<(), Halt> {
         self.fairness.charge(flow_of(incoming));
         let (tenant, saga, correlation) = incoming.subject();
-        let key = DeadLetterKey::instance(tenant, saga, correlation);
-        if let Some(key) = &key
+        let key = || DeadLetterKey::instance(tenant, saga, correlation);
+        if self.dead_letters.keys() > 0
+            && let Some(key) = &key()
             && self.dead_letters.is_blocked(key, cx.txn())?
         {
             return self.dead_letter_internal(now, key, std::slice::from_ref(incoming), None, cx);
@@ -169,11 +170,11 @@ impl Runner {
                 self.note_traces((tenant, saga, correlation), cx)
             }
             Reacted::Held => Ok(()),
-            Reacted::Overflowed(held) => self.block_paused_instance(now, key.as_ref(), &held, cx),
+            Reacted::Overflowed(held) => self.block_paused_instance(now, key().as_ref(), &held, cx),
             Reacted::Poisoned(cause) => {
                 self.poison = Some(reason(&cause));
                 let incoming = std::slice::from_ref(incoming);
-                key.map_or(Ok(()), |key| self.dead_letter_internal(now, &key, incoming, Some(cause), cx))
+                key().map_or(Ok(()), |key| self.dead_letter_internal(now, &key, incoming, Some(cause), cx))
             }
         }
     }

@@ -24,13 +24,14 @@ const ROW_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct InstanceCache {
-    young: BTreeMap<Vec<u8>, Instance>,
-    old: BTreeMap<Vec<u8>, Instance>,
+    // Boxed, because a map moves its values at every change.
+    young: BTreeMap<Vec<u8>, Box<Instance>>,
+    old: BTreeMap<Vec<u8>, Box<Instance>>,
 }
 
 impl InstanceCache {
     fn take(&mut self, key: &[u8]) -> Option<Instance> {
-        self.young.remove(key).or_else(|| self.old.remove(key))
+        self.young.remove(key).or_else(|| self.old.remove(key)).map(|instance| *instance)
     }
 
     /// Caches an instance after its row was written.
@@ -41,11 +42,11 @@ impl InstanceCache {
         if self.young.len() >= GENERATION_MAX {
             self.old = std::mem::take(&mut self.young);
         }
-        self.young.insert(key.to_owned(), instance);
+        self.young.insert(key.to_owned(), Box::new(instance));
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Instance> {
-        self.young.get(key).or_else(|| self.old.get(key))
+        self.young.get(key).or_else(|| self.old.get(key)).map(Box::as_ref)
     }
 }
 

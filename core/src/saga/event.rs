@@ -14,13 +14,13 @@ pub(crate) fn event<const N: usize>(
     further: [(&str, Value); N],
 ) -> Value {
     let common = [
-        ("type", json!(format!("{source}.{name}"))),
         ("name", json!(name)),
         ("payload", payload.clone()),
         ("tenant_id", json!(tenant)),
         ("timestamp", json!(timestamp)),
+        ("type", [source, name].join(".").into()),
     ];
     let fields: Map<String, Value> =
-        common.into_iter().chain(further).map(|(name, value)| (name.to_owned(), value)).collect();
+        further.into_iter().chain(common).map(|(name, value)| (name.to_owned(), value)).collect();
     Value::Object(fields)
 }

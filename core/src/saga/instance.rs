@@ -276,7 +276,7 @@ impl Instance {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("an instance serialises")
+        crate::json::encode(self)
     }
 
     /// The row of a finished instance, changed so that its retention starts at another time.

@@ -14,7 +14,7 @@ use super::queries::SCANNED_MAX;
 use crate::effect::LedgerRow;
 use crate::effect::audit::Verdict;
 use crate::halt::Halt;
-use crate::store::{ReadTxn, Table, try_scan};
+use crate::store::{OfTenant, ReadTxn, Table, try_scan};
 use crate::wire::id::{CommandId, EntityId, Name, TenantId};
 use crate::wire::keys;
 use serde::{Deserialize, Serialize};
@@ -77,7 +77,7 @@ pub fn list(
 ) -> Result<Page, Halt> {
     let mut page = Page::default();
     let mut scanned = 0;
-    try_scan(txn, Table::Saga, from, &mut |key, row| {
+    try_scan(&OfTenant(txn, tenant), Table::Saga, from, &mut |key, row| {
         if page.instances.len() == limit || scanned == SCANNED_MAX {
             page.next = Some(key.to_vec());
             return Ok(ControlFlow::Break(()));
@@ -86,9 +86,7 @@ pub fn list(
         let instance = Instance::decode(row)?;
         let is_lost = |seq: u64| seq >= from_seq;
         if instance.reacted_to.is_none_or(is_lost) || instance.brought.is_some_and(is_lost) {
-            let affected = affected(txn, key, instance)?;
-            page.instances
-                .extend(tenant.is_none_or(|tenant| *tenant == affected.tenant_id).then_some(affected));
+            page.instances.push(affected(txn, key, instance)?);
         }
         Ok(ControlFlow::Continue(()))
     })?;

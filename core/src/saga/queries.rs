@@ -12,7 +12,7 @@ use crate::effect::{self, LedgerRow, Phase};
 use crate::halt::Halt;
 use crate::manifest::{SagaDef, Trigger};
 use crate::outbox::lane_of_instance;
-use crate::store::{ReadTxn, Table};
+use crate::store::{OfTenant, ReadTxn, Table};
 use crate::time::Wall;
 use crate::wire::id::{CommandId, EntityId, Name, TenantId};
 use crate::wire::keys;
@@ -165,7 +165,7 @@ pub fn list(txn: &dyn ReadTxn, which: &InstanceFilter, from: &[u8], limit: usize
     let mut page = Page { instances: Vec::new(), next: None };
     let mut scanned = 0;
     let mut broken = None;
-    txn.scan(Table::Saga, from, &mut |key, row| {
+    OfTenant(txn, which.tenant.as_ref()).scan(Table::Saga, from, &mut |key, row| {
         if page.instances.len() == limit || scanned == SCANNED_MAX {
             page.next = Some(key.to_vec());
             return ControlFlow::Break(());
@@ -176,8 +176,7 @@ pub fn list(txn: &dyn ReadTxn, which: &InstanceFilter, from: &[u8], limit: usize
             broken = Some(Halt::Corrupt { table: Table::Saga, detail: "not an instance".to_owned() });
             return ControlFlow::Break(());
         };
-        let matches = which.tenant.as_ref().is_none_or(|wanted| *wanted == tenant)
-            && which.saga.as_ref().is_none_or(|wanted| *wanted == saga)
+        let matches = which.saga.as_ref().is_none_or(|wanted| *wanted == saga)
             && !(which.open && instance.status.is_final())
             && (!which.by_hand || instance.works.iter().any(|work| work.by_hand.is_some()));
         if matches {

@@ -32,9 +32,9 @@ impl Sagas {
     ) -> Result<Option<Reaction>, Cause> {
         let Some(program) = transition.definition.on_event.get(trigger) else { return Ok(None) };
         let mut gas = Gas::new(self.config.gas_max);
-        let reaction = contract::react(program, &instance.state, event, &mut gas)
+        let mut reaction = contract::react(program, &instance.state, event, &mut gas)
             .map_err(|error| program_cause(transition.saga, &error))?;
-        instance.state.clone_from(&reaction.state);
+        instance.state = reaction.state.take();
         Ok(Some(reaction))
     }
 

@@ -90,7 +90,7 @@ impl WorkEnded {
     pub(super) fn event(&self, at: Wall) -> Value {
         let work = &self.saga.work;
         let further =
-            [("work", json!(work)), ("command_id", json!(self.work_id)), ("in_doubt", json!(self.in_doubt))];
+            [("command_id", json!(self.work_id)), ("in_doubt", json!(self.in_doubt)), ("work", json!(work))];
         let source = (work.as_str(), self.outcome.as_str());
         event(&self.tenant, source, Some(&at.rfc3339()), &self.payload, further)
     }
@@ -303,7 +303,7 @@ impl Sagas {
             cx.put(Table::Saga, &key, &instance.encode());
             return Ok(Reacted::Applied(Requests::default()));
         }
-        let cause = format!("work/{work_id}");
+        let cause = ["work/", work_id.as_str()].concat();
         let definition = self.definition_of(saga, &instance, cx)?;
         let (definition, cause) = (&*definition, cause.as_str());
         let transition = Transition { tenant, saga, correlation, key: &key, definition, cause, undoes: None };

@@ -53,7 +53,7 @@ impl TraceParent {
         if !well_formed || (version == "00" && has_more_parts) {
             return Err(error());
         }
-        Ok(Self(format!("{version}-{trace}-{span}-{flags}")))
+        Ok(Self([version, trace, span, flags].join("-")))
     }
 
     /// Makes a `traceparent` from a trace id; the span id is derived from it.
@@ -63,14 +63,6 @@ impl TraceParent {
     pub fn from_trace_id(trace_id: &str) -> Result<Self, TraceError> {
         let span = &derive_hex(&["span", trace_id])[..16];
         Self::parse(&format!("00-{trace_id}-{span}-01"))
-    }
-
-    /// Makes the `traceparent` of a new trace that is not sampled yet.
-    ///
-    /// # Errors
-    /// See [`from_trace_id`](Self::from_trace_id).
-    pub fn unsampled(trace_id: &str) -> Result<Self, TraceError> {
-        Self::from_trace_id(trace_id).map(|parent| Self(format!("{}00", &parent.0[..parent.0.len() - 2])))
     }
 
     #[must_use]

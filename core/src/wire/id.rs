@@ -226,12 +226,9 @@ pub fn derive_hex(parts: &[&str]) -> String {
         hash.update((part.len() as u64).to_be_bytes());
         hash.update(part.as_bytes());
     }
-    let mut out = String::with_capacity(32);
-    for byte in &hash.finalize()[..16] {
-        use fmt::Write;
-        write!(out, "{byte:02x}").expect("writing to a string");
-    }
-    out
+    let digest = hash.finalize();
+    let digits = (0..32).map(|at| b"0123456789abcdef"[usize::from(digest[at / 2] >> (4 - at % 2 * 4) & 15)]);
+    String::from_utf8(digits.collect()).expect("digits are ASCII")
 }
 
 impl CommandId {

@@ -7,7 +7,12 @@
 use std::fmt::Write;
 
 const fn is_plain(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-'
+    byte.is_ascii_alphanumeric() | (byte == b'_') | (byte == b'-')
+}
+
+/// Without an early exit, so that the compiler checks many bytes at once.
+fn is_all_plain(raw: &str) -> bool {
+    raw.bytes().fold(true, |all, byte| all & is_plain(byte))
 }
 
 /// Appends the token for `raw`.
@@ -15,6 +20,7 @@ pub fn escape_into(out: &mut String, raw: &str) {
     match raw {
         "" => out.push('_'),
         "_" => out.push_str("=5F"),
+        _ if is_all_plain(raw) => out.push_str(raw),
         _ => {
             for byte in raw.bytes() {
                 if is_plain(byte) {

@@ -24,8 +24,13 @@ pub(super) fn tenant(text: &str) -> Result<TenantId, Fault> {
     parsed("tenant_id", TenantId::parse(text))
 }
 
+/// The reason is stored, so it gets the name of the operator.
 pub(super) fn reason(text: &str) -> Result<Reason, Fault> {
-    parsed("reason", Reason::parse(text))
+    let reason = parsed("reason", Reason::parse(text))?;
+    Ok(match super::forwarded::caller() {
+        Some(operator) => reason.by(&operator),
+        None => reason,
+    })
 }
 
 pub(super) fn idempotency_key(text: &str) -> Result<CommandId, Fault> {

@@ -14,6 +14,7 @@
 //! | [`dlq`], [`redrive`] | show dead letters; replay, discard and edit them |
 //! | [`drain`], [`reload`] | drain the process, reload its manifests |
 //! | [`operator`] | sends requests to the machine and waits for the results |
+//! | `forwarded` | requests that come through a gateway, and the name of their operator |
 //! | [`fault`] | errors, and how each protocol reports them |
 //! | [`messages`] | the requests and answers of the HTTP API, also for the command line |
 //! | [`http`], [`grpc`] | only translate between the protocols and the modules above |
@@ -27,6 +28,7 @@ pub mod effects;
 pub mod events;
 pub mod fault;
 mod fields;
+pub(crate) mod forwarded;
 pub mod grpc;
 pub mod history;
 pub mod http;

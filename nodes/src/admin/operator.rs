@@ -32,17 +32,21 @@ type Answer = Result<OperationResult, Refusal>;
 
 /// The callers that wait for an answer, by ticket.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PendingRequests(Arc<Mutex<BTreeMap<u64, oneshot::Sender<Answer>>>>);
+pub(crate) struct PendingRequests(Arc<Mutex<BTreeMap<u64, Waiting>>>);
+
+/// With the name of the operator.
+type Waiting = (oneshot::Sender<Answer>, Option<String>);
 
 impl PendingRequests {
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<Answer>>> {
+    fn locked(&self) -> MutexGuard<'_, BTreeMap<u64, Waiting>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The machine has answered, and its changes are durable.
     pub(crate) fn answered(&self, answered: Answered) {
-        log(&answered);
-        if let Some(caller) = self.locked().remove(&answered.ticket) {
+        let (caller, name) = self.locked().remove(&answered.ticket).unzip();
+        log(&answered, name.flatten());
+        if let Some(caller) = caller {
             // An error means that the caller has disconnected.
             drop(caller.send(answered.answer));
         }
@@ -55,7 +59,7 @@ impl PendingRequests {
 }
 
 /// Logs every operation, even if the caller does not wait any more: the log is the audit trail.
-fn log(answered: &Answered) {
+fn log(answered: &Answered, caller: Option<String>) {
     let Answered { operation, answer, .. } = answered;
     let (subject, tenant, verb, reason) = match operation {
         Operation::Saga(saga::Operation { tenant, saga, correlation, verb }) => {
@@ -86,11 +90,19 @@ fn log(answered: &Answered) {
     let tenant = tenant.map(ToString::to_string);
     match answer {
         Ok(done) => {
-            tracing::info!(tenant_id = tenant, subject, operation = verb, reason, ?done, "operator request");
+            tracing::info!(
+                tenant_id = tenant,
+                subject,
+                operation = verb,
+                reason,
+                caller,
+                ?done,
+                "operator request"
+            );
         }
         Err(refusal) => {
             tracing::info!(
-                tenant_id = tenant, subject, operation = verb, reason, %refusal, "operator request"
+                tenant_id = tenant, subject, operation = verb, reason, caller, %refusal, "operator request"
             );
         }
     }
@@ -261,7 +273,7 @@ impl OperatorClient {
             if waiting.len() >= WAITING_MAX {
                 return Err(RequestError::Busy);
             }
-            waiting.insert(ticket, answer);
+            waiting.insert(ticket, (answer, super::forwarded::caller()));
         }
         let _guard = RemoveOnDrop { ticket, waiting: self.waiting.clone() };
         if !(self.submit)(ticket, operation) {

@@ -125,7 +125,7 @@ pub enum Difference {
 /// A manifest that was added, changed or removed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Change {
-    /// `saga`, `schedule`, `effect`, `aggregate`, `projection`, or `app`.
+    /// `saga`, `schedule`, `effect`, `aggregate`, `projection`, `role`, or `app`.
     pub kind: Cow<'static, str>,
     pub name: Name,
     pub change: Difference,
@@ -200,6 +200,9 @@ impl ReloadContext {
             Mode::Sagas => (sagas, effects),
             Mode::Effects => (effects, sagas),
         };
+        // Only a process with peers has a gateway, which uses the roles.
+        if self.peers.is_empty() { &mut elsewhere } else { &mut changed }
+            .extend(differences("role", &old.roles, &new.roles));
         changed.extend(of_runner);
         elsewhere.extend(of_others);
         (changed, elsewhere)

@@ -24,7 +24,9 @@ const MAIN: &str = "app.yaml";
 pub(super) const DEFINITIONS: &str = "definitions.yaml";
 /// The folder with the schemas of payloads, in JSON or YAML.
 pub(super) const SCHEMAS: &str = "schemas";
-/// The folders with manifests.
+/// The folder with the roles.
+pub(super) const ACCESS: &str = "access";
+/// The folders with the other manifests.
 pub(super) const FOLDERS: [&str; 5] = ["aggregates", "projections", "sagas", "schedules", "effects"];
 /// The maximum number of manifests in an application.
 pub(super) const FILES_MAX: usize = 10_000;
@@ -126,7 +128,7 @@ impl Found {
                 found.manifest(&path, name);
             } else if name == SCHEMAS && path.is_dir() {
                 found.schemas(&path)?;
-            } else if FOLDERS.contains(&name.as_str()) {
+            } else if FOLDERS.contains(&name.as_str()) || (name == ACCESS && path.is_dir()) {
                 found.manifests(&path, &name)?;
             } else if [MAIN, "app.yml"].iter().any(|main| name.eq_ignore_ascii_case(main)) && !path.is_dir() {
                 let message = format!("`{name}` is not read: the file must be named `{MAIN}`");

@@ -10,7 +10,7 @@
 //!
 //! Limit: `FILES_MAX` files.
 
-use super::folder::{Extension, FOLDERS, SCHEMAS};
+use super::folder::{ACCESS, Extension, FOLDERS, SCHEMAS};
 use cloudlysis_core::manifest::suggest::closest;
 use std::collections::BTreeMap;
 use std::fs;
@@ -90,7 +90,7 @@ fn list(application: &Path) -> Result<Listing, TooManyFiles> {
                 let state = fs::metadata(&path).ok();
                 files.insert(path, state.and_then(|state| Some((state.modified().ok()?, state.len()))));
             } else if folder == application
-                && (name == SCHEMAS || closest(&name.to_lowercase(), FOLDERS).is_some())
+                && (name == SCHEMAS || name == ACCESS || closest(&name.to_lowercase(), FOLDERS).is_some())
             {
                 // The reader reports a folder with a mistyped name.
                 folders.push(path);

@@ -1,4 +1,4 @@
-//! Starts a NATS server for a benchmark: a separate process with its own directory, on a free port.
+//! Starts a server for a benchmark: a separate process with its own directory, on a free port.
 
 use super::broker::BenchError;
 use cloudlysis_nats_server::server::options::SyncPolicy;
@@ -22,7 +22,7 @@ pub(super) enum Program {
 }
 
 /// A running server. When this value is dropped, the process is killed and its directory is removed.
-pub(super) struct Server {
+pub(crate) struct Server {
     child: Child,
     url: String,
     _dir: TempDir,
@@ -42,7 +42,30 @@ impl Server {
         Ok(Self { child, url: format!("nats://{address}"), _dir: dir })
     }
 
-    pub(super) fn url(&self) -> &str {
+    /// Starts this executable in an empty directory, and waits until it prints an HTTP address. Its log is discarded.
+    pub(crate) async fn of(arguments: &[&str]) -> Result<Self, BenchError> {
+        let dir = tempfile::tempdir().map_err(BenchError::system("a temporary directory"))?;
+        let mut command =
+            Command::new(std::env::current_exe().map_err(BenchError::system("this executable's path"))?);
+        // Variables such as CLOUDLYSIS_BROKER must not point a benchmark at a real installation.
+        command
+            .args(arguments)
+            .env_clear()
+            .current_dir(dir.path())
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
+        let mut child = command.kill_on_drop(true).spawn().map_err(BenchError::system("a server"))?;
+        let mut lines = BufReader::new(child.stdout.as_mut().expect("a pipe")).lines();
+        while let Ok(Ok(Some(line))) = tokio::time::timeout(READY_WITHIN, lines.next_line()).await {
+            if let Some(url) = line.split_whitespace().find(|word| word.starts_with("http://")) {
+                return Ok(Self { child, url: url.to_owned(), _dir: dir });
+            }
+        }
+        Err(BenchError::NotReady(format!("cloudlysis {}", arguments.join(" "))))
+    }
+
+    pub(crate) fn url(&self) -> &str {
         &self.url
     }
 

@@ -2,10 +2,12 @@
 //!
 //! [`broker`] compares the embedded broker with a real `nats-server`, if its path is given. Both use the same client and the
 //! same machine, and are measured alternately, so that other load on the machine affects both. [`saga`] measures sagas
-//! from command to end, with the resources that they use.
+//! from command to end, with the resources that they use. `gateway` measures commands and queries over HTTP.
 
 pub mod broker;
-mod child;
+pub(crate) mod child;
+pub(crate) mod gateway;
+pub(crate) mod http;
 mod rows;
 pub mod saga;
 mod table;

@@ -11,6 +11,38 @@ pub enum Bench {
     Broker(BenchBrokerArguments),
     /// Measure sagas from the first command to the end.
     Saga(BenchSagaArguments),
+    /// Measure commands and queries over HTTP, with and without access rules, and under overload.
+    Gateway(BenchGatewayArguments),
+    /// Run the plain HTTP service that the other benchmarks start.
+    #[command(hide = true)]
+    Service,
+}
+
+#[derive(Debug, Args)]
+pub struct BenchGatewayArguments {
+    /// Numbers of connections.
+    #[arg(long, default_value = "1,32,256", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=3_000))]
+    pub connections: Vec<u16>,
+    /// Duration of each measurement, in milliseconds.
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
+    pub time_ms: u64,
+    /// Number of measurements for each row; the median is printed.
+    #[arg(long, default_value_t = 3)]
+    pub rounds: usize,
+    /// Instead, send 1,000 requests a second to a separate gateway, and print its memory every minute.
+    #[arg(long, value_name = "MINUTES")]
+    pub soak_minutes: Option<u32>,
+    /// Print JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum BenchEffects {
+    /// Only the state machines: commands and effects stay inside the process.
+    Builtin,
+    /// As in production: commands come through the gateway, and effects call another process.
+    Http,
 }
 
 /// What acknowledged messages survive.
@@ -27,6 +59,9 @@ pub struct BenchSagaArguments {
     /// Number of sagas that run at the same time.
     #[arg(long, default_value_t = 32)]
     pub concurrency: usize,
+    /// How commands arrive, and what effects call.
+    #[arg(long, value_enum, default_value = "builtin")]
+    pub effects: BenchEffects,
     /// Total number of sagas.
     #[arg(long, default_value_t = 20_000)]
     pub count: usize,

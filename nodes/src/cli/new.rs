@@ -48,6 +48,8 @@ pub enum SchemaKind {
     Effect,
     /// `schedules/*.yaml`.
     Schedule,
+    /// `access/*.yaml`.
+    Role,
     /// `app.yaml`.
     App,
     /// `definitions.yaml`.
@@ -66,6 +68,7 @@ impl From<SchemaKind> for FileKind {
             SchemaKind::Saga => Self::Saga,
             SchemaKind::Effect => Self::Effect,
             SchemaKind::Schedule => Self::Schedule,
+            SchemaKind::Role => Self::Role,
             SchemaKind::App => Self::App,
             SchemaKind::Definitions => Self::Definitions,
             SchemaKind::Test => Self::Test,

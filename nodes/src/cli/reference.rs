@@ -12,12 +12,13 @@ const EXIT_CODES: [(u8, &str); 7] = [
     (2, "invalid argument, setting or file"),
     (3, "not found"),
     (4, "conflict with the current state"),
-    (5, "not authenticated"),
+    (5, "not authenticated, or denied"),
     (6, "unavailable, or the outcome is unknown: try again"),
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 44] = [
+const JSON: [(&str, &str); 46] = [
+    ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     ("audit effects", "`counts` (effect → verdict → number), `doubtful` (effects), `stream`"),
     (
@@ -25,6 +26,7 @@ const JSON: [(&str, &str); 44] = [
         "on each line `saga`, `correlation`, `tenant_id`, `status`, `began_seq`, `reacted_seq`, `brought_seq`, `work`",
     ),
     ("bench broker", "one object for each measurement"),
+    ("bench gateway", "one object for each measurement"),
     ("bench saga", "one object with all figures"),
     (
         "command",
@@ -109,7 +111,10 @@ const JSON: [(&str, &str); 44] = [
         "test",
         "`ok`, `tests` (each with `file`, `line`, `test`, `passed`, `ms`, `failure`), `coverage`; or `ok` and `faults`",
     ),
-    ("validate", "`ok`, `faults`, `warnings`, `secrets`; with `--broker` also `stream`, `unknown_events`"),
+    (
+        "validate",
+        "`ok`, `faults`, `warnings`, `secrets`, `without_role`; with `--broker` also `stream`, `unknown_events`",
+    ),
 ];
 
 /// The command line, with the exit codes at the end of each help text.
@@ -264,7 +269,7 @@ mod tests {
     /// Splits a line as a shell does, as far as the documentation needs it: quotes, comments and redirections.
     fn words(line: &str) -> Vec<String> {
         let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-        for c in line.chars() {
+        for c in line.trim_end_matches(" 2>&1").chars() {
             match quote {
                 Some(open) if c == open => quote = None,
                 Some(_) => word.get_or_insert_default().push(c),

@@ -46,6 +46,9 @@ pub struct NodeFlags {
     /// Address on which the node listens.
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
+    /// File with the admin token. Nodes require it, and a gateway sends it to them.
+    #[arg(long, value_name = "FILE")]
+    pub admin_token_file: Option<String>,
 }
 
 /// The options of all nodes that have a partition.
@@ -53,9 +56,6 @@ pub struct NodeFlags {
 pub struct PartitionFlags {
     #[command(flatten)]
     pub node: NodeFlags,
-    /// File with the token that is required for requests to /admin.
-    #[arg(long, value_name = "FILE")]
-    pub admin_token_file: Option<String>,
     /// Address of the NATS server; JetStream must be enabled.
     #[arg(long, value_name = "URL")]
     pub broker: Option<String>,
@@ -99,7 +99,7 @@ pub struct PartitionFlags {
 pub struct AggregateFlags {
     #[command(flatten)]
     pub partition: PartitionFlags,
-    /// Allow a listen address that other machines can reach, although commands and queries are not authenticated.
+    /// Accept commands and queries without credentials, also from other machines.
     #[arg(long)]
     pub allow_unauthenticated: bool,
 }
@@ -108,7 +108,7 @@ pub struct AggregateFlags {
 pub struct ProjectionFlags {
     #[command(flatten)]
     pub reader: ReaderFlags,
-    /// Allow a listen address that other machines can reach, although commands and queries are not authenticated.
+    /// Accept commands and queries without credentials, also from other machines.
     #[arg(long)]
     pub allow_unauthenticated: bool,
 }
@@ -139,6 +139,9 @@ pub struct RunnerFlags {
     /// Address of the gateway that receives the commands of sagas.
     #[arg(long, value_name = "URL")]
     pub gateway: Option<String>,
+    /// File with the runner's API key for the gateway.
+    #[arg(long, value_name = "FILE")]
+    pub gateway_key_file: Option<String>,
     /// What the runner executes: `saga`, `effect` or `combined` (both).
     #[arg(long, value_name = "MODE")]
     pub mode: Option<String>,
@@ -153,7 +156,7 @@ pub struct RunnerFlags {
     /// A secret without a file is read from the variable CLOUDLYSIS_SECRETS__NAME.
     #[arg(long, value_name = "DIR")]
     pub secrets_dir: Option<String>,
-    /// Accept signals from gateways on an address that other machines can reach, although they are not authenticated.
+    /// Accept signals without credentials, also from other machines.
     #[arg(long)]
     pub allow_unauthenticated: bool,
 }
@@ -162,16 +165,22 @@ pub struct RunnerFlags {
 pub struct GatewayFlags {
     #[command(flatten)]
     pub node: NodeFlags,
+    /// Grants file: who has which roles for which tenants.
+    #[arg(long, value_name = "FILE")]
+    pub access: Option<String>,
+    /// `enforce` (default), or `report`: log what the rules deny, but carry it out.
+    #[arg(long, value_name = "MODE")]
+    pub access_mode: Option<String>,
     /// Address of the aggregate node.
     #[arg(long, value_name = "URL")]
     pub aggregate: Option<String>,
     /// Address of the projection node; with several partitions, all their addresses, separated by commas.
     #[arg(long, value_name = "URL")]
     pub projection: Option<String>,
-    /// Address of the runner, for signals; with several partitions, all their addresses, separated by commas.
+    /// Address of the runner; with several partitions, all their addresses, separated by commas.
     #[arg(long, value_name = "URL")]
     pub runner: Option<String>,
-    /// Allow a listen address that other machines can reach, although commands and queries are not authenticated.
+    /// Accept commands and queries without credentials, also from other machines.
     #[arg(long)]
     pub allow_unauthenticated: bool,
 }
@@ -208,7 +217,10 @@ impl Flags for NodeFlags {
     }
 
     fn pairs(&self) -> Vec<Pair> {
-        vec![text(Key::Listen, self.listen.as_ref())]
+        vec![
+            text(Key::Listen, self.listen.as_ref()),
+            text(Key::AdminTokenFile, self.admin_token_file.as_ref()),
+        ]
     }
 }
 
@@ -219,7 +231,6 @@ impl Flags for PartitionFlags {
 
     fn pairs(&self) -> Vec<Pair> {
         let pairs = [
-            text(Key::AdminTokenFile, self.admin_token_file.as_ref()),
             text(Key::Broker, self.broker.as_ref()),
             text(Key::BrokerCredentials, self.broker_credentials.as_ref()),
             text(Key::BrokerCaFile, self.broker_ca_file.as_ref()),
@@ -281,6 +292,7 @@ impl Flags for RunnerFlags {
     fn pairs(&self) -> Vec<Pair> {
         let pairs = [
             text(Key::Gateway, self.gateway.as_ref()),
+            text(Key::GatewayKeyFile, self.gateway_key_file.as_ref()),
             text(Key::Mode, self.mode.as_ref()),
             text(Key::Dispatch, self.dispatch.as_ref().or(self.hand_over.as_ref())),
             text(Key::SecretsDir, self.secrets_dir.as_ref()),
@@ -297,6 +309,8 @@ impl Flags for GatewayFlags {
 
     fn pairs(&self) -> Vec<Pair> {
         let pairs = [
+            text(Key::AccessFile, self.access.as_ref()),
+            text(Key::AccessMode, self.access_mode.as_ref()),
             text(Key::Aggregate, self.aggregate.as_ref()),
             text(Key::Projection, self.projection.as_ref()),
             text(Key::Runner, self.runner.as_ref()),

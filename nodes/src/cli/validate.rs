@@ -16,6 +16,9 @@ pub struct ValidateArguments {
     /// Maximum number of sequences to check in the stream, from its first one on.
     #[arg(long, value_name = "NUMBER", default_value_t = 1_000_000)]
     pub messages_max: u64,
+    /// Also check this grants file.
+    #[arg(long = "access", value_name = "FILE")]
+    pub grants: Option<std::path::PathBuf>,
     /// Print JSON.
     #[arg(long)]
     pub json: bool,

@@ -2,13 +2,18 @@
 
 use super::{CommandError, print};
 use crate::bench::broker::{self, Plan};
-use crate::cli::Bench;
+use crate::bench::{gateway, http};
+use crate::cli::{Bench, BenchGatewayArguments};
 use std::time::Duration;
 
 pub(super) async fn run(command: Bench) -> Result<(), CommandError> {
     let arguments = match command {
         Bench::Broker(arguments) => arguments,
         Bench::Saga(arguments) => return super::bench_saga::run(arguments).await,
+        Bench::Gateway(arguments) => return measure_gateway(arguments).await,
+        Bench::Service => {
+            return serve().await.map_err(|source| CommandError::System { what: "a listener", source });
+        }
     };
     let plan = Plan {
         nats_server: arguments.nats_server,
@@ -25,6 +30,23 @@ pub(super) async fn run(command: Bench) -> Result<(), CommandError> {
         print(&broker::text(&rows));
     }
     Ok(())
+}
+
+async fn serve() -> std::io::Result<()> {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    print(&format!("http://{}", listener.local_addr()?));
+    axum::serve(listener, http::plain_service()).await
+}
+
+async fn measure_gateway(arguments: BenchGatewayArguments) -> Result<(), CommandError> {
+    let measured = http::on_own_thread(async move || {
+        let mut table = super::output::Table::new(gateway::HEADER.to_owned());
+        let report = |row: gateway::Row| {
+            if arguments.json { print(&serde_json::json!(row).to_string()) } else { table.row(&row.text()) }
+        };
+        gateway::run(&arguments, report).await
+    });
+    Ok(measured.await.map_err(|source| CommandError::System { what: "a thread", source })??)
 }
 
 #[expect(clippy::print_stderr, reason = "progress; the statistics are written to standard output")]

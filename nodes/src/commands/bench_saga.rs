@@ -1,16 +1,23 @@
 //! `cloudlysis bench saga`: starts the nodes of `dev`, and measures them while they run sagas.
 
+use super::gateway::GatewayListener;
 use super::node::{self, Common};
 use super::{CommandError, embedded, node_store, print};
-use crate::bench::saga::{self, Load, Meters, SagaBenchError, Waiting};
-use crate::cli::{BenchSagaArguments, Durability};
+use crate::bench::child::Server;
+use crate::bench::http::on_own_thread;
+use crate::bench::saga::{self, Entry, Load, Meters, SagaBenchError, Waiting};
+use crate::cli::{BenchEffects, BenchSagaArguments, Durability};
+use crate::gateway::{Gateway, Upstreams};
 use crate::placement::PartitionTenants;
+use crate::probes::{self, Probes};
 use crate::runner::Watcher;
 use crate::settings::{Key, NodeKind, SettingSources, Settings};
-use crate::upstream;
+use crate::token::Guard;
+use crate::upstream::Upstream;
 use cloudlysis_core::Outcome;
 use cloudlysis_core::consumer::requests::Inspect;
 use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
 use cloudlysis_io_nats::access::Access;
 use cloudlysis_io_nats::address::Address;
@@ -25,6 +32,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// How long the nodes may take until they are ready.
 const READY_WITHIN: Duration = Duration::from_secs(20);
@@ -52,7 +60,11 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), CommandErro
     })
     .await?;
     let broker = JetStreamClient::new(connection);
-    let app = Arc::new(saga::application());
+    let service = match arguments.effects {
+        BenchEffects::Builtin => None,
+        BenchEffects::Http => Some(Server::of(&["bench", "service"]).await?),
+    };
+    let app = Arc::new(saga::application(service.as_ref().map(Server::url)));
     streams::ensure(&broker, Application::of(&app), StreamCapacity::DEVELOPMENT, IfMissing::Create, |_| {
         false
     })
@@ -89,9 +101,8 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), CommandErro
         let waiting = waiting.clone();
         move |finished| waiting.finished(&finished)
     });
-    // The sagas of the benchmark send no commands, so nothing listens at this address.
-    let unused = upstream::channel("http://127.0.0.1:9")?;
-    let runner = node::runner_watched(&common.with_settings(runner), stores.1, unused, watcher)?;
+    let upstream = Upstream::of_commands(commands.clone());
+    let runner = node::runner_watched(&common.with_settings(runner), stores.1, upstream.clone(), watcher)?;
     for node in [&aggregate, &runner] {
         let mut status = node.status.clone();
         let ready = status.wait_for(|status| status.not_ready.is_empty());
@@ -107,11 +118,18 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), CommandErro
     };
     let syncs = embedded.as_ref().map(cloudlysis_nats_server::server::Running::sync_count);
     let meters = meters(data, store_statistics, move || syncs.as_ref().map_or(0, |syncs| syncs()));
-    let statistics = saga::run(&commands, &waiting, load, &meters, conditions, &progress).await;
-    drop(commands);
+    let measure = async move |entry| saga::run(&entry, &waiting, load, &meters, conditions, &progress).await;
+    let statistics = match arguments.effects {
+        BenchEffects::Builtin => measure(Entry::Aggregate(commands)).await,
+        BenchEffects::Http => {
+            let (_stop, stopping) = watch::channel(false);
+            let url = start_gateway(Arc::clone(&common.app), upstream, stopping).await?;
+            on_own_thread(|| measure(Entry::Gateway(url))).await.map_err(system_error("a thread"))?
+        }
+    };
     let stopped = runner.stop().await.and(aggregate.stop().await);
     if let Some(running) = embedded {
-        embedded::stop(running).await?;
+        embedded::stop(running, Some(common.broker.connection())).await?;
     }
     let statistics = statistics?;
     if arguments.json {
@@ -120,6 +138,29 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), CommandErro
         print(&statistics.text());
     }
     stopped.done()
+}
+
+/// Returns its URL.
+async fn start_gateway(
+    app: Arc<App>,
+    nodes: Upstream,
+    stopping: watch::Receiver<bool>,
+) -> Result<String, CommandError> {
+    let (settings, metrics) =
+        (Settings::load(NodeKind::Gateway, &SettingSources::default())?, crate::telemetry::metrics()?);
+    let gateway = Gateway::start(
+        &settings,
+        Guard::new(None),
+        Upstreams::local(nodes),
+        Arc::new(move || Arc::clone(&app)),
+        None,
+    )?;
+    let (draining, info) = (stopping.clone(), Arc::new(serde_json::Value::default));
+    let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info });
+    let listener = GatewayListener::bind(&settings, None).await?;
+    let url = listener.url();
+    drop(listener.serve(&gateway, &probes, &settings, stopping).await);
+    Ok(url)
 }
 
 fn meters(

@@ -3,27 +3,25 @@
 mod saved;
 
 use super::embedded;
-use super::node::{self, Common, Node};
+use super::gateway::{GatewayListener, audit_stream};
+use super::node::{self, Common};
 use super::services::Services;
-use super::stopped::Stopped;
 use super::validate::contents;
 use super::{CommandError, node_store, print};
-use crate::admin::events::Events;
 use crate::admin::reload::Read;
 use crate::application;
 use crate::application::watch::Watch;
+use crate::authentication::read_grants;
 use crate::cli::DevArguments;
-use crate::gateway::{self, Upstreams};
+use crate::gateway::{Gateway, Upstreams};
 use crate::placement::PartitionTenants;
 use crate::probes::{self, Probes};
-use crate::proto::admin::runner_admin_server;
 use crate::server;
-use crate::server::ListenerAccess;
 use crate::settings::{Key, NodeKind, SettingSources, Settings, layers};
 use crate::shutdown::Signals;
 use crate::token::{Guard, Token};
-use crate::{erasure, introspection, telemetry, upstream};
-use axum::Router;
+use crate::upstream::{Local, Upstream};
+use crate::{erasure, telemetry};
 use cloudlysis_core::wire::stream::StreamCapacity;
 use cloudlysis_io_nats::access::Access;
 use cloudlysis_io_nats::address::Address;
@@ -34,7 +32,6 @@ use cloudlysis_io_nats::streams::{self, Application, IfMissing};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 /// After this time, `dev` prints which parts are not ready.
@@ -67,14 +64,20 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
     let projection_settings = settings(NodeKind::Projection, &[(Key::Adopt, adopt)])?;
     let runner_settings = [(Key::Adopt, adopt), (Key::Dispatch, arguments.dispatch.get().as_str())];
     let runner_settings = settings(NodeKind::Runner, &runner_settings)?;
-    let deadlines = settings(NodeKind::Gateway, &[])?.deadlines();
+    let gateway_settings = settings(
+        NodeKind::Gateway,
+        &[
+            (Key::Listen, &arguments.listen),
+            (Key::AllowUnauthenticated, &arguments.allow_unauthenticated.to_string()),
+            (Key::AccessFile, arguments.grants.as_deref().unwrap_or_default()),
+        ],
+    )?;
     let settings = settings(NodeKind::Aggregate, &[])?;
     let token = arguments.admin_token_file.as_deref().map(Token::read).transpose()?;
     let guard = Guard::new(token.as_ref());
-    let openness =
-        ListenerAccess { unauthenticated: Some(arguments.allow_unauthenticated), admin: Some(guard.clone()) };
-    let gateway_listener = server::bind(&arguments.listen, &openness).await?;
-    let gateway_address = address(&gateway_listener)?;
+    let listener = GatewayListener::bind(&gateway_settings, Some(guard.clone())).await?;
+    // Before anything is started.
+    gateway_settings.file(Key::AccessFile).map(|path| read_grants(path, &app.roles)).transpose()?;
     let dev_services = if arguments.services { &app.dev_services[..] } else { &[] };
     let services = tokio::select! {
         services = Services::start(dev_services) => services?,
@@ -116,29 +119,13 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
         placed: PartitionTenants::all(),
         erased,
     };
-    let (stop_inner, stopping_inner) = watch::channel(false);
     let (stop_edge, stopping_edge) = watch::channel(false);
-    let aggregate = node::aggregate(&common, aggregate_store)?;
-    let projection = node::projection(&common.with_settings(projection_settings), projection_store)?;
-    let internal = ListenerAccess { unauthenticated: Some(false), admin: None };
-    let inner = server::bind("127.0.0.1:0", &internal).await?;
-    let inner_address = address(&inner)?;
-    let inner_url = format!("http://{inner_address}");
+    let (aggregate, commands) = node::aggregate_and_commands(&common, aggregate_store)?;
+    let (projection, queries) =
+        node::projection_and_queries(&common.with_settings(projection_settings), projection_store)?;
     let peers = [&aggregate, &projection].into_iter().filter_map(|node| node.peer.clone()).collect();
     let of_runner = Common { peers, ..common.with_settings(runner_settings) };
-    let runner = node::runner(&of_runner, runner_store, upstream::channel(&inner_url)?)?;
-    let inner_router = [&aggregate, &projection, &runner]
-        .into_iter()
-        .fold(Router::new(), |router, node| router.merge(node.services.clone()));
-    let inner_server =
-        server::serve(inner, internal.check_origin(inner_address, inner_router), stopping_inner);
-    let upstreams = Upstreams {
-        aggregate: upstream::channel(&inner_url)?,
-        projections: vec![upstream::channel(&inner_url)?],
-        runners: vec![upstream::channel(&inner_url)?],
-        deadlines,
-    };
-    let gateway_url = format!("http://{gateway_address}");
+    let runner = node::runner(&of_runner, runner_store, Upstream::of_commands(commands.clone()))?;
     let nodes = [aggregate, projection, runner];
     let settings = json!({ "broker": broker_url.to_string(), "data": data.to_string() });
     let probes = Probes::new(probes::Parts {
@@ -148,27 +135,23 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
         metrics,
         info: node::info(&app, &nodes, &arguments.application.time_zones, settings),
     });
-    let deadline = common.settings.time(Key::DrainDeadlineMs);
     let [aggregate, projection, runner] = &nodes;
-    let events = Events::new(common.broker.clone(), stopping_edge.clone());
     // The runner is drained first, because it needs the others.
-    let admin = guard.around(node::admin_router(&[runner, projection, aggregate], events, deadline));
-    let grpc = server::grpc(gateway::services(&upstreams));
-    let grpc_services = [gateway::GRPC_SERVICES, &[runner_admin_server::SERVICE_NAME]].concat();
-    let introspection = introspection::router(&probes, &grpc_services).await;
+    let admin = node::admin_router(&common, &[runner, projection, aggregate], stopping_edge.clone());
+    let router = nodes.iter().fold(admin, |router, node| router.merge(node.services.clone()));
+    let upstreams = Upstreams::local(Upstream::local(Local { commands, queries: Some(queries), router }));
     let reloader = runner.reloader();
     let (started_with, current) = (Arc::clone(&app), reloader.clone());
     let current_app = move || match &current {
         Some(reloader) => reloader.app(),
         None => Arc::clone(&started_with),
     };
-    let router = gateway::router(upstreams, Box::new(current_app))
-        .merge(probes.router())
-        .merge(admin)
-        .merge(grpc)
-        .merge(introspection);
-    let edge_server =
-        server::serve(gateway_listener, openness.check_origin(gateway_address, router), stopping_edge);
+    let stream = gateway_settings
+        .is_on(Key::AuditStream)
+        .then(|| audit_stream(&gateway_settings, common.broker.clone()));
+    let gateway = Gateway::start(&gateway_settings, guard, upstreams, Arc::new(current_app), stream)?;
+    let (probes, gateway_url) = (probes.with_gateway(&gateway), listener.url());
+    let edge_server = listener.serve(&gateway, &probes, &gateway_settings, stopping_edge).await;
     print(&format!("  gateway   {gateway_url}"));
     print(&format!("  loaded    {}", contents(&app)));
     let use_saved_manifests = saved::follow(watch, reloader);
@@ -183,12 +166,12 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
     stop_edge.send_replace(true);
     let [aggregate, projection, runner] = nodes;
     let stopped = runner.stop().await.and(projection.stop().await);
-    let stopped = stopped.and(stop_last(aggregate, inner_server, &stop_inner).await);
+    let stopped = stopped.and(aggregate.stop().await);
     server::finish(edge_server).await;
+    gateway.finish().await;
     services.stop().await;
     if let Some(running) = embedded {
-        connection.expect_loss();
-        embedded::stop(running).await?;
+        embedded::stop(running, Some(&connection)).await?;
     }
     stopped.done()
 }
@@ -201,21 +184,6 @@ fn settings(node: NodeKind, flags: &[(Key, &str)]) -> Result<Settings, CommandEr
     }
     let flags = flags.iter().map(|(key, text)| (key.name().to_owned(), (*text).to_owned())).collect();
     Ok(Settings::load(node, &SettingSources { env, flags, ..SettingSources::default() })?)
-}
-
-async fn stop_last(
-    aggregate: Node,
-    server: tokio::task::JoinHandle<()>,
-    stop: &watch::Sender<bool>,
-) -> Stopped {
-    stop.send_replace(true);
-    let stopped = aggregate.stop().await;
-    server::finish(server).await;
-    stopped
-}
-
-fn address(listener: &TcpListener) -> Result<std::net::SocketAddr, CommandError> {
-    listener.local_addr().map_err(|source| CommandError::System { what: "a listener's address", source })
 }
 
 /// Prints when everything is ready. If that takes long, prints once what is not ready.

@@ -1,5 +1,6 @@
 //! The commands of the program `cloudlysis`, their errors and exit codes.
 
+mod access;
 mod aggregate;
 mod answer;
 mod audit;
@@ -13,6 +14,7 @@ mod effect;
 mod embedded;
 mod erase;
 mod event;
+mod gateway;
 mod new;
 mod node;
 mod node_store;
@@ -38,7 +40,7 @@ mod validate;
 use crate::application::ApplicationError;
 use crate::bench::broker::BenchError;
 use crate::bench::saga::SagaBenchError;
-use crate::cli::{Cli, Command, Serve};
+use crate::cli::{AccessVerb, Cli, Command, Serve};
 use crate::server::ListenError;
 use crate::settings::SettingsError;
 use crate::token::TokenError;
@@ -115,6 +117,14 @@ pub enum CommandError {
     Token(#[from] TokenError),
     #[error("{0}")]
     Upstream(#[from] UpstreamError),
+    #[error("{0}")]
+    Tls(#[from] crate::tls::TlsFileError),
+    /// An argument names something that cannot be used.
+    #[error("{0}")]
+    Argument(String),
+    /// `access check` has printed why.
+    #[error("denied")]
+    Denied,
     /// A service for development cannot start.
     #[error("service `{name}`: {detail}")]
     Service { name: String, detail: String },
@@ -210,13 +220,18 @@ impl CommandError {
             | Self::Broker(StartError::Recovery(_) | StartError::System(_))
             | Self::Answer(_)
             | Self::Halted(_) => 1,
+            Self::Denied => 5,
             Self::Upstream(_)
+            | Self::Tls(_)
+            | Self::Argument(_)
             | Self::Tests(_)
             | Self::NoTestSelected
             | Self::NotConfirmed
             | Self::Settings(_)
             | Self::Token(_)
-            | Self::Listen(ListenError::Unauthenticated(_) | ListenError::NoToken(_))
+            | Self::Listen(
+                ListenError::Unauthenticated(_) | ListenError::OpenBroker(_) | ListenError::NoToken(_),
+            )
             | Self::Broker(StartError::Tls(_)) => 2,
             Self::Store(_)
             | Self::AnotherApplication { .. }
@@ -275,6 +290,8 @@ pub async fn run(cli: Cli) -> ExitCode {
             schema::run(&arguments);
             Ok(())
         }
+        Command::Access(AccessVerb::Check(arguments)) => access::check(&arguments),
+        Command::Key(verb) => access::key(verb),
         Command::Serve(node) => serve::run(*node).await,
         Command::Command(arguments) => command::run(arguments).await,
         Command::Query(arguments) => query::run(arguments).await,
@@ -294,7 +311,9 @@ pub async fn run(cli: Cli) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            print_error(&error);
+            if !matches!(error, CommandError::Denied) {
+                print_error(&error);
+            }
             ExitCode::from(error.exit_code())
         }
     }
@@ -312,6 +331,8 @@ fn service_name(command: &Command) -> Option<String> {
             Serve::Broker(_) => return None,
         },
         Command::Validate(_)
+        | Command::Access(_)
+        | Command::Key(_)
         | Command::Command(_)
         | Command::Query(_)
         | Command::Event(_)

@@ -8,6 +8,7 @@ use crate::admin::dlq::DeadLetterReader;
 use crate::admin::drain::{Drainable, Process};
 use crate::admin::effects::Effects;
 use crate::admin::events::Events;
+use crate::admin::forwarded::{Forwarded, with_caller};
 use crate::admin::redrive::Redrive;
 use crate::admin::reload::{Peer, Read, ReloadContext, Reloader};
 use crate::admin::sagas::Sagas;
@@ -21,6 +22,7 @@ use crate::probes::Info;
 use crate::projection::{ProjectionEdge, Queries};
 use crate::proto::admin::runner_admin_server;
 use crate::proto::command::command_service_server::{self, CommandServiceServer};
+use crate::proto::node::DescribeResponse;
 use crate::proto::query::query_service_server::{self, QueryServiceServer};
 use crate::proto::signal::signal_service_server::{self, SignalServiceServer};
 use crate::runner::signals::Signals;
@@ -29,6 +31,7 @@ use crate::server;
 use crate::settings::{Key, Settings};
 use crate::telemetry;
 use crate::time_zones::TimeZones;
+use crate::upstream::Upstream;
 use axum::Router;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::faults::InjectedFaults;
@@ -47,7 +50,6 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tonic::service::Routes;
-use tonic::transport::Channel;
 
 /// The parts that all nodes need.
 #[derive(Clone)]
@@ -99,14 +101,20 @@ struct Admin {
 }
 
 /// The routes for operators of a process: those of each node, the events, and the drain of all nodes, in this order.
-pub(super) fn admin_router(nodes: &[&Node], events: Events, drain_deadline: Duration) -> Router {
+pub(super) fn admin_router(common: &Common, nodes: &[&Node], stopping: watch::Receiver<bool>) -> Router {
     let partitions = nodes.iter().map(|node| node.drainable.clone()).collect();
-    let process = Process { partitions, deadline: drain_deadline };
-    let shared = http::drain(process.clone()).merge(http::events(events));
-    nodes.iter().fold(shared, |router, Node { admin: Admin { http, runner }, .. }| {
-        let grpc = runner.clone().map(|runner| grpc::router(runner, process.clone()));
-        router.merge(http.clone()).merge(grpc.unwrap_or_default())
-    })
+    let process = Process { partitions, deadline: common.settings.time(Key::DrainDeadlineMs) };
+    let shared =
+        http::drain(process.clone()).merge(http::events(Events::new(common.broker.clone(), stopping)));
+    let routes = nodes.iter().fold(shared, |router, node| router.merge(node.admin.http.clone()));
+    let runner = nodes.iter().find_map(|node| node.admin.runner.as_ref());
+    let (sagas, effects) =
+        runner.map_or((false, false), |runner| (runner.sagas.is_some(), runner.effects.is_some()));
+    let description =
+        DescribeResponse { name: common.settings.store_name(), has_tenant: false, sagas, effects };
+    let forwarded = Forwarded { description, tenants: common.placed.tenants(), routes: routes.clone() };
+    let grpc = runner.map(|runner| grpc::router(runner.clone(), process)).unwrap_or_default();
+    with_caller(routes.merge(forwarded.router()).merge(grpc))
 }
 
 impl Node {
@@ -245,6 +253,14 @@ pub(super) fn aggregate_and_commands(
 }
 
 pub(super) fn projection(common: &Common, store: HeedStore) -> Result<Node, CommandError> {
+    projection_and_queries(common, store).map(|(node, _)| node)
+}
+
+/// The projection node, and its query service for callers in this process.
+pub(super) fn projection_and_queries(
+    common: &Common,
+    store: HeedStore,
+) -> Result<(Node, Queries), CommandError> {
     let (sender, receiver) = mpsc::channel(INPUTS_MAX);
     let edge = ProjectionEdge::new(common.broker.clone(), &sender, Handle::current());
     let operator = edge.operator();
@@ -290,13 +306,13 @@ pub(super) fn projection(common: &Common, store: HeedStore) -> Result<Node, Comm
         .map_err(thread_error)?;
     erasures.follow(follower(common, "projection", Some(common.placed.partition()), &running.reloads));
     common.placed.follow(running.reloads.clone(), common.settings.time(Key::DrainDeadlineMs));
-    let services = server::grpc(Routes::new(QueryServiceServer::new(queries)));
+    let services = server::grpc(Routes::new(QueryServiceServer::new(queries.clone())));
     let dead_letters = http::dead_letters("projection", DeadLetterReader { snapshots: snapshots.clone() });
     let redrive = http::redrive("projection", Redrive { snapshots, operator });
     let admin = Admin { http: dead_letters.merge(redrive), runner: None };
     let services = (services, &[query_service_server::SERVICE_NAME][..]);
     let peer = Some(Peer { kind: "projection", current, partition: running.reloads.clone() });
-    Ok(Node { peer, ..finish(&common.settings, running, services, admin, info) })
+    Ok((Node { peer, ..finish(&common.settings, running, services, admin, info) }, queries))
 }
 
 /// Checks that all secrets of the effects exist, before a runner starts.
@@ -307,7 +323,7 @@ pub(super) fn check_secrets(app: &App, secrets: &Secrets) -> Result<(), CommandE
     })
 }
 
-pub(super) fn runner(common: &Common, store: HeedStore, commands: Channel) -> Result<Node, CommandError> {
+pub(super) fn runner(common: &Common, store: HeedStore, commands: Upstream) -> Result<Node, CommandError> {
     runner_watched(common, store, commands, Watcher::default())
 }
 
@@ -315,7 +331,7 @@ pub(super) fn runner(common: &Common, store: HeedStore, commands: Channel) -> Re
 pub(super) fn runner_watched(
     common: &Common,
     store: HeedStore,
-    commands: Channel,
+    commands: Upstream,
     watcher: Watcher,
 ) -> Result<Node, CommandError> {
     let (sender, receiver) = mpsc::channel(INPUTS_MAX);

@@ -12,10 +12,11 @@ use crate::token::{Token, TokenError};
 use cloudlysis_core::program::exact::{self, InexactField};
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::http::{self, SetupError};
-use reqwest::{Client, Method, RequestBuilder, Url};
+use reqwest::{Certificate, Client, ClientBuilder, Identity, Method, RequestBuilder, Url};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 use thiserror::Error;
@@ -34,8 +35,13 @@ pub enum RequestError {
     Token(#[from] TokenError),
     #[error("{0}")]
     Http(#[from] SetupError),
-    #[error("{url} does not answer: {source}; check that the node is running, and its address (--node)")]
+    #[error(
+        "{url} does not answer: {}; check that the node is running, and its address (--node)",
+        http::with_causes(source)
+    )]
     NoAnswer { url: Address, source: reqwest::Error },
+    #[error("{flags}: {detail}")]
+    Pem { flags: &'static str, detail: String },
     #[error("--payload is not JSON: {0}")]
     Payload(serde_json::Error),
     /// A number in the payload cannot be represented exactly.
@@ -73,6 +79,7 @@ impl RequestError {
         match self {
             Self::Address { .. }
             | Self::Token(_)
+            | Self::Pem { .. }
             | Self::Payload(_)
             | Self::Inexact(_)
             | Self::TooLarge { .. }
@@ -81,7 +88,7 @@ impl RequestError {
             Self::Refused { status: 404, .. } => 3,
             Self::Refused { status: 409, .. } => 4,
             Self::Refused { status: 401 | 403, .. } => 5,
-            Self::NoAnswer { .. } | Self::Refused { status: 503 | 504, .. } => 6,
+            Self::NoAnswer { .. } | Self::Refused { status: 429 | 503 | 504, .. } => 6,
             Self::Refused { .. } => 1,
             Self::Repeatable { source, .. } => source.exit_code(),
         }
@@ -115,14 +122,40 @@ fn token(node: &NodeArguments) -> Result<Option<Token>, TokenError> {
     }
 }
 
+fn pem<T>(
+    flags: &'static str,
+    files: &[&PathBuf],
+    parse: fn(&[u8]) -> reqwest::Result<T>,
+) -> Result<T, RequestError> {
+    let texts =
+        files.iter().map(|file| std::fs::read(file).map_err(|error| format!("{}: {error}", file.display())));
+    let parsed = texts
+        .collect::<Result<Vec<_>, _>>()
+        .and_then(|texts| parse(&texts.join(&b'\n')).map_err(http::causes));
+    parsed.map_err(|detail| RequestError::Pem { flags, detail })
+}
+
 /// The HTTP client for all requests of this process, so that requests to one node share connections.
-fn client(is_local: bool) -> Result<Client, SetupError> {
+fn client(node: &NodeArguments, is_local: bool) -> Result<Client, RequestError> {
     static CLIENTS: [OnceLock<Client>; 2] = [OnceLock::new(), OnceLock::new()];
     let cell = &CLIENTS[usize::from(is_local)];
     if let Some(client) = cell.get() {
         return Ok(client.clone());
     }
-    let client = http::client(|client| if is_local { client.no_proxy() } else { client })?;
+    let authorities = node
+        .ca_file
+        .as_ref()
+        .map(|file| pem("--ca-file", &[file], Certificate::from_pem_bundle))
+        .transpose()?;
+    let files = node.cert_file.as_ref().zip(node.key_file.as_ref());
+    let identity = files
+        .map(|(chain, key)| pem("--cert-file and --key-file", &[chain, key], Identity::from_pem))
+        .transpose()?;
+    let client = http::client(|client| {
+        let client = authorities.iter().cloned().fold(client, ClientBuilder::tls_certs_only);
+        let client = identity.iter().cloned().fold(client, ClientBuilder::identity);
+        if is_local { client.no_proxy() } else { client }
+    })?;
     Ok(cell.get_or_init(|| client).clone())
 }
 
@@ -210,7 +243,10 @@ pub(super) enum Kind {
 
 /// Fails if the runner has no saga or effect with this name. An empty list alone does not show this.
 pub(super) async fn check_exists(node: &NodeArguments, kind: Kind, name: &str) -> Result<(), RequestError> {
-    let info: Answer<Info> = get(node, &["info"], &()).await?;
+    let info: Answer<Info> = match get(node, &["info"], &()).await {
+        Err(RequestError::Refused { status: 403, .. }) => return Ok(()),
+        answer => answer?,
+    };
     // The process may have no runner.
     let Ok(Info { nodes: InfoOfNodes { runner } }) = info.read() else { return Ok(()) };
     let (kind, names) = match kind {
@@ -237,7 +273,12 @@ mod tests {
     fn query_string(query: &impl Serialize) -> String {
         cloudlysis_io_nats::install_tls_provider();
         let url = url("http://127.0.0.1:1", &["admin"]).expect("a URL");
-        let request = client(true).expect("a client").get(url).query(query).build().expect("a request");
+        let request = http::client(|client| client)
+            .expect("a client")
+            .get(url)
+            .query(query)
+            .build()
+            .expect("a request");
         request.url().query().unwrap_or_default().to_owned()
     }
 

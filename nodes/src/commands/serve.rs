@@ -1,24 +1,20 @@
 //! `cloudlysis serve`: runs one node.
 
-use super::embedded;
 use super::node::{self, Common, Node};
 use super::starting::Starting;
 use super::validate::contents;
 use super::{CommandError, node_store, print};
-use crate::admin::events::Events;
+use super::{embedded, gateway};
 use crate::admin::reload::Read;
 use crate::application;
 use crate::cli::{Flags, NodeFlags, Serve};
-use crate::gateway::{self, Upstreams};
 use crate::placement::PartitionTenants;
 use crate::probes::{self, Probes};
-use crate::proto::signal::signal_service_server;
 use crate::server::ListenerAccess;
 use crate::settings::{Key, NodeKind, Settings};
-use crate::shutdown::{ShutdownSource, Signals};
+use crate::shutdown::Signals;
 use crate::token::Guard;
-use crate::upstream::UpstreamError;
-use crate::{erasure, introspection, server, telemetry, upstream};
+use crate::{erasure, introspection, server, telemetry, tls};
 use axum::Router;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
@@ -32,7 +28,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tonic::transport::Channel;
 
 /// Pause between attempts to check the streams.
 const STREAMS_PAUSE: Duration = Duration::from_secs(1);
@@ -42,7 +37,7 @@ const STREAMS_WITHIN: Duration = Duration::from_secs(10);
 pub(super) async fn run(serve: Serve) -> Result<(), CommandError> {
     match serve {
         Serve::Gateway(flags) => match load_settings(NodeKind::Gateway, &flags)? {
-            Some(settings) => serve_gateway(&settings, &load_application(&flags.node)?, &flags.node).await,
+            Some(settings) => gateway::serve(&settings, &load_application(&flags.node)?, &flags.node).await,
             None => Ok(()),
         },
         Serve::Aggregate(flags) => match load_settings(NodeKind::Aggregate, &flags)? {
@@ -56,7 +51,7 @@ pub(super) async fn run(serve: Serve) -> Result<(), CommandError> {
         Serve::Runner(flags) => match load_settings(NodeKind::Runner, &flags)? {
             Some(settings) => {
                 node::check_secrets(&*load_application(flags.node())?, &secrets(&settings))?;
-                let gateway = upstream::channel(settings.text(Key::Gateway))?;
+                let gateway = gateway::of_runner(&settings)?;
                 let start = |common: &Common, store| node::runner(common, store, gateway);
                 serve_partition(settings, flags.node(), start).await
             }
@@ -106,22 +101,18 @@ async fn serve_partition(
         return Err(CommandError::AnotherMode { store });
     }
     let store = node_store::open(data, &settings.store_name(), app)?;
-    let guard = Guard::new(settings.admin_token()?.as_ref());
-    let openness = openness(&settings, Some(&guard));
+    let guard = Guard::new(settings.admin_token()?.as_ref()).with_clients(settings.list(Key::TlsClientNames));
+    let unauthenticated = settings.is_on(Key::AllowUnauthenticated).then_some(true);
+    let (openness, tls) =
+        (ListenerAccess { unauthenticated, admin: Some(guard.clone()) }, tls::server(&settings)?);
     let listener = server::bind(settings.text(Key::Listen), &openness).await?;
     let address = listener
         .local_addr()
         .map_err(|source| CommandError::System { what: "a listener's address", source })?;
-    let connection = Connection::open(&Options {
-        url: settings.text(Key::Broker).into(),
-        access: settings.broker_access(),
-        name: format!("cloudlysis-{}", settings.store_name()),
-        fail_fast: false,
-        seed: u64::from(std::process::id()),
-    })
-    .await?;
+    let connection = connect(&settings).await?;
     let mut signals = Signals::listen().map_err(|source| CommandError::System { what: "signals", source })?;
-    let (starting, listener) = Starting::answer(name, listener, (address, &openness), &connection, &metrics)?;
+    let (starting, listener) =
+        Starting::answer(name, listener, (address, &openness, tls.clone()), &connection, &metrics)?;
     let has_history = node_store::has_history(&store);
     let prepared = tokio::select! {
         prepared = prepare(&connection, (app, &settings), has_history, has_history && !node_store::is_placed(&store)) => prepared?,
@@ -157,14 +148,13 @@ async fn serve_partition(
             common.settings.to_json(),
         ),
     });
-    let deadline = common.settings.time(Key::DrainDeadlineMs);
-    let events = Events::new(common.broker.clone(), stopping.clone());
-    let admin = guard.around(node::admin_router(&[&node], events, deadline));
-    let (services, grpc_services) = services(&common.settings, address, &node);
-    let introspection = introspection::router(&probes, &grpc_services).await;
+    let admin = guard.around(node::admin_router(&common, &[&node], stopping.clone()));
+    let services = services(&common.settings, address, &guard, node.services.clone());
+    let introspection = introspection::router(&probes, node.grpc_services).await;
     let router = admin.merge(services).merge(probes.router()).merge(introspection);
-    let server = server::serve(listener, openness.check_origin(address, router), stopping);
-    print(&format!("cloudlysis {} {name}   http://{address}   {}", env!("CARGO_PKG_VERSION"), contents(app)));
+    let url = format!("{}://{address}", tls::scheme(tls.as_ref()));
+    let server = server::serve(listener, tls, openness.check_origin(address, router), stopping);
+    print(&format!("cloudlysis {} {name}   {url}   {}", env!("CARGO_PKG_VERSION"), contents(app)));
     signals.requested().await;
     stop.send_replace(true);
     let stopped = node.stop().await;
@@ -177,41 +167,30 @@ fn secrets(settings: &Settings) -> Secrets {
     Secrets::new(Some(Path::new(settings.text(Key::SecretsDir))))
 }
 
-/// The services of a node for other nodes, which are not authenticated, and the names of all its gRPC services.
-///
-/// A runner with a token may listen on any address. But it accepts signals only on a loopback address, or with
-/// `allow_unauthenticated`.
-fn services(settings: &Settings, address: SocketAddr, node: &Node) -> (Router, Vec<&'static str>) {
-    let (router, mut names) = (node.services.clone(), node.grpc_services.to_vec());
-    match settings.node() {
-        NodeKind::Aggregate | NodeKind::Projection | NodeKind::Gateway => (router, names),
-        NodeKind::Runner => {
-            let is_allowed = settings.is_on(Key::AllowUnauthenticated);
-            if is_allowed || address.ip().is_loopback() {
-                let access = ListenerAccess { unauthenticated: Some(is_allowed), admin: None };
-                return (access.check_origin(address, router), names);
-            }
-            tracing::info!(
-                "the runner accepts no signals from gateways: its address can be reached from other machines; to accept them, \
-                 set `allow_unauthenticated`"
-            );
-            names.retain(|name| *name != signal_service_server::SERVICE_NAME);
-            (Router::new(), names)
-        }
+/// The services of a node for gateways. They need credentials, except for programs on the same machine.
+fn services(settings: &Settings, address: SocketAddr, guard: &Guard, router: Router) -> Router {
+    if settings.is_on(Key::AllowUnauthenticated) {
+        tracing::warn!(
+            "this node accepts calls without credentials: start the gateways with --admin-token-file, then remove \
+             --allow-unauthenticated here (docs/operations/access.md)"
+        );
+        router
+    } else if address.ip().is_loopback() && settings.file(Key::TlsClientCaFile).is_none() {
+        ListenerAccess { unauthenticated: Some(false), admin: None }.check_origin(address, router)
+    } else {
+        guard.around(router)
     }
 }
 
-/// Which requests a node accepts without authentication. Commands, queries and signals are never authenticated; `/admin`
-/// requires a token if one is configured.
-fn openness(settings: &Settings, admin: Option<&Guard>) -> ListenerAccess {
-    let unauthenticated = match settings.node() {
-        NodeKind::Aggregate | NodeKind::Projection | NodeKind::Gateway => {
-            Some(settings.is_on(Key::AllowUnauthenticated))
-        }
-        // The other addresses are allowed too, but without signals.
-        NodeKind::Runner => settings.is_on(Key::AllowUnauthenticated).then_some(true),
-    };
-    ListenerAccess { unauthenticated, admin: admin.cloned() }
+pub(super) async fn connect(settings: &Settings) -> Result<Connection, CommandError> {
+    Ok(Connection::open(&Options {
+        url: settings.text(Key::Broker).into(),
+        access: settings.broker_access(),
+        name: format!("cloudlysis-{}", settings.store_name()),
+        fail_fast: false,
+        seed: u64::from(std::process::id()),
+    })
+    .await?)
 }
 
 /// Waits until the streams exist, and reads the tenants of the node's partition and the erased tenants.
@@ -271,50 +250,4 @@ async fn ensure_streams(
             result => return Ok(result?),
         }
     }
-}
-
-async fn serve_gateway(settings: &Settings, app: &Arc<App>, flags: &NodeFlags) -> Result<(), CommandError> {
-    let metrics = telemetry::metrics()?;
-    let openness = openness(settings, None);
-    let listener = server::bind(settings.text(Key::Listen), &openness).await?;
-    let address = listener
-        .local_addr()
-        .map_err(|source| CommandError::System { what: "a listener's address", source })?;
-    let channels = |key| -> Result<Vec<Channel>, UpstreamError> {
-        settings.text(key).split(',').map(upstream::channel).collect()
-    };
-    let upstreams = Upstreams {
-        aggregate: upstream::channel(settings.text(Key::Aggregate))?,
-        projections: channels(Key::Projection)?,
-        runners: channels(Key::Runner)?,
-        deadlines: settings.deadlines(),
-    };
-    let (stop, stopping) = watch::channel(false);
-    let (drain, draining) = watch::channel(false);
-    let probes = Probes::new(probes::Parts {
-        broker: None,
-        partitions: Vec::new(),
-        draining,
-        metrics,
-        info: node::info(app, &[], &flags.application.time_zones, settings.to_json()),
-    });
-    let grpc = server::grpc(gateway::services(&upstreams));
-    let introspection = introspection::router(&probes, gateway::GRPC_SERVICES).await;
-    let current_app = Arc::clone(app);
-    let router = gateway::router(upstreams, Box::new(move || Arc::clone(&current_app)))
-        .merge(probes.router())
-        .merge(grpc)
-        .merge(introspection);
-    let mut signals = Signals::listen().map_err(|source| CommandError::System { what: "signals", source })?;
-    let server = server::serve(listener, openness.check_origin(address, router), stopping);
-    print(&format!("cloudlysis {} gateway   http://{address}", env!("CARGO_PKG_VERSION")));
-    let signal = signals.requested().await;
-    drain.send_replace(true);
-    if signal == ShutdownSource::Supervisor {
-        tokio::time::sleep(settings.time(Key::ShutdownDelayMs)).await;
-    }
-    stop.send_replace(true);
-    // Requests in flight may finish. None of them has a longer deadline than this.
-    drop(tokio::time::timeout(settings.time(Key::CommandDeadlineMs), server).await);
-    Ok(())
 }

@@ -11,6 +11,7 @@ use crate::partition::Status;
 use crate::probes::{self, Probes};
 use crate::problem::Problem;
 use crate::server::{self, ListenerAccess};
+use crate::tls::ServerTls;
 use crate::upstream::not_processed;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
@@ -43,7 +44,7 @@ impl Starting {
     pub(super) fn answer(
         name: &'static str,
         listener: TcpListener,
-        (address, openness): (SocketAddr, &ListenerAccess),
+        (address, openness, tls): (SocketAddr, &ListenerAccess, Option<ServerTls>),
         broker: &Connection,
         metrics: &PrometheusHandle,
     ) -> Result<(Self, TcpListener), CommandError> {
@@ -69,7 +70,7 @@ impl Starting {
         let router = probes.router().fallback(refuse);
         tracing::info!(%address, "listening: waiting for the broker");
         // The server ends when `_stop` is dropped.
-        drop(server::serve(copy, openness.check_origin(address, router), stopping));
+        drop(server::serve(copy, tls, openness.check_origin(address, router), stopping));
         Ok((Self { _stop: stop }, TcpListener::from_std(listener).map_err(listener_error)?))
     }
 }

@@ -3,6 +3,7 @@
 use super::{CommandError, print, progress};
 use crate::aggregate::unknown::{self, Example, Read, UnknownEventTypes};
 use crate::application::{self, ApplicationError, Faults};
+use crate::authentication::read_grants;
 use crate::cli::ValidateArguments;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::Name;
@@ -18,6 +19,10 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(arguments: &ValidateArguments) -> Result<(), CommandError> {
     let checked = application::check(&arguments.application.app_dir, &arguments.application.overrides());
+    let checked = checked.and_then(|(app, warnings)| {
+        arguments.grants.iter().try_for_each(|path| read_grants(path, &app.roles).map(drop))?;
+        Ok((app, warnings))
+    });
     // With `--strict`, warnings are errors.
     let checked = match checked {
         Ok((_, warnings)) if arguments.strict && !warnings.is_empty() => {
@@ -42,6 +47,7 @@ pub(super) async fn run(arguments: &ValidateArguments) -> Result<(), CommandErro
         let warnings = warnings.as_ref().map_or_else(|| json!([]), Faults::to_json);
         let ok = loaded.is_ok() && kinds == 0;
         let mut report = json!({ "ok": ok, "faults": faults, "warnings": warnings, "secrets": secrets });
+        report["without_role"] = loaded.as_ref().map(|app| app.without_role()).unwrap_or_default().into();
         if let Some((unknown, Read { places, of })) = &search_result {
             report["unknown_events"] = unknown.iter().map(unknown_event).collect();
             report["stream"] = json!({ "read": places, "of": of });
@@ -54,6 +60,9 @@ pub(super) async fn run(arguments: &ValidateArguments) -> Result<(), CommandErro
             print(&warnings.to_string());
         }
         print(&format!("ok: {} ({})", app.name, contents(&app)));
+        for action in app.without_role() {
+            print(&format!("  no role allows the {action}"));
+        }
         for RequiredSecret { effect, header, secret } in secrets(&app) {
             print(&format!("  effect {effect}, header {header}: secret {secret}"));
         }

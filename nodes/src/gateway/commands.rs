@@ -11,29 +11,26 @@
 //!
 //! `If-Match` and `If-None-Match` are sent to the aggregate node, which checks them when it decides the command.
 
-use super::context::RequestContext;
+use super::edge::{Ids, Incoming};
 use super::input::bad_request;
-use super::relay::unreachable_node;
-use super::response::{self, traced};
-use super::{Gateway, input, precondition};
+use super::{context, input, precondition, response};
 use crate::body;
 use crate::problem::Problem;
 use crate::proto::command::submit_response::Outcome;
-use crate::proto::command::{self as wire, SubmitRequest};
+use crate::proto::command::{self as wire, SubmitRequest, SubmitResponse};
 use crate::telemetry::traces;
-use crate::upstream::{self, was_not_sent};
-use axum::body::Bytes;
-use axum::extract::rejection::{BytesRejection, PathRejection};
-use axum::extract::{Path, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use crate::upstream::{Call, was_not_sent};
+use axum::extract::Request;
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cloudlysis_core::wire::context::{Context, TraceParent};
-use cloudlysis_core::wire::id::{CommandId, EntityId, Name};
+use cloudlysis_core::access::{Action, Message};
+use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
+use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::precondition::Versions;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use tonic::Code;
+use tonic::{Code, Status};
 use tracing::Span;
 
 #[derive(Deserialize)]
@@ -46,25 +43,14 @@ struct Body {
     command_id: Option<String>,
 }
 
-pub(super) async fn submit(
-    State(gateway): State<Gateway>,
-    path: Result<Path<(String, String)>, PathRejection>,
-    headers: HeaderMap,
-    body: Result<Bytes, BytesRejection>,
-) -> Response {
-    traced(traces::COMMANDS, &headers, |request| command(gateway, path, request, &headers, body)).await
-}
-
-async fn command(
-    gateway: Gateway,
-    path: Result<Path<(String, String)>, PathRejection>,
-    request: RequestContext,
-    headers: &HeaderMap,
-    body: Result<Bytes, BytesRejection>,
-) -> Result<Response, Problem> {
-    let Path((kind, id)) = path.map_err(|error| bad_request("invalid_path", error.body_text()))?;
-    let body: Body = body::object(&input::body(body)?, " with `command`")
-        .map_err(|error| bad_request("invalid_body", error))?;
+pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
+    let (mut request, body) = request.into_parts();
+    let body = input::body(body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
+    let tenant = context::tenant(&request.headers)?;
+    let (kind, id): (String, String) = input::path(&mut request).await?;
+    let headers = &request.headers;
+    let body: Body =
+        body::object(&body, " with `command`").map_err(|error| bad_request("invalid_body", error))?;
     let kind = Name::parse(&kind).map_err(|error| bad_request("invalid_aggregate_type", error))?;
     let id = EntityId::parse(&id).map_err(|error| bad_request("invalid_aggregate_id", error))?;
     let name = Name::parse(&body.command)
@@ -72,48 +58,23 @@ async fn command(
     let command_id = input::id("command_id", body.command_id, headers)?;
     let precondition = precondition::read(headers)?;
     let payload = input::payload(body.payload.as_deref())?;
-    let ids = [("aggregate", kind.as_str()), ("id", id.as_str()), ("command_id", command_id.as_str())];
-    traces::record_ids(&Span::current(), ids);
-    tracing::info!(
-        tenant_id = %request.tenant,
-        correlation_id = request.context.correlation_id,
-        trace_id = request.trace_id(),
-        aggregate = %kind,
-        id = %id,
-        command = %name,
-        command_id = %command_id,
-        "command"
-    );
-    let Context { correlation_id, traceparent, tracestate, causation_id } = request.context;
+    let context = &incoming.request.context;
     let message = SubmitRequest {
-        tenant_id: request.tenant.to_string(),
+        tenant_id: String::new(),
         aggregate_type: kind.to_string(),
         aggregate_id: id.to_string(),
         command: name.to_string(),
         payload,
         command_id: command_id.to_string(),
-        context: Some(wire::Context {
-            correlation_id: correlation_id.clone(),
-            traceparent: traceparent.as_ref().map(TraceParent::as_str).unwrap_or_default().to_owned(),
-            tracestate: tracestate.unwrap_or_default(),
-            causation_id: causation_id.unwrap_or_default(),
-        }),
+        context: Some(context.into()),
         record_refusal: false,
         precondition: precondition.map(|precondition| wire::Precondition {
             if_match: precondition.if_match.map(versions),
             if_none_match: precondition.if_none_match.map(versions),
         }),
     };
-    let submit = |request| {
-        let mut commands = gateway.commands.clone();
-        async move { commands.submit(request).await }
-    };
-    let outcome = match upstream::at_most_once(&message, gateway.deadlines.command, submit).await {
+    let outcome = match forward(incoming, tenant, message).await? {
         Ok(response) => response.outcome,
-        Err(status) if was_not_sent(&status) => {
-            tracing::warn!(command_id = %command_id, "no connection to an aggregate node");
-            Some(Outcome::Busy(unreachable_node()))
-        }
         Err(status) => {
             tracing::warn!(command_id = %command_id, code = ?status.code(), "the aggregate node did not answer");
             if status.code() == Code::InvalidArgument {
@@ -122,7 +83,33 @@ async fn command(
             None
         }
     };
-    answer(outcome, &command_id, &correlation_id)
+    answer(outcome, &command_id, &context.correlation_id)
+}
+
+/// Forwards a command if it is permitted, with the tenant of the permit. After the inner error its outcome is unknown.
+pub(super) async fn forward(
+    incoming: &Incoming,
+    tenant: Option<TenantId>,
+    mut message: SubmitRequest,
+) -> Result<Result<SubmitResponse, Status>, Problem> {
+    let SubmitRequest {
+        aggregate_type: receiver, aggregate_id: id, command: name, payload, command_id, ..
+    } = &message;
+    traces::record_ids(&Span::current(), [("aggregate", receiver), ("id", id), ("command_id", command_id)]);
+    let action = if message.record_refusal { Action::RunnerCommand } else { Action::Command };
+    let permit = incoming.permit(
+        tenant,
+        action(Message { receiver, name, id, payload }),
+        Ids { id: Some(id), command_id: Some(command_id) },
+    )?;
+    message.tenant_id = permit.one_tenant().to_string();
+    // The context is in the message.
+    Ok(match permit.nodes().aggregate.submit(message, Call { context: None, ..permit.call }).await {
+        Err(status) if was_not_sent(&status) => Ok(SubmitResponse {
+            outcome: Some(Outcome::Busy(wire::Busy { reason: "aggregate_unreachable".to_owned() })),
+        }),
+        answer => answer,
+    })
 }
 
 fn versions(condition: Versions) -> wire::Versions {

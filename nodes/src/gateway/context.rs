@@ -1,11 +1,16 @@
-//! Reads the context of an HTTP request: tenant, correlation id and trace.
+//! Reads the context of an HTTP request: tenant, request id, correlation id, trace and timeout.
 
 use crate::problem::Problem;
+use crate::upstream::REQUEST_ID_HEADER;
 use axum::http::{HeaderMap, StatusCode};
 use cloudlysis_core::wire::context::{Context, TraceParent};
-use cloudlysis_core::wire::headers::TRACESTATE;
+use cloudlysis_core::wire::headers::{CORRELATION_ID, TRACESTATE};
 use cloudlysis_core::wire::id::TenantId;
 use std::borrow::Cow;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// Reads the key in an `Idempotency-Key` header. In the IETF draft, the value is a structured field string, with double
 /// quotes. The key is the same with and without quotes. Parameters after the string (`;a=1`) are not part of the key.
@@ -32,57 +37,94 @@ pub(crate) fn idempotency_key(raw: &str) -> Cow<'_, str> {
 /// The header with the tenant.
 pub(crate) const TENANT_HEADER: &str = "x-tenant-id";
 
+/// The longest request id that a caller can choose.
+const REQUEST_ID_BYTES_MAX: usize = 120;
+
+/// 32 hexadecimal digits, without a system call. They are unique, but no secret.
+pub(super) fn new_id() -> String {
+    static STATE: LazyLock<(RandomState, AtomicU64)> = LazyLock::new(Default::default);
+    let (key, count) = (&STATE.0, STATE.1.fetch_add(2, Ordering::Relaxed));
+    let id = uuid::Uuid::from_u64_pair(key.hash_one(count), key.hash_one(count + 1));
+    id.simple().encode_lower(&mut [0; 32]).to_owned()
+}
+
 /// Reads the context. If the caller sent no correlation id or no trace, new ones are generated.
 pub(crate) fn read(headers: &HeaderMap) -> Context {
-    read_or_begin(headers).0
+    RequestContext::read(headers).context
 }
 
-/// Like [`read`], but also returns whether the trace begins here.
-fn read_or_begin(headers: &HeaderMap) -> (Context, bool) {
-    // Several headers with this name form one list.
-    let states = headers.get_all(TRACESTATE).iter().filter_map(|value| value.to_str().ok());
-    let state = states.filter(|state| !state.trim().is_empty()).collect::<Vec<_>>().join(",");
-    let get = |name: &str| match name {
-        TRACESTATE => Some(state.as_str()),
-        _ => headers.get(name).and_then(|value| value.to_str().ok()),
+/// The tenant that a request names.
+pub(super) fn tenant(headers: &HeaderMap) -> Result<Option<TenantId>, Problem> {
+    let mut values = headers.get_all(TENANT_HEADER).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let tenant = match value.to_str() {
+        _ if values.any(|other| other != value) => Err("it has several values".to_owned()),
+        Ok(text) => TenantId::parse(text).map_err(|error| error.to_string()),
+        Err(_) => Err("not ASCII text".to_owned()),
     };
-    let mut context = Context::extract(get, &uuid::Uuid::now_v7().to_string());
-    let begins_here = context.traceparent.is_none();
-    if begins_here {
-        let trace_id = uuid::Uuid::now_v7().simple().to_string();
-        context.traceparent = TraceParent::unsampled(&trace_id).ok();
-    }
-    (context, begins_here)
+    let invalid = |error| {
+        Problem::new(StatusCode::BAD_REQUEST, "invalid_tenant_id", format!("header {TENANT_HEADER}: {error}"))
+    };
+    tenant.map(Some).map_err(invalid)
 }
 
-/// The tenant and the context of a request.
+/// Parses `grpc-timeout`: a number and a unit.
+fn timeout(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let units = [
+        ("n", 1),
+        ("u", 1_000),
+        ("m", 1_000_000),
+        ("S", 1_000_000_000),
+        ("M", 60_000_000_000),
+        ("H", 3_600_000_000_000),
+    ];
+    let (_, ns) = units.into_iter().find(|(name, _)| *name == unit)?;
+    Duration::from_nanos(ns).checked_mul(number.parse().ok()?)
+}
+
 #[derive(Clone, Debug)]
-pub(crate) struct RequestContext {
-    pub(crate) tenant: TenantId,
-    pub(crate) context: Context,
+pub(super) struct RequestContext {
+    /// `x-request-id`. If the caller sent no correlation id, that is made from it.
+    pub(super) id: String,
+    pub(super) context: Context,
     /// The caller sent no trace.
     pub(super) begins_trace: bool,
+    /// How long the caller waits.
+    pub(super) timeout: Option<Duration>,
 }
 
 impl RequestContext {
-    /// Reads the context from the headers.
-    ///
-    /// # Errors
-    /// A problem if the tenant id is invalid.
-    pub(crate) fn read(headers: &HeaderMap) -> Result<Self, Problem> {
-        let tenant = match headers.get(TENANT_HEADER) {
-            None => TenantId::default_tenant(),
-            Some(raw) => raw
-                .to_str()
-                .map_err(|_| "not ASCII text".to_owned())
-                .and_then(|raw| TenantId::parse(raw).map_err(|error| error.to_string()))
-                .map_err(|error| {
-                    let detail = format!("header {TENANT_HEADER}: {error}");
-                    Problem::new(StatusCode::BAD_REQUEST, "invalid_tenant_id", detail)
-                })?,
+    pub(super) fn read(headers: &HeaderMap) -> Self {
+        // One pass: a request has few of these headers, and each lookup would parse and hash a name.
+        let is_context = |name: &str| {
+            ["x-", "trace", "correlation", "grpc-"].iter().any(|prefix| name.starts_with(prefix))
         };
-        let (context, begins_trace) = read_or_begin(headers);
-        Ok(Self { tenant, context, begins_trace })
+        let present = headers.iter().filter(|(name, _)| is_context(name.as_str()));
+        let present: Vec<(&str, &str)> =
+            present.filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?))).collect();
+        let text = |wanted: &str| present.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
+        let is_valid = |id: &&str| {
+            (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        let generated = new_id();
+        let id = text(REQUEST_ID_HEADER).filter(is_valid).unwrap_or(&generated).to_owned();
+        // Several headers with this name form one list.
+        let states = present.iter().filter(|(name, state)| *name == TRACESTATE && !state.trim().is_empty());
+        let (state, correlation_id) =
+            (states.map(|(_, state)| *state).collect::<Vec<_>>().join(","), ["c-", &id].concat());
+        let get = |name: &str| match name {
+            TRACESTATE => Some(state.as_str()),
+            CORRELATION_ID => text(name).or(Some(&correlation_id)),
+            _ => text(name),
+        };
+        let mut context = Context::extract(get, &generated);
+        let begins_trace = context.traceparent.is_none();
+        if begins_trace {
+            context.traceparent =
+                TraceParent::parse(&["00", &generated, &generated[16..], "00"].join("-")).ok();
+        }
+        Self { id, context, begins_trace, timeout: text("grpc-timeout").and_then(timeout) }
     }
 
     /// The trace id, for logs.
@@ -95,6 +137,14 @@ impl RequestContext {
 mod tests {
     use super::*;
     use axum::http::HeaderValue;
+
+    proptest::proptest! {
+        #[test]
+        fn a_timeout_is_a_number_and_a_unit(number in 0..100_000_000_u64, other in "\\PC{0,3}[^numSMH]") {
+            proptest::prop_assert_eq!(timeout(&format!("{number}M")), Some(Duration::from_secs(number * 60)));
+            proptest::prop_assert_eq!(timeout(&other), None);
+        }
+    }
 
     #[test]
     fn several_tracestates_are_joined_and_a_new_trace_is_not_sampled() {

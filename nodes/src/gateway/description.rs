@@ -3,28 +3,19 @@
 //! `dev` can replace the application while the gateway runs. So each request compares the application with the one that the last
 //! description is of.
 
-use super::{Gateway, precondition};
+use super::edge::Permit;
+use super::precondition;
+use crate::application::CurrentApp;
 use crate::openapi::Description;
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_core::manifest::App;
-use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
-
-/// Returns the application that the process uses now.
-pub type CurrentApp = Box<dyn Fn() -> Arc<App> + Send + Sync>;
 
 /// The description of the current application.
 pub(super) struct CurrentDescription {
     app: CurrentApp,
     last: Mutex<Option<(Arc<App>, Arc<Description>)>>,
-}
-
-impl fmt::Debug for CurrentDescription {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CurrentDescription").finish_non_exhaustive()
-    }
 }
 
 impl CurrentDescription {
@@ -46,10 +37,10 @@ impl CurrentDescription {
     }
 }
 
-pub(super) async fn show(State(gateway): State<Gateway>, headers: HeaderMap) -> Response {
-    let description = gateway.description.get();
+pub(super) fn show(permit: &Permit<'_>, headers: &HeaderMap) -> Response {
+    let description = permit.description().get();
     let tag = [(header::ETAG, format!("\"{}\"", description.hash))];
-    if precondition::has_current(&headers, &description.hash) {
+    if precondition::has_current(headers, &description.hash) {
         return (StatusCode::NOT_MODIFIED, tag).into_response();
     }
     let json = [(header::CONTENT_TYPE, "application/json")];

@@ -1,34 +1,43 @@
-//! The parts of a request that commands and signals have in common: the body, the payload and the idempotency key.
+//! The parts of a request that several routes have in common: the path, the body, the payload and the idempotency key.
 
 use super::context;
 use crate::problem::Problem;
-use axum::body::Bytes;
-use axum::extract::rejection::BytesRejection;
+use axum::body::{Body, Bytes};
+use axum::extract::{FromRequestParts, Path};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use cloudlysis_core::program::exact;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::CommandId;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::fmt::Display;
 
-const IDEMPOTENCY_KEY: &str = "idempotency-key";
+pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 pub(super) fn bad_request(code: &str, detail: impl Display) -> Problem {
     Problem::new(StatusCode::BAD_REQUEST, code, detail.to_string())
 }
 
-/// Reads the body of a request.
-pub(super) fn body(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Problem> {
-    body.map_err(|error| {
-        let status = error.status();
-        let code =
-            if status == StatusCode::PAYLOAD_TOO_LARGE { "payload_too_large" } else { "unreadable_body" };
-        Problem::new(
-            status,
-            code,
-            format!("{}; a payload may have {PAYLOAD_BYTES_MAX} bytes", error.body_text()),
-        )
-    })
+/// Maximum size of the body of a command or a signal: the largest payload and the other fields.
+pub(super) const BODY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + (16 << 10);
+
+pub(super) async fn path<T: DeserializeOwned + Send>(request: &mut Parts) -> Result<T, Problem> {
+    let path = Path::from_request_parts(request, &()).await;
+    path.map(|Path(path)| path).map_err(|error| bad_request("invalid_path", error.body_text()))
+}
+
+/// `payload_bytes_max` is for the message.
+pub(super) async fn body(body: Body, bytes_max: usize, payload_bytes_max: usize) -> Result<Bytes, Problem> {
+    match Limited::new(body, bytes_max).collect().await {
+        Ok(body) => Ok(body.to_bytes()),
+        Err(error) if error.is::<LengthLimitError>() => {
+            let detail = format!("the body is too large; a payload may have {payload_bytes_max} bytes");
+            Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", detail))
+        }
+        Err(error) => Err(bad_request("unreadable_body", format!("the body cannot be read: {error}"))),
+    }
 }
 
 /// Checks the payload and returns it as the client wrote it; empty if there is none.

@@ -1,121 +1,56 @@
-//! The gateway: the HTTP API for clients, which calls the other nodes over gRPC.
+//! The gateway: the one address for clients, runners and operators. It calls the other nodes over gRPC.
 //!
-//! | request | is forwarded to |
+//! ```text
+//! request ─► CORS ─► who? ─► which tenant, may they? ─► limits ─► audit ─► node
+//!            routes, grpc    └────────── edge: Incoming ─► Permit ──────┘
+//! ```
+//!
+//! | module | content |
 //! |---|---|
-//! | `POST /v1/commands/{type}/{id}` | `CommandService.Submit` of the aggregate node |
-//! | `GET /v1/query/{view}/{id}` | `QueryService.Get` of the projection node that has the tenant |
-//! | `GET /v1/query/{view}?limit=&after=` | `QueryService.List` of the same node |
-//! | `POST /v1/signal/{saga}/{id}/{name}` | `SignalService.Send` of the runner that has the tenant |
-//! | `GET /v1/openapi.json` | nothing: the gateway describes its application |
-//! | `CommandService` over gRPC, used by runners | `CommandService` of the aggregate node |
+//! | [`routes`], `grpc` | all HTTP routes and gRPC methods |
+//! | `edge` | the checks of every request. A handler reaches the nodes only with the `Permit` for an action |
+//! | `commands`, `signals`, `queries`, `admin`, `description` | the handlers |
+//! | `partitions` | finds the node that has a tenant |
+//! | `limits`, `audit`, `readiness` | rates and requests in flight; the audit log; probes of the nodes |
 //!
-//! Every call to a node has a deadline. If the node does not answer, a query is repeated once. Commands and signals are
-//! not repeated, but the caller can retry them with the same id. Errors are RFC 9457 problem details.
+//! Nothing of a request is forwarded by default: calls to nodes are built from parsed fields.
 
+mod admin;
+mod audit;
 mod commands;
 pub(crate) mod context;
 mod description;
+mod edge;
+mod grpc;
 mod input;
+mod limits;
 mod partitions;
 mod precondition;
 mod queries;
-mod relay;
+mod readiness;
 mod response;
+pub mod routes;
 mod signals;
 
-use crate::proto::command::command_service_client::CommandServiceClient;
-use crate::proto::command::command_service_server::{self, CommandServiceServer};
-use crate::proto::query::query_service_client::QueryServiceClient;
-use crate::proto::signal::signal_service_client::SignalServiceClient;
-use crate::telemetry;
-use crate::upstream::ANSWER_BYTES_MAX;
-use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request};
-use axum::middleware::{Next, from_fn};
-use axum::response::Response;
-use axum::routing::{get, post};
-use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
-pub use description::CurrentApp;
-use description::CurrentDescription;
-use partitions::PartitionNodes;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tonic::service::Routes;
-use tonic::transport::Channel;
+pub(crate) use audit::AuditStream;
+pub(crate) use edge::Gateway;
+pub use grpc::GRPC_SERVICES;
 
-/// Maximum size of a request body: the largest payload and the other fields.
-const BODY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + (16 << 10);
-
-/// The gRPC services of a gateway.
-pub const GRPC_SERVICES: &[&str] = &[command_service_server::SERVICE_NAME];
+use crate::upstream::Upstream;
 
 /// The nodes that a gateway calls.
 #[derive(Clone, Debug)]
-pub struct Upstreams {
-    /// The aggregate node, for commands.
-    pub aggregate: Channel,
-    /// The projection nodes, for queries. Each has the views of its partition's tenants.
-    pub projections: Vec<Channel>,
-    /// The runners, for signals. Each has the saga instances of its partition's tenants.
-    pub runners: Vec<Channel>,
-    pub deadlines: Deadlines,
+pub(crate) struct Upstreams {
+    pub(crate) aggregate: Upstream,
+    /// Each has the views of its partition's tenants.
+    pub(crate) projections: Vec<Upstream>,
+    /// Each has the saga instances of its partition's tenants.
+    pub(crate) runners: Vec<Upstream>,
 }
 
-/// The deadlines of calls to other nodes.
-#[derive(Clone, Copy, Debug)]
-pub struct Deadlines {
-    pub command: Duration,
-    pub query: Duration,
-}
-
-#[derive(Clone, Debug)]
-struct Gateway {
-    commands: CommandServiceClient<Channel>,
-    queries: PartitionNodes<QueryServiceClient<Channel>>,
-    signals: PartitionNodes<SignalServiceClient<Channel>>,
-    deadlines: Deadlines,
-    description: Arc<CurrentDescription>,
-}
-
-/// The HTTP routes of a gateway. `app` returns the application that they describe.
-pub fn router(upstreams: Upstreams, app: CurrentApp) -> Router {
-    let query_client = |node| QueryServiceClient::new(node).max_decoding_message_size(ANSWER_BYTES_MAX);
-    let gateway = Gateway {
-        commands: CommandServiceClient::new(upstreams.aggregate.clone()),
-        queries: PartitionNodes::new(upstreams.projections.into_iter().map(query_client)),
-        signals: PartitionNodes::new(upstreams.runners.into_iter().map(SignalServiceClient::new)),
-        deadlines: upstreams.deadlines,
-        description: Arc::new(CurrentDescription::new(app)),
-    };
-    telemetry::begin_gateway();
-    Router::new()
-        .route("/v1/commands/{kind}/{id}", post(commands::submit))
-        .route("/v1/signal/{saga}/{id}/{name}", post(signals::send))
-        .route("/v1/openapi.json", get(description::show))
-        .route("/v1/query/{view}", get(queries::list))
-        .route("/v1/query/{view}/{id}", get(queries::one))
-        .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(from_fn(count_request))
-        .with_state(gateway)
-}
-
-/// The gRPC services of a gateway.
-#[must_use]
-pub fn services(upstreams: &Upstreams) -> Routes {
-    let upstream = CommandServiceClient::new(upstreams.aggregate.clone());
-    let relay = relay::Relay::new(upstream, upstreams.deadlines.command);
-    Routes::new(CommandServiceServer::new(relay))
-}
-
-async fn count_request(request: Request, next: Next) -> Response {
-    let route = match request.uri().path().split('/').nth(2) {
-        Some("commands") => "commands",
-        Some("query") => "query",
-        Some("signal") => "signal",
-        Some(_) | None => "other",
-    };
-    let started = Instant::now();
-    let response = next.run(request).await;
-    telemetry::gateway_request(route, response.status().as_u16(), started.elapsed());
-    response
+impl Upstreams {
+    /// All nodes are in this process.
+    pub(crate) fn local(nodes: Upstream) -> Self {
+        Self { projections: vec![nodes.clone()], runners: vec![nodes.clone()], aggregate: nodes }
+    }
 }

@@ -13,24 +13,25 @@
 use crate::admin::fault::CODE_METADATA;
 use crate::problem::Problem;
 use crate::projection::is_incomplete;
-use crate::upstream::was_not_sent;
+use crate::upstream::{Upstream, was_not_sent};
 use axum::http::StatusCode;
 use cloudlysis_core::wire::id::TenantId;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, stream};
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use tonic::{Code, Status};
 
 /// Maximum number of tenants whose node is remembered.
 const KNOWN_MAX: usize = 10_000;
 
-/// The nodes of all partitions. `C` is the client of one node.
-#[derive(Clone, Debug)]
-pub(super) struct PartitionNodes<C> {
-    nodes: Arc<[C]>,
-    known: Arc<Mutex<HashMap<TenantId, usize>>>,
+/// Nodes that one request asks at the same time.
+pub(super) const FAN_OUT_MAX: usize = 32;
+
+/// The nodes of one kind, of all partitions.
+#[derive(Debug)]
+pub(super) struct PartitionNodes {
+    pub(super) nodes: Vec<Upstream>,
+    known: Mutex<HashMap<TenantId, usize>>,
 }
 
 /// Why a request has no result.
@@ -58,32 +59,35 @@ impl PartitionError {
     }
 }
 
-impl<C: Clone> PartitionNodes<C> {
-    pub(super) fn new(nodes: impl IntoIterator<Item = C>) -> Self {
-        Self { nodes: nodes.into_iter().collect(), known: Arc::default() }
+impl PartitionNodes {
+    pub(super) fn new(nodes: Vec<Upstream>) -> Self {
+        Self { nodes, known: Mutex::default() }
     }
 
-    /// Sends a request to the node that has the tenant. `call` gets the client of a node and the remaining time.
-    pub(super) async fn send<A, F>(
-        &self,
+    /// Sends a request to the node that has the tenant.
+    pub(super) async fn send<'n, A, F>(
+        &'n self,
         tenant: &TenantId,
-        deadline: Duration,
-        call: impl Fn(C, Duration) -> F,
+        call: impl Fn(&'n Upstream) -> F,
     ) -> Result<A, PartitionError>
     where
         F: Future<Output = Result<A, Status>>,
     {
-        let deadline_at = Instant::now() + deadline;
+        if let [node] = &self.nodes[..] {
+            return call(node).await.map_err(|status| match is_elsewhere(&status) {
+                true => PartitionError::NotPlaced(tenant.clone()),
+                false => PartitionError::Failed(status),
+            });
+        }
         let send_to = |index: usize| {
-            let remaining = deadline_at.saturating_duration_since(Instant::now());
-            let answer = call(self.nodes[index].clone(), remaining);
+            let answer = call(&self.nodes[index]);
             async move { (index, answer.await) }
         };
         let known = self.locked().get(tenant).copied();
         let others = (0..self.nodes.len()).filter(|index| Some(*index) != known);
-        let mut no_answer = None;
+        let (mut no_answer, mut not_served) = (None, None);
         for round in [known.into_iter().collect::<Vec<usize>>(), others.collect()] {
-            let mut requests: FuturesUnordered<_> = round.into_iter().map(send_to).collect();
+            let mut requests = stream::iter(round).map(send_to).buffer_unordered(FAN_OUT_MAX);
             while let Some((index, answer)) = requests.next().await {
                 match answer {
                     Ok(answer) => {
@@ -93,6 +97,8 @@ impl<C: Clone> PartitionNodes<C> {
                         return Ok(answer);
                     }
                     Err(status) if is_elsewhere(&status) => {}
+                    // A runner that only executes effects has no signals.
+                    Err(status) if status.code() == Code::Unimplemented => not_served = Some(status),
                     // The tenant may be on this node. But another node may have it and answer.
                     Err(status) if is_no_answer(&status) => {
                         // If one node may have processed the request, the outcome is unknown.
@@ -103,13 +109,12 @@ impl<C: Clone> PartitionNodes<C> {
                     Err(status) => return Err(PartitionError::Failed(status)),
                 }
             }
-            if deadline_at <= Instant::now() {
-                break;
-            }
         }
         // The next request is sent to all nodes.
         self.locked().remove(tenant);
-        Err(no_answer.map_or_else(|| PartitionError::NotPlaced(tenant.clone()), PartitionError::Failed))
+        Err(no_answer
+            .or(not_served)
+            .map_or_else(|| PartitionError::NotPlaced(tenant.clone()), PartitionError::Failed))
     }
 
     fn locked(&self) -> MutexGuard<'_, HashMap<TenantId, usize>> {

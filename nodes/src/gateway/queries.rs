@@ -1,24 +1,25 @@
 //! The HTTP API for queries: `GET /v1/query/{view}/{id}` and `GET /v1/query/{view}?limit=&after=`.
+//!
+//! The row rules of the caller are sent with the request for a page, so that the node can fill it. A single row is checked
+//! here. A row that is not visible gets the same answer as a missing one.
 
-use super::Gateway;
 use super::commands::entity_tag;
-use super::context::{RequestContext, TENANT_HEADER};
+use super::context::{self, TENANT_HEADER};
+use super::edge::{Ids, Incoming};
+use super::input::{self, bad_request};
 use crate::problem::Problem;
 use crate::projection::is_incomplete;
-use crate::proto::query::query_service_client::QueryServiceClient;
-use crate::proto::query::{GetRequest, ListRequest, Row};
-use axum::Json;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
+use crate::proto::query::{GetRequest, GetResponse, ListRequest, ListResponse, Row, RowRules};
+use crate::upstream::Retry;
+use axum::extract::Query;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::Response;
+use cloudlysis_core::access::Action;
 use cloudlysis_core::erasure::TENANT_ERASED;
 use cloudlysis_core::wire::id::TenantId;
-use serde::Deserialize;
-use serde_json::{Value, json};
-use std::time::Duration;
-use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use serde::{Deserialize, Serialize};
+use tonic::{Code, Status};
 
 /// The query parameters of a page of rows.
 #[derive(Deserialize)]
@@ -30,10 +31,26 @@ pub(super) struct PageOf {
     after: Option<String>,
 }
 
-fn row(row: &Row) -> Value {
-    // The node has serialized this JSON, so it is valid.
-    let value: Value = serde_json::from_slice(&row.value).unwrap_or(Value::Null);
-    json!({ "id": row.id, "seq": row.seq, "row": value })
+/// Appends text, and then a value as JSON.
+fn append(json: &mut Vec<u8>, text: &str, value: &impl Serialize) {
+    json.extend_from_slice(text.as_bytes());
+    serde_json::to_writer(json, value).expect("texts and numbers serialise");
+}
+
+fn append_row(json: &mut Vec<u8>, row: &Row) {
+    json.reserve(row.id.len() + row.value.len() + 48);
+    append(json, "{\"id\":", &row.id);
+    json.extend_from_slice(b",\"row\":");
+    // The node has serialised it, so it is valid JSON.
+    json.extend_from_slice(&row.value);
+    append(json, ",\"seq\":", &row.seq);
+    json.push(b'}');
+}
+
+fn respond(json: Vec<u8>) -> Response {
+    let mut response = Response::new(json.into());
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
 }
 
 #[expect(
@@ -56,102 +73,109 @@ fn problem(status: &Status) -> Problem {
                 .retryable(1_000)
         }
         _ => {
-            tracing::warn!(code = ?status.code(), message = status.message(), "the projection node did not answer");
             let detail = "the projection node is not available";
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, "projection_unavailable", detail).retryable(1_000)
         }
     }
 }
 
-/// Sends a query to the node that has the tenant.
-async fn send<Q: Clone, A, F>(
-    gateway: &Gateway,
-    tenant: &TenantId,
-    message: Q,
-    call: impl Fn(QueryServiceClient<Channel>, Request<Q>) -> F,
-) -> Result<A, Problem>
-where
-    F: Future<Output = Result<tonic::Response<A>, Status>>,
-{
-    let (message, call) = (&message, &call);
-    let ask = |node: QueryServiceClient<Channel>, remaining| async move {
-        call_with_retry(message, remaining, |request| call(node.clone(), request)).await
-    };
-    let answer = gateway.queries.send(tenant, gateway.deadlines.query, ask).await;
-    answer.map_err(|error| error.into_problem(problem))
-}
-
-/// Makes a call, and repeats it once if the node does not answer. This is safe because queries change nothing.
-async fn call_with_retry<Q: Clone, A, F>(
-    message: &Q,
-    deadline: Duration,
-    mut call: impl FnMut(Request<Q>) -> F,
-) -> Result<A, Status>
-where
-    F: Future<Output = Result<tonic::Response<A>, Status>>,
-{
-    let mut attempt = || {
-        let mut request = Request::new(message.clone());
-        request.set_timeout(deadline);
-        call(request)
-    };
-    let result = match attempt().await {
-        Err(status) if status.code() == Code::Unavailable && !is_incomplete(&status) => attempt().await,
-        result => result,
-    };
-    result.map(tonic::Response::into_inner)
-}
-
-pub(super) async fn one(
-    State(gateway): State<Gateway>,
-    path: Result<Path<(String, String)>, PathRejection>,
-    headers: HeaderMap,
-) -> Result<Response, Problem> {
-    let Path((view, id)) =
-        path.map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "invalid_path", error.body_text()))?;
-    let request = RequestContext::read(&headers)?;
-    let message = GetRequest { tenant_id: request.tenant.to_string(), view: view.clone(), id: id.clone() };
-    let call = |mut node: QueryServiceClient<Channel>, request| async move { node.get(request).await };
-    let answer = send(&gateway, &request.tenant, message, call).await?;
-    match answer.row {
-        Some(found) => {
-            let mut response = Json(row(&found)).into_response();
-            response.headers_mut().extend(answer.version.and_then(entity_tag));
-            Ok(response)
-        }
-        None => {
-            let tenant = match request.tenant.as_str() {
-                "" => format!("the default tenant (the request has no header {TENANT_HEADER})"),
-                tenant => format!("tenant `{tenant}`"),
-            };
-            let detail = format!("view `{view}` has no row `{id}` for {tenant}");
-            Err(Problem::new(StatusCode::NOT_FOUND, "row_not_found", detail))
-        }
+/// Reads a row if it is permitted. Sets the tenant of the message to that of the permit.
+pub(super) async fn get(
+    incoming: &Incoming,
+    tenant: Option<TenantId>,
+    message: &mut GetRequest,
+) -> Result<GetResponse, Problem> {
+    let permit = incoming.permit(
+        tenant,
+        Action::Query { view: &message.view },
+        Ids { id: Some(&message.id), command_id: None },
+    )?;
+    message.tenant_id = permit.one_tenant().to_string();
+    let message = &*message;
+    let answer =
+        permit.nodes().projections.send(permit.one_tenant(), |node| node.get_row(message, permit.call)).await;
+    let mut answer = answer.map_err(|error| error.into_problem(problem))?;
+    if let (Some(rules), Some(row)) = (permit.row_rules(), &mut answer.row) {
+        let visible =
+            serde_json::from_slice(&row.value).ok().and_then(|value| rules.apply(&row.id, value, &mut 0));
+        let Some(value) = visible else { return Ok(GetResponse::default()) };
+        row.value.clear();
+        append(&mut row.value, "", &value);
     }
+    Ok(answer)
 }
 
-pub(super) async fn list(
-    State(gateway): State<Gateway>,
-    path: Result<Path<String>, PathRejection>,
-    page: Result<Query<PageOf>, QueryRejection>,
-    headers: HeaderMap,
-) -> Result<Response, Problem> {
-    let invalid = |detail| Problem::new(StatusCode::BAD_REQUEST, "invalid_query", detail);
-    let Path(view) = path.map_err(|error| invalid(error.body_text()))?;
-    let Query(PageOf { limit, after }) = page.map_err(|error| invalid(error.body_text()))?;
+/// Reads a page if it is permitted.
+pub(super) async fn page(
+    incoming: &Incoming,
+    tenant: Option<TenantId>,
+    mut message: ListRequest,
+) -> Result<ListResponse, Problem> {
+    let permit = incoming.permit(tenant, Action::Query { view: &message.view }, Ids::default())?;
+    message.tenant_id = permit.one_tenant().to_string();
+    message.row_rules = permit.row_rules().map(|rules| RowRules {
+        rules: rules.rules.iter().map(|rule| rule.source().to_owned()).collect(),
+        caller: rules.caller.to_string(),
+        claims: rules.claims.to_string(),
+    });
+    let path = "/projection.gateway.v1.QueryService/List";
+    let answer = permit
+        .nodes()
+        .projections
+        .send(permit.one_tenant(), |node| node.call(path, &message, Retry::Idempotent, permit.call))
+        .await;
+    let answer: ListResponse = answer.map_err(|error| error.into_problem(problem))?;
+    if message.row_rules.is_some() && !answer.row_rules_applied {
+        let detail = "the projection node is of an earlier release, and cannot apply row rules";
+        return Err(
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "projection_unavailable", detail).retryable(1_000)
+        );
+    }
+    Ok(answer)
+}
+
+pub(super) async fn one(incoming: &Incoming, mut request: Parts) -> Result<Response, Problem> {
+    let (view, id) = input::path(&mut request).await?;
+    let mut message = GetRequest { tenant_id: String::new(), view, id };
+    let GetResponse { row, version } =
+        get(incoming, context::tenant(&request.headers)?, &mut message).await?;
+    let Some(row) = row else {
+        let tenant = match message.tenant_id.as_str() {
+            "" => format!("the default tenant (the request has no header {TENANT_HEADER})"),
+            tenant => format!("tenant `{tenant}`"),
+        };
+        let detail = format!("view `{}` has no row `{}` for {tenant}", message.view, message.id);
+        return Err(Problem::new(StatusCode::NOT_FOUND, "row_not_found", detail));
+    };
+    let mut json = Vec::new();
+    append_row(&mut json, &row);
+    let mut response = respond(json);
+    response.headers_mut().extend(version.and_then(entity_tag));
+    Ok(response)
+}
+
+pub(super) async fn list(incoming: &Incoming, mut request: Parts) -> Result<Response, Problem> {
+    let invalid = |detail: &str| bad_request("invalid_query", detail);
+    let view = input::path(&mut request).await.map_err(|problem| invalid(problem.detail()))?;
+    let Query(PageOf { limit, after }) =
+        Query::try_from_uri(&request.uri).map_err(|error| invalid(&error.body_text()))?;
     if limit == Some(0) {
-        return Err(invalid("`limit` is 0; use at least 1".to_owned()));
+        return Err(invalid("`limit` is 0; use at least 1"));
     }
-    let request = RequestContext::read(&headers)?;
     let message = ListRequest {
-        tenant_id: request.tenant.to_string(),
         view,
         after: after.unwrap_or_default(),
         limit: limit.unwrap_or_default(),
+        ..ListRequest::default()
     };
-    let call = |mut node: QueryServiceClient<Channel>, request| async move { node.list(request).await };
-    let answer = send(&gateway, &request.tenant, message, call).await?;
-    let rows: Vec<Value> = answer.rows.iter().map(row).collect();
-    let next = (!answer.next.is_empty()).then_some(answer.next);
-    Ok(Json(json!({ "rows": rows, "next": next })).into_response())
+    let ListResponse { rows, next, .. } = page(incoming, context::tenant(&request.headers)?, message).await?;
+    let mut json = Vec::new();
+    append(&mut json, "{\"next\":", &(!next.is_empty()).then_some(next));
+    json.extend_from_slice(b",\"rows\":[");
+    for (at, row) in rows.iter().enumerate() {
+        json.extend((at > 0).then_some(b','));
+        append_row(&mut json, row);
+    }
+    json.extend_from_slice(b"]}");
+    Ok(respond(json))
 }

@@ -1,31 +1,11 @@
-//! What the routes for commands and signals have in common: the span of a request, and the response to an accepted one.
+//! The response to an accepted command or signal.
 
-use super::context::RequestContext;
-use crate::problem::Problem;
-use crate::telemetry::traces;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::Value;
-use tracing::Instrument;
 
 const CORRELATION_HEADER: HeaderName = HeaderName::from_static("x-correlation-id");
 const REPLAYED_HEADER: HeaderName = HeaderName::from_static("idempotency-replayed");
-
-/// Handles a request inside its span. A request without a valid tenant gets no span.
-pub(super) async fn traced<F: Future<Output = Result<Response, Problem>>>(
-    route: &'static str,
-    headers: &HeaderMap,
-    handle: impl FnOnce(RequestContext) -> F,
-) -> Response {
-    let mut request = match RequestContext::read(headers) {
-        Ok(request) => request,
-        Err(problem) => return problem.into_response(),
-    };
-    let span = traces::request(route, &request.tenant, &mut request.context, request.begins_trace);
-    let response = handle(request).instrument(span.clone()).await.unwrap_or_else(IntoResponse::into_response);
-    traces::record_response(&span, response.status().as_u16());
-    response
-}
 
 /// Status 202, or 200 for a duplicate.
 pub(super) fn accepted(body: Value, is_duplicate: bool, correlation_id: &str) -> Response {

@@ -8,30 +8,24 @@
 //! Headers, limits and errors are those of [commands](super::commands), with one exception: a saga instance has no version,
 //! so a request with `If-Match` or `If-None-Match` is refused.
 
-use super::context::RequestContext;
+use super::edge::{Ids, Incoming};
 use super::input::{self, bad_request};
 use super::partitions::problem_code;
-use super::response::{self, traced};
-use super::{Gateway, precondition};
+use super::{context, precondition, response};
 use crate::body;
 use crate::problem::Problem;
-use crate::proto::signal::signal_service_client::SignalServiceClient;
 use crate::proto::signal::{SendRequest, SendResponse};
 use crate::telemetry::traces;
-use crate::upstream::{self, was_not_sent};
-use axum::body::Bytes;
-use axum::extract::rejection::{BytesRejection, PathRejection};
-use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
+use crate::upstream::{Retry, was_not_sent};
+use axum::extract::Request;
+use axum::http::StatusCode;
 use axum::response::Response;
-use cloudlysis_core::wire::context::Context;
-use cloudlysis_core::wire::id::{EntityId, Name};
+use cloudlysis_core::access::{Action, Message};
+use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
+use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use std::time::Duration;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tracing::Span;
 
@@ -44,27 +38,12 @@ struct Body {
     signal_id: Option<String>,
 }
 
-/// The saga, the id of the instance and the name of the signal.
-type SignalPath = (String, String, String);
-
-pub(super) async fn send(
-    State(gateway): State<Gateway>,
-    path: Result<Path<SignalPath>, PathRejection>,
-    headers: HeaderMap,
-    body: Result<Bytes, BytesRejection>,
-) -> Response {
-    traced(traces::SIGNALS, &headers, |request| signal(gateway, path, request, &headers, body)).await
-}
-
-async fn signal(
-    gateway: Gateway,
-    path: Result<Path<SignalPath>, PathRejection>,
-    request: RequestContext,
-    headers: &HeaderMap,
-    body: Result<Bytes, BytesRejection>,
-) -> Result<Response, Problem> {
-    let Path((saga, id, name)) = path.map_err(|error| bad_request("invalid_path", error.body_text()))?;
-    let body = input::body(body)?;
+pub(super) async fn send(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
+    let (mut request, body) = request.into_parts();
+    let body = input::body(body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
+    let tenant = context::tenant(&request.headers)?;
+    let (saga, id, name): (String, String, String) = input::path(&mut request).await?;
+    let headers = &request.headers;
     let Body { payload, signal_id } = match body.is_empty() {
         true => Body::default(),
         false => body::object(&body, "").map_err(|error| bad_request("invalid_body", error))?,
@@ -78,53 +57,42 @@ async fn signal(
         return Err(bad_request("invalid_precondition", detail));
     }
     let payload = input::payload(payload.as_deref())?;
-    let ids = [("saga", saga.as_str()), ("id", id.as_str()), ("signal_id", signal_id.as_str())];
-    traces::record_ids(&Span::current(), ids);
-    tracing::info!(
-        tenant_id = %request.tenant,
-        correlation_id = request.context.correlation_id,
-        trace_id = request.trace_id(),
-        saga = %saga,
-        id = %id,
-        signal = %name,
-        signal_id = %signal_id,
-        "signal"
-    );
     let message = SendRequest {
-        tenant_id: request.tenant.to_string(),
+        tenant_id: String::new(),
         saga: saga.to_string(),
         correlation: id.to_string(),
         signal: name.to_string(),
         payload,
         signal_id: signal_id.to_string(),
     };
-    let context = metadata(&request.context);
-    let (message, context) = (&message, &context);
-    let send_to = |node: SignalServiceClient<Channel>, remaining: Duration| async move {
-        let call = |mut request: tonic::Request<SendRequest>| {
-            let mut node = node.clone();
-            for (name, value) in context {
-                request.metadata_mut().insert(*name, value.clone());
-            }
-            async move { node.send(request).await }
-        };
-        upstream::at_most_once(message, remaining, call).await
-    };
-    let correlation_id = &request.context.correlation_id;
-    let answer = gateway.signals.send(&request.tenant, gateway.deadlines.command, send_to).await;
-    let SendResponse { stream_seq, duplicate } =
-        answer.map_err(|error| error.into_problem(problem).of_signal(signal_id.as_str(), correlation_id))?;
+    let SendResponse { stream_seq, duplicate } = forward(incoming, tenant, message).await?;
     let body = json!({ "signal_id": signal_id, "stream_seq": stream_seq, "duplicate": duplicate });
-    Ok(response::accepted(body, duplicate, correlation_id))
+    Ok(response::accepted(body, duplicate, &incoming.request.context.correlation_id))
 }
 
-/// The context of a request, as metadata of a call.
-fn metadata(context: &Context) -> Vec<(&'static str, MetadataValue<Ascii>)> {
-    let mut metadata = Vec::new();
-    context.inject(&mut |name, value| {
-        metadata.extend(MetadataValue::try_from(value).map(|value| (name, value)));
-    });
-    metadata
+/// Forwards a signal if it is permitted, with the tenant of the permit.
+pub(super) async fn forward(
+    incoming: &Incoming,
+    tenant: Option<TenantId>,
+    mut message: SendRequest,
+) -> Result<SendResponse, Problem> {
+    let SendRequest { saga: receiver, correlation: id, signal: name, payload, signal_id, .. } = &message;
+    traces::record_ids(&Span::current(), [("saga", receiver), ("id", id), ("signal_id", signal_id)]);
+    let permit = incoming.permit(
+        tenant,
+        Action::Signal(Message { receiver, name, id, payload }),
+        Ids { id: Some(id), command_id: Some(signal_id) },
+    )?;
+    message.tenant_id = permit.one_tenant().to_string();
+    let path = "/runner.gateway.v1.SignalService/Send";
+    let answer = permit
+        .nodes()
+        .runners
+        .send(permit.one_tenant(), |node| node.call(path, &message, Retry::IfNotSent, permit.call))
+        .await;
+    answer.map_err(|error| {
+        error.into_problem(problem).of_signal(&message.signal_id, &incoming.request.context.correlation_id)
+    })
 }
 
 /// Converts the error of a runner.

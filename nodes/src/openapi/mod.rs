@@ -59,7 +59,7 @@ fn document(app: &App) -> Value {
     commands::add(app, &mut document);
     queries::add(app, &mut document);
     signals::add(app, &mut document);
-    json!({
+    let mut document = json!({
         "openapi": SPECIFICATION,
         "info": { "title": app.name, "version": env!("CARGO_PKG_VERSION") },
         "paths": document.paths,
@@ -68,7 +68,11 @@ fn document(app: &App) -> Value {
             "parameters": responses::parameters(),
             "responses": responses::problems(),
         },
-    })
+    });
+    if !app.roles.is_empty() {
+        responses::add_access(&mut document);
+    }
+    document
 }
 
 #[cfg(test)]

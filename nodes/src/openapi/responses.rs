@@ -195,3 +195,23 @@ pub(super) fn schemas() -> Map<String, Value> {
     ];
     schemas.into_iter().map(|(name, schema)| (name.to_owned(), schema)).collect()
 }
+
+/// Adds credentials, and the errors of access rules, to all operations.
+pub(super) fn add_access(document: &mut Value) {
+    // Optional, because a caller may have a client certificate, and a gateway may have no grants file.
+    document["security"] = json!([{ "Bearer": [] }, {}]);
+    let scheme = json!({ "type": "http", "scheme": "bearer", "description": "A JWT or an API key." });
+    document["components"]["securitySchemes"] = json!({ "Bearer": scheme });
+    for (status, meaning, codes) in [
+        ("401", "The credentials are missing or invalid.", &["unauthenticated", "invalid_token"][..]),
+        ("403", "No role of the caller allows this for the tenant.", &["forbidden"]),
+        ("429", "The tenant has sent too many requests. Nothing was carried out.", &["rate_limited"]),
+    ] {
+        document["components"]["responses"][component(&codes[..1])] = problem(meaning, codes.iter().copied());
+        let paths = document["paths"].as_object_mut().into_iter().flat_map(Map::values_mut);
+        let operations = paths.filter_map(Value::as_object_mut).flat_map(Map::values_mut);
+        for responses in operations.filter_map(|operation| operation.get_mut("responses")) {
+            responses[status] = known_problem(codes[0]);
+        }
+    }
+}

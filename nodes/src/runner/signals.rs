@@ -46,6 +46,7 @@ impl Signals {
 #[tonic::async_trait]
 impl SignalService for Signals {
     async fn send(&self, request: Request<SendRequest>) -> Result<Response<SendResponse>, Status> {
+        crate::admin::forwarded::log_call("Send", request.metadata().as_ref());
         let context = context::read(request.metadata().as_ref());
         let request = request.into_inner();
         let tenant = TenantId::parse(&request.tenant_id).map_err(|error| invalid("tenant_id", error))?;

@@ -13,23 +13,29 @@
 //!   time, the HTTP library would close this connection by default, and the other calls would fail. So the limit of
 //!   cancelled calls is higher here.
 
+use super::{BODY_PAUSE_MAX, id_in_query};
+use crate::problem::{is_grpc, or_problem};
 use crate::shutdown::stopped;
+use crate::tls::{ClientNames, ServerTls};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
+use futures_util::TryFutureExt;
 use hyper::body::Incoming;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use hyper_util::service::TowerToHyperService;
 use rustix::net::sockopt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt as _;
+use tower_http::timeout::TimeoutBody;
 
 /// How long a connection may be idle between requests.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(75);
@@ -44,6 +50,7 @@ const RESETS_MAX: usize = 4 * STREAMS_MAX as usize;
 const PROBE_AFTER: Duration = Duration::from_secs(30);
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 const PROBES: u32 = 3;
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 /// The time limit for sending a refusal.
 const REFUSAL_WITHIN: Duration = Duration::from_secs(1);
 /// How long to wait for the first bytes of a client, to find out whether it uses HTTP/2.
@@ -66,13 +73,52 @@ pub(super) fn prepare(stream: &TcpStream) {
     }
 }
 
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
 /// Serves a connection until the client closes it, or the process stops.
-pub(super) async fn serve(stream: TcpStream, router: Router, mut stop: watch::Receiver<bool>) {
+pub(super) async fn serve(
+    stream: TcpStream,
+    tls: Option<ServerTls>,
+    router: Router,
+    stop: watch::Receiver<bool>,
+) {
+    let Some(tls) = tls else { return serve_requests(Box::new(stream), None, router, stop).await };
+    match tokio::time::timeout(HANDSHAKE_WITHIN, TlsAcceptor::from(tls.get()).accept(stream)).await {
+        Ok(Ok(stream)) => {
+            let names =
+                stream.get_ref().1.peer_certificates().and_then(|chain| ClientNames::of(chain.first()?));
+            serve_requests(Box::new(stream), names, router, stop).await;
+        }
+        Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
+            tracing::warn!(%error, "a TLS handshake failed")
+        }
+        Ok(Err(_)) | Err(_) => tracing::debug!("a client did not finish its TLS handshake"),
+    }
+}
+
+async fn serve_requests(
+    stream: Box<dyn Stream>,
+    names: Option<ClientNames>,
+    router: Router,
+    mut stop: watch::Receiver<bool>,
+) {
     let has_request = Arc::new(AtomicBool::new(false));
     let request_received = Arc::clone(&has_request);
-    let service = router.map_request(move |request: Request<Incoming>| {
+    // These steps are no layers of the router, because each layer allocates several times for each request.
+    let service = service_fn(move |mut request: Request<Incoming>| {
         request_received.store(true, Ordering::Relaxed);
-        request.map(Body::new)
+        id_in_query::into_path(request.uri_mut());
+        if let Some(names) = &names {
+            request.extensions_mut().insert(names.clone());
+        }
+        let is_grpc = is_grpc(request.headers());
+        let request = request.map(|body| Body::new(TimeoutBody::new(BODY_PAUSE_MAX, body)));
+        router
+            .clone()
+            .oneshot(request)
+            .map_ok(move |response| if is_grpc { response } else { or_problem(response) })
     });
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).half_close(true);
@@ -81,10 +127,11 @@ pub(super) async fn serve(stream: TcpStream, router: Router, mut stop: watch::Re
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_TIMEOUT)
+        // Room for the longest token.
+        .max_header_list_size(64 << 10)
         .max_concurrent_streams(STREAMS_MAX)
         .max_pending_accept_reset_streams(RESETS_MAX)
         .max_local_error_reset_streams(RESETS_MAX);
-    let service = TowerToHyperService::new(service);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let mut first_request_timeout = pin!(tokio::time::sleep(IDLE_MAX));
     let (mut waits_for_request, mut is_stopping) = (true, false);

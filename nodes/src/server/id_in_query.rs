@@ -10,7 +10,6 @@
 //!
 //! The id is moved into the path before the request is routed. An id is never empty, so such a path has no other meaning.
 
-use axum::extract::Request;
 use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
 
@@ -20,11 +19,10 @@ const PREFIXES: [&str; 2] = ["/v1/", "/admin/"];
 pub const FIELD: &str = "id";
 
 /// Moves the id from the query into the path.
-pub(super) async fn into_path(mut request: Request) -> Request {
-    if let Some(uri) = with_id_in_path(request.uri()) {
-        *request.uri_mut() = uri;
+pub(super) fn into_path(uri: &mut Uri) {
+    if let Some(changed) = with_id_in_path(uri) {
+        *uri = changed;
     }
-    request
 }
 
 fn with_id_in_path(uri: &Uri) -> Option<Uri> {

@@ -147,18 +147,36 @@ const fn number((min, max): (u64, u64)) -> Kind {
 
 keys! {
     Listen = "listen", EVERY, Kind::Text, "127.0.0.1:0", "The address on which the node listens.";
-    AllowUnauthenticated = "allow_unauthenticated", EVERY, Kind::Switch, "false", "Allows an address that other machines can reach, although commands, queries and signals are not authenticated. Without it, a runner on such an address accepts no signals from gateways.";
-    AdminTokenFile = "admin.token_file", OWNERS, Kind::File, "", "The file with the token that requests to `/admin` must have. Required if other machines can reach the address.";
-    AdminToken = "admin.token", OWNERS, Kind::Secret, "", "The token itself, for environments that pass secrets as variables.";
-    Broker = "broker", OWNERS, Kind::Broker, "nats://127.0.0.1:4222", "The NATS server. JetStream must be enabled. With authentication: `nats://user:password@host` or `nats://token@host`. The environment variable may also be called `NATS_URL`, after the node's prefix.";
-    BrokerCredentials = "broker_credentials", OWNERS, Kind::File, "", "The credentials file (JWT and seed) for the NATS server, as `nsc` creates it.";
-    BrokerCaFile = "broker_ca_file", OWNERS, Kind::File, "", "The CA certificates that the certificate of the NATS server is checked with. Default: those of the system.";
-    BrokerCertFile = "broker_cert_file", OWNERS, Kind::File, "", "The client certificate, if the NATS server requires one.";
-    BrokerKeyFile = "broker_key_file", OWNERS, Kind::File, "", "The private key of the client certificate.";
-    BrokerInboxPrefix = "broker_inbox_prefix", OWNERS, Kind::Text, "_INBOX", "The prefix of inbox subjects, if the NATS server permits only some.";
+    AllowUnauthenticated = "allow_unauthenticated", EVERY, Kind::Switch, "false", "Accepts commands, queries and signals without credentials, also from other machines.";
+    AdminTokenFile = "admin.token_file", EVERY, Kind::File, "", "The file with the admin token. A node requires it for `/admin`, and for all calls if other machines can reach its address. A gateway sends it to the nodes.";
+    AdminToken = "admin.token", EVERY, Kind::Secret, "", "The token itself, for environments that pass secrets as variables.";
+    AccessFile = "access.file", GATEWAY, Kind::File, "", "The grants file. With it, callers need credentials and roles.";
+    AccessMode = "access.mode", GATEWAY, Kind::Choice(&["enforce", "report"]), "enforce", "With `report`, requests of clients that the rules deny are logged and counted, but carried out.";
+    TlsCertFile = "tls.cert_file", EVERY, Kind::File, "", "The certificate chain of the listener. With it, the node serves only TLS.";
+    TlsKeyFile = "tls.key_file", EVERY, Kind::File, "", "The private key of that certificate.";
+    TlsClientCaFile = "tls.client_ca_file", EVERY, Kind::File, "", "The CA certificates that verify client certificates.";
+    TlsClientNames = "tls.client_names", OWNERS, Kind::List, "", "The DNS or URI names in the client certificates that may call this node, such as those of the gateways.";
+    UpstreamCaFile = "upstream.ca_file", CALLERS, Kind::File, "", "The CA certificates that verify other nodes. Required for `https://`.";
+    UpstreamCertFile = "upstream.cert_file", CALLERS, Kind::File, "", "The client certificate for other nodes.";
+    UpstreamKeyFile = "upstream.key_file", CALLERS, Kind::File, "", "The private key of that certificate.";
+    UpstreamConnectionsMax = "upstream.connections_max", CALLERS, number((1, 10_000)), "1024", "The limit of connections to other nodes. Each address needs one.";
+    UpstreamIdleMs = "upstream.idle_ms", CALLERS, number(WAIT_MS), "60000", "A connection to another node is closed if it is not used for this time.";
+    GatewayKeyFile = "gateway_key_file", RUNNER, Kind::File, "", "The file with the runner's API key or token for the gateway.";
+    CorsOrigins = "cors.origins", GATEWAY, Kind::Origins, "", "The websites whose scripts may call the gateway.";
+    CommandsPerSecond = "limits.commands_per_second", GATEWAY, number((0, 10_000_000)), "0", "The commands and signals of one tenant that this gateway accepts in a second. 0 means no limit.";
+    QueriesPerSecond = "limits.queries_per_second", GATEWAY, number((0, 10_000_000)), "0", "The queries of one tenant that this gateway accepts in a second. 0 means no limit.";
+    InFlightMax = "limits.in_flight_max", GATEWAY, number((1, 1_000_000)), "4096", "The limit of commands in flight, and the limit of queries in flight. The last eighth is reserved for tenants with fewer requests than that.";
+    AuditStream = "audit.stream", GATEWAY, Kind::Switch, "false", "Also writes the audit log to the stream ACCESS_AUDIT. Only then does a gateway connect to `broker`.";
+    AuditStreamMib = "audit.stream_mib", GATEWAY, number((1, 1 << 30)), "1024", "The size limit in MiB with which that stream is created. The oldest records are removed.";
+    Broker = "broker", EVERY, Kind::Broker, "nats://127.0.0.1:4222", "The NATS server. JetStream must be enabled. With authentication: `nats://user:password@host` or `nats://token@host`. The environment variable may also be called `NATS_URL`, after the node's prefix.";
+    BrokerCredentials = "broker_credentials", EVERY, Kind::File, "", "The credentials file (JWT and seed) for the NATS server, as `nsc` creates it.";
+    BrokerCaFile = "broker_ca_file", EVERY, Kind::File, "", "The CA certificates that the certificate of the NATS server is checked with. Default: those of the system.";
+    BrokerCertFile = "broker_cert_file", EVERY, Kind::File, "", "The client certificate, if the NATS server requires one.";
+    BrokerKeyFile = "broker_key_file", EVERY, Kind::File, "", "The private key of the client certificate.";
+    BrokerInboxPrefix = "broker_inbox_prefix", EVERY, Kind::Text, "_INBOX", "The prefix of inbox subjects, if the NATS server permits only some.";
     Data = "data", OWNERS, Kind::Text, ".cloudlysis", "The directory in which the node keeps its state.";
     Bootstrap = "bootstrap", OWNERS, Kind::Switch, "false", "Creates missing streams.";
-    Replicas = "replicas", OWNERS, number((1, 5)), "1", "The number of replicas of a stream that `bootstrap` creates.";
+    Replicas = "replicas", EVERY, number((1, 5)), "1", "The number of replicas of a stream that `bootstrap` or `audit.stream` creates.";
     EventsGib = "events_gib", OWNERS, number((1, 1 << 20)), "16", "The size limit in GiB of the stream of events that `bootstrap` creates. The NATS server reserves this space.";
     WorkflowGib = "workflow_gib", OWNERS, number((1, 1 << 20)), "4", "The size limit in GiB of each workflow stream that `bootstrap` creates. The NATS server reserves this space.";
     Partition = "partition", READERS, number((0, PARTITION_MAX as u64)), "0", "The number of the node's partition.";
@@ -167,7 +185,7 @@ keys! {
     Gateway = "gateway", RUNNER, Kind::Node, "http://127.0.0.1:8080", "The address of the gateway, which receives the commands of sagas.";
     Aggregate = "aggregate", GATEWAY, Kind::Node, "http://127.0.0.1:8081", "The address of the aggregate node.";
     Projection = "projection", GATEWAY, Kind::Nodes, "http://127.0.0.1:8082", "The address of the projection node. With several partitions, the addresses of all of them, separated by commas.";
-    Runner = "runner", GATEWAY, Kind::Nodes, "http://127.0.0.1:8083", "The address of the runner, which receives signals. With several partitions, the addresses of all of them, separated by commas.";
+    Runner = "runner", GATEWAY, Kind::Nodes, "http://127.0.0.1:8083", "The address of the runner, which receives signals and operator verbs. With several partitions, the addresses of all of them, separated by commas.";
     Mode = "mode", RUNNER, Kind::Choice(MODES), "combined", "What the runner does: sagas and effects, or one of the two. In the second case another runner does the rest.";
     Dispatch = "dispatch", RUNNER, Kind::Choice(DISPATCHES), "commit", "How the effects of a saga are dispatched: `commit`, inside the runner's commit, which needs `mode = combined`; or `broker`, as messages.";
     // Docker Swarm and Docker Compose store secrets there.
@@ -252,6 +270,9 @@ impl Key {
                 | Self::AllowUnauthenticated
                 | Self::AdminTokenFile
                 | Self::AdminToken
+                | Self::AccessFile
+                | Self::AccessMode
+                | Self::GatewayKeyFile
                 | Self::Broker
                 | Self::BrokerCredentials
                 | Self::BrokerCaFile

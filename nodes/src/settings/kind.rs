@@ -5,7 +5,6 @@ use cloudlysis_io_nats::servers;
 use reqwest::Url;
 use serde_json::Value;
 use std::fmt;
-use tonic::transport::Endpoint;
 
 /// Maximum length of a text in bytes.
 const TEXT_BYTES_MAX: usize = 4_096;
@@ -25,6 +24,10 @@ pub enum Kind {
     Nodes,
     /// The path of a file, or empty.
     File,
+    /// Texts separated by commas, or empty.
+    List,
+    /// The same, with origins of websites.
+    Origins,
     /// A text that is never printed, or empty.
     Secret,
     /// One of these words.
@@ -41,10 +44,12 @@ impl fmt::Display for Kind {
             Self::Broker => f.write_str(
                 "nats://host:port, several separated by commas, all with the same user and password, or token",
             ),
-            Self::Node => f.write_str("http://host:port"),
-            Self::Nodes => f.write_str("http://host:port, several separated by commas"),
+            Self::Node => f.write_str("http://host:port or https://host:port"),
+            Self::Nodes => f.write_str("http://host:port or https://host:port, several separated by commas"),
             Self::File => write!(f, "the path of a file, or nothing"),
-            Self::Secret => f.write_str("a secret text, or nothing"),
+            Self::List => f.write_str("names separated by commas, or nothing"),
+Self::Origins => f.write_str("origins such as https://shop.example, without a path, separated by commas; or nothing"),
+Self::Secret => f.write_str("a secret text, or nothing"),
             Self::Choice(words) => {
                 let words: Vec<String> = words.iter().map(|word| format!("`{word}`")).collect();
                 f.write_str(&words.join(" or "))
@@ -67,6 +72,8 @@ impl Kind {
             | Self::Node
             | Self::Nodes
             | Self::File
+            | Self::List
+            | Self::Origins
             | Self::Secret
             | Self::Choice(_) => Value::from(text),
         })
@@ -80,7 +87,8 @@ impl Kind {
             Self::Broker => bounded(value).is_some_and(|text| servers::is_usable(&text.into())),
             Self::Node => bounded(value).is_some_and(is_node),
             Self::Nodes => bounded(value).is_some_and(|text| text.split(',').all(is_node)),
-            Self::File | Self::Secret => bounded(value).is_some(),
+            Self::Origins => bounded(value).is_some_and(|text| items(text).all(is_origin)),
+            Self::File | Self::List | Self::Secret => bounded(value).is_some(),
             Self::Choice(words) => value.as_str().is_some_and(|text| words.contains(&text)),
             Self::Number { min, max } => value.as_u64().is_some_and(|number| (min..=max).contains(&number)),
         }
@@ -98,7 +106,13 @@ impl Kind {
             },
             Self::Secret if value.as_str() == Some("") => value.clone(),
             Self::Secret => Value::from(Address::HIDDEN),
-            Self::Switch | Self::Text | Self::File | Self::Choice(_) | Self::Number { .. } => value.clone(),
+            Self::Switch
+            | Self::Text
+            | Self::File
+            | Self::List
+            | Self::Origins
+            | Self::Choice(_)
+            | Self::Number { .. } => value.clone(),
         }
     }
 
@@ -109,18 +123,35 @@ impl Kind {
         match self {
             Self::Broker | Self::Node | Self::Nodes => text.contains(&format!("{}@", Address::HIDDEN)),
             Self::Secret => text == Address::HIDDEN,
-            Self::Switch | Self::Text | Self::File | Self::Choice(_) | Self::Number { .. } => false,
+            Self::Switch
+            | Self::Text
+            | Self::File
+            | Self::List
+            | Self::Origins
+            | Self::Choice(_)
+            | Self::Number { .. } => false,
         }
     }
+}
+
+pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Whether it is written exactly as browsers send it.
+fn is_origin(text: &str) -> bool {
+    let is_exact = |url: Url| url.has_host() && format!("{}://{}", url.scheme(), url.authority()) == text;
+    !text.contains(['*', '@']) && Url::parse(text).is_ok_and(is_exact)
 }
 
 fn bounded(value: &Value) -> Option<&str> {
     value.as_str().filter(|text| text.len() <= TEXT_BYTES_MAX)
 }
 
-/// Whether a URL can be the address of a node. Nodes communicate without TLS, so only `http` is allowed.
+/// Whether a URL can be the address of a node.
 fn is_node(url: &str) -> bool {
     let parsed = Url::parse(url);
-    let is_valid = parsed.is_ok_and(|url| url.scheme() == "http" && url.has_host() && url.path() == "/");
-    is_valid && !url.contains(',') && Endpoint::from_shared(url.to_owned()).is_ok()
+    let is_valid = parsed
+        .is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host() && url.path() == "/");
+    is_valid && !url.contains(',') && url.parse::<axum::http::Uri>().is_ok()
 }

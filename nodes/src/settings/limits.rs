@@ -1,7 +1,6 @@
-//! Converts settings to the limits and options of the machines and of the gateway.
+//! Converts settings to the limits and options of the machines.
 
 use super::{Key, NodeKind, PlacementFrom, Settings, key};
-use crate::gateway::Deadlines;
 use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::stream::StreamCapacity;
@@ -16,7 +15,7 @@ const SAGAS: &str = "runner-saga";
 const EFFECTS: &str = "runner-effect";
 
 impl Settings {
-    fn count(&self, key: Key) -> usize {
+    pub(crate) fn count(&self, key: Key) -> usize {
         usize::try_from(self.number(key)).unwrap_or(usize::MAX)
     }
 
@@ -84,12 +83,6 @@ impl Settings {
             0 => name.to_owned(),
             partition => format!("{name}-p{partition}"),
         }
-    }
-
-    /// The deadlines of a gateway's calls to other nodes.
-    #[must_use]
-    pub fn deadlines(&self) -> Deadlines {
-        Deadlines { command: self.time(Key::CommandDeadlineMs), query: self.time(Key::QueryDeadlineMs) }
     }
 
     /// The size and the replicas of new streams.

@@ -154,7 +154,7 @@ impl Settings {
         faults.extend(self.invalid_dispatch());
         faults.extend(self.duplicate_token());
         faults.extend(self.duplicate_credentials());
-        faults.extend(self.incomplete_certificate());
+        faults.extend(self.incomplete());
         faults.extend(self.invalid_placement());
         faults
     }
@@ -183,18 +183,41 @@ impl Settings {
         })
     }
 
-    /// A certificate needs its key, and the other way round.
-    fn incomplete_certificate(&self) -> Option<Fault> {
-        self.values.get(&Key::BrokerCertFile)?;
-        let is_empty = |key| self.text(key).is_empty();
-        let (present, missing) = match (is_empty(Key::BrokerCertFile), is_empty(Key::BrokerKeyFile)) {
-            (true, true) | (false, false) => return None,
-            (false, true) => (Key::BrokerCertFile, Key::BrokerKeyFile),
-            (true, false) => (Key::BrokerKeyFile, Key::BrokerCertFile),
-        };
-        let (value, origin) = self.values[&present].clone();
-        let rule = format!("empty unless `{}` is set too", missing.name());
-        Some(Fault::Conflict { name: present.name(), value, origin, rule })
+    /// Settings that have no effect without another one.
+    fn incomplete(&self) -> impl Iterator<Item = Fault> {
+        let together = [
+            (Key::BrokerCertFile, Key::BrokerKeyFile),
+            (Key::TlsCertFile, Key::TlsKeyFile),
+            (Key::UpstreamCertFile, Key::UpstreamKeyFile),
+            (Key::TlsClientCaFile, Key::TlsClientNames),
+        ];
+        let needs = [
+            (Key::TlsClientCaFile, Key::TlsCertFile),
+            (Key::TlsClientCaFile, Key::AccessFile),
+            (Key::UpstreamCertFile, Key::UpstreamCaFile),
+            (Key::AccessMode, Key::AccessFile),
+        ];
+        together.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).chain(needs).filter_map(
+            |(present, needed)| {
+                let (value, origin) = self.values.get(&present)?.clone();
+                let default = present.default();
+                let is_missing =
+                    value != default && needed.is_of(self.node) && self.list(needed).next().is_none();
+                let default = if default.is_empty() { "empty".to_owned() } else { format!("`{default}`") };
+                let rule = format!("{default} unless `{}` is set too", needed.name());
+                is_missing.then(|| Fault::Conflict { name: present.name(), value, origin, rule })
+            },
+        )
+    }
+
+    pub fn list(&self, key: Key) -> impl Iterator<Item = &str> {
+        kind::items(self.text(key))
+    }
+
+    /// Whether a gateway refuses what its rules deny.
+    #[must_use]
+    pub fn enforces_access(&self) -> bool {
+        self.file(Key::AccessFile).is_some() && self.text(Key::AccessMode) == "enforce"
     }
 
     /// Credentials, certificates and the inbox prefix for the connection to the broker.
@@ -214,9 +237,6 @@ impl Settings {
     /// # Errors
     /// If the file with the token cannot be read, or if the token is invalid.
     pub fn admin_token(&self) -> Result<Option<Token>, SettingsError> {
-        if !Key::AdminToken.is_of(self.node) {
-            return Ok(None);
-        }
         let fault = |key: Key| {
             let (name, origin) = (key.name(), self.values[&key].1.clone());
             move |source| SettingsError::Token { name, origin, source }

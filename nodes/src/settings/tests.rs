@@ -49,7 +49,7 @@ fn all_defaults_are_valid_and_reach_the_limits_of_each_node() {
                 assert_eq!(settings.effect_limits().in_flight_max, 512);
                 assert_eq!(settings.schedule_limits().fired_max, 256);
             }
-            NodeKind::Gateway => assert_eq!(settings.deadlines().query.as_millis(), 5_000),
+            NodeKind::Gateway => assert_eq!(settings.time(Key::QueryDeadlineMs).as_millis(), 5_000),
         }
     }
 }
@@ -198,8 +198,6 @@ fn invalid_addresses_are_refused() {
         (NodeKind::Runner, "gateway", "ftp://x", node),
         (NodeKind::Runner, "gateway", "http://", node),
         (NodeKind::Runner, "gateway", "http://host:port", node),
-        // Nodes communicate without TLS, so a connection to this address would never succeed.
-        (NodeKind::Runner, "gateway", "https://x", node),
         (NodeKind::Gateway, "aggregate", "http://a,http://b", node),
         (NodeKind::Gateway, "aggregate", "http://a,b", node),
         // A path would be ignored.
@@ -208,7 +206,7 @@ fn invalid_addresses_are_refused() {
             NodeKind::Gateway,
             "projection",
             "http://a,b",
-            "expected http://host:port, several separated by commas",
+            "expected http://host:port or https://host:port, several separated by commas",
         ),
         (NodeKind::Aggregate, "broker", "http://x", "expected nats://host:port, several separated by commas"),
         (NodeKind::Aggregate, "broker", "", "expected nats://host:port, several separated by commas"),
@@ -217,7 +215,7 @@ fn invalid_addresses_are_refused() {
         let expected = format!("setting `{name}` is \"{value}\" (flag); {allowed}");
         assert!(fault.starts_with(&expected), "{fault}");
     }
-    let valid = flags(&[("projection", "http://a:1,http://b"), ("aggregate", "http://[::1]:80")]);
+    let valid = flags(&[("projection", "http://a:1,https://b"), ("aggregate", "http://[::1]:80")]);
     assert!(Settings::load(NodeKind::Gateway, &valid).is_ok());
 }
 
@@ -398,8 +396,6 @@ fn the_address_of_the_broker_has_a_second_variable() {
     );
     let more = [("RUNNER_BROKER", "nats://other.example:4222"), ("RUNNER_GATE__BATCH", "0")];
     assert_eq!(faults(NodeKind::Runner, &env(&[&[url][..], &more].concat())).len(), 2, "all at once");
-    let gateway = env(&[("GATEWAY_NATS_URL", url.1)]);
-    assert!(faults(NodeKind::Gateway, &gateway)[0].contains("no setting `broker` (env:GATEWAY_NATS_URL)"));
 }
 
 #[test]

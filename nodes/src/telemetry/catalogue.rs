@@ -38,6 +38,18 @@ const fn metric(
 
 /// All metrics, sorted by name.
 pub const CATALOGUE: &[Metric] = &[
+    metric(
+        "cloudlysis_access_denied_total",
+        Kind::Counter,
+        &["action", "reason"],
+        "Requests that the gateway denied, or would deny in the mode `report`.",
+    ),
+    metric(
+        "cloudlysis_audit_dropped_total",
+        Kind::Counter,
+        &[],
+        "Audit records that are in the log, but not in the audit stream.",
+    ),
     metric("cloudlysis_build_info", Kind::Gauge, &["version"], "The version of the node; always 1."),
     metric(
         "cloudlysis_checkpoint_sequence",
@@ -219,6 +231,24 @@ pub const CATALOGUE: &[Metric] = &[
         Kind::Counter,
         &["node"],
         "Turns of partitions. Each has at most one commit.",
+    ),
+    metric(
+        "cloudlysis_upstream_circuits_open",
+        Kind::Gauge,
+        &["upstream"],
+        "Addresses of another node whose circuit breaker is open.",
+    ),
+    metric(
+        "cloudlysis_upstream_ready",
+        Kind::Gauge,
+        &["upstream"],
+        "1 if a node behind the gateway answers and is ready.",
+    ),
+    metric(
+        "cloudlysis_upstream_retries_total",
+        Kind::Counter,
+        &["upstream"],
+        "Calls to another node that were repeated after a lost answer.",
     ),
     metric(
         "cloudlysis_view_complete",

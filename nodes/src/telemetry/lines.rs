@@ -2,10 +2,10 @@
 
 use std::fmt::Debug;
 use tracing::Subscriber;
-use tracing::field::Field;
+use tracing::field::{Field, Visit};
 use tracing_subscriber::Layer;
-use tracing_subscriber::field::MakeExt;
-use tracing_subscriber::fmt::format::{self, FormatFields, Writer};
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{FormatFields, Writer};
 use tracing_subscriber::registry::LookupSpan;
 
 /// The format of the log.
@@ -23,18 +23,41 @@ where
 {
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
     match format {
-        LogFormat::Text => lines.with_ansi(false).fmt_fields(fields()).boxed(),
+        LogFormat::Text => lines.with_ansi(false).fmt_fields(Fields).boxed(),
         // The current span is enough, because our spans are never nested.
         LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
     }
 }
 
 /// Formats fields as `name=value`. A value with white space is quoted, so that it cannot be confused with other fields.
-fn fields() -> impl for<'w> FormatFields<'w> + Send + Sync + 'static {
-    format::debug_fn(|writer: &mut Writer<'_>, field: &Field, value: &dyn Debug| {
-        write!(writer, "{}", format_field(field.name(), &format!("{value:?}")))
-    })
-    .delimited(" ")
+struct Fields;
+
+impl<'w> FormatFields<'w> for Fields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> std::fmt::Result {
+        let mut line = Line(String::with_capacity(512));
+        fields.record(&mut line);
+        writer.write_str(line.0.strip_prefix(' ').unwrap_or_default())
+    }
+}
+
+struct Line(String);
+
+impl Visit for Line {
+    /// Every command writes a line with a dozen texts, and they rarely need escapes.
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if value
+            .bytes()
+            .fold(true, |all, byte| all & byte.is_ascii_graphic() & (byte != b'"') & (byte != b'\\'))
+        {
+            self.0.extend([" ", field.name(), "=\"", value, "\""]);
+        } else {
+            self.record_debug(field, &value);
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        self.0.extend([" ", &format_field(field.name(), &format!("{value:?}"))]);
+    }
 }
 
 fn format_field(name: &str, value: &str) -> String {

@@ -6,6 +6,7 @@
 
 pub(crate) mod attention;
 pub mod catalogue;
+pub(crate) mod gateway;
 mod lines;
 pub(crate) mod message_spans;
 #[cfg_attr(not(feature = "otlp"), path = "otlp_absent.rs")]
@@ -50,6 +51,11 @@ pub fn start(format: LogFormat, service: Option<&str>) -> Export {
         Err(error) => (Export::default(), Some(error)),
     };
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(LOG_FILTER));
+    // Of the commands that are no service, only a benchmark has a gateway. Its audit log would fill the terminal.
+    let filter = match service {
+        Some(_) => filter,
+        None => filter.add_directive("cloudlysis::audit=off".parse().expect("a directive")),
+    };
     let registry = tracing_subscriber::registry();
     // An error only means that logging is already set up.
     drop(match export.layer() {
@@ -100,6 +106,14 @@ pub fn metrics() -> Result<PrometheusHandle, BuildError> {
         return Ok(handle.clone());
     }
     let handle = PrometheusBuilder::new().set_buckets(&SECONDS)?.install_recorder()?;
+    let upkeep = handle.clone();
+    // Histograms keep every sample until this call or the next scrape.
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            upkeep.run_upkeep();
+        }
+    });
     catalogue::describe();
     gauge!("cloudlysis_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     Ok(INSTALLED.get_or_init(|| handle).clone())
@@ -342,20 +356,6 @@ pub(crate) fn create_saga_counters<'a>(
     }
 }
 
-/// Creates the counters of a gateway with the value zero.
-pub(crate) fn begin_gateway() {
-    for (route, statuses) in [
-        ("commands", &[200, 202, 400, 404, 412, 413, 422, 500, 503, 504][..]),
-        ("query", &[200, 400, 404, 503, 504]),
-        ("signal", &[200, 202, 400, 404, 413, 422, 503, 504]),
-    ] {
-        for status in statuses {
-            counter!("cloudlysis_gateway_requests_total", "route" => route, "status" => status.to_string())
-                .increment(0);
-        }
-    }
-}
-
 pub(crate) fn saga_finished(finished: &Finished) {
     let [completed, compensated, killed] = ENDINGS;
     let outcome = match finished.ending {
@@ -375,12 +375,6 @@ pub(crate) fn count_unreadable_commands(aggregate: &str, commands: u64) {
 
 pub(crate) fn commands(in_flight: usize) {
     gauge!("cloudlysis_commands_in_flight").set(in_flight as f64);
-}
-
-pub(crate) fn gateway_request(route: &'static str, status: u16, took: Duration) {
-    counter!("cloudlysis_gateway_requests_total", "route" => route, "status" => status.to_string())
-        .increment(1);
-    histogram!("cloudlysis_gateway_request_duration_seconds", "route" => route).record(took.as_secs_f64());
 }
 
 pub(crate) fn broker(connected: bool, reconnects: u64) {

@@ -111,7 +111,6 @@ mod tests {
     use super::*;
     use crate::telemetry::traces;
     use cloudlysis_core::wire::context::Context as WireContext;
-    use cloudlysis_core::wire::id::TenantId;
     use opentelemetry_sdk::error::OTelSdkResult;
     use opentelemetry_sdk::trace::{Sampler, SpanData, SpanExporter};
     use std::sync::{Arc, Mutex};
@@ -148,8 +147,7 @@ mod tests {
     }
 
     fn request(context: &mut WireContext, begins_here: bool) {
-        let tenant = TenantId::parse("acme").expect("a tenant");
-        traces::record_response(&traces::request(traces::COMMANDS, &tenant, context, begins_here), 202);
+        traces::record_response(&traces::request("POST", traces::COMMANDS, context, begins_here), 202);
     }
 
     #[test]

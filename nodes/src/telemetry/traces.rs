@@ -2,7 +2,7 @@
 //!
 //! | span | kind | begin, end |
 //! |---|---|---|
-//! | `POST /v1/commands/{type}/{id}`, `POST /v1/signal/{saga}/{id}/{name}` | server | a request at the gateway, its answer |
+//! | method and route, such as `POST /v1/commands/{type}/{id}` | server | a request at the gateway, its answer |
 //! | `publish tenant.{tenant}.aggregate.{type}.{id}` | producer | events are sent to the broker, its answer |
 //! | `process <stream>` | consumer | a message is passed to a machine, its acknowledgement after the commit (`unsettled`) |
 //! | `send <target>` | client, producer | an attempt to deliver an outbox entry, its answer |
@@ -45,25 +45,22 @@ pub(crate) fn is_enabled() -> bool {
     tracing::span_enabled!(target: TARGET, Level::DEBUG)
 }
 
-/// Creates the span of a request at the gateway: of a command or a signal. It also sets the span as the parent in `context`,
+/// Creates the span of a request at the gateway. It also sets the span as the parent in `context`,
 /// which is passed on with the request.
-pub(crate) fn request(
-    route: &'static str,
-    tenant: &TenantId,
-    context: &mut Context,
-    begins_here: bool,
-) -> Span {
+pub(crate) fn request(method: &str, route: &'static str, context: &mut Context, begins_here: bool) -> Span {
     let span = debug_span!(
         target: TARGET,
         parent: None,
         "request",
-        otel.name = format!("POST {route}"),
+        otel.name = format!("{method} {route}"),
         otel.kind = "server",
         otel.status_code = Empty,
-        http.request.method = "POST",
+        http.request.method = method,
         http.route = route,
         http.response.status_code = Empty,
-        tenant_id = tenant.as_str(),
+        tenant_id = Empty,
+        caller = Empty,
+        request_id = Empty,
         correlation_id = context.correlation_id,
         trace_id = Empty,
         aggregate = Empty,
@@ -409,7 +406,7 @@ pub(crate) mod tests {
     /// Creates one span of each kind.
     fn create_all_spans() {
         let (mut context, message) = (context(Some(PARENT)), delivery(7));
-        record_response(&request(COMMANDS, &tenant(), &mut context, false), 504);
+        record_response(request("POST", COMMANDS, &mut context, false).record("tenant_id", "acme"), 504);
         record_outcome::<(), ()>(&publish(&message.subject, &message.headers), &Outcome::Unknown);
         drop(process("runner", PlatformStream::AggregateEvents, &message));
         record_outcome::<(), ()>(&submit(&command_for_order()), &Outcome::Refused(()));

@@ -75,7 +75,7 @@ impl Reader<'_> {
             self.node.take().expect("a running program").kill();
         } else if command == EXAMPLE {
             self.node = Some(self.world.dev("data").await);
-        } else if command == "cloudlysis dev ." {
+        } else if let Some(options) = command.strip_prefix("cloudlysis dev .") {
             if let Some(mut node) = self.node.take() {
                 node.terminate();
                 node.exit(SOON).await;
@@ -84,6 +84,8 @@ impl Reader<'_> {
             let paths = [&self.folder, &data].map(|path| path.to_str().expect("a path that is text"));
             let mut arguments = vec!["dev", paths[0], "--data", paths[1]];
             arguments.extend(["--listen", "127.0.0.1:0", "--broker-listen", "127.0.0.1:0"]);
+            let options = options.replace("./", &format!("{}/", paths[0]));
+            arguments.extend(options.split_whitespace());
             let arguments: Vec<String> = arguments.into_iter().map(str::to_owned).collect();
             let mut node = Node::start("dev", &arguments, self.world.dir()).await;
             node.ready().await;
@@ -139,6 +141,11 @@ async fn execute(page: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tutorial_works_as_written() {
     execute(include_str!("../../../docs/tutorial.md")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tutorial_on_access_works_as_written() {
+    execute(include_str!("../../../docs/tutorial-access.md")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

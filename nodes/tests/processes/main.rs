@@ -35,6 +35,7 @@
 //! | [`partitions`] | tenants in two partitions |
 //! | [`tenant_shares`] | tenants that need much of the event stream or of the processor time |
 //! | [`erasing`] | erasing a tenant |
+//! | [`access`] | the gateway: callers, roles, TLS, limits and the audit log |
 //! | [`token`] | the admin token |
 //! | [`credentials`] | credentials for the broker, which are never printed |
 //! | [`admin`] | operations over gRPC |
@@ -48,6 +49,7 @@
 //! Each test that needs a broker runs on two brokers at the same time: the original `nats-server` and our own server.
 //! Some tests also run on the embedded broker of `dev`.
 
+mod access;
 mod admin;
 mod aggregates;
 mod ambiguous_calls;

@@ -4,9 +4,14 @@ use crate::world::shop::Command;
 use crate::world::{SOON, World, eventually};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Metrics that only schedules have. The shop has no schedules.
-const ONLY_SCHEDULES: [&str; 2] =
-    ["cloudlysis_schedule_lag_seconds", "cloudlysis_schedule_occurrences_total"];
+/// Metrics that only schedules and separate nodes have.
+const NOT_IN_THIS_TEST: [&str; 5] = [
+    "cloudlysis_schedule_lag_seconds",
+    "cloudlysis_schedule_occurrences_total",
+    "cloudlysis_upstream_circuits_open",
+    "cloudlysis_upstream_ready",
+    "cloudlysis_upstream_retries_total",
+];
 
 /// The type and the labels of a metric.
 type Shape = (String, BTreeSet<String>);
@@ -54,7 +59,7 @@ pub(crate) async fn the_metrics_match_their_documentation(world: World) {
         let text = text.as_str().expect("text").to_owned();
         let missing: Vec<&String> =
             documented.keys().filter(|name| !text.contains(&format!("# TYPE {name} "))).collect();
-        if missing.iter().all(|name| ONLY_SCHEDULES.contains(&name.as_str())) {
+        if missing.iter().all(|name| NOT_IN_THIS_TEST.contains(&name.as_str())) {
             Ok(text)
         } else {
             Err(format!("{missing:?}"))

@@ -1,4 +1,4 @@
-//! `cloudlysis bench saga` prints all its statistics, and they are consistent. The test does not check how fast it is.
+//! `cloudlysis bench` prints all its statistics, and they are consistent. The test does not check how fast it is.
 
 use crate::world::{LATER, World, cloudlysis};
 use serde_json::Value;
@@ -22,6 +22,7 @@ pub(crate) async fn bench_saga_prints_statistics(world: World) {
             vec!["--broker", "embedded", "--durability", "process-crash", "--hand-over", "broker"],
             "process-crash",
         ),
+        (vec!["--broker", "embedded", "--effects", "http"], "power-loss"),
         (vec!["--broker", &world.broker_url()], "as the broker's"),
     ] {
         let command = ["bench", "saga", "--concurrency", "4", "--count", "40", "--json"];
@@ -42,4 +43,19 @@ pub(crate) async fn bench_saga_prints_statistics(world: World) {
     let mut process = cloudlysis("bench", &arguments, world.dir());
     assert_eq!(process.exit(LATER).await.code(), Some(1), "{}", process.log());
     assert!(process.log().contains("a broker without streams"), "{}", process.log());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bench_gateway_prints_a_row_for_each_server_and_load() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let arguments =
+        ["bench", "gateway", "--connections=2", "--time-ms=200", "--rounds=1", "--json"].map(str::to_owned);
+    let mut process = cloudlysis("bench", &arguments, dir.path());
+    assert!(process.exit(LATER * 2).await.success(), "{}", process.log());
+    let rows: Vec<Value> = process.out().lines().map(|line| line.parse().expect("JSON")).collect();
+    assert_eq!(rows.len(), 10);
+    assert!(
+        rows.iter().all(|row| row["per_second"].is_number() && row["memory_mib"].as_f64() > Some(0.0)),
+        "{rows:?}"
+    );
 }

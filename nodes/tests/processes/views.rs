@@ -34,6 +34,7 @@ pub(crate) async fn a_changed_view_is_rebuilt_and_a_removed_view_is_deleted(worl
     let changed =
         shop_with("projections/stock_level.yaml", "reserved: 0, sold: 0", "reserved: 0, sold: 0, lost: 0");
     std::fs::remove_file(changed.path().join("projections/open_orders.yaml")).expect("the view is removed");
+    std::fs::remove_file(changed.path().join("access/clerk.yaml")).expect("the role that reads it too");
     let mut node = world.start_dev_of(changed.path().to_str().expect("text"), "data", &[]).await;
     node.ready().await;
     let shop = node.shop();

@@ -359,6 +359,11 @@ impl World {
         Ok(!self.ended)
     }
 
+    #[must_use]
+    pub const fn nodes(&self) -> &Nodes {
+        &self.nodes
+    }
+
     fn handle(&mut self, cause: EventId, event: Event) -> Result<(), Violation> {
         match event {
             Event::Turn(NodeId::Aggregate(number)) => {

@@ -2,6 +2,7 @@
 
 mod chance;
 mod determinism;
+mod isolation;
 mod marks;
 mod mutants;
 mod scripts;

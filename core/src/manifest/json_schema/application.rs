@@ -1,9 +1,11 @@
 //! The schemas of `app.yaml`, `definitions.yaml`, aggregates, projections and sagas.
 
 use super::parts::{
-    Field, by_name, by_trigger, expression, field, list, name, object, reference, such_as, text, value,
+    Field, by_name, by_trigger, choice, expression, field, list, name, object, reference, such_as, text,
+    value,
 };
 use super::programs;
+use crate::access::AdminVerb;
 use serde_json::{Value, json};
 
 pub(super) fn app() -> Value {
@@ -115,6 +117,58 @@ pub(super) fn saga() -> Value {
                 by_trigger(programs::of_saga("reaction")),
             ),
             field("compensation", "none", undo, by_name(programs::of_saga("compensation"))),
+            define(),
+        ],
+    )
+}
+
+pub(super) fn role() -> Value {
+    let rule = object(
+        "rule",
+        vec![field(
+            "when",
+            "none",
+            "a condition that reads `payload`, `id`, `tenant`, `caller` and `claims`",
+            expression(),
+        )],
+    );
+    let rules = json!({ "type": "object", "additionalProperties": rule });
+    let view = object(
+        "rule for a view",
+        vec![
+            field(
+                "rows",
+                "none",
+                "the condition for visible rows. It reads `row`, `id`, `tenant`, `caller` and `claims`",
+                expression(),
+            ),
+            field(
+                "hide",
+                "none",
+                "fields that are left out, such as `margin` or `customer.email`",
+                list(text()),
+            ),
+        ],
+    );
+    let verbs: Vec<&str> = AdminVerb::words().collect();
+    object(
+        "role",
+        vec![
+            field("role", "required", "the name", name()),
+            field(
+                "commands",
+                "none",
+                "a command that the role may send. `AGGREGATE.*`: all commands without a rule of their own",
+                rules.clone(),
+            ),
+            field(
+                "signals",
+                "none",
+                "a signal that the role may send. `SAGA.*`: all signals without a rule of their own",
+                rules,
+            ),
+            field("views", "none", "a view that the role may query", by_name(view)),
+            field("admin", "none", "operator verbs, or groups of them", list(choice(&verbs))),
             define(),
         ],
     )

@@ -25,6 +25,8 @@ pub enum FileKind {
     Saga,
     Effect,
     Schedule,
+    /// `access/*.yaml`.
+    Role,
     /// `definitions.yaml`.
     Definitions,
     /// `tests/*.yaml`.
@@ -34,13 +36,14 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::App,
         Self::Aggregate,
         Self::Projection,
         Self::Saga,
         Self::Effect,
         Self::Schedule,
+        Self::Role,
         Self::Definitions,
         Self::Test,
         Self::Simulation,
@@ -56,6 +59,7 @@ impl FileKind {
             Self::Saga => "saga",
             Self::Effect => "effect",
             Self::Schedule => "schedule",
+            Self::Role => "role",
             Self::Definitions => "definitions",
             Self::Test => "test",
             Self::Simulation => "simulation",
@@ -70,6 +74,7 @@ impl FileKind {
             Self::Saga => application::saga(),
             Self::Effect => effect::effect(),
             Self::Schedule => schedule::schedule(),
+            Self::Role => application::role(),
             Self::Definitions => application::definitions(),
             Self::Test => test_file::tests(),
             Self::Simulation => simulation::simulation(),
@@ -88,7 +93,7 @@ pub fn schema_of(kind: FileKind) -> Value {
 pub fn schema() -> Value {
     // A schedule can also have the fields `saga` and `effect`, so it comes first. The other fields recognise a manifest
     // whose first field is misspelt.
-    const KINDS: [(FileKind, &[&str], &str); 7] = [
+    const KINDS: [(FileKind, &[&str], &str); 8] = [
         (FileKind::Schedule, &["schedule", "cron"], "What happens at certain times."),
         (
             FileKind::Aggregate,
@@ -102,6 +107,7 @@ pub fn schema() -> Value {
             "What to do after each event, and how to undo it.",
         ),
         (FileKind::Effect, &["effect", "timeout_ms"], "A call to a service outside: HTTP or NATS."),
+        (FileKind::Role, &["role"], "What callers with this role may do."),
         (FileKind::Simulation, &["simulation"], "What clients send in simulated worlds, and what must hold."),
         (FileKind::App, &["app", "egress"], "The application: its name, variables, where effects may call."),
     ];

@@ -16,7 +16,7 @@ pub(super) fn application_in(page: &str) -> Vec<SourceFile> {
 #[test]
 fn the_examples_of_the_manifest_reference_are_a_valid_application() {
     let files = application_in(include_str!("../../../../docs/manifests.md"));
-    assert_eq!(files.len(), 10);
+    assert_eq!(files.len(), 11);
     let app = App::load(&files, &BTreeMap::new()).expect("they are valid");
     assert_eq!(app.warnings, []);
     assert_eq!((app.aggregates.len(), app.sagas.len(), app.effects.len(), app.schedules.len()), (3, 1, 2, 1));

@@ -108,6 +108,7 @@ fn json_of(file: &SourceFile) -> Value {
 
 fn kind_of(path: &str) -> FileKind {
     let name = path.split(['/', '.']).next().expect("a name");
+    let name = if name == "access" { "role" } else { name };
     let found =
         FileKind::ALL.into_iter().find(|kind| name.strip_suffix('s').unwrap_or(name) == kind.as_str());
     found.unwrap_or(FileKind::Definitions)
@@ -185,9 +186,12 @@ fn objects_of_schema() -> (Objects, Objects) {
 
 #[test]
 fn the_schema_knows_the_same_fields_as_the_readers() {
-    let files = everything();
     let (mut known, mut required) = (Objects::new(), Objects::new());
-    for (at, source) in files.iter().enumerate() {
+    // Roles are read only if the other manifests are valid.
+    let role = file("access/a.yaml", "role: a\ncommands: { order.place: {} }\nviews: { stock_level: {} }");
+    let (others, with_role) = (everything(), [vec![role], shop_files()].concat());
+    for (files, at) in (0..others.len()).map(|at| (&others, at)).chain([(&with_role, 0)]) {
+        let source = &files[at];
         let schema = compiled(schema_of(kind_of(&source.path)));
         for variant in variants(&json_of(source)) {
             let mut files = files.clone();
@@ -298,6 +302,7 @@ fn the_page_describes_every_field_with_the_text_of_the_schema() {
         (FileKind::Saga, "Sagas"),
         (FileKind::Effect, "Effects"),
         (FileKind::Schedule, "Schedules"),
+        (FileKind::Role, "Roles"),
     ] {
         let mut fields = Documented::new();
         objects(&schema_of(kind), "", &mut |_, object| {

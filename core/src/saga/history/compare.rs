@@ -256,7 +256,7 @@ impl Rerun<'_> {
         cx: &mut Cx<'_, (), ()>,
     ) -> Result<bool, Halt> {
         let is_compensating = self.instance(cx)?.is_some_and(|instance| instance.status != Status::Running);
-        let verb = match (verb, reason.and_then(|reason| Reason::parse(reason).ok())) {
+        let verb = match (verb, reason.map(Reason::stored)) {
             ("cancel", Some(reason)) if !is_compensating => Verb::Cancel { reason },
             ("kill", Some(reason)) => Verb::Kill { reason },
             _ => return Ok(false),

@@ -7,6 +7,7 @@
 //! Limits: [`ENTRIES_MAX`] entries and [`BYTES_MAX`] bytes. Later transitions are not recorded, and the history says so.
 
 mod compare;
+mod row;
 
 pub use compare::{Comparison, Difference, compare};
 
@@ -141,15 +142,6 @@ impl fmt::Display for Received<'_> {
     }
 }
 
-impl Entry<'_> {
-    /// # Errors
-    /// [`Halt::Corrupt`] when the row is not an entry.
-    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        serde_json::from_slice(row)
-            .map_err(|error| Halt::Corrupt { table: Table::SagaHistory, detail: error.to_string() })
-    }
-}
-
 impl Instance {
     /// Whether transitions of the instance are missing from its history.
     #[must_use]
@@ -181,9 +173,7 @@ impl Instance {
         let Some(extent) = self.history.as_mut().filter(|extent| !extent.truncated) else { return };
         let timers = self.timers.iter().map(|timer| (timer.name.clone(), timer.due)).collect();
         let decided = Decided { work, timers, status: self.status.as_str().into() };
-        let mut row = Vec::with_capacity(1_024);
-        serde_json::to_writer(&mut row, &Entry { at: now.wall, received, decided })
-            .expect("an entry serialises");
+        let row = Entry { at: now.wall, received, decided }.encode();
         extent.truncated = extent.entries == ENTRIES_MAX || extent.bytes + row.len() > BYTES_MAX;
         if !extent.truncated {
             cx.put(Table::SagaHistory, &keys::saga_history(key, extent.entries), &row);

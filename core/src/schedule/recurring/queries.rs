@@ -32,13 +32,15 @@ pub fn list(txn: &dyn ReadTxn, tenant: Option<&TenantId>, from: &[u8], limit: us
             readable = false;
             return ControlFlow::Break(());
         };
+        // First, so that the cursor is never the key of another tenant.
+        if tenant.is_some_and(|tenant| *tenant != row_key.tenant) {
+            return ControlFlow::Continue(());
+        }
         if page.rows.len() == limit {
             page.next = Some(key.to_vec());
             return ControlFlow::Break(());
         }
-        if tenant.is_none_or(|tenant| *tenant == row_key.tenant) {
-            page.rows.push((row_key, row));
-        }
+        page.rows.push((row_key, row));
         ControlFlow::Continue(())
     })?;
     if readable { Ok(page) } else { Err(broken()) }

@@ -50,8 +50,10 @@ struct Wire {
     aggregate_id: Option<String>,
     #[serde(default)]
     version: u64,
-    #[serde(flatten)]
-    first: Event,
+    // The first event. With `flatten`, serde would copy its payload.
+    event_type: Name,
+    #[serde(default)]
+    payload: Value,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     further_events: Vec<Event>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,16 +75,16 @@ impl EventMessage {
     /// An event as the programs of a manifest read it. `kind` is its current name.
     #[must_use]
     pub fn program_input(&self, kind: &Name, payload: &Value, version: u64) -> Value {
-        json!({
-            "type": kind,
-            "name": kind,
-            "payload": payload,
-            "version": version,
-            "aggregate_type": self.aggregate,
-            "aggregate_id": self.id,
-            "tenant_id": self.tenant,
-            "timestamp": self.timestamp,
-        })
+        crate::json::object([
+            ("aggregate_id", json!(self.id)),
+            ("aggregate_type", json!(self.aggregate)),
+            ("name", json!(kind)),
+            ("payload", payload.clone()),
+            ("tenant_id", json!(self.tenant)),
+            ("timestamp", json!(self.timestamp)),
+            ("type", json!(kind)),
+            ("version", version.into()),
+        ])
     }
 
     /// The version of the last event.
@@ -112,14 +114,15 @@ impl EventMessage {
             aggregate_type: Some(self.aggregate.to_string()),
             aggregate_id: Some(self.id.to_string()),
             version: self.version,
-            first: first.clone(),
+            event_type: first.kind.clone(),
+            payload: first.payload.clone(),
             further_events: further.to_vec(),
             command_id: self.command_id.clone(),
             timestamp: self.timestamp.clone(),
             correlation_id: Some(self.context.correlation_id.clone()),
             traceparent: self.context.traceparent.as_ref().map(|parent| parent.as_str().to_owned()),
         };
-        serde_json::to_vec(&wire).expect("JSON values serialise")
+        crate::json::encode(&wire)
     }
 
     /// Parses a message. `position` is its `stream:sequence`, from which a missing correlation id is derived.
@@ -148,7 +151,7 @@ impl EventMessage {
             context.traceparent = wire.traceparent.and_then(|raw| TraceParent::parse(&raw).ok());
         }
         let mut events = Vec::with_capacity(1 + wire.further_events.len());
-        events.push(wire.first);
+        events.push(Event { kind: wire.event_type, payload: wire.payload });
         events.extend(wire.further_events);
         Ok(Self {
             tenant,

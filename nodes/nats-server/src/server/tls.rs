@@ -40,17 +40,13 @@ pub enum TlsError {
 pub fn acceptor(options: &TlsOptions) -> Result<TlsAcceptor, TlsError> {
     let provider = Arc::new(ring::default_provider());
     let chain = certificates(&options.certificates)?;
-    let key = PrivateKeyDer::from_pem_file(&options.key)
-        .map_err(|source| TlsError::File { path: options.key.clone(), source })?;
+    let key = private_key(&options.key)?;
     let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?;
     let builder = if options.verify {
         let path = options.authorities.as_deref().ok_or(TlsError::NoAuthorities)?;
-        let mut roots = RootCertStore::empty();
-        for certificate in certificates(path)? {
-            roots.add(certificate)?;
-        }
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?;
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(authorities(path)?.into(), provider).build()?;
         builder.with_client_cert_verifier(verifier)
     } else {
         builder.with_no_client_auth()
@@ -58,7 +54,23 @@ pub fn acceptor(options: &TlsOptions) -> Result<TlsAcceptor, TlsError> {
     Ok(TlsAcceptor::from(Arc::new(builder.with_single_cert(chain, key)?)))
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+/// # Errors
+/// If the file has no private key in PEM format.
+pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+    PrivateKeyDer::from_pem_file(path).map_err(|source| TlsError::File { path: path.to_owned(), source })
+}
+
+/// # Errors
+/// If the file has no valid certificates in PEM format.
+pub fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
+    let mut roots = RootCertStore::empty();
+    certificates(path)?.into_iter().try_for_each(|certificate| roots.add(certificate))?;
+    Ok(roots)
+}
+
+/// # Errors
+/// If the file has no certificates in PEM format.
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let file_error = |source| TlsError::File { path: path.to_owned(), source };
     let chain: Vec<_> = CertificateDer::pem_file_iter(path)
         .map_err(file_error)?

@@ -32,7 +32,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 /// The maximum size of a request: the longest payload, and the fields around it.
-const REQUEST_BYTES_MAX: usize = EDITED_BYTES_MAX + (64 << 10);
+pub(crate) const REQUEST_BYTES_MAX: usize = EDITED_BYTES_MAX + (64 << 10);
 /// The time limit for calls, except for drain and reload.
 const CALL_DEADLINE: Duration = Duration::from_secs(30);
 

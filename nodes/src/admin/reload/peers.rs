@@ -61,7 +61,10 @@ pub(super) async fn replace_all(
         let reports = join_all(affected.iter().map(|peer| peer.replace(app, deadline))).await;
         reports.into_iter().try_fold(NOTHING_IN_FLIGHT, |all, report| Ok(sum(all, report?)))
     };
-    if changed.iter().all(|change| affected.iter().any(|peer| peer.kind == change.kind)) {
+    if changed
+        .iter()
+        .all(|change| change.kind == "role" || affected.iter().any(|peer| peer.kind == change.kind))
+    {
         swap();
         return replace_peers().await;
     }

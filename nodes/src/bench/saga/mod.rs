@@ -5,10 +5,13 @@
 //!         └──────────────────────────────── end to end ─────────────────────────────────────────────┘
 //! ```
 //!
-//! The nodes are the same as in `dev`. They run in this process, and their stores sync every commit, as in production. The
-//! callers use the command service of the aggregate node directly, without gRPC. Each caller waits for the end of its saga
-//! before it starts the next one. HTTP and the network are not measured.
+//! The nodes are the same as in `dev`. They run in this process, and their stores sync every commit, as in production. Each
+//! caller waits for the end of its saga before it starts the next one.
+//!
+//! With `--effects http`, callers use the gateway and effects call another process; the audit log is not written. Otherwise
+//! both stay inside the process.
 
+use super::http::Client;
 use crate::aggregate::Commands;
 use cloudlysis_core::aggregate::Reply;
 use cloudlysis_core::manifest::{App, SourceFile};
@@ -45,6 +48,8 @@ const WARM_UP: usize = 4;
 pub enum SagaBenchError {
     #[error("a command was not accepted: {0:?}; see the log above")]
     Command(Reply),
+    #[error("a command over HTTP failed: {0}")]
+    Http(#[from] std::io::Error),
     /// The broker was used before, perhaps by an earlier benchmark.
     #[error(
         "stream AGGREGATE_EVENTS already contains {messages} messages, and the sagas would react to them: use a broker without streams"
@@ -52,6 +57,14 @@ pub enum SagaBenchError {
     NotEmpty { messages: u64 },
     #[error("a saga did not finish within {} s; see the log above", SAGA_WITHIN.as_secs())]
     Stuck,
+}
+
+/// Where callers send their commands.
+#[derive(Clone, Debug)]
+pub enum Entry {
+    Aggregate(Commands),
+    /// With its URL.
+    Gateway(String),
 }
 
 /// The load of the benchmark.
@@ -66,6 +79,8 @@ pub struct Load {
 /// The results of the benchmark.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Statistics {
+    /// `builtin` or `http`.
+    pub effects: &'static str,
     pub broker: String,
     /// What acknowledged messages survive: `power-loss` or `process-crash`. The stores of the nodes always survive both.
     pub durability: &'static str,
@@ -81,7 +96,7 @@ pub struct Statistics {
     pub p50_ms: f64,
     /// The 99th percentile of the time from command to end.
     pub p99_ms: f64,
-    /// CPU time of this process, including the callers and the embedded broker.
+    /// CPU time of this process, including the embedded broker. It includes the callers unless they use HTTP.
     pub cpu_seconds_per_1000: f64,
     /// Commits in the stores of all nodes.
     pub commits_per_saga: f64,
@@ -112,8 +127,13 @@ struct Reading {
 }
 
 impl Meters {
-    fn read(&self) -> Reading {
-        let cpu = clock_gettime(ClockId::ProcessCPUTime);
+    fn read(&self, entry: &Entry) -> Reading {
+        let cpu = match entry {
+            Entry::Aggregate(_) => clock_gettime(ClockId::ProcessCPUTime),
+            Entry::Gateway(_) => {
+                clock_gettime(ClockId::ProcessCPUTime) - clock_gettime(ClockId::ThreadCPUTime)
+            }
+        };
         let cpu = Duration::new(
             u64::try_from(cpu.tv_sec).unwrap_or_default(),
             u32::try_from(cpu.tv_nsec).unwrap_or_default(),
@@ -149,15 +169,24 @@ impl Waiting {
     }
 }
 
-/// The application of the benchmark.
+/// The application of the benchmark. With the URL of a service, its effects call that service.
 ///
 /// # Panics
 /// If its manifests, which are part of the program, are invalid.
 #[must_use]
-pub fn application() -> App {
+pub fn application(service: Option<&str>) -> App {
     let file = |(path, text): (&str, &str)| SourceFile { path: path.to_owned(), text: text.to_owned() };
-    App::load(&FILES.map(file), &BTreeMap::new())
-        .unwrap_or_else(|faults| panic!("invalid manifests: {faults:?}"))
+    let mut files = FILES.map(file);
+    if let Some(url) = service {
+        let [app, .., reserve, charge] = &mut files;
+        app.text += &format!("egress: ['{}']", url.trim_start_matches("http://"));
+        for (file, name) in [(reserve, "reserve"), (charge, "charge")] {
+            file.text = format!(
+                "effect: {name}\nhttp: {{ method: POST, url: '{url}/effect', body: = command.payload }}"
+            );
+        }
+    }
+    App::load(&files, &BTreeMap::new()).unwrap_or_else(|faults| panic!("invalid manifests: {faults:?}"))
 }
 
 /// Runs the load and measures it. `conditions` are the broker, its durability and the dispatch of effects.
@@ -165,7 +194,7 @@ pub fn application() -> App {
 /// # Errors
 /// If a command is not accepted, or a saga does not finish.
 pub async fn run(
-    commands: &Commands,
+    commands: &Entry,
     waiting: &Waiting,
     load: Load,
     meters: &Meters,
@@ -175,7 +204,7 @@ pub async fn run(
     progress("warming up");
     let warm_up = Load { count: load.concurrency * WARM_UP, ..load };
     run_sagas(commands, waiting, warm_up, "warm", &|_| {}).await?;
-    let before = meters.read();
+    let before = meters.read(commands);
     let reported_at = Mutex::new(Instant::now());
     let mut durations = run_sagas(commands, waiting, load, "order", &|done| {
         let mut reported_at = reported_at.lock().unwrap_or_else(PoisonError::into_inner);
@@ -185,7 +214,7 @@ pub async fn run(
         }
     })
     .await?;
-    let after = meters.read();
+    let after = meters.read(commands);
     durations.sort_unstable();
     let percentile = |percent: usize| {
         durations.get((durations.len() * percent / 100).min(durations.len() - 1)).copied().unwrap_or_default()
@@ -195,6 +224,10 @@ pub async fn run(
     let commits = (after.commits - before.commits) as f64;
     let (broker, durability, dispatch) = conditions;
     Ok(Statistics {
+        effects: match commands {
+            Entry::Aggregate(_) => "builtin",
+            Entry::Gateway(_) => "http",
+        },
         broker,
         durability,
         dispatch,
@@ -213,7 +246,7 @@ pub async fn run(
 
 /// Runs sagas concurrently, and returns the duration of each.
 async fn run_sagas(
-    commands: &Commands,
+    commands: &Entry,
     waiting: &Waiting,
     load: Load,
     name: &'static str,
@@ -222,12 +255,16 @@ async fn run_sagas(
     let (next, finished) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let caller = || async {
         let mut durations = Vec::new();
+        let mut caller = match commands {
+            Entry::Aggregate(commands) => Caller::InProcess(commands),
+            Entry::Gateway(url) => Caller::Http(Client::connect(url, None).await?),
+        };
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
             if number >= load.count {
-                return Ok(durations);
+                return Ok::<_, SagaBenchError>(durations);
             }
-            durations.push(run_saga(commands, waiting, &format!("{name}-{number}")).await?);
+            durations.push(run_saga(&mut caller, waiting, &format!("{name}-{number}")).await?);
             done(finished.fetch_add(1, Ordering::Relaxed) + 1);
         }
     };
@@ -235,11 +272,38 @@ async fn run_sagas(
     Ok(futures_util::future::try_join_all(callers).await?.concat())
 }
 
-async fn run_saga(commands: &Commands, waiting: &Waiting, order: &str) -> Result<Duration, SagaBenchError> {
+enum Caller<'c> {
+    InProcess(&'c Commands),
+    Http(Client),
+}
+
+async fn run_saga(
+    caller: &mut Caller<'_>,
+    waiting: &Waiting,
+    order: &str,
+) -> Result<Duration, SagaBenchError> {
     let parsed = (EntityId::parse(order), CommandId::parse(&format!("place-{order}")));
     let (Ok(id), Ok(command_id)) = parsed else { unreachable!("these ids are valid") };
     let finished = waiting.wait_for(&id);
     let started = Instant::now();
+    match caller {
+        Caller::InProcess(commands) => submit(commands, id, command_id).await?,
+        Caller::Http(client) => {
+            if client.place(order).await? != 202 {
+                return Err(std::io::Error::other(
+                    String::from_utf8_lossy(client.last_response()).into_owned(),
+                )
+                .into());
+            }
+        }
+    }
+    match tokio::time::timeout(SAGA_WITHIN, finished).await {
+        Ok(Ok(())) => Ok(started.elapsed()),
+        Ok(Err(_)) | Err(_) => Err(SagaBenchError::Stuck),
+    }
+}
+
+async fn submit(commands: &Commands, id: EntityId, command_id: CommandId) -> Result<(), SagaBenchError> {
     let context = Context::generate(command_id.as_str());
     let (Ok(aggregate), Ok(place), Ok(tenant)) =
         (Name::parse("order"), Name::parse("place"), TenantId::parse("acme"))
@@ -262,10 +326,7 @@ async fn run_saga(commands: &Commands, waiting: &Waiting, order: &str) -> Result
     if !matches!(reply, Reply::Accepted { .. }) {
         return Err(SagaBenchError::Command(reply));
     }
-    match tokio::time::timeout(SAGA_WITHIN, finished).await {
-        Ok(Ok(())) => Ok(started.elapsed()),
-        Ok(Err(_)) | Err(_) => Err(SagaBenchError::Stuck),
-    }
+    Ok(())
 }
 
 fn peak_rss_bytes() -> u64 {
@@ -293,10 +354,15 @@ impl Statistics {
     /// The results as a table.
     #[must_use]
     pub fn text(&self) -> String {
+        let path = if self.effects == "http" {
+            "commands and effects over HTTP"
+        } else {
+            "state machines only, no HTTP"
+        };
         let Self { broker, durability, dispatch, concurrency, count, .. } = self;
         let line = |name: &str, value: String| format!("  {name:<28} {value:>12}");
         [
-            format!("saga `order`, two effects; {broker}, {durability}, dispatched by {dispatch}; {concurrency} at the same time, {count} in total"),
+            format!("saga `order`, two effects; {path}; {broker}, {durability}, dispatched by {dispatch}; {concurrency} at the same time, {count} in total"),
             line("sagas a second", format!("{:.0}", self.sagas_per_second)),
             line("p50, ms", format!("{:.2}", self.p50_ms)),
             line("p99, ms", format!("{:.2}", self.p99_ms)),

@@ -46,11 +46,14 @@ pub(in crate::commands) async fn exchange(
     let url =
         url(node.node.as_str(), path).ok_or_else(|| RequestError::Address { url: node.node.clone() })?;
     // A request to this machine, with its token, must not go through a proxy.
-    let client = client(url.host_str().is_some_and(is_loopback_host))?;
+    let client = client(node, url.host_str().is_some_and(is_loopback_host))?;
     let mut request = client.request(method, url).timeout(DEADLINE);
     if let Some(tenant) = &node.tenant {
         // Tables print the default tenant as `_`.
         request = request.header("x-tenant-id", if tenant == "_" { "" } else { tenant });
+    }
+    if let Some(target) = &node.target {
+        request = request.header("x-node", target);
     }
     if let Some(token) = token(node)? {
         request = request.bearer_auth(token.as_str());

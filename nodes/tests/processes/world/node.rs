@@ -27,8 +27,7 @@ pub(crate) fn cloudlysis_in(environment: &[String], name: &str, arguments: &[Str
 pub(super) async fn announced_url(process: &mut Process) -> String {
     eventually("a process prints its address", SOON * 3, async || {
         let out = process.out();
-        let url =
-            out.lines().find_map(|line| line.split_whitespace().find(|word| word.starts_with("http://")));
+        let url = out.lines().find_map(|line| line.split_whitespace().find(|word| word.starts_with("http")));
         match (url, process.ended()) {
             (Some(url), None) => Ok(url.to_owned()),
             (_, Some(status)) => panic!("it ended: {status}\n{}", process.log()),

@@ -1,0 +1,117 @@
+//! Verifies JWTs (RFC 7519, RFC 8725).
+//!
+//! The grants file decides about algorithms and keys; `jku`, `jwk` and `x5u` in a token are ignored. `iss`, `aud`, `sub` and
+//! `exp` are required.
+//!
+//! A signature costs more than a whole query, so verified tokens are remembered: until they expire, or until the keys of their
+//! issuer change. Limit: [`REMEMBERED_BYTES_MAX`]; then all are forgotten.
+
+use super::AuthenticationError::{self, Invalid};
+use super::Policy;
+use super::key_set::Keys;
+use crate::token::digest;
+use cloudlysis_core::access::{Caller, Credential, Rights};
+use jsonwebtoken::errors::{Error, ErrorKind};
+use jsonwebtoken::{TokenData, Validation, get_current_timestamp};
+use serde_json::Value;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+/// The clocks of issuer and gateway may differ by this much.
+const LEEWAY_S: u64 = 60;
+/// The total size of the remembered tokens. Their claims take a few times as much memory.
+const REMEMBERED_BYTES_MAX: usize = 8 << 20;
+/// The limit of OpenID Connect.
+const SUBJECT_BYTES_MAX: usize = 255;
+
+struct Verified {
+    rights: Arc<Rights>,
+    expires_at_s: u64,
+    keys: Weak<Keys>,
+}
+
+/// By SHA-256, and their total size.
+#[derive(Default)]
+pub(super) struct VerifiedTokens(Mutex<(HashMap<[u8; 32], Verified>, usize)>);
+
+impl VerifiedTokens {
+    fn get(&self, id: &[u8; 32]) -> Option<Arc<Rights>> {
+        let (tokens, _) = &*self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let token = tokens.get(id)?;
+        (token.keys.strong_count() > 0 && get_current_timestamp() <= token.expires_at_s)
+            .then(|| Arc::clone(&token.rights))
+    }
+
+    fn insert(&self, id: [u8; 32], size: usize, token: Verified) {
+        let (tokens, bytes) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if *bytes > REMEMBERED_BYTES_MAX {
+            (*tokens, *bytes) = Default::default();
+        }
+        *bytes += size;
+        tokens.insert(id, token);
+    }
+}
+
+impl Policy {
+    pub(super) async fn of_token(&self, token: &str) -> Result<Arc<Rights>, AuthenticationError> {
+        let id = digest(token);
+        if let Some(rights) = self.verified.get(&id) {
+            return Ok(rights);
+        }
+        // Boxed, so that the futures of requests stay small.
+        let verified = Box::pin(self.verify(token)).await?;
+        let rights = Arc::clone(&verified.rights);
+        self.verified.insert(id, token.len(), verified);
+        Ok(rights)
+    }
+
+    async fn verify(&self, token: &str) -> Result<Verified, AuthenticationError> {
+        // Unverified, these only select the issuer and the key.
+        let TokenData::<Value> { header, claims } =
+            jsonwebtoken::dangerous::insecure_decode(token).map_err(|_| {
+                Invalid("the credential is neither an API key nor a JWT with a supported algorithm")
+            })?;
+        let issuer = claims["iss"].as_str().and_then(|id| self.grants.issuers.get(id));
+        let issuer = issuer.ok_or(Invalid("`iss` of the token is not a known issuer"))?;
+        if !issuer.algorithms.iter().any(|name| name.parse().ok() == Some(header.alg)) {
+            return Err(Invalid("`alg` of the token is not allowed for its issuer"));
+        }
+        let key_set = &self.key_sets[&issuer.keys];
+        let keys = key_set.with(header.kid.as_deref()).await?;
+        let mut validation = Validation::new(header.alg);
+        (validation.leeway, validation.validate_nbf) = (LEEWAY_S, true);
+        validation.set_audience(&issuer.audiences);
+        validation.set_required_spec_claims(&["exp", "aud", "sub"]);
+        let mut results =
+            keys.suitable(&header).map(|key| jsonwebtoken::decode::<Value>(token, key, &validation));
+        let is_signed = |result: &Result<_, Error>| {
+            !result.as_ref().is_err_and(|error| matches!(error.kind(), ErrorKind::InvalidSignature))
+        };
+        let Some(result) = results.find(is_signed) else {
+            // Some issuers replace a key and keep its id.
+            key_set.refresh();
+            return Err(Invalid("the signature of the token is wrong"));
+        };
+        let claims = result.map_err(|error| Invalid(describe(&error)))?.claims;
+        let subject = claims["sub"].as_str().unwrap_or_default();
+        if !(1..=SUBJECT_BYTES_MAX).contains(&subject.len()) || subject.contains(char::is_control) {
+            return Err(Invalid("`sub` of the token must have 1 to 255 bytes and no control characters"));
+        }
+        let expires_at_s = (claims["exp"].as_f64().unwrap_or_default() as u64).saturating_add(LEEWAY_S);
+        let rights = self.grants.rights_of(Caller::new(Credential::Issuer(issuer.name.clone()), claims));
+        Ok(Verified { rights: Arc::new(rights), expires_at_s, keys: Arc::downgrade(&keys) })
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other errors are about the format")]
+fn describe(error: &Error) -> &'static str {
+    match error.kind() {
+        ErrorKind::ExpiredSignature => "the token has expired (`exp`)",
+        ErrorKind::ImmatureSignature => "the token is not valid yet (`nbf`)",
+        ErrorKind::InvalidAudience => "`aud` of the token is not the audience of this gateway",
+        ErrorKind::MissingRequiredClaim(claim) if claim == "exp" => "the token needs `exp`, as a number",
+        ErrorKind::MissingRequiredClaim(claim) if claim == "aud" => "the token needs `aud`",
+        ErrorKind::MissingRequiredClaim(_) => "the token needs `sub`, as text",
+        _ => "the token is malformed",
+    }
+}

@@ -1,0 +1,108 @@
+//! The gRPC services of a gateway. They pass the same checks as its HTTP routes.
+//!
+//! The tenant is in the message. A message is decoded, checked and encoded again, so the node reads exactly what was checked.
+
+mod runner_admin;
+
+use super::edge::{Gateway, Incoming, RouteInfo};
+use super::input::bad_request;
+use super::{commands, queries, signals};
+use crate::problem::Problem;
+use crate::proto::admin::runner_admin_server;
+use crate::proto::command::command_service_server::{self, CommandService, CommandServiceServer};
+use crate::proto::command::submit_response::Outcome;
+use crate::proto::command::{Refusal, SubmitRequest, SubmitResponse};
+use crate::proto::query::query_service_server::{self, QueryService, QueryServiceServer};
+use crate::proto::query::{GetRequest, GetResponse, ListRequest, ListResponse};
+use crate::proto::signal::signal_service_server::{self, SignalService, SignalServiceServer};
+use crate::proto::signal::{SendRequest, SendResponse};
+use crate::server;
+use axum::Router;
+use axum::middleware::{Next, from_fn};
+use cloudlysis_core::wire::id::TenantId;
+use std::sync::Arc;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+pub const GRPC_SERVICES: [&str; 4] = [
+    command_service_server::SERVICE_NAME,
+    signal_service_server::SERVICE_NAME,
+    query_service_server::SERVICE_NAME,
+    runner_admin_server::SERVICE_NAME,
+];
+
+pub(super) fn router(gateway: &Arc<Gateway>) -> Router {
+    let services = [
+        ("command", server::grpc(Routes::new(CommandServiceServer::new(Services)))),
+        ("signal", server::grpc(Routes::new(SignalServiceServer::new(Services)))),
+        ("query", server::grpc(Routes::new(QueryServiceServer::new(Services)))),
+        ("admin", runner_admin::router()),
+    ];
+    GRPC_SERVICES.into_iter().zip(services).fold(Router::new(), |router, (name, (kind, service))| {
+        let (gateway, route) =
+            (Arc::clone(gateway), RouteInfo { name, kind, is_for_operators: kind == "admin" });
+        router.merge(service.route_layer(from_fn(move |request: axum::extract::Request, next: Next| {
+            Arc::clone(&gateway).serve(route, request, |incoming, mut request| async move {
+                request.extensions_mut().insert(incoming);
+                Ok(next.run(request).await)
+            })
+        })))
+    })
+}
+
+/// It has no state: only [`Incoming`] leads to the nodes.
+struct Services;
+
+fn incoming<M>(request: &mut Request<M>) -> Incoming {
+    request.extensions_mut().remove().expect("the layer of every service adds it")
+}
+
+fn tenant(id: &str) -> Result<Option<TenantId>, Problem> {
+    TenantId::parse(id)
+        .map(Some)
+        .map_err(|error| bad_request("invalid_tenant_id", format!("`tenant_id`: {error}")))
+}
+
+#[tonic::async_trait]
+impl CommandService for Services {
+    async fn submit(&self, mut request: Request<SubmitRequest>) -> Result<Response<SubmitResponse>, Status> {
+        let (mut incoming, mut message) = (incoming(&mut request), request.into_inner());
+        match &message.context {
+            Some(context) => incoming.request.context = context.read(&message.command_id),
+            None => message.context = Some((&incoming.request.context).into()),
+        }
+        Ok(Response::new(match tenant(&message.tenant_id) {
+            Ok(tenant) => commands::forward(&incoming, tenant, message).await??,
+            // As an aggregate node answers.
+            Err(problem) => {
+                let refusal = Refusal {
+                    code: problem.code().into(),
+                    message: problem.detail().into(),
+                    errors: Vec::new(),
+                };
+                SubmitResponse { outcome: Some(Outcome::Invalid(refusal)) }
+            }
+        }))
+    }
+}
+
+#[tonic::async_trait]
+impl SignalService for Services {
+    async fn send(&self, mut request: Request<SendRequest>) -> Result<Response<SendResponse>, Status> {
+        let (incoming, message) = (incoming(&mut request), request.into_inner());
+        Ok(Response::new(signals::forward(&incoming, tenant(&message.tenant_id)?, message).await?))
+    }
+}
+
+#[tonic::async_trait]
+impl QueryService for Services {
+    async fn get(&self, mut request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
+        let (incoming, mut message) = (incoming(&mut request), request.into_inner());
+        Ok(Response::new(queries::get(&incoming, tenant(&message.tenant_id)?, &mut message).await?))
+    }
+
+    async fn list(&self, mut request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
+        let (incoming, message) = (incoming(&mut request), request.into_inner());
+        Ok(Response::new(queries::page(&incoming, tenant(&message.tenant_id)?, message).await?))
+    }
+}

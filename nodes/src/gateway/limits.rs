@@ -1,0 +1,166 @@
+//! The limits of one gateway: the rate of each tenant, and the requests in flight.
+//!
+//! Commands, queries and operator verbs are counted separately, so that a node that hangs does not block requests for the
+//! others. The last eighth of the requests in flight is reserved for tenants that have few. A request is refused at once;
+//! nothing is queued.
+//!
+//! Limit: [`BUCKETS_MAX`] tenants that were active in the last seconds. Further ones share a bucket.
+
+use crate::problem::Problem;
+use crate::settings::{Key, Settings};
+use axum::http::StatusCode;
+use cloudlysis_core::Mono;
+use cloudlysis_core::effect::bucket::Bucket;
+use cloudlysis_core::manifest::Rate;
+use cloudlysis_core::wire::id::TenantId;
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use tokio::time::Instant;
+
+const BUCKETS_MAX: usize = 100_000;
+const OPERATOR_REQUESTS_MAX: u64 = 256;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Class {
+    /// Commands and signals.
+    Commands,
+    Queries,
+    Operators,
+}
+
+#[derive(Default)]
+struct Usage {
+    /// Zero for no limit.
+    per_second: u64,
+    in_flight_max: u64,
+    in_flight: u64,
+    of_tenant: HashMap<Option<TenantId>, u64>,
+    buckets: HashMap<Option<TenantId>, Bucket>,
+    swept_at: Mono,
+}
+
+pub(super) struct Limits {
+    started: Instant,
+    /// By [`Class`].
+    usage: [Mutex<Usage>; 3],
+}
+
+/// One request in flight.
+pub(super) struct Slot<'l>(&'l Mutex<Usage>, Option<TenantId>);
+
+impl Limits {
+    pub(super) fn of(settings: &Settings) -> Self {
+        Self::new(
+            settings.number(Key::CommandsPerSecond),
+            settings.number(Key::QueriesPerSecond),
+            settings.number(Key::InFlightMax),
+        )
+    }
+
+    fn new(commands: u64, queries: u64, in_flight_max: u64) -> Self {
+        let usage =
+            |(per_second, in_flight_max)| Mutex::new(Usage { per_second, in_flight_max, ..Usage::default() });
+        Self {
+            started: Instant::now(),
+            usage: [(commands, in_flight_max), (queries, in_flight_max), (0, OPERATOR_REQUESTS_MAX)]
+                .map(usage),
+        }
+    }
+
+    pub(super) fn admit(&self, class: Class, tenant: Option<&TenantId>) -> Result<Slot<'_>, Problem> {
+        let (shared, tenant) = (&self.usage[class as usize], tenant.cloned());
+        let mut usage = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let (free, reserved) = (usage.in_flight_max - usage.in_flight, usage.in_flight_max / 8);
+        if free == 0 || (free <= reserved && usage.of_tenant.get(&tenant) >= Some(&reserved)) {
+            let detail = "the gateway has too many requests in flight; nothing was done";
+            return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", detail).retryable(1_000));
+        }
+        if usage.per_second > 0 {
+            usage.take_permit(
+                &tenant,
+                Mono::from_ns(u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)),
+            )?;
+        }
+        usage.in_flight += 1;
+        *usage.of_tenant.entry(tenant.clone()).or_default() += 1;
+        Ok(Slot(shared, tenant))
+    }
+}
+
+impl Usage {
+    fn take_permit(&mut self, tenant: &Option<TenantId>, now: Mono) -> Result<(), Problem> {
+        if now.ms_since(self.swept_at) >= 1_000 {
+            // A full bucket is the same as none.
+            self.buckets.retain(|_, bucket| bucket.full_at() > now);
+            self.swept_at = now;
+        }
+        let per_second = self.per_second;
+        let key =
+            tenant.clone().filter(|_| self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(tenant));
+        let bucket = self
+            .buckets
+            .entry(key)
+            .or_insert_with(|| Bucket::full(Rate { per_second, burst: per_second }, now));
+        if bucket.opens_at() > now {
+            let detail = format!("the tenant may send {per_second} such requests a second; nothing was done");
+            let after_ms = (bucket.opens_at().as_ns() - now.as_ns()).div_ceil(1_000_000);
+            return Err(
+                Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", detail).retryable(after_ms)
+            );
+        }
+        bucket.take(now);
+        Ok(())
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        let mut usage = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        usage.in_flight -= 1;
+        match usage.of_tenant.get_mut(&self.1) {
+            Some(count) if *count > 1 => *count -= 1,
+            Some(_) | None => drop(usage.of_tenant.remove(&self.1)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    fn fill<'l>(limits: &'l Limits, class: Class, tenant: &str) -> Vec<Slot<'l>> {
+        let tenant = TenantId::parse(tenant).expect("an id");
+        std::iter::from_fn(|| limits.admit(class, Some(&tenant)).ok()).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_tenant_has_its_own_rates() {
+        let limits = Limits::new(10, 20, 1_000);
+        let admitted = |class, tenant| fill(&limits, class, tenant).len();
+        assert_eq!(
+            [admitted(Class::Commands, "a"), admitted(Class::Queries, "a"), admitted(Class::Commands, "b")],
+            [10, 20, 10]
+        );
+        for (ms, expected) in [(300, 3), (800, 8), (60_000, 10)] {
+            tokio::time::advance(Duration::from_millis(ms)).await;
+            assert_eq!(admitted(Class::Commands, "a"), expected);
+        }
+        assert_eq!(limits.usage[0].lock().expect("a lock").buckets.len(), 1, "idle tenants are forgotten");
+    }
+
+    #[test]
+    fn one_tenant_cannot_take_all_requests_in_flight() {
+        let limits = Limits::new(0, 0, 64);
+        for _ in 0..2 {
+            let slots = [
+                (Class::Commands, "a"),
+                (Class::Commands, "b"),
+                (Class::Commands, "c"),
+                (Class::Queries, "c"),
+            ]
+            .map(|(class, tenant)| fill(&limits, class, tenant));
+            assert_eq!(slots.each_ref().map(Vec::len), [56, 8, 0, 56]);
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! A value that is loaded from files, and loaded again when they change: grants, certificates and keys.
+//!
+//! Contents are compared, because Kubernetes replaces links and keeps times. A change is used when two reads in a row agree,
+//! so that a half-written file is not. If the new files are invalid, the previous value stays in use.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+const READ_EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+struct State<T> {
+    value: Arc<T>,
+    error: Option<String>,
+}
+
+#[derive(Debug)]
+pub struct Watched<T>(watch::Receiver<State<T>>);
+
+impl<T> Clone for Watched<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+fn contents(paths: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
+    paths.iter().map(|path| std::fs::read(path).ok()).collect()
+}
+
+impl<T: Send + Sync + 'static> Watched<T> {
+    /// `load` gets the previous value. `what` names the files in the log.
+    pub(crate) fn start<E: Display>(
+        what: &'static str,
+        paths: Vec<PathBuf>,
+        load: impl Fn(Option<&T>) -> Result<T, E> + Send + 'static,
+    ) -> Result<Self, E> {
+        let mut loaded = contents(&paths);
+        let (state, receiver) = watch::channel(State { value: Arc::new(load(None)?), error: None });
+        let mut seen = loaded.clone();
+        let mut check = move || {
+            let before = std::mem::replace(&mut seen, contents(&paths));
+            if seen == before && (seen != loaded || state.borrow().error.is_some()) {
+                loaded = before;
+                let previous = Arc::clone(&state.borrow().value);
+                let (value, error) = match load(Some(&previous)) {
+                    Ok(value) => (Arc::new(value), None),
+                    Err(error) => (previous, Some(error.to_string())),
+                };
+                if error.is_none() {
+                    tracing::info!("loaded the changed {what}");
+                } else if error != state.borrow().error {
+                    tracing::error!(
+                        error,
+                        "cannot load the changed {what}; the previous version stays in use"
+                    );
+                }
+                state.send_replace(State { value, error });
+            }
+            !state.is_closed()
+        };
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(READ_EVERY).await;
+                match tokio::task::spawn_blocking(move || check().then_some(check)).await {
+                    Ok(Some(again)) => check = again,
+                    Ok(None) | Err(_) => return,
+                }
+            }
+        });
+        Ok(Self(receiver))
+    }
+
+    pub(crate) fn get(&self) -> Arc<T> {
+        Arc::clone(&self.0.borrow().value)
+    }
+
+    /// Whether the files are invalid, so that an earlier value is in use.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.0.borrow().error.is_some()
+    }
+}
