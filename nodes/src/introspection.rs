@@ -1,52 +1,78 @@
 //! The gRPC services that every listener has: health checks and reflection.
 //!
 //! The health status is the same as that of `/ready`, for the empty service name and for each service. It changes
-//! immediately when the process begins to shut down, so that load balancers stop sending requests. Reflection supports v1,
+//! when the process begins to shut down, so that load balancers stop sending requests. Reflection supports v1,
 //! and v1alpha for older clients. Neither requires a token, because they contain no more than the probes.
 
 use crate::probes::Probes;
 use crate::proto::DESCRIPTORS;
 use crate::server;
 use axum::Router;
+use futures_util::stream::{self, BoxStream, StreamExt};
 use std::time::Duration;
 use tonic::service::Routes;
-use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
+use tonic::{Request, Response, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-/// The interval at which the health status is updated.
+/// The interval at which a `Watch` call looks for a new status.
 const UPDATE_EVERY: Duration = Duration::from_millis(500);
 
 /// The health and reflection routes for these services.
-pub async fn router(probes: &Probes, services: &[&'static str]) -> Router {
-    let (reporter, health) = tonic_health::server::health_reporter();
-    let names: Vec<&'static str> = [""].iter().chain(services).copied().collect();
-    // Set the first status before the listener serves. Otherwise clients would get "unknown service".
-    report(&reporter, probes, &names).await;
-    let probes = probes.clone();
-    let mut draining = probes.draining();
-    tokio::spawn(async move {
-        loop {
-            // An error means that the sender was dropped. Then only the interval remains.
-            let draining_changed = async {
-                if draining.changed().await.is_err() {
-                    std::future::pending::<()>().await;
-                }
-            };
-            tokio::select! {
-                () = tokio::time::sleep(UPDATE_EVERY) => {}
-                () = draining_changed => {}
-            }
-            report(&reporter, &probes, &names).await;
-        }
-    });
+pub fn router(probes: &Probes, services: &[&'static str]) -> Router {
+    let health = HealthServer::new(HealthService { probes: probes.clone(), services: services.to_vec() });
     server::grpc(with_reflection(Routes::new(health), services))
 }
 
-async fn report(reporter: &HealthReporter, probes: &Probes, names: &[&'static str]) {
-    let ready = probes.not_ready().is_empty();
-    let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
-    for name in names {
-        reporter.set_service_status(*name, status).await;
+struct HealthService {
+    probes: Probes,
+    services: Vec<&'static str>,
+}
+
+fn health(probes: &Probes) -> HealthCheckResponse {
+    let status =
+        if probes.not_ready().is_empty() { ServingStatus::Serving } else { ServingStatus::NotServing };
+    HealthCheckResponse { status: status.into() }
+}
+
+#[tonic::async_trait]
+impl Health for HealthService {
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
+        let service = request.get_ref().service.as_str();
+        if !service.is_empty() && !self.services.contains(&service) {
+            return Err(Status::not_found("service not registered"));
+        }
+        Ok(Response::new(health(&self.probes)))
+    }
+
+    /// The stream ends when the process shuts down, which would otherwise wait for it.
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        self.check(request).await?;
+        let changes = stream::unfold((self.probes.clone(), None), |(probes, sent)| async move {
+            loop {
+                let is_draining = *probes.draining().borrow();
+                let current = health(&probes);
+                if sent != Some(current) {
+                    return Some((Ok(current), (probes, Some(current))));
+                }
+                if is_draining {
+                    return None;
+                }
+                tokio::time::sleep(UPDATE_EVERY).await;
+            }
+        });
+        // Clients call again at once, so even the last stream must take some time.
+        let pause = stream::once(tokio::time::sleep(UPDATE_EVERY)).filter_map(|()| async { None });
+        Ok(Response::new(changes.chain(pause).boxed()))
     }
 }
 

@@ -231,8 +231,13 @@ async fn ready(State(probes): State<Probes>) -> (StatusCode, Json<Value>) {
     body["ready"] = reasons.is_empty().into();
     body["reasons"] = reasons.into();
     body["catching_up"] = probes.catching_up().into();
-    body["warnings"] =
-        [probes.findings().warnings, probes.inner.streams.borrow().warnings.clone()].concat().into();
+    body["warnings"] = [
+        probes.findings().warnings,
+        crate::watched::warnings(),
+        probes.inner.streams.borrow().warnings.clone(),
+    ]
+    .concat()
+    .into();
     (status, Json(body))
 }
 

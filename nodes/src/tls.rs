@@ -6,15 +6,31 @@
 use crate::settings::{Key, Settings};
 use crate::watched::Watched;
 use cloudlysis_nats_server::server::tls::{TlsError, authorities, certificates, private_key};
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, ServerConfig};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use thiserror::Error;
 
-pub type ServerTls = Watched<ServerConfig>;
+pub type ServerTls = Watched<ListenerTls>;
 pub type ClientTls = Watched<ClientConfig>;
+
+#[derive(Debug)]
+pub struct ListenerTls {
+    pub(crate) config: Arc<ServerConfig>,
+    verifier: Arc<dyn ClientCertVerifier>,
+}
+
+impl ListenerTls {
+    /// Whether a handshake would accept this chain of a client now.
+    pub(crate) fn accepts(&self, chain: &[CertificateDer<'_>]) -> bool {
+        chain
+            .split_first()
+            .is_some_and(|(own, rest)| self.verifier.verify_client_cert(own, rest, UnixTime::now()).is_ok())
+    }
+}
 
 #[derive(Debug, Error)]
 #[error("`{}`: {source}", key.name())]
@@ -62,14 +78,14 @@ pub(crate) fn server(settings: &Settings) -> Result<Option<ServerTls>, TlsFileEr
         };
         let (chain, key) =
             (read(settings, Key::TlsCertFile, certificates)?, read(settings, Key::TlsKeyFile, private_key)?);
-        let builder = ServerConfig::builder().with_client_cert_verifier(verifier);
+        let builder = ServerConfig::builder().with_client_cert_verifier(Arc::clone(&verifier));
         let mut config = builder.with_single_cert(chain, key).map_err(at(Key::TlsKeyFile))?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         if settings.file(Key::TlsClientCaFile).is_some() {
             // A resumed session is not verified again, so a client could use an expired certificate for ever.
             config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         }
-        Ok(config)
+        Ok(ListenerTls { config: Arc::new(config), verifier })
     })
 }
 

@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -15,6 +15,26 @@ const READ_EVERY: Duration = Duration::from_millis(500);
 struct State<T> {
     value: Arc<T>,
     error: Option<String>,
+    /// Keeps its entry in [`WARNINGS`] alive.
+    _warning: Option<Arc<str>>,
+}
+
+/// One for each value of this process whose files are invalid.
+static WARNINGS: Mutex<Vec<Weak<str>>> = Mutex::new(Vec::new());
+
+fn add_warning(what: &str) -> Arc<str> {
+    let warning =
+        Arc::from(format!("cannot load the changed {what}; the previous version is in use: see the log"));
+    let mut all = WARNINGS.lock().unwrap_or_else(PoisonError::into_inner);
+    all.retain(|warning| warning.strong_count() > 0);
+    all.push(Arc::downgrade(&warning));
+    warning
+}
+
+/// The warnings for `/ready`.
+pub(crate) fn warnings() -> Vec<String> {
+    let all = WARNINGS.lock().unwrap_or_else(PoisonError::into_inner);
+    all.iter().filter_map(Weak::upgrade).map(|warning| warning.to_string()).collect()
 }
 
 #[derive(Debug)]
@@ -38,7 +58,8 @@ impl<T: Send + Sync + 'static> Watched<T> {
         load: impl Fn(Option<&T>) -> Result<T, E> + Send + 'static,
     ) -> Result<Self, E> {
         let mut loaded = contents(&paths);
-        let (state, receiver) = watch::channel(State { value: Arc::new(load(None)?), error: None });
+        let (state, receiver) =
+            watch::channel(State { value: Arc::new(load(None)?), error: None, _warning: None });
         let mut seen = loaded.clone();
         let mut check = move || {
             let before = std::mem::replace(&mut seen, contents(&paths));
@@ -53,11 +74,15 @@ impl<T: Send + Sync + 'static> Watched<T> {
                     tracing::info!("loaded the changed {what}");
                 } else if error != state.borrow().error {
                     tracing::error!(
-                        error,
+                        error = error.as_ref().map(tracing::field::display),
                         "cannot load the changed {what}; the previous version stays in use"
                     );
                 }
-                state.send_replace(State { value, error });
+                state.send_replace(State {
+                    value,
+                    _warning: error.is_some().then(|| add_warning(what)),
+                    error,
+                });
             }
             !state.is_closed()
         };
@@ -75,10 +100,5 @@ impl<T: Send + Sync + 'static> Watched<T> {
 
     pub(crate) fn get(&self) -> Arc<T> {
         Arc::clone(&self.0.borrow().value)
-    }
-
-    /// Whether the files are invalid, so that an earlier value is in use.
-    pub(crate) fn is_outdated(&self) -> bool {
-        self.0.borrow().error.is_some()
     }
 }

@@ -190,20 +190,24 @@ fn choose_tenant<'t>(
         }
         (Scope::TenantOrAll, None) if has(None) => Ok(None),
         (Scope::Tenant | Scope::TenantOrAll, None) => {
-            only_tenant(rights).map(Some).ok_or(Denied::TenantRequired)
+            rights.only_tenant().map(Some).ok_or(Denied::TenantRequired)
         }
     }
 }
 
-fn only_tenant(rights: &Rights) -> Option<&TenantId> {
-    let mut only = None;
-    for grant in &rights.granted {
-        let GrantedTenants::Only(tenants) = &grant.tenants else { return None };
-        if tenants.iter().any(|tenant| *only.get_or_insert(tenant) != tenant) {
-            return None;
+impl Rights {
+    /// The tenant of a caller that has exactly one.
+    #[must_use]
+    pub fn only_tenant(&self) -> Option<&TenantId> {
+        let mut only = None;
+        for grant in &self.granted {
+            let GrantedTenants::Only(tenants) = &grant.tenants else { return None };
+            if tenants.iter().any(|tenant| *only.get_or_insert(tenant) != tenant) {
+                return None;
+            }
         }
+        only
     }
-    only
 }
 
 /// The verdicts of the roles that the caller has for this tenant.

@@ -47,6 +47,8 @@ pub enum KeySource {
 pub struct Issuer {
     pub name: Name,
     pub audiences: Vec<String>,
+    /// The claim that must contain an audience.
+    pub audience_claim: &'static str,
     pub algorithms: Vec<&'static str>,
     pub keys: KeySource,
     /// The position in the file.
@@ -84,9 +86,11 @@ pub struct Grants {
 }
 
 impl Grants {
+    /// With `roles`, the name of any other role is an error. Without, such a role allows nothing.
+    ///
     /// # Errors
     /// All errors of the file.
-    pub fn load(file: &SourceFile, roles: &Roles) -> Result<Self, Vec<Diagnostic>> {
+    pub fn load(file: &SourceFile, roles: Option<&Roles>) -> Result<Self, Vec<Diagnostic>> {
         let node = yaml::parse(&file.path, &file.text).map_err(|error| vec![*error])?;
         let (mut all, mut errors, lines) = (Self::default(), Vec::new(), Lines::of(file));
         let reader = &mut Reader::new(&file.path, &mut errors);
@@ -122,6 +126,17 @@ impl Grants {
         }
         errors.retain(|error| !error.is_warning);
         if errors.is_empty() { Ok(all) } else { Err(errors) }
+    }
+
+    /// The granted roles that an application does not have.
+    #[must_use]
+    pub fn unknown_roles(&self, known: &Roles) -> BTreeSet<&str> {
+        let granted = self.grants.values().flatten().flat_map(|grant| &grant.roles);
+        granted
+            .filter(|role| !known.contains_key(*role))
+            .map(Name::as_str)
+            .filter(|role| *role != NODE_ROLE)
+            .collect()
     }
 
     /// The credentials that have grants.
@@ -189,7 +204,10 @@ fn read_issuer(name: Name, node: &Node, reader: &mut Reader<'_>) -> Option<(Stri
     let mut fields = Fields::of(node, "issuer", reader);
     let [id, audience, algorithms, source] =
         ["issuer", "audience", "algorithms", "keys"].map(|field| fields.required(field, reader));
+    let audience_claim = fields.optional("audience_claim");
     fields.finish(reader);
+    let audience_claim = audience_claim
+        .map_or(Some("aud"), |node| reader.one_of(node, "claim", ["aud", "client_id", "azp"].into_iter()))?;
     let (id, span) = (reader.text(id?)?, source?.span);
     let audiences = one_or_more(audience?, reader).iter().filter_map(|item| reader.text(item)).collect();
     let algorithms = one_or_more(algorithms?, reader).iter();
@@ -205,7 +223,7 @@ fn read_issuer(name: Name, node: &Node, reader: &mut Reader<'_>) -> Option<(Stri
         let message = "HS256, HS384 and HS512 use a shared secret, which must be in a file".to_owned();
         reader.error(span, message, Some("use `keys: file:PATH`".to_owned()));
     }
-    Some((id, Issuer { name, audiences, algorithms, keys, span }))
+    Some((id, Issuer { name, audiences, audience_claim, algorithms, keys, span }))
 }
 
 fn read_key(node: &Node, reader: &mut Reader<'_>) -> Option<([u8; 32], ApiKey)> {
@@ -234,7 +252,7 @@ fn read_key(node: &Node, reader: &mut Reader<'_>) -> Option<([u8; 32], ApiKey)> 
 fn read_grant(
     node: &Node,
     issuers: &[&str],
-    known: &Roles,
+    known: Option<&Roles>,
     lines: &Lines<'_>,
     reader: &mut Reader<'_>,
 ) -> Option<(Credential, Grant)> {
@@ -263,11 +281,15 @@ fn read_grant(
         Some(when) => Some(Expression::compile(when, &INPUTS, reader)?),
         None => None,
     };
-    let known = known.keys().map(Name::as_str).chain([NODE_ROLE]);
     let roles = reader
         .items(roles?)
         .iter()
-        .filter_map(|role| reader.one_of(role, "role", known.clone())?.parse().ok())
+        .filter_map(|role| match known {
+            Some(known) => {
+                reader.one_of(role, "role", known.keys().map(Name::as_str).chain([NODE_ROLE]))?.parse().ok()
+            }
+            None => reader.name(role),
+        })
         .collect();
     Some((
         credential,

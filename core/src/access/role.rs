@@ -86,7 +86,7 @@ pub(crate) fn read_all(app: &App, files: &[(&SourceFile, Node)], errors: &mut Ve
                 reader.unknown(key.span, "view", &key.text, app.projections.keys().map(Name::as_str));
                 continue;
             };
-            if let Some(rule) = RowRule::read(rule, node.field("define"), &view.row, reader) {
+            if let Some(rule) = RowRule::read(rule, node.field("define"), &view.nested_row, reader) {
                 role.views.insert(key.text.clone(), (lines.origin(key.span), Arc::new(rule)));
             }
         }

@@ -2,6 +2,9 @@
 //!
 //! A row is visible if the rule of any role admits it. A field is visible if one of *those* rules does not hide it. So two
 //! roles together never show a field of a row that neither shows alone.
+//!
+//! A rule that hides fields also hides those that the manifests of the gateway do not have. During a deployment, a projection
+//! node can have a hidden field under another name.
 
 use super::{GAS_MAX, holds};
 use crate::manifest::definitions;
@@ -21,6 +24,8 @@ pub struct RowRule {
     rows: Option<(Expression, String)>,
     /// Paths such as `customer.email`.
     hide: Vec<String>,
+    /// The fields of a row. `Any` if none is hidden.
+    known: KnownFields,
     source: String,
 }
 
@@ -38,11 +43,8 @@ impl RowRule {
         let mut hide = Vec::new();
         for item in hidden.map(|node| reader.items(node)).unwrap_or_default() {
             let Some(path) = reader.text(item) else { continue };
-            let parts: Vec<String> = ["row"].into_iter().chain(path.split('.')).map(str::to_owned).collect();
             // An error, because a misspelt name would leave the field visible.
-            if let Some((message, help)) =
-                row.missing(&["row".to_owned(), path.clone()]).and(row.missing(&parts))
-            {
+            if let Some((message, help)) = check_path(row, &path) {
                 reader.error(item.span, message, Some(help));
             }
             hide.push(path);
@@ -57,9 +59,10 @@ impl RowRule {
                 Some((condition, text.as_str().map_or_else(|| text.to_string(), str::to_owned)))
             }
         };
-        let source =
-            json!({ "rule": node.to_json(), "define": define.map_or_else(|| json!({}), Node::to_json) });
-        Some(Self { rows, hide, source: source.to_string() })
+        let known = if hide.is_empty() { KnownFields::Any } else { row.clone() };
+        let define = define.map_or_else(|| json!({}), Node::to_json);
+        let source = json!({ "known": known, "rule": node.to_json(), "define": define });
+        Some(Self { rows, hide, known, source: source.to_string() })
     }
 
     /// The rule with its definitions, for a projection node. That node may have other manifests than the gateway.
@@ -74,7 +77,13 @@ impl RowRule {
         let (node, mut errors) = (Node::of_json(&serde_json::from_str(source).ok()?), Vec::new());
         let mut reader = Reader::new("", &mut errors);
         definitions::use_stored(&node, &mut reader);
-        let rule = Self::read(node.field("rule")?, node.field("define"), &KnownFields::Any, &mut reader);
+        let known = node.field("known").map_or(Value::Null, Node::to_json);
+        let rule = Self::read(
+            node.field("rule")?,
+            node.field("define"),
+            &serde_json::from_value(known).ok()?,
+            &mut reader,
+        );
         rule.filter(|_| errors.iter().all(|error| error.is_warning))
     }
 
@@ -132,7 +141,37 @@ impl RowRules<'_> {
                 remove(&mut row, path);
             }
         }
-        (!admitting.is_empty()).then_some(row)
+        let first = admitting.first()?;
+        if admitting.iter().all(|rule| !rule.hide.is_empty()) {
+            remove_unknown(&mut row, &first.known);
+        }
+        Some(row)
+    }
+}
+
+/// The message and the help for a path that cannot name a field.
+fn check_path(row: &KnownFields, path: &str) -> Option<(String, String)> {
+    fn exists(known: &KnownFields, path: &str) -> bool {
+        let KnownFields::Only(fields) = known else { return true };
+        let is_inside =
+            |at: usize| fields.get(&path[..at]).is_some_and(|inner| exists(inner, &path[at + 1..]));
+        fields.contains_key(path) || path.match_indices('.').any(|(at, _)| is_inside(at))
+    }
+    if path.contains(['*', '[']) || path.split('.').any(str::is_empty) {
+        let help = "write `lines.price` for the field `price` of every item in the list `lines`";
+        return Some((format!("`{path}` is not the path of a field"), help.to_owned()));
+    }
+    let parts: Vec<String> = ["row"].into_iter().chain(path.split('.')).map(str::to_owned).collect();
+    row.missing(&parts).filter(|_| !exists(row, path))
+}
+
+fn remove_unknown(value: &mut Value, known: &KnownFields) {
+    let KnownFields::Only(names) = known else { return };
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| remove_unknown(item, known)),
+        Value::Object(fields) => fields
+            .retain(|name, inner| names.get(name).inspect(|known| remove_unknown(inner, known)).is_some()),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
 

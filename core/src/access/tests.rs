@@ -37,7 +37,7 @@ keys:
 
 fn load(text: &str) -> Result<Grants, String> {
     let file = SourceFile { path: "grants.yaml".into(), text: text.into() };
-    Grants::load(&file, &APP.roles).map_err(|errors| errors[0].to_string())
+    Grants::load(&file, Some(&APP.roles)).map_err(|errors| errors[0].to_string())
 }
 
 fn rights(claims: Value) -> Rights {
@@ -122,6 +122,34 @@ fn a_field_is_visible_only_through_a_role_that_shows_its_row() {
     let both = |sku| read(json!({ "active": true, "clerk": "acme", "operator": "acme", "sku": sku }));
     assert_eq!(both("tea"), Some(json!({ "sku": "tea", "qty": 1, "cents": 9, "reason": [{ "text": "y" }] })));
     assert_eq!(both("rum"), Some(json!({ "sku": "tea", "qty": 1 })));
+}
+
+#[test]
+fn a_misspelt_or_renamed_field_does_not_become_visible() {
+    let load = |hide: &str| {
+        let view = "projection: v\non: { order.order_placed: { view_id: event.aggregate_id, project: \
+                    { view: { info: { email: x, size: 1 }, lines: [{ a.b: 1 }], all: = event.payload } } } }";
+        let role = format!("role: a\nviews: {{ v: {{ hide: [{hide}] }} }}");
+        let files = [("projections/v.yaml", view), ("access/a.yaml", &role)]
+            .map(|(path, text)| SourceFile { path: path.into(), text: text.into() });
+        App::load(&[&shop_files()[..], &files].concat(), &[].into()).map_err(|errors| errors[0].to_string())
+    };
+    for (path, expected) in
+        [("info.emial", "`email`"), ("lines.c", "no field `c`"), ("all.*.a", "not the path")]
+    {
+        assert!(load(path).expect_err(path).contains(expected), "{path}");
+    }
+    let app = load("info.email, lines.a.b").expect("valid");
+    let (_, rule) = &app.roles.values().next().expect("a role").views["v"];
+    for rule in [Arc::clone(rule), Arc::new(RowRule::parse(rule.source()).expect("a rule"))] {
+        let row = json!({ "info": { "mail": "x", "size": 1 }, "lines": [{ "a.b": 1, "c": 1 }], "all": { "d": 1 }, "new": 1 });
+        let rules =
+            RowRules { rules: &[rule], caller: &Value::Null, claims: &Value::Null, tenant: Value::Null };
+        assert_eq!(
+            rules.apply("o-1", row, &mut 0),
+            Some(json!({ "info": { "size": 1 }, "lines": [{}], "all": { "d": 1 } }))
+        );
+    }
 }
 
 #[test]

@@ -58,6 +58,20 @@ fn sections<'n>(program: &'n Node, wanted: &[&str], visit: &mut impl FnMut(&'n N
 
 /// The fields of a value that these programs change with the given sections.
 pub(super) fn written(initial: KnownFields, programs: &[&Node], wanted: &[&str]) -> KnownFields {
+    collect(initial, programs, wanted, KnownFields::of_template)
+}
+
+/// The fields of the rows of a view, at every depth.
+pub(super) fn nested_in_rows(programs: &[&Node]) -> KnownFields {
+    collect(KnownFields::named(&[]), programs, &["view", "set"], KnownFields::of_nested_template)
+}
+
+fn collect(
+    initial: KnownFields,
+    programs: &[&Node],
+    wanted: &[&str],
+    fields_of: fn(&Node) -> KnownFields,
+) -> KnownFields {
     let mut fields = Some(initial);
     for program in programs {
         // A native program can write every field.
@@ -66,7 +80,7 @@ pub(super) fn written(initial: KnownFields, programs: &[&Node], wanted: &[&str])
             return KnownFields::Any;
         }
         sections(program, wanted, &mut |value| {
-            fields = fields.take().map(|known| known.or(KnownFields::of_template(value)));
+            fields = fields.take().map(|known| known.or(fields_of(value)));
         });
     }
     fields.unwrap_or_default()

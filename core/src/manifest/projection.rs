@@ -26,6 +26,8 @@ pub struct ProjectionDef {
     pub on: BTreeMap<(Name, Name), ProjectionSource>,
     /// The fields that the programs give to a row.
     pub row: KnownFields,
+    /// The same with the fields inside them, for roles that hide some.
+    pub(crate) nested_row: KnownFields,
     /// A hash that changes with the definition. A view with another hash is rebuilt.
     pub hash: String,
     /// How events changed.
@@ -77,7 +79,14 @@ impl ProjectionDef {
             }
         }
         let hash = derive_hex(&["projection", &node.to_json().to_string()]);
-        Some(Self { name: name?, on, row, hash, names: EventNames::default() })
+        Some(Self {
+            name: name?,
+            on,
+            row,
+            nested_row: known_fields::nested_in_rows(&programs),
+            hash,
+            names: EventNames::default(),
+        })
     }
 
     /// Sets the former names of events. If the view uses events that were renamed, its hash changes, because rows that were

@@ -97,8 +97,7 @@ pub(super) struct Expr {
     has_decimals: bool,
     /// The free variables, sorted, without duplicates.
     variables: Vec<String>,
-    /// The variable and the fields, if the whole expression is a path such as `event.payload.id`.
-    path: Option<Vec<String>>,
+    simple: Option<Box<syntax::Simple>>,
 }
 
 /// Omits the syntax tree: it is much longer than the text of the expression, and the debug output of every machine contains
@@ -181,9 +180,8 @@ impl Expr {
     pub(super) fn prepare(parsed: Parsed, gets_decimals: bool) -> Self {
         let Parsed { mut ast, has_decimals, variables, reads: _ } = parsed;
         let has_decimals = has_decimals || gets_decimals;
-        let path = syntax::path(&ast);
         let cost = syntax::prepare(&mut ast, has_decimals);
-        Self { ast, cost, has_decimals, variables, path }
+        Self { simple: syntax::Simple::of(&ast).map(Box::new), ast, cost, has_decimals, variables }
     }
 
     /// Evaluates an expression without variables, to find out whether it can succeed.
@@ -222,17 +220,25 @@ impl Expr {
         from_cel(self.eval(scope, gas)?.as_ref())
     }
 
-    /// The result, if the expression only reads a text, a number or a bool from an input. Most expressions do, and this is
-    /// several times faster than the evaluator. It uses the same gas.
+    /// The result, if the expression only reads a text, a number or a bool from an input, or compares two such texts. Most
+    /// expressions do, and this is several times faster than the evaluator. It uses the same gas.
     pub(super) fn read(
         &self,
         inputs: &[(&str, &Value)],
         gas: &mut Gas,
     ) -> Option<Result<Value, ProgramError>> {
-        let (variable, fields) = self.path.as_ref()?.split_first()?;
-        let (_, input) = inputs.iter().find(|(name, _)| name == variable)?;
-        let value = fields.iter().try_fold(*input, |value, field| value.get(field))?;
-        (!value.is_object() && !value.is_array()).then(|| gas.charge(self.cost).map(|()| value.clone()))
+        let at = |path: &[String]| {
+            let (variable, fields) = path.split_first()?;
+            let (_, input) = inputs.iter().find(|(name, _)| name == variable)?;
+            fields.iter().try_fold(*input, |value, field| value.get(field))
+        };
+        let value = match self.simple.as_deref()? {
+            syntax::Simple::Path(path) => {
+                at(path).filter(|value| !value.is_object() && !value.is_array())?.clone()
+            }
+            syntax::Simple::Equal(left, right) => Value::Bool(at(left)?.as_str()? == at(right)?.as_str()?),
+        };
+        Some(gas.charge(self.cost).map(|()| value))
     }
 
     pub(super) fn eval_bool(&self, scope: &Context<'_, '_>, gas: &mut Gas) -> Result<bool, ProgramError> {

@@ -3,10 +3,12 @@
 
 use crate::manifest::suggest::closest;
 use crate::manifest::yaml::{Node, Yaml};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// What is known of the fields of a value.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(untagged)]
 pub enum KnownFields {
     /// It may have any fields, or it is no object.
     #[default]
@@ -69,6 +71,21 @@ impl KnownFields {
             }
             Yaml::Null => Self::Only(BTreeMap::new()),
             Yaml::Text(_) | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) | Yaml::List(_) => Self::Any,
+        }
+    }
+
+    /// The fields that a template gives to a value, at every depth. A list has the fields of its items.
+    pub(crate) fn of_nested_template(node: &Node) -> Self {
+        match &node.value {
+            Yaml::Map(entries) => Self::Only(
+                entries
+                    .iter()
+                    .map(|(key, value)| (key.text.clone(), Self::of_nested_template(value)))
+                    .collect(),
+            ),
+            Yaml::List(items) => items.iter().map(Self::of_nested_template).fold(Self::named(&[]), Self::or),
+            Yaml::Text(text) if text.starts_with('=') => Self::Any,
+            Yaml::Null | Yaml::Text(_) | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) => Self::named(&[]),
         }
     }
 

@@ -35,8 +35,29 @@ fn literal(value: LiteralValue) -> IdedExpr {
     IdedExpr { id: 0, expr: Node::Literal(value) }
 }
 
+/// The forms of an expression that need no evaluator.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Simple {
+    /// `event.payload.id`
+    Path(Vec<String>),
+    /// `row.owner == caller.id`
+    Equal(Vec<String>, Vec<String>),
+}
+
+impl Simple {
+    /// The node must be prepared.
+    pub(super) fn of(node: &IdedExpr) -> Option<Self> {
+        if let Node::Call(call) = &node.expr
+            && let (operators::EQUALS, [left, right]) = (call.func_name.as_str(), call.args.as_slice())
+        {
+            return Some(Self::Equal(path(left)?, path(right)?));
+        }
+        path(node).map(Self::Path)
+    }
+}
+
 /// The names in `variable.field.field`, if the node is nothing else.
-pub(super) fn path(node: &IdedExpr) -> Option<Vec<String>> {
+fn path(node: &IdedExpr) -> Option<Vec<String>> {
     if let Node::Select(select) = &node.expr
         && !select.test
     {

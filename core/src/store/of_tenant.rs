@@ -8,13 +8,15 @@ use crate::halt::StoreFault;
 use crate::wire::id::TenantId;
 use std::ops::ControlFlow;
 
-/// A transaction whose scans see only one tenant, or all if it is `None`. It knows the keys of saga instances, effects and
-/// dead letters.
+/// A transaction whose scans see only one tenant, or all if it is `None`. It knows the keys of saga instances, effects,
+/// schedules and dead letters.
 pub(crate) struct OfTenant<'a>(pub(crate) &'a dyn ReadTxn, pub(crate) Option<&'a TenantId>);
 
 /// The beginning that a key of this tenant would have among keys like `key`, and the length of their common part.
 fn prefix(table: Table, key: &[u8], tenant: &str) -> (Vec<u8>, usize) {
     let (parts, before, after) = match table == Table::DeadLetterKey {
+        // These keys end with the tenant, so longer ids with the same beginning are visited too.
+        false if table == Table::Recurring => (2, "", ""),
         false => (1, "", ":"),
         true if key.starts_with(b"deadletter:saga:") => (2, "", ":"),
         true if key.starts_with(b"deadletter:outbox:") => (3, "", ":"),

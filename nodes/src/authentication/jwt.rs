@@ -1,7 +1,7 @@
 //! Verifies JWTs (RFC 7519, RFC 8725).
 //!
-//! The grants file decides about algorithms and keys; `jku`, `jwk` and `x5u` in a token are ignored. `iss`, `aud`, `sub` and
-//! `exp` are required.
+//! The grants file decides about algorithms and keys; `jku`, `jwk` and `x5u` in a token are ignored. `iss`, `sub`, `exp` and
+//! an audience are required.
 //!
 //! A signature costs more than a whole query, so verified tokens are remembered: until they expire, or until the keys of their
 //! issuer change. Limit: [`REMEMBERED_BYTES_MAX`]; then all are forgotten.
@@ -69,19 +69,24 @@ impl Policy {
         // Unverified, these only select the issuer and the key.
         let TokenData::<Value> { header, claims } =
             jsonwebtoken::dangerous::insecure_decode(token).map_err(|_| {
-                Invalid("the credential is neither an API key nor a JWT with a supported algorithm")
+                Invalid("the credential is neither an API key nor a JWT with a supported algorithm; the admin token is not valid here")
             })?;
         let issuer = claims["iss"].as_str().and_then(|id| self.grants.issuers.get(id));
         let issuer = issuer.ok_or(Invalid("`iss` of the token is not a known issuer"))?;
         if !issuer.algorithms.iter().any(|name| name.parse().ok() == Some(header.alg)) {
             return Err(Invalid("`alg` of the token is not allowed for its issuer"));
         }
+        // RFC 8725, 3.11: the same keys also sign tokens such as `logout+jwt`.
+        let kind = header.typ.as_deref().unwrap_or_default().to_ascii_lowercase();
+        if kind.ends_with("+jwt") && kind.trim_start_matches("application/") != "at+jwt" {
+            return Err(Invalid("`typ` of the token is not that of an access token"));
+        }
         let key_set = &self.key_sets[&issuer.keys];
         let keys = key_set.with(header.kid.as_deref()).await?;
         let mut validation = Validation::new(header.alg);
         (validation.leeway, validation.validate_nbf) = (LEEWAY_S, true);
-        validation.set_audience(&issuer.audiences);
-        validation.set_required_spec_claims(&["exp", "aud", "sub"]);
+        validation.validate_aud = false;
+        validation.set_required_spec_claims(&["exp", "sub"]);
         let mut results =
             keys.suitable(&header).map(|key| jsonwebtoken::decode::<Value>(token, key, &validation));
         let is_signed = |result: &Result<_, Error>| {
@@ -93,6 +98,15 @@ impl Policy {
             return Err(Invalid("the signature of the token is wrong"));
         };
         let claims = result.map_err(|error| Invalid(describe(&error)))?.claims;
+        let named = &claims[issuer.audience_claim];
+        let mut audiences = named.as_array().map_or(std::slice::from_ref(named), Vec::as_slice).iter();
+        if !audiences.any(|named| issuer.audiences.iter().any(|audience| named == audience)) {
+            return Err(Invalid(match issuer.audience_claim {
+                "aud" if named.is_null() => "the token needs `aud`",
+                "aud" => "`aud` of the token is not the audience of this gateway",
+                _ => "the token was issued to another client",
+            }));
+        }
         let subject = claims["sub"].as_str().unwrap_or_default();
         if !(1..=SUBJECT_BYTES_MAX).contains(&subject.len()) || subject.contains(char::is_control) {
             return Err(Invalid("`sub` of the token must have 1 to 255 bytes and no control characters"));
@@ -108,9 +122,7 @@ fn describe(error: &Error) -> &'static str {
     match error.kind() {
         ErrorKind::ExpiredSignature => "the token has expired (`exp`)",
         ErrorKind::ImmatureSignature => "the token is not valid yet (`nbf`)",
-        ErrorKind::InvalidAudience => "`aud` of the token is not the audience of this gateway",
         ErrorKind::MissingRequiredClaim(claim) if claim == "exp" => "the token needs `exp`, as a number",
-        ErrorKind::MissingRequiredClaim(claim) if claim == "aud" => "the token needs `aud`",
         ErrorKind::MissingRequiredClaim(_) => "the token needs `sub`, as text",
         _ => "the token is malformed",
     }

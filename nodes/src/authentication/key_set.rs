@@ -16,7 +16,7 @@ use crate::token::digest;
 use cloudlysis_core::wire::id::Name;
 use futures_util::future::BoxFuture;
 use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, DecodingKeyKind, Header};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +31,7 @@ const ABSENT_MAX: usize = 4_096;
 const TRIED_MAX: usize = 8;
 /// RFC 7518, 3.2.
 const SECRET_BYTES_MIN: usize = 32;
+const RSA_BITS_MIN: usize = 2_048;
 
 /// The usable keys of a JWK set, each with its JSON.
 pub(super) struct Keys(Vec<(Value, DecodingKey)>);
@@ -39,9 +40,20 @@ impl Keys {
     /// Keys for encryption and keys of unknown types are skipped (RFC 7517, 5).
     pub(super) fn parse(set: &Value) -> Result<Self, String> {
         let usable = |json: &Value| {
-            let key = DecodingKey::from_jwk(&Jwk::deserialize(json).ok()?).ok()?;
-            let is_weak = key.family() == AlgorithmFamily::Hmac
-                && key.try_get_as_bytes().ok()?.len() < SECRET_BYTES_MIN;
+            let mut unpadded = json.clone();
+            // RFC 7515 forbids padding, but some issuers write it.
+            for field in ["n", "e", "x", "y", "k"] {
+                if let Some(Value::String(text)) = unpadded.get_mut(field) {
+                    text.truncate(text.trim_end_matches('=').len());
+                }
+            }
+            let key = DecodingKey::from_jwk(&Jwk::deserialize(unpadded).ok()?).ok()?;
+            let is_weak = match key.kind() {
+                DecodingKeyKind::SecretOrDer(bytes) => {
+                    key.family() == AlgorithmFamily::Hmac && bytes.len() < SECRET_BYTES_MIN
+                }
+                DecodingKeyKind::RsaModulusExponent { n, .. } => n.len() * 8 < RSA_BITS_MIN,
+            };
             let verifies = json["key_ops"].as_array().is_none_or(|uses| uses.contains(&"verify".into()));
             (verifies && json["use"].as_str().is_none_or(|text| text == "sig") && !is_weak)
                 .then(|| (json.clone(), key))
@@ -49,7 +61,7 @@ impl Keys {
         let keys: Vec<_> = set["keys"].as_array().into_iter().flatten().filter_map(usable).collect();
         if keys.is_empty() {
             return Err(format!(
-                "`keys` has no key for signatures; a shared secret needs {SECRET_BYTES_MIN} bytes"
+                "`keys` has no key for signatures; an RSA key needs {RSA_BITS_MIN} bits, and a shared secret {SECRET_BYTES_MIN} bytes"
             ));
         }
         Ok(Self(keys))

@@ -67,7 +67,7 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
 }
 
 /// Reads and checks a grants file. It makes no requests.
-pub(crate) fn read_grants(path: &Path, roles: &Roles) -> Result<Grants, ApplicationError> {
+pub(crate) fn read_grants(path: &Path, roles: Option<&Roles>) -> Result<Grants, ApplicationError> {
     let text = std::fs::read_to_string(path)
         .map_err(|source| ApplicationError::Io { path: path.to_owned(), source })?;
     let file =
@@ -101,7 +101,11 @@ struct Policy {
 
 impl Policy {
     fn load(path: &Path, roles: &Roles, previous: Option<&Self>) -> Result<Self, ApplicationError> {
-        let grants = read_grants(path, roles)?;
+        // A role can be granted before it is deployed. That must not block the removal of a key in the same file.
+        let grants = read_grants(path, None)?;
+        for role in grants.unknown_roles(roles) {
+            tracing::warn!(role, "the grants file names an unknown role, which allows nothing");
+        }
         let mut key_sets = BTreeMap::new();
         for issuer in grants.issuers.values() {
             let known = previous.and_then(|previous| previous.key_sets.get(&issuer.keys)).cloned();
@@ -169,7 +173,7 @@ impl Authenticator {
             return policy.of_certificate(certificate.ok_or(AuthenticationError::Missing)?);
         };
         match value.to_str().ok().and_then(bearer).filter(|_| values.next().is_none()) {
-            None => Err(AuthenticationError::Invalid("expected one header `authorization: Bearer …`")),
+            None => Err(AuthenticationError::Missing),
             Some(token) if token.len() > token::LENGTH_MAX => {
                 Err(AuthenticationError::Invalid("the token has more than 32 KiB"))
             }
@@ -178,11 +182,9 @@ impl Authenticator {
         }
     }
 
-    pub(crate) fn report(&self, findings: &mut Findings) {
-        if self.0.is_outdated() {
-            findings.warnings.push(
-                "the grants file is invalid, and its previous version is in use: see the log".to_owned(),
-            );
+    pub(crate) fn report(&self, roles: &Roles, findings: &mut Findings) {
+        if !self.0.get().grants.unknown_roles(roles).is_empty() {
+            findings.warnings.push("the grants file names a role that this gateway does not have".to_owned());
         }
         self.0.get().key_sets.values().for_each(|keys| keys.report(findings));
     }

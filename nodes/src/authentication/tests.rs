@@ -14,7 +14,7 @@ const SECRET: [u8; 32] = [7; 32];
 const PUBLIC: [u8; 32] = [9; 32];
 
 fn jwk(id: &str) -> Value {
-    json!({ "kty": "oct", "kid": id, "k": URL_SAFE_NO_PAD.encode(SECRET) })
+    json!({ "kty": "oct", "kid": id, "k": URL_SAFE_NO_PAD.encode(SECRET) + "=" })
 }
 
 fn policy(keys: &str) -> (Policy, tempfile::TempDir) {
@@ -28,9 +28,15 @@ fn policy(keys: &str) -> (Policy, tempfile::TempDir) {
     )
     .expect("written");
     let issuer = "{ issuer: id, audience: shop, algorithms: [HS256, EdDSA], keys: 'file:jwks' }";
+    let [till, shop] = ["till", "shop"].map(|client| {
+        format!("{client}: {{ issuer: of-{client}, audience: {client}, audience_claim: client_id, algorithms: HS256, keys: 'file:jwks' }}")
+    });
     let path = dir.path().join("grants");
-    std::fs::write(&path, format!("issuers: {{ staff: {issuer} }}\ngrants: []\nkeys: [{keys}]"))
-        .expect("written");
+    std::fs::write(
+        &path,
+        format!("issuers: {{ staff: {issuer}, {till}, {shop} }}\ngrants: []\nkeys: [{keys}]"),
+    )
+    .expect("written");
     (Policy::load(&path, &Roles::new(), None).expect("grants"), dir)
 }
 
@@ -55,15 +61,19 @@ async fn a_token_needs_its_claims_and_a_signature_by_an_allowed_algorithm() {
         ("sub", json!("a\nb"), SECRET, "`sub` of"),
         ("alg", json!("none"), SECRET, "supported algorithm"),
         ("alg", json!("HS512"), SECRET, "`alg` of"),
+        ("typ", json!("application/at+JWT"), SECRET, "staff:anna"),
+        ("typ", json!("logout+jwt"), SECRET, "`typ` of"),
+        ("iss", json!("of-till"), SECRET, "till:anna"),
+        ("iss", json!("of-shop"), SECRET, "another client"),
         ("kid", json!("b"), SECRET, "`kid` of"),
         ("kid", json!("a"), PUBLIC, "signature"),
         ("kid", json!("public"), PUBLIC, "signature"),
     ] {
         let mut parts = [
             json!({ "alg": "HS256", "kid": "a" }),
-            json!({ "iss": "id", "aud": "shop", "sub": "anna", "exp": now + 3_600 }),
+            json!({ "iss": "id", "aud": "shop", "client_id": "till", "sub": "anna", "exp": now + 3_600 }),
         ];
-        parts[usize::from(!["alg", "kid"].contains(&field))][field] = value;
+        parts[usize::from(!["alg", "kid", "typ"].contains(&field))][field] = value;
         let message = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), message.as_bytes());
         tokens.push(format!("{message}.{}", URL_SAFE_NO_PAD.encode(tag)));

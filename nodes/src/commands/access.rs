@@ -5,6 +5,7 @@ use crate::application;
 use crate::authentication::{new_key, read_grants};
 use crate::cli::{CheckArguments, KeyVerb};
 use cloudlysis_core::Wall;
+use cloudlysis_core::access::grants::Grants;
 use cloudlysis_core::access::{
     self, Action, AdminVerb, Caller, Credential, Granted, GrantedTenants, Message, NODE_ROLE, Rights,
     RowRules,
@@ -14,11 +15,33 @@ use cloudlysis_core::manifest::suggest::proposal;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_io_nats::clock::Clock;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 
 fn unknown<'k>(what: &str, name: &str, known: impl Iterator<Item = &'k str>) -> CommandError {
     CommandError::Argument(format!("unknown {what} `{name}`; {}", proposal(name, known)))
+}
+
+/// The names of the API keys that are valid now.
+fn valid_keys(grants: &Grants) -> impl Iterator<Item = &Name> + Clone {
+    let now = Clock::default().now().wall;
+    grants
+        .keys
+        .values()
+        .filter(move |key| (key.not_before..=key.not_after).contains(&now))
+        .map(|key| &key.name)
+}
+
+pub(super) fn print_unusable_grants(grants: &Grants) {
+    let valid: BTreeSet<&Name> = valid_keys(grants).collect();
+    for credential in grants.credentials() {
+        if let Credential::Key(name) = credential
+            && !valid.contains(name)
+        {
+            print(&format!("  the key {name} has a grant, but no entry in `keys` that is valid now"));
+        }
+    }
 }
 
 fn rights(app: &App, arguments: &CheckArguments) -> Result<Rights, CommandError> {
@@ -34,7 +57,7 @@ fn rights(app: &App, arguments: &CheckArguments) -> Result<Rights, CommandError>
             Granted { origin: "--as".into(), roles: arguments.roles.clone(), tenants: GrantedTenants::All };
         return Ok(Rights { caller, granted: vec![granted], not_granted: Vec::new() });
     };
-    let grants = read_grants(path, &app.roles)?;
+    let grants = read_grants(path, Some(&app.roles))?;
     let caller = match caller.split_once(':') {
         None => {
             return Err(CommandError::Argument(
@@ -43,12 +66,7 @@ fn rights(app: &App, arguments: &CheckArguments) -> Result<Rights, CommandError>
         }
         Some(("certificate", name)) => Caller::new(Credential::Certificate(name.to_owned()), json!({})),
         Some(("key", name)) => {
-            let now = Clock::default().now().wall;
-            let valid = grants
-                .keys
-                .values()
-                .filter(|key| (key.not_before..=key.not_after).contains(&now))
-                .map(|key| &key.name);
+            let valid = valid_keys(&grants);
             let key = valid
                 .clone()
                 .find(|key| key.as_str() == name)

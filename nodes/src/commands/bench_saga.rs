@@ -159,7 +159,7 @@ async fn start_gateway(
     let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info });
     let listener = GatewayListener::bind(&settings, None).await?;
     let url = listener.url();
-    drop(listener.serve(&gateway, &probes, &settings, stopping).await);
+    drop(listener.serve(&gateway, &probes, &settings, stopping));
     Ok(url)
 }
 

@@ -77,7 +77,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
     let guard = Guard::new(token.as_ref());
     let listener = GatewayListener::bind(&gateway_settings, Some(guard.clone())).await?;
     // Before anything is started.
-    gateway_settings.file(Key::AccessFile).map(|path| read_grants(path, &app.roles)).transpose()?;
+    gateway_settings.file(Key::AccessFile).map(|path| read_grants(path, Some(&app.roles))).transpose()?;
     let dev_services = if arguments.services { &app.dev_services[..] } else { &[] };
     let services = tokio::select! {
         services = Services::start(dev_services) => services?,
@@ -151,7 +151,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
         .then(|| audit_stream(&gateway_settings, common.broker.clone()));
     let gateway = Gateway::start(&gateway_settings, guard, upstreams, Arc::new(current_app), stream)?;
     let (probes, gateway_url) = (probes.with_gateway(&gateway), listener.url());
-    let edge_server = listener.serve(&gateway, &probes, &gateway_settings, stopping_edge).await;
+    let edge_server = listener.serve(&gateway, &probes, &gateway_settings, stopping_edge);
     print(&format!("  gateway   {gateway_url}"));
     print(&format!("  loaded    {}", contents(&app)));
     let use_saved_manifests = saved::follow(watch, reloader);

@@ -51,14 +51,14 @@ impl GatewayListener {
         format!("{}://{}", tls::scheme(self.tls.as_ref()), self.address)
     }
 
-    pub(super) async fn serve(
+    pub(super) fn serve(
         self,
         gateway: &Arc<Gateway>,
         probes: &Probes,
         settings: &Settings,
         stop: watch::Receiver<bool>,
     ) -> JoinHandle<()> {
-        let router = routes::router(gateway, probes, settings).await;
+        let router = routes::router(gateway, probes, settings);
         server::serve(self.listener, self.tls, self.access.check_origin(self.address, router), stop)
     }
 }
@@ -138,7 +138,7 @@ pub(super) async fn serve(
     let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info })
         .with_gateway(&gateway);
     let mut signals = Signals::listen().map_err(|source| CommandError::System { what: "signals", source })?;
-    let (url, server) = (listener.url(), listener.serve(&gateway, &probes, settings, stopping).await);
+    let (url, server) = (listener.url(), listener.serve(&gateway, &probes, settings, stopping));
     print(&format!("cloudlysis {} gateway   {url}", env!("CARGO_PKG_VERSION")));
     let signal = signals.requested().await;
     drain.send_replace(true);

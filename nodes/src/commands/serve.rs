@@ -150,7 +150,7 @@ async fn serve_partition(
     });
     let admin = guard.around(node::admin_router(&common, &[&node], stopping.clone()));
     let services = services(&common.settings, address, &guard, node.services.clone());
-    let introspection = introspection::router(&probes, node.grpc_services).await;
+    let introspection = introspection::router(&probes, node.grpc_services);
     let router = admin.merge(services).merge(probes.router()).merge(introspection);
     let url = format!("{}://{address}", tls::scheme(tls.as_ref()));
     let server = server::serve(listener, tls, openness.check_origin(address, router), stopping);

@@ -19,8 +19,9 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(arguments: &ValidateArguments) -> Result<(), CommandError> {
     let checked = application::check(&arguments.application.app_dir, &arguments.application.overrides());
+    let mut grants = None;
     let checked = checked.and_then(|(app, warnings)| {
-        arguments.grants.iter().try_for_each(|path| read_grants(path, &app.roles).map(drop))?;
+        grants = arguments.grants.as_ref().map(|path| read_grants(path, Some(&app.roles))).transpose()?;
         Ok((app, warnings))
     });
     // With `--strict`, warnings are errors.
@@ -60,6 +61,7 @@ pub(super) async fn run(arguments: &ValidateArguments) -> Result<(), CommandErro
             print(&warnings.to_string());
         }
         print(&format!("ok: {} ({})", app.name, contents(&app)));
+        grants.iter().for_each(super::access::print_unusable_grants);
         for action in app.without_role() {
             print(&format!("  no role allows the {action}"));
         }

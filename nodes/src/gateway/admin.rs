@@ -40,15 +40,20 @@ pub(super) enum NodeFor {
     Any,
 }
 
-fn unavailable() -> Problem {
-    let detail = "a node does not answer, refuses the gateway, or is of an earlier release; nothing was done";
+fn unavailable(node: &str, status: &tonic::Status) -> Problem {
+    let cause = if status.code() == tonic::Code::Unimplemented {
+        "the node is of an earlier release"
+    } else {
+        status.message()
+    };
+    let detail = format!("cannot call {node}: {cause}; nothing was done");
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "node_unavailable", detail).retryable(1_000)
 }
 
 /// The answer if a call to the chosen node has failed.
 pub(super) fn no_answer(status: &tonic::Status) -> Problem {
     if was_not_sent(status) || status.code() == tonic::Code::Unimplemented {
-        return unavailable();
+        return unavailable("the node", status);
     }
     Problem::new(
         StatusCode::GATEWAY_TIMEOUT,
@@ -81,11 +86,14 @@ pub(super) async fn locate(
         (node.call("/node.admin.v1.NodeAdmin/Describe", request, Retry::Idempotent, call).await, node)
     };
     let mut answers = stream::iter(candidates).map(describe).buffer_unordered(FAN_OUT_MAX);
-    let (mut found, mut is_complete) = (Vec::new(), true);
+    let (mut found, mut failure) = (Vec::new(), None);
     while let Some((answer, node)) = answers.next().await {
-        let Ok(DescribeResponse { name: its_name, has_tenant, sagas, effects }) = answer else {
-            is_complete = false;
-            continue;
+        let DescribeResponse { name: its_name, has_tenant, sagas, effects } = match answer {
+            Ok(answer) => answer,
+            Err(status) => {
+                failure = Some(unavailable(node.name().unwrap_or("a node"), &status));
+                continue;
+            }
         };
         let (serves, is_alone_in_partition) = match kind {
             NodeFor::Aggregate | NodeFor::Projection => (true, true),
@@ -102,8 +110,10 @@ pub(super) async fn locate(
             found.push((its_name, node));
         }
     }
+    if let Some(problem) = failure.filter(|_| found.len() < 2) {
+        return Err(problem);
+    }
     match &found[..] {
-        [] | [_] if !is_complete => Err(unavailable()),
         [] if name.is_some() => Err(Problem::new(
             StatusCode::NOT_FOUND,
             "unknown_node",
@@ -135,11 +145,12 @@ pub(super) async fn forward(
     let (request, body) = request.into_parts();
     let body = input::body(body, BODY_BYTES_MAX, EDITED_BYTES_MAX).await?;
     let requested = context::tenant(&request.headers)?;
-    let permit = incoming.permit(
-        requested.clone(),
-        Action::Admin(verb),
-        Ids { id: Some(request.uri.path()), command_id: None },
-    )?;
+    // These parameters name the object. Others could contain anything.
+    let pairs = request.uri.query().unwrap_or_default().split('&');
+    let named = pairs.filter(|pair| ["key=", "id="].iter().any(|name| pair.starts_with(name)));
+    let id = [request.uri.path()].into_iter().chain(named).collect::<Vec<_>>().join(" ");
+    let permit =
+        incoming.permit(requested.clone(), Action::Admin(verb), Ids { id: Some(&id), command_id: None })?;
     let node = locate(&permit, kind, permit.tenant.as_ref().or(requested.as_ref()), &request.headers).await?;
     let tenant = permit.tenant.as_ref().map(|tenant| (TENANT_HEADER, tenant.as_str().as_bytes()));
     let key = request.headers.get(IDEMPOTENCY_KEY).map(|key| (IDEMPOTENCY_KEY, key.as_bytes()));

@@ -128,7 +128,7 @@ impl Gateway {
         let mut findings = self.upstream_findings.borrow().clone();
         if let Access::Rules { authenticator, is_enforced } = &self.access {
             let mut of_rules = Findings::default();
-            authenticator.report(&mut of_rules);
+            authenticator.report(&(self.app)().roles, &mut of_rules);
             findings.warnings.extend(of_rules.warnings);
             if *is_enforced { &mut findings.not_ready } else { &mut findings.warnings }
                 .extend(of_rules.not_ready);
@@ -242,10 +242,13 @@ impl Incoming {
             ),
             Access::Rules { authenticator, .. } => {
                 let caller = authenticator.authenticate(&request.headers, request.extensions.get());
-                let caller = match self.is_enforced() {
-                    true => caller.await,
+                let caller = match (self.is_enforced(), self.request.timeout) {
+                    (true, None) => caller.await,
+                    (true, Some(timeout)) => tokio::time::timeout(timeout, caller)
+                        .await
+                        .unwrap_or(Err(AuthenticationError::KeysUnavailable)),
                     // Rules that only report must not let a request wait for keys.
-                    false => futures_util::FutureExt::now_or_never(caller)
+                    (false, _) => futures_util::FutureExt::now_or_never(caller)
                         .unwrap_or(Err(AuthenticationError::KeysUnavailable)),
                 };
                 match caller {
@@ -290,9 +293,12 @@ impl Incoming {
                         "tenant_changes",
                         "the request names no tenant, and will be for the caller's tenant",
                     ),
-                    Ok(Allowed { rule, .. }) => (named(), Some(rule), None, false),
+                    Ok(Allowed { rule, rows, .. }) => (named(), Some(rule), rows, false),
                     Err(denied) if self.is_enforced() => {
-                        audit(requested.as_ref(), Decision::Denied(denied.reason(), &denied.to_string()));
+                        audit(
+                            requested.as_ref().or(rights.only_tenant()),
+                            Decision::Denied(denied.reason(), &denied.to_string()),
+                        );
                         return Err(forbidden(denied, &rights.caller.name, &action));
                     }
                     Err(denied) => report(denied.reason(), &denied.to_string()),
@@ -383,6 +389,21 @@ impl Permit<'_> {
     /// The tenant of a command, a signal or a query.
     pub(super) fn one_tenant(&self) -> &TenantId {
         self.tenant.as_ref().expect("these actions have a tenant")
+    }
+
+    /// Whether the row rules apply, or only report.
+    pub(super) fn is_enforced(&self) -> bool {
+        self.incoming.is_enforced()
+    }
+
+    /// Records that enforced rules would not show this row.
+    pub(super) fn report_row(&self, view: &str, id: &str) {
+        let ids = Ids { id: Some(id), command_id: None };
+        let record = Record { tenant: self.tenant.as_ref(), ids, ..self.incoming.record(&view) };
+        self.incoming
+            .gateway
+            .audit
+            .write(&record, Decision::Reported("row", "no condition is true for this row"));
     }
 
     /// `None` if a query may read everything.

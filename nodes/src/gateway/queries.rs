@@ -98,9 +98,15 @@ pub(super) async fn get(
     if let (Some(rules), Some(row)) = (permit.row_rules(), &mut answer.row) {
         let visible =
             serde_json::from_slice(&row.value).ok().and_then(|value| rules.apply(&row.id, value, &mut 0));
-        let Some(value) = visible else { return Ok(GetResponse::default()) };
-        row.value.clear();
-        append(&mut row.value, "", &value);
+        match (visible, permit.is_enforced()) {
+            (None, true) => return Ok(GetResponse::default()),
+            (None, false) => permit.report_row(&message.view, &row.id),
+            (Some(value), true) => {
+                row.value.clear();
+                append(&mut row.value, "", &value);
+            }
+            (Some(_), false) => {}
+        }
     }
     Ok(answer)
 }
@@ -113,7 +119,7 @@ pub(super) async fn page(
 ) -> Result<ListResponse, Problem> {
     let permit = incoming.permit(tenant, Action::Query { view: &message.view }, Ids::default())?;
     message.tenant_id = permit.one_tenant().to_string();
-    message.row_rules = permit.row_rules().map(|rules| RowRules {
+    message.row_rules = permit.row_rules().filter(|_| permit.is_enforced()).map(|rules| RowRules {
         rules: rules.rules.iter().map(|rule| rule.source().to_owned()).collect(),
         caller: rules.caller.to_string(),
         claims: rules.claims.to_string(),

@@ -161,10 +161,10 @@ fn with_alias(path: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Everything that the listener of a gateway serves.
-pub(crate) async fn router(gateway: &Arc<Gateway>, probes: &Probes, settings: &Settings) -> Router {
+pub(crate) fn router(gateway: &Arc<Gateway>, probes: &Probes, settings: &Settings) -> Router {
     let mut router = probes
         .health_router()
-        .merge(introspection::router(probes, &GRPC_SERVICES).await)
+        .merge(introspection::router(probes, &GRPC_SERVICES))
         .merge(grpc::router(gateway));
     for route in ROUTES {
         let (gateway, probes) = (Arc::clone(gateway), probes.clone());

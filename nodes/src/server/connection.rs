@@ -8,6 +8,7 @@
 //! - An HTTP/1.1 connection is closed if it is idle for [`IDLE_MAX`], or if the headers of a request take that long. Many
 //!   load balancers keep idle connections for a minute, so they close them first.
 //! - An HTTP/2 connection stays open as long as its client answers pings.
+//! - A connection is closed when the certificate of its client expires, or is no longer trusted.
 //! - The operating system detects clients that have disappeared (`SO_KEEPALIVE`).
 //! - A gateway sends the calls of many clients over one HTTP/2 connection. If many clients cancel their calls at the same
 //!   time, the HTTP library would close this connection by default, and the other calls would fail. So the limit of
@@ -21,6 +22,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use futures_util::TryFutureExt;
+use futures_util::future::select;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -51,6 +53,9 @@ const PROBE_AFTER: Duration = Duration::from_secs(30);
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 const PROBES: u32 = 3;
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+/// How often the certificate of a client is verified again, and how long its requests may still take if it is not valid.
+const VERIFY_EVERY: Duration = Duration::from_secs(5);
+const CLOSE_WITHIN: Duration = Duration::from_secs(30);
 /// The time limit for sending a refusal.
 const REFUSAL_WITHIN: Duration = Duration::from_secs(1);
 /// How long to wait for the first bytes of a client, to find out whether it uses HTTP/2.
@@ -82,14 +87,30 @@ pub(super) async fn serve(
     stream: TcpStream,
     tls: Option<ServerTls>,
     router: Router,
-    stop: watch::Receiver<bool>,
+    mut stop: watch::Receiver<bool>,
 ) {
-    let Some(tls) = tls else { return serve_requests(Box::new(stream), None, router, stop).await };
-    match tokio::time::timeout(HANDSHAKE_WITHIN, TlsAcceptor::from(tls.get()).accept(stream)).await {
+    let stopping = async move { stopped(&mut stop).await };
+    let Some(tls) = tls else { return serve_requests(Box::new(stream), None, router, stopping).await };
+    let acceptor = TlsAcceptor::from(Arc::clone(&tls.get().config));
+    match tokio::time::timeout(HANDSHAKE_WITHIN, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => {
-            let names =
-                stream.get_ref().1.peer_certificates().and_then(|chain| ClientNames::of(chain.first()?));
-            serve_requests(Box::new(stream), names, router, stop).await;
+            let Some(chain) = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec) else {
+                return serve_requests(Box::new(stream), None, router, stopping).await;
+            };
+            let (invalidate, mut invalid) = watch::channel(false);
+            let verify = async {
+                tokio::time::sleep(VERIFY_EVERY).await;
+                while tls.get().accepts(&chain) {
+                    tokio::time::sleep(VERIFY_EVERY).await;
+                }
+                invalidate.send_replace(true);
+                tokio::time::sleep(CLOSE_WITHIN).await;
+            };
+            let closing = async {
+                select(pin!(stopping), pin!(stopped(&mut invalid))).await;
+            };
+            let names = chain.first().and_then(ClientNames::of);
+            select(pin!(verify), Box::pin(serve_requests(Box::new(stream), names, router, closing))).await;
         }
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
             tracing::warn!(%error, "a TLS handshake failed")
@@ -102,7 +123,7 @@ async fn serve_requests(
     stream: Box<dyn Stream>,
     names: Option<ClientNames>,
     router: Router,
-    mut stop: watch::Receiver<bool>,
+    closing: impl Future<Output = ()>,
 ) {
     let has_request = Arc::new(AtomicBool::new(false));
     let request_received = Arc::clone(&has_request);
@@ -134,6 +155,7 @@ async fn serve_requests(
         .max_local_error_reset_streams(RESETS_MAX);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let mut first_request_timeout = pin!(tokio::time::sleep(IDLE_MAX));
+    let mut closing = pin!(closing);
     let (mut waits_for_request, mut is_stopping) = (true, false);
     loop {
         tokio::select! {
@@ -149,7 +171,7 @@ async fn serve_requests(
                     connection.as_mut().graceful_shutdown();
                 }
             }
-            () = stopped(&mut stop), if !is_stopping => {
+            () = &mut closing, if !is_stopping => {
                 is_stopping = true;
                 connection.as_mut().graceful_shutdown();
             }

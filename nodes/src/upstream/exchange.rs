@@ -7,6 +7,8 @@ use super::{CALLER_HEADER, Call, REQUEST_ID_HEADER, timed_out};
 use axum::Router;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri};
+use base64::Engine;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::{Buf, Bytes, BytesMut};
 use h2::Reason;
 use h2::client::SendRequest;
@@ -100,8 +102,17 @@ pub(super) fn head(uri: Uri, call: Call<'_>) -> Request<()> {
     request
 }
 
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
 /// `last` are the trailers, or the headers of a response without trailers.
 fn reply(status: StatusCode, last: &HeaderMap, body: Bytes) -> Result<Reply, Failure> {
+    // `tonic` panics if the details are not Base64.
+    if last.get(Status::GRPC_STATUS_DETAILS).is_some_and(|details| BASE64.decode(details).is_err()) {
+        return Err(Failure::Lost("an answer with malformed status details".to_owned()));
+    }
     match Status::from_header_map(last) {
         Some(status) if status.code() == Code::Ok => Ok(unframe(body)),
         Some(status) => Ok(Err(status)),

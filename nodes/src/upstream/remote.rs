@@ -107,6 +107,7 @@ impl Remote {
     ) -> Result<Answer, Status> {
         self.budget.count_call();
         let (mut turn, mut after_lost_attempt) = (self.calls.fetch_add(1, Ordering::Relaxed), false);
+        let mut cause = "the node is not available";
         for attempt in 1..=ATTEMPTS_MAX {
             let started = Instant::now();
             let Some(endpoint) = (started < call.deadline).then(|| self.choose(&mut turn, started)).flatten()
@@ -125,6 +126,7 @@ impl Remote {
                     if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) =>
                 {
                     self.log(format!("it refuses the credentials of this node: {}", status.message()));
+                    cause = "the node refuses the token or the certificate of the calling node";
                     break;
                 }
                 Ok(Err(status)) => return Err(status),
@@ -148,7 +150,7 @@ impl Remote {
         }
         Err(match after_lost_attempt {
             true => Status::unavailable("the connection to the node was lost"),
-            false => not_processed("the node is not available"),
+            false => not_processed(cause),
         })
     }
 

@@ -16,6 +16,7 @@ enum Step {
     Busy,
     Reset(Reason),
     Hang,
+    Malformed,
 }
 
 const LOSE: Step = Step::Reset(Reason::CANCEL);
@@ -52,6 +53,13 @@ async fn node(pool: &Arc<Pool>, script: &'static [Step]) -> (Upstream, watch::Re
                         respond.send_reset(reason);
                         continue;
                     }
+                    Step::Malformed => {
+                        let response = Response::builder()
+                            .header(Status::GRPC_STATUS, 3)
+                            .header(Status::GRPC_STATUS_DETAILS, "!");
+                        respond.send_response(response.body(()).expect("headers"), true).expect("sent");
+                        continue;
+                    }
                     Step::Hang => {
                         hanging.push(respond);
                         continue;
@@ -81,6 +89,7 @@ async fn only_an_acceptance_ends_the_doubt_after_a_lost_answer() {
     for (script, expected) in [
         (&[LOSE, Step::Accept][..], ("accepted", 2)),
         (&[LOSE, Step::Busy], ("unknown", 2)),
+        (&[Step::Malformed], ("unknown", 3)),
         (&[LOSE, REFUSE], ("unknown", 3)),
         (&[REFUSE, Step::Busy], ("busy", 2)),
         (&[REFUSE], ("not sent", 3)),

@@ -81,7 +81,7 @@ async fn health(node: &Node, service: &str) -> Result<ServingStatus, Status> {
     Ok(answer.into_inner().status())
 }
 
-/// Waits until the health service reports this status. It checks the readiness of the node twice a second.
+/// Waits until the health service reports this status.
 async fn health_becomes(node: &Node, service: &str, status: ServingStatus) {
     let what = format!("the health of `{service}` becomes {status:?}");
     eventually(&what, SOON, async || match health(node, service).await {
@@ -126,14 +126,24 @@ pub(crate) async fn operators_can_use_grpc(world: World) {
     a_saga_is_shown_paused_and_cancelled(&node, &mut operator).await;
     dead_letters_are_found_and_discarded(&world, &mut operator).await;
 
+    let watch = HealthClient::new(channel(&node).await).watch(HealthCheckRequest::default()).await;
+    let mut watch = watch.expect("a stream").into_inner();
+    let mut next = async || {
+        let message = tokio::time::timeout(SOON, watch.message()).await.expect("a change, or the end");
+        message.expect("no error").map(|health| health.status())
+    };
+    assert_eq!(next().await, Some(ServingStatus::Serving));
     let report =
         operator.drain(wire::DrainRequest { deadline_ms: None }).await.expect("a report").into_inner();
+    assert_eq!(next().await, Some(ServingStatus::NotServing));
     let all = wire::Left { clean: true, in_flight: 0, waiting: 0 };
     assert_eq!(report.all, Some(all));
     assert_eq!(report.nodes.len(), 3, "{report:?}");
     health_becomes(&node, SERVICE_NAME, ServingStatus::NotServing).await;
     let answer = operator.pause_saga(change("o-1", "too late")).await;
     assert_eq!(refusal(answer), expected(Code::Unavailable, "node_draining"));
+    node.terminate();
+    assert_eq!(next().await, None);
 }
 
 async fn a_saga_is_shown_paused_and_cancelled(node: &Node, operator: &mut Admin) {

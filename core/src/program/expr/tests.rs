@@ -266,12 +266,19 @@ fn definitions_are_inserted_where_they_are_used() {
 fn reading_a_path_gives_the_result_and_the_gas_of_the_evaluator() {
     for value in [json!(null), json!(true), json!(-1), json!(u64::MAX), json!(2.0), json!("x".repeat(9_000))]
     {
-        let state = json!({ "a": { "b": value } });
+        let state = json!({ "a": { "b": value }, "text": "x" });
         let mut scope = context();
         scope.add_variable_as_val("state", to_cel(&state));
-        for (source, is_read) in
-            [("state.a.b", true), ("has(state.a.b)", false), ("state.a.c", false), ("state.?a.b", false)]
-        {
+        for (source, is_read) in [
+            ("state.a.b", true),
+            ("has(state.a.b)", false),
+            ("state.a.c", false),
+            ("state.?a.b", false),
+            ("state.a.b == state.a.b", value.is_string()),
+            ("state.a.b == state.text", value.is_string()),
+            ("state.a.c == state.text", false),
+            ("state.text != state.text", false),
+        ] {
             let (expr, _) = Expr::compile(source, &["state"], &Definitions::default()).expect("valid");
             let (mut direct, mut evaluated) = (Gas::new(100), Gas::new(100));
             let expected = is_read.then(|| expr.eval_json(&scope, &mut evaluated));

@@ -4,7 +4,7 @@
 
 use super::row::{Row, RowKey};
 use crate::halt::Halt;
-use crate::store::{ReadTxn, Table};
+use crate::store::{OfTenant, ReadTxn, Table};
 use crate::wire::id::TenantId;
 use std::ops::ControlFlow;
 
@@ -27,7 +27,7 @@ fn broken() -> Halt {
 pub fn list(txn: &dyn ReadTxn, tenant: Option<&TenantId>, from: &[u8], limit: usize) -> Result<Page, Halt> {
     let mut page = Page { rows: Vec::new(), next: None };
     let mut readable = true;
-    txn.scan(Table::Recurring, from, &mut |key, row| {
+    OfTenant(txn, tenant).scan(Table::Recurring, from, &mut |key, row| {
         let Some((row_key, row)) = RowKey::parse(key).zip(Row::decode(row)) else {
             readable = false;
             return ControlFlow::Break(());

@@ -12,7 +12,7 @@
 use super::options::{HandshakeFirst, TlsOptions, WebsocketOptions};
 use super::outbox::{Next, Outbox};
 use super::shell::Inbox;
-use super::tls::{self, TlsError};
+use super::tls::{RenewedAcceptor, TlsError};
 use super::websocket::WebSocketBytes;
 use super::{connection, identity};
 use cloudlysis_nats_core::nats::ConnectionId;
@@ -20,11 +20,11 @@ use cloudlysis_nats_core::nats::server::Input;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 /// The first byte of a TLS handshake.
@@ -33,7 +33,7 @@ const HANDSHAKE: u8 = 0x16;
 /// The TLS settings of a listener, with loaded certificates.
 #[derive(Clone)]
 struct Encryption {
-    acceptor: TlsAcceptor,
+    acceptor: Arc<RenewedAcceptor>,
     timeout: Duration,
     first: HandshakeFirst,
     optional: bool,
@@ -42,11 +42,11 @@ struct Encryption {
 impl Encryption {
     fn new(options: &TlsOptions) -> Result<Self, TlsError> {
         let TlsOptions { timeout, first, optional, .. } = *options;
-        Ok(Self { acceptor: tls::acceptor(options)?, timeout, first, optional })
+        Ok(Self { acceptor: Arc::new(RenewedAcceptor::new(options)?), timeout, first, optional })
     }
 
     async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        within(self.timeout, self.acceptor.accept(stream)).await
+        within(self.timeout, self.acceptor.get().accept(stream)).await
     }
 }
 

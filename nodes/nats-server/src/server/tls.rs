@@ -1,4 +1,4 @@
-//! Creates the TLS acceptor of a listener from its certificates.
+//! Creates the TLS acceptor of a listener from its certificates, and again when their files change.
 //!
 //! It uses the crypto provider `ring`, TLS 1.2 and 1.3, and the default cipher suites of rustls.
 
@@ -9,7 +9,7 @@ use rustls::pki_types::pem::{Error as PemError, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use thiserror::Error;
 use tokio_rustls::TlsAcceptor;
 
@@ -22,6 +22,8 @@ pub enum TlsError {
     /// A file contains no certificates.
     #[error("no certificates in {}", .0.display())]
     Empty(PathBuf),
+    #[error("no usable private key in {}: it must be RSA, P-256, P-384 or Ed25519, in PEM format, without a password", .0.display())]
+    NoKey(PathBuf),
     /// A certificate or key is invalid.
     #[error("invalid certificate or private key: {0}")]
     Unfit(#[from] rustls::Error),
@@ -31,6 +33,39 @@ pub enum TlsError {
     /// Clients must be verified, but there is no file with certificate authorities.
     #[error("cannot verify client certificates without certificate authorities: set ca_file or --tlscacert")]
     NoAuthorities,
+}
+
+/// The contents of the certificates, the key and the authorities.
+type Contents = [Option<Vec<u8>>; 3];
+
+/// An acceptor that follows its files. They are read for each connection, which costs much less than the handshake.
+pub(super) struct RenewedAcceptor {
+    options: TlsOptions,
+    current: Mutex<(Contents, TlsAcceptor)>,
+}
+
+fn contents(options: &TlsOptions) -> Contents {
+    [Some(&options.certificates), Some(&options.key), options.authorities.as_ref()]
+        .map(|path| std::fs::read(path?).ok())
+}
+
+impl RenewedAcceptor {
+    pub(super) fn new(options: &TlsOptions) -> Result<Self, TlsError> {
+        Ok(Self { options: options.clone(), current: Mutex::new((contents(options), acceptor(options)?)) })
+    }
+
+    pub(super) fn get(&self) -> TlsAcceptor {
+        let (seen, current) = &mut *self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(seen, contents(&self.options)) != *seen {
+            match acceptor(&self.options) {
+                Ok(renewed) => *current = renewed,
+                Err(error) => {
+                    tracing::error!(%error, "cannot load the changed TLS files; the previous version stays in use")
+                }
+            }
+        }
+        current.clone()
+    }
 }
 
 /// Creates a TLS acceptor.
@@ -57,7 +92,11 @@ pub fn acceptor(options: &TlsOptions) -> Result<TlsAcceptor, TlsError> {
 /// # Errors
 /// If the file has no private key in PEM format.
 pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|source| TlsError::File { path: path.to_owned(), source })
+    match PrivateKeyDer::from_pem_file(path) {
+        Ok(key) if ring::sign::any_supported_type(&key).is_ok() => Ok(key),
+        Ok(_) | Err(PemError::NoItemsFound) => Err(TlsError::NoKey(path.to_owned())),
+        Err(source) => Err(TlsError::File { path: path.to_owned(), source }),
+    }
 }
 
 /// # Errors

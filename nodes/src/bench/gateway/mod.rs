@@ -26,11 +26,15 @@ struct Load {
     connections: usize,
     /// `None`: each connection sends its next request at once.
     per_second: Option<f64>,
+    /// Whether a client waits for the second of `Retry-After`.
+    backs_off: bool,
 }
 
-const QUERIES: Load = Load { name: "queries", commands_percent: 0, connections: 1, per_second: None };
+const QUERIES: Load =
+    Load { name: "queries", commands_percent: 0, connections: 1, per_second: None, backs_off: false };
 const COMMANDS: Load = Load { name: "commands", commands_percent: 100, ..QUERIES };
-const SOAK: Load = Load { name: "soak", commands_percent: 10, connections: 32, per_second: Some(1_000.0) };
+const SOAK: Load =
+    Load { name: "soak", commands_percent: 10, connections: 32, per_second: Some(1_000.0), ..QUERIES };
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Row {
@@ -102,15 +106,14 @@ pub(crate) async fn run(plan: &BenchGatewayArguments, mut report: impl FnMut(Row
     let capacity =
         measure(&server, Load { name: "capacity", connections: IN_FLIGHT_MAX / 8 * 7, ..COMMANDS }, 3 * time)
             .await?;
-    let overload = Load {
-        name: "overload",
-        connections: 3 * IN_FLIGHT_MAX,
-        per_second: Some(3.0 * capacity.per_second.max(1.0)),
-        ..COMMANDS
-    };
-    let overload = measure(&server, overload, 3 * time).await?;
-    let ratio = overload.per_second / capacity.per_second;
-    [capacity, Row { ratio, ..overload }].into_iter().for_each(report);
+    let per_second = capacity.per_second.max(1.0);
+    report(capacity);
+    let overload = Load { name: "overload", connections: 3 * IN_FLIGHT_MAX, backs_off: true, ..COMMANDS };
+    let flood = Load { name: "flood", per_second: Some(3.0 * per_second), backs_off: false, ..overload };
+    for load in [overload, flood] {
+        let row = measure(&server, load, 3 * time).await?;
+        report(Row { ratio: row.per_second / per_second, ..row });
+    }
     Ok(())
 }
 
@@ -141,6 +144,9 @@ async fn measure(server: &Running, load: Load, time: Duration) -> Result<Row, Be
                     ));
                 }
                 answers.push((status == 503, sent.elapsed()));
+                if status == 503 && load.backs_off {
+                    sleep_until((Instant::now() + Duration::from_secs(1)).min(started + time)).await;
+                }
             }
             Ok(answers)
         })

@@ -91,7 +91,7 @@ async fn operators_reach_the_runner_of_their_tenant_and_see_no_other() {
         .await;
     assert!(code == Some(0) && out.contains("a-1"), "{out}");
     write(&world, "grants.yaml", "grants: [oops");
-    root.until("/ready", "the grants file is invalid").await;
+    root.until("/ready", "cannot load the changed grants file").await;
     assert_eq!(anna.get("/v1/admin/projection/dlq").await.status, 200);
     grants(&world, &keys[1..]);
     anna.until("/v1/admin/projection/dlq", "invalid_token").await;

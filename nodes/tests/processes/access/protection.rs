@@ -70,6 +70,13 @@ async fn a_gateway_limits_tenants_and_audits_its_decisions() {
     );
     assert!(gateway.log().lines().any(|line| line.contains("denied") && line.contains("r-17")));
 
+    assert_eq!(gus.get("/v1/admin/runner/dlq/messages?key=k-1&other=x").await.status, 403);
+    assert!(gateway.log().lines().any(|line| line.contains("globex") && line.contains("messages key=k-1\"")));
+
+    grants(&world, &[("anna", "clerk, not_deployed_yet", "[acme]")]);
+    gus.until(view, "the API key is not known").await;
+    nobody.until("/ready", "names a role").await;
+
     views.kill();
     assert_eq!(nobody.until("/ready", "projection[0] does not answer").await["ready"], true);
     aggregate.kill();
@@ -110,4 +117,26 @@ async fn an_open_gateway_must_be_asked_for_and_can_report_before_it_enforces() {
         );
         assert!(gateway.log().contains(logged), "{}", gateway.log());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_that_only_report_show_every_row_and_log_the_hidden_ones() {
+    let world = world().await;
+    let file = grants(&world, &[("sam", "supplier", "[_]")]);
+    let (aggregate, views) = (node(&world, "aggregate", &[]).await, node(&world, "projection", &[]).await);
+    let options = [
+        "--access",
+        &file,
+        "--access-mode=report",
+        "--aggregate",
+        &aggregate.url(),
+        "--projection",
+        &views.url(),
+    ];
+    let node = world.serve_gateway(&options).await;
+    let sam = Caller::of(&node).with(&key("sam"));
+    sam.place("o-1", "tea").await;
+    sam.until("/v1/query/order_summary", "cents").await;
+    sam.until("/v1/query/order_summary/o-1", "cents").await;
+    assert!(node.log().contains(r#"reason="row""#), "{}", node.log());
 }

@@ -1,7 +1,7 @@
 //! Mutual TLS on every connection: clients, gateway, nodes and runner.
 
 use super::{Caller, node, openssl, world, write};
-use crate::world::{Node, SOON, World, eventually};
+use crate::world::{Node, SOON, World, cloudlysis, eventually};
 use reqwest::{Certificate, Client, Identity};
 
 const NEW: &str = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
@@ -98,4 +98,49 @@ async fn certificates_name_callers_and_only_the_gateway_reaches_the_nodes() {
         client.request("GET", "/health").send().await.map_err(|error| format!("{error:?}"))
     })
     .await;
+
+    assert_eq!(till.get(row).await.status, 200, "its connection is still open");
+    std::fs::copy(world.data("other.crt"), world.data("ca.crt")).expect("copied");
+    eventually("a connection ends with the trust in its certificate", SOON * 2, async || {
+        till.request("GET", "/health").send().await.err().ok_or_else(String::new)
+    })
+    .await;
+    write(&world, "gateway.key", "");
+    client.until("/ready", "cannot load the changed TLS files").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_broker_uses_a_renewed_certificate() {
+    let world = World::without_broker().await;
+    let dir = world.dir().display();
+    let renew = || {
+        openssl(&world, &format!("{NEW} -subj /CN=ca -keyout ca.key -out ca.crt"));
+        issue(&world, "broker", "ca");
+    };
+    let start = |name: &str, line: String| {
+        cloudlysis(name, &line.split(' ').map(str::to_owned).collect::<Vec<_>>(), world.dir())
+    };
+    renew();
+    let files = format!("--tls-cert-file={dir}/broker.crt --tls-key-file={dir}/broker.key");
+    let broker = start("broker", format!("serve broker --listen=127.0.0.1:0 --data={dir}/streams {files}"));
+    let url = eventually("the broker prints its address", SOON, async || {
+        broker
+            .out()
+            .split_whitespace()
+            .find(|word| word.starts_with("nats://"))
+            .map(str::to_owned)
+            .ok_or_else(|| broker.log())
+    })
+    .await;
+    for name in ["before", "after"] {
+        let client = start(
+            name,
+            format!("bench saga --count=1 --data={dir}/{name} --broker={url} --broker-ca-file={dir}/ca.crt"),
+        );
+        eventually("a client connects", SOON, async || {
+            if client.log().contains("connected to the broker") { Ok(()) } else { Err(client.log()) }
+        })
+        .await;
+        renew();
+    }
 }

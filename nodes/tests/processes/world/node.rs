@@ -1,7 +1,7 @@
 //! Starts and controls the `cloudlysis` binary as a process.
 
 use super::shop::{Address, Shop};
-use super::{Process, SOON, World, eventually};
+use super::{LATER, Process, SOON, World, eventually};
 use cloudlysis_io_nats::access::Access;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
@@ -99,7 +99,7 @@ impl Node {
         let arguments: Vec<String> =
             [&[command][..], arguments, &target].concat().iter().map(|word| (*word).to_owned()).collect();
         let mut process = cloudlysis(command, &arguments, world.dir());
-        let code = process.exit(SOON).await.code();
+        let code = process.exit(LATER).await.code();
         (code, process.out() + &process.log())
     }
 
