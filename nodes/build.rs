@@ -1,4 +1,4 @@
-//! Compiles the protocol definitions without needing `protoc` on the machine.
+//! Compiles the protocol definitions without needing `protoc` on the machine, and finds the commit of the build.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -12,8 +12,27 @@ const PROTOS: [&str; 5] = [
     "runner/gateway/v1/signal.proto",
 ];
 
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = std::process::Command::new("git")
+        .args(arguments)
+        .output()
+        .ok()
+        .filter(|output| output.status.success())?;
+    Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+}
+
+/// Only a release build has it, because every commit would make a debug build start again.
+fn commit() -> Option<String> {
+    env::var("PROFILE").ok().filter(|profile| profile == "release")?;
+    // A copy of the sources can be inside another repository.
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    println!("cargo::rerun-if-changed={}", git(&["rev-parse", "--git-path", "logs/HEAD"])?);
+    git(&["rev-parse", "--short=12", "HEAD"])
+}
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
+    println!("cargo::rustc-env=BUILD_COMMIT={}", commit().as_deref().unwrap_or("unknown"));
     let descriptors = protox::compile(PROTOS, ["proto"])?;
     let out = PathBuf::from(env::var("OUT_DIR")?).join("descriptors.bin");
     fs::write(out, prost::Message::encode_to_vec(&descriptors))?;

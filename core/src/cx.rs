@@ -47,6 +47,14 @@ pub trait Machine: Sized {
         cx: &mut Cx<'_, Self::Input, Self::Effect>,
     ) -> Result<(), Halt>;
 
+    /// The last step of a turn, for work that is needed only once for each commit. It cannot add follow-up inputs.
+    ///
+    /// # Errors
+    /// As [`handle`](Self::handle).
+    fn finish_turn(&mut self, _now: Now, _cx: &mut Cx<'_, Self::Input, Self::Effect>) -> Result<(), Halt> {
+        Ok(())
+    }
+
     /// The turn is committed and its effects leave now. None of it can be rolled back any more.
     fn released(&mut self) {}
 

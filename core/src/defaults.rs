@@ -7,6 +7,9 @@ use crate::{aggregate, consumer, effect, outbox, schedule};
 pub const SLICE_NS: u64 = 50_000_000;
 pub const DEAD_LETTERS_MAX: u64 = 100_000;
 
+/// How long a retired version of a view is kept.
+pub const VIEW_RETENTION_MS: u64 = 86_400_000;
+
 pub const CONSUMER: consumer::Limits = consumer::Limits {
     batch: 256,
     in_flight_max: 512,

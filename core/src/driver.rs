@@ -181,6 +181,16 @@ impl<M: Machine> Driver<M> {
             steps.push_back(Tick.into());
             dirty |= self.step_with_follow_ups(&mut txn, now, &mut steps, &mut effects)?;
         }
+        self.writes.clear();
+        self.machine.finish_turn(
+            now,
+            &mut Cx::new(&txn, &mut self.writes, &mut self.marks, &mut steps, &mut effects),
+        )?;
+        invariant!(steps.is_empty(), Drv3, "the last step of a turn caused follow-ups");
+        if !self.writes.is_empty() {
+            dirty = true;
+            txn.apply(&self.writes)?;
+        }
         if self.checks.are_due(self.turn) {
             self.machine.check(&txn)?;
         }

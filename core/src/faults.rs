@@ -125,8 +125,11 @@ faults! {
     ProjectionStaleRow = "a view's row is computed from its value at the start of the turn";
     ProjectionSkipDedupe = "a view does not remember what it has applied";
     ProjectionForgetTenant = "the key of a view's row does not contain the tenant";
-    ProjectionClearsHalf = "a crash ends the removal of a changed view's rows, and the remaining rows stay";
+    ProjectionClearsHalf = "a crash ends the removal of a version's rows, and the remaining rows stay";
     ProjectionShownTooSoon = "a view counts as complete when its build begins";
+    ProjectionKeepsOldEntry = "a changed row keeps its old entry in an index";
+    ProjectionPromotesBehind = "a version is promoted although it is behind the one that answers queries";
+    ProjectionReachesDeadLetter = "a position counts as reached although its event is a dead letter";
     ProjectionForgetDropped = "a dropped event is not recorded";
     ProjectionRowWithoutCheckpoint = "a view's row is committed without the checkpoint past its event";
     ScheduleFireAndKeep = "a timer that has fired stays in its tables";

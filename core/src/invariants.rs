@@ -112,6 +112,9 @@ invariants! {
     Prj2 = "INV-PRJ-2", "a view equals the fold of the stream up to its checkpoint, without deferred events";
     Prj3 = "INV-PRJ-3", "per source, the versions applied or dropped are contiguous, and only operators drop events";
     Prj4 = "INV-PRJ-4", "a view is complete only when one definition made all its rows, from the first event on";
+    Prj5 = "INV-PRJ-5", "an index that queries use has exactly one entry for each row";
+    Prj6 = "INV-PRJ-6", "a version is promoted only when it has every event that queries have seen";
+    Prj7 = "INV-PRJ-7", "a view has reached the position of a command only when its events are applied or dropped";
     Drn1 = "INV-DRN-1", "no new work is accepted after a stop";
     Drn2 = "INV-DRN-2", "a drain is clean only if nothing is in flight";
     Drn3 = "INV-DRN-3", "a drain ends by its deadline, with a correct report";

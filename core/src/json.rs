@@ -1,6 +1,9 @@
 //! JSON in the hot paths of the machines, with few allocations.
 
+use crate::halt::Halt;
+use crate::store::{ReadTxn, Table};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::io;
 
@@ -9,6 +12,15 @@ pub(crate) fn encode(row: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1_024);
     serde_json::to_writer(&mut bytes, row).expect("a row serialises");
     bytes
+}
+
+/// Reads a record from the table `meta`.
+pub(crate) fn read_meta<T: DeserializeOwned>(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<T>, Halt> {
+    let record = txn.get(Table::Meta, key)?.map(serde_json::from_slice).transpose();
+    record.map_err(|error| Halt::Corrupt {
+        table: Table::Meta,
+        detail: format!("{}: {error}", String::from_utf8_lossy(key)),
+    })
 }
 
 /// The size of a value as JSON, if it is more than `bytes_max`.

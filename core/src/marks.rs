@@ -123,8 +123,8 @@ marks! {
     AggregateSameRefusal = "aggregate_same_refusal", "a refused command id got the same refusal again";
     ProjectionDeleted = "projection_deleted", "a row was removed by the program of its view";
     ProjectionRepeated = "projection_repeated", "events that a view had already applied arrived under another sequence";
-    ProjectionRebuilt = "projection_rebuilt", "a view was rebuilt from the first event because its definition had changed";
-    ProjectionRemoved = "projection_removed", "a view that is no longer defined was removed, with its consumer";
+    ProjectionRebuilt = "projection_rebuilt", "another version of a view began to answer queries";
+    ProjectionRemoved = "projection_removed", "a version of a view was removed, with its consumer";
     ProjectionDropped = "projection_dropped", "an operator dropped an event from a view";
     ProjectionGapAccepted = "projection_gap_accepted", "an operator accepted missing events, and the events behind them were replayed";
     ProjectionHole = "projection_hole", "an event arrived whose predecessor is missing from a view";

@@ -1,69 +1,121 @@
-//! Queries of views: one row, or a page of rows in the order of their ids.
+//! Queries of views.
 //!
-//! The order is that of the encoded ids ([`token`]) in the store, byte by byte. Characters other than letters, digits,
-//! `-` and `_` are sorted between `9` and `A`. The order never changes, so that pages neither repeat nor skip rows.
+//! ```text
+//! texts ─ parse ─► Query ─┐
+//! snapshot ─► View ───────┼─► Search ─ plan ─► ranges of an index ─► expiry, row rules, filter, fields ─► Page
+//! row rules ──────────────┘
+//! ```
 //!
-//! A query reads a snapshot of the committed rows, while the machine continues to write. The size of its result is
-//! limited, in rows and in bytes. It cannot read rows of another tenant, because every key begins with the tenant and
-//! the view (INV-TEN-1).
+//! A query reads a snapshot of the committed rows, while the machine continues to write. Its work and its result are limited.
+//! It cannot read rows of another tenant, because every key begins with the tenant (INV-TEN-1).
 //!
-//! Not here: filters, sorting, waiting for a sequence.
+//! Rows with equal values are ordered by their escaped ids ([`token`](crate::wire::token)), byte by byte.
 
+mod field;
+mod filter;
+pub(crate) mod index;
+mod key;
+mod live;
+mod page;
+pub(crate) mod parse;
+mod plan;
+mod position;
+mod search;
 #[cfg(test)]
 mod tests;
 
-use crate::access::RowRules;
+pub(crate) use field::RowRef;
+pub use field::{Field, SortField};
+pub use index::{Index, Stage};
+pub(crate) use key::TIME;
+pub use live::Change;
+pub(crate) use page::id_of;
+pub use page::{
+    COUNT_MAX, CURSOR_BYTES_MAX, Count, EXAMINED_MAX, LIMIT_DEFAULT, LIMIT_MAX, PAGE_BYTES_MAX, Page,
+};
+pub use parse::{SyntaxError, TEXT_BYTES_MAX};
+pub use position::{Position, PositionError, Reached};
+pub use search::{Query, Search};
+
+use crate::faults::InjectedFaults;
 use crate::halt::Halt;
-use crate::projection::ViewRow;
-use crate::store::{ReadTxn, Table, try_scan};
+use crate::json;
+use crate::projection::{self, VersionRecord, ViewRow};
+use crate::store::{ReadTxn, Table};
+use crate::time::Wall;
 use crate::wire::id::{EntityId, Name, TenantId};
-use crate::wire::keys;
-use crate::wire::token;
-use serde_json::Value;
+use crate::wire::keys::{self, ViewMeta};
 use std::ops::ControlFlow;
+use thiserror::Error;
 
-/// Most rows of one page.
-pub const LIMIT_MAX: usize = 1_000;
-/// Rows of a page if the query names no limit.
-pub const LIMIT_DEFAULT: usize = 100;
-/// Most bytes of rows in one page; a page may end early because of it. A full page with its ids fits into 4 MiB, the
-/// default message limit of gRPC clients.
-const PAGE_BYTES_MAX: usize = 3 << 20;
+#[derive(Clone, PartialEq, Debug, Error)]
+pub enum QueryError {
+    #[error("{argument}: {detail}")]
+    Invalid { argument: &'static str, detail: String },
+    #[error("{argument}: a role of the caller hides `{field}`")]
+    Hidden { argument: &'static str, field: String },
+    #[error("sort: no index has this order; add `{line}` under `indexes` in the projection")]
+    NotIndexed { line: String },
+    #[error("sort: the index `{index}` is being filled")]
+    IndexIncomplete { index: Name },
+    #[error("after: the view no longer has the index of this cursor; start with the first page")]
+    IndexRemoved,
+    #[error(transparent)]
+    Store(#[from] Halt),
+}
 
-/// Most rows that one query examines.
-pub const EXAMINED_MAX: usize = 20_000;
-/// The limit for the bytes that one query examines, plus the gas of its row rules.
-const COST_MAX: u64 = 16 << 20;
+impl QueryError {
+    pub fn invalid(argument: &'static str, detail: impl std::fmt::Display) -> Self {
+        Self::Invalid { argument, detail: detail.to_string() }
+    }
+}
 
-/// A row with its id.
-#[derive(Clone, PartialEq, Debug)]
+/// A row as a caller sees it.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Row {
     pub id: EntityId,
     /// The sequence of the event that last changed the row.
     pub seq: u64,
-    pub value: Value,
+    pub json: Vec<u8>,
 }
 
-/// Some rows, and where the next page begins.
-#[derive(Clone, PartialEq, Debug)]
-pub struct Page {
-    /// The rows in the order of their ids.
-    pub rows: Vec<Row>,
-    /// The next page begins after this id. `None` on the last page.
-    pub next: Option<EntityId>,
+/// The rows of one tenant in the version of a view that answers queries.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct View {
+    pub tenant: TenantId,
+    pub name: Name,
+    pub version: VersionRecord,
+    pub faults: InjectedFaults,
 }
 
-/// Reads one row.
-///
-/// # Errors
-/// When the store cannot be read.
-pub fn get(txn: &dyn ReadTxn, tenant: &TenantId, name: &Name, id: &EntityId) -> Result<Option<Row>, Halt> {
-    let row = txn.get(Table::View, &keys::view(tenant, name, id))?;
-    row.map(|row| {
-        let ViewRow { seq, value } = ViewRow::decode(row)?;
-        Ok(Row { id: id.clone(), seq, value })
-    })
-    .transpose()
+impl View {
+    /// `None` if no version has all rows of the tenant yet.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn open(txn: &dyn ReadTxn, tenant: &TenantId, name: &Name) -> Result<Option<Self>, Halt> {
+        let Some(version) = json::read_meta::<VersionRecord>(txn, &ViewMeta::Serving.of(name))? else {
+            return Ok(None);
+        };
+        let is_complete = projection::is_complete_for(txn, tenant, &version.name, &version.hash)?;
+        Ok(is_complete.then(|| Self { tenant: tenant.clone(), name: name.clone(), version, faults: InjectedFaults::NONE }))
+    }
+
+    /// Reads a whole row, without row rules.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn row(&self, txn: &dyn ReadTxn, id: &EntityId, now: Wall) -> Result<Option<ViewRow>, Halt> {
+        Ok(self
+            .stored(txn, id)?
+            .map(ViewRow::decode)
+            .transpose()?
+            .filter(|row| !self.version.has_expired(&row.value, now)))
+    }
+
+    fn stored<'t>(&self, txn: &'t dyn ReadTxn, id: &EntityId) -> Result<Option<&'t [u8]>, Halt> {
+        Ok(txn.get(Table::View, &keys::view(&self.tenant, &self.version.name, id))?)
+    }
 }
 
 /// The version up to which the view has applied the aggregate with this id. `None` if it has applied none of its
@@ -99,56 +151,4 @@ pub fn version(
         // The smallest key after all keys of this type.
         from.push(b':' + 1);
     }
-}
-
-/// Reads a page of at most `limit` rows, after the row with the id `after`.
-///
-/// With `rules`, the page has only visible rows. It ends early after [`EXAMINED_MAX`] rows. Only then can `next` be the id of
-/// a row that is not visible.
-///
-/// # Errors
-/// When the store cannot be read.
-pub fn list(
-    txn: &dyn ReadTxn,
-    tenant: &TenantId,
-    name: &Name,
-    after: Option<&EntityId>,
-    limit: usize,
-    rules: Option<&RowRules<'_>>,
-) -> Result<Page, Halt> {
-    let limit = limit.clamp(1, LIMIT_MAX);
-    let prefix = keys::view_prefix(tenant, name);
-    let mut from = prefix.clone();
-    if let Some(after) = after {
-        from.extend_from_slice(token::escape(after.as_str()).as_bytes());
-        // The smallest key after the key of that row.
-        from.push(0);
-    }
-    let mut page = Page { rows: Vec::new(), next: None };
-    let (mut bytes, mut examined, mut cost, mut last) = (0, 0, 0, None);
-    try_scan(txn, Table::View, &from, &mut |key, row| {
-        if !key.starts_with(&prefix) {
-            return Ok(ControlFlow::Break(()));
-        }
-        if examined == EXAMINED_MAX || cost > COST_MAX {
-            page.next = last.take();
-            return Ok(ControlFlow::Break(()));
-        }
-        let corrupt = || Halt::Corrupt { table: Table::View, detail: "a key is not the key of a row".into() };
-        let (id, ViewRow { seq, value }) = (keys::view_id(key).ok_or_else(corrupt)?, ViewRow::decode(row)?);
-        (examined, cost, last) = (examined + 1, cost + row.len() as u64, Some(id.clone()));
-        let visible = match rules {
-            Some(rules) => rules.apply(id.as_str(), value, &mut cost),
-            None => Some(value),
-        };
-        let Some(value) = visible else { return Ok(ControlFlow::Continue(())) };
-        if page.rows.len() >= limit || (bytes + row.len() > PAGE_BYTES_MAX && !page.rows.is_empty()) {
-            page.next = page.rows.last().map(|row| row.id.clone());
-            return Ok(ControlFlow::Break(()));
-        }
-        bytes += row.len();
-        page.rows.push(Row { id, seq, value });
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(page)
 }

@@ -111,6 +111,8 @@ tables! {
     JsConsumer = "js_consumer",
     /// Stream and sequence → when the scheduled message is due next, once it was due (NATS server).
     JsSchedule = "js_schedule",
+    /// Tenant, index, values and id of a view row → the length of the id.
+    ViewIndex = "view_index",
 }
 
 impl fmt::Display for Table {
@@ -140,6 +142,29 @@ pub trait ReadTxn {
     /// # Errors
     /// When the store cannot be read; the turn halts.
     fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreFault>;
+
+    /// The rows in a range, the last one first, until `visit` breaks. This default copies the whole range, so a store that
+    /// answers queries must replace it.
+    ///
+    /// # Errors
+    /// As [`scan`](Self::scan).
+    fn scan_backwards(
+        &self,
+        table: Table,
+        range: Range<&[u8]>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StoreFault> {
+        let mut rows = Vec::new();
+        self.scan(table, range.start, &mut |key, value| {
+            if key >= range.end {
+                return ControlFlow::Break(());
+            }
+            rows.push((key.to_vec(), value.to_vec()));
+            ControlFlow::Continue(())
+        })?;
+        let _ = rows.iter().rev().try_for_each(|(key, value)| visit(key, value));
+        Ok(())
+    }
 }
 
 /// An open transaction. Reads include the writes that were applied to it.
@@ -252,6 +277,21 @@ pub fn scan_prefix(
     txn.scan(table, prefix, &mut |key, value| {
         if key.starts_with(prefix) { visit(key, value) } else { ControlFlow::Break(()) }
     })
+}
+
+/// Counts the rows whose key begins with `prefix`, up to `max`.
+pub(crate) fn count_prefix(
+    txn: &dyn ReadTxn,
+    table: Table,
+    prefix: &[u8],
+    max: u64,
+) -> Result<u64, StoreFault> {
+    let mut count = 0;
+    scan_prefix(txn, table, prefix, &mut |_, _| {
+        count += 1;
+        if count < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(count)
 }
 
 /// Rows in key order from `from` until `visit` breaks or fails. The first error is returned.

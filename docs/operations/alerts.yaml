@@ -93,6 +93,11 @@ groups:
         for: 5m
         annotations:
           summary: "stream {{ $labels.stream }} will be full soon, and then takes nothing: give it more room"
+      - alert: CloudlysisViewBehind
+        expr: cloudlysis_view_lag_seconds > 60
+        for: 5m
+        annotations:
+          summary: "view {{ $labels.view }} is more than a minute behind: see `cloudlysis view ls`"
       - alert: CloudlysisViewIncomplete
         expr: cloudlysis_view_complete == 0
         for: 30m

@@ -18,6 +18,7 @@ use cloudlysis_core::operator::Reason;
 use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::program::exact;
 use cloudlysis_core::program::payload::FieldError;
+use cloudlysis_core::query::Position;
 use cloudlysis_core::wire::answer::publish_outcome;
 use cloudlysis_core::wire::context::{Context, TraceParent};
 use cloudlysis_core::wire::envelope::{Command, PAYLOAD_BYTES_MAX};
@@ -28,7 +29,7 @@ use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::consumer::inspect;
 use cloudlysis_io_nats::store::Statistics;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -52,6 +53,7 @@ pub struct AggregateEdge {
     inputs: mpsc::WeakSender<Input>,
     runtime: Handle,
     waiting: WaitingCallers,
+    stream: Arc<AtomicU32>,
     drained: Option<Report>,
 }
 
@@ -62,6 +64,8 @@ pub struct Commands {
     inputs: mpsc::WeakSender<Input>,
     waiting: WaitingCallers,
     next: Arc<AtomicU64>,
+    /// The stream in positions.
+    stream: Arc<AtomicU32>,
     used_up: share::TenantsOverShare,
 }
 
@@ -73,15 +77,19 @@ pub fn node(
     runtime: Handle,
     used_up: share::TenantsOverShare,
 ) -> (AggregateEdge, Commands) {
-    let waiting = WaitingCallers::default();
+    let (waiting, stream) = (WaitingCallers::default(), Arc::default());
     let edge = AggregateEdge {
         broker,
         inputs: inputs.downgrade(),
         runtime,
         waiting: waiting.clone(),
+        stream: Arc::clone(&stream),
         drained: None,
     };
-    (edge, Commands { inputs: inputs.downgrade(), waiting, next: Arc::new(AtomicU64::new(1)), used_up })
+    (
+        edge,
+        Commands { inputs: inputs.downgrade(), waiting, next: Arc::new(AtomicU64::new(1)), stream, used_up },
+    )
 }
 
 impl Edge<Aggregate> for AggregateEdge {
@@ -129,6 +137,11 @@ impl Edge<Aggregate> for AggregateEdge {
             }
             Effect::Drained(report) => self.drained = Some(report),
         }
+    }
+
+    fn committed(&mut self, machine: &Aggregate, effects: Vec<Effect>) {
+        self.stream.store(machine.stream(), Ordering::Relaxed);
+        effects.into_iter().for_each(|effect| self.perform(effect));
     }
 
     fn is_request(input: &Input) -> bool {
@@ -230,7 +243,7 @@ impl CommandService for Commands {
 
 impl Commands {
     pub(crate) async fn answer(&self, request: SubmitRequest) -> SubmitResponse {
-        let reply = match parse(request) {
+        let (aggregate, reply) = match parse(request) {
             Ok(command) => {
                 let Context { correlation_id, traceparent, .. } = &command.context;
                 tracing::debug!(
@@ -242,15 +255,15 @@ impl Commands {
                     command = %command.name,
                     "command"
                 );
-                Commands::submit(self, command).await
+                (Some((command.aggregate.clone(), command.id.clone())), Commands::submit(self, command).await)
             }
-            Err(refusal) => Reply::Invalid(refusal),
+            Err(refusal) => (None, Reply::Invalid(refusal)),
         };
-        SubmitResponse { outcome: Some(outcome(reply)) }
+        SubmitResponse { outcome: Some(outcome(reply, self.stream.load(Ordering::Relaxed), aggregate)) }
     }
 }
 
-fn outcome(reply: Reply) -> WireOutcome {
+fn outcome(reply: Reply, stream: u32, aggregate: Option<(Name, EntityId)>) -> WireOutcome {
     let refusal = |Refusal { code, message, errors }| {
         let error = |FieldError { field, message }| wire::FieldError { field, message };
         wire::Refusal { code, message, errors: errors.into_iter().map(error).collect() }
@@ -261,6 +274,7 @@ fn outcome(reply: Reply) -> WireOutcome {
             stream_seq: seq,
             version,
             duplicate,
+            position: Position { seq, stream, aggregate }.to_string(),
         }),
         Reply::Refused(why) => WireOutcome::Refused(refusal(why)),
         Reply::Invalid(why) => WireOutcome::Invalid(refusal(why)),

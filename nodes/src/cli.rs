@@ -21,6 +21,7 @@ mod simulate;
 mod tenant;
 mod test;
 mod validate;
+mod view;
 
 use application::parse_var;
 
@@ -29,7 +30,8 @@ pub use aggregate::Aggregate;
 pub use application::ApplicationArguments;
 pub use audit::Audit;
 pub use bench::{
-    Bench, BenchBrokerArguments, BenchEffects, BenchGatewayArguments, BenchSagaArguments, Durability,
+    Bench, BenchBrokerArguments, BenchEffects, BenchGatewayArguments, BenchSagaArguments, BenchViewArguments,
+    Durability,
 };
 pub use broker::BrokerAccess;
 pub use command::CommandArguments;
@@ -49,6 +51,7 @@ pub use simulate::{FaultProfile, SimulateArguments};
 pub use tenant::{Erase, PlacementBroker, Tenant};
 pub use test::TestArguments;
 pub use validate::ValidateArguments;
+pub use view::{View, ViewChange, ViewSwitch};
 
 use crate::telemetry::LogFormat;
 use crate::time_zones;
@@ -119,6 +122,9 @@ pub enum Command {
     /// Inspect, retry and settle effects.
     #[command(subcommand)]
     Effect(Effect),
+    /// List, rebuild, compare and promote the versions of views.
+    #[command(subcommand)]
+    View(View),
     /// Repair aggregates with missing events.
     #[command(subcommand)]
     Aggregate(Aggregate),

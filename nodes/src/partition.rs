@@ -29,7 +29,7 @@ mod tests;
 use crate::telemetry::{self, attention};
 use backlog::Backlog;
 use cloudlysis_core::drain::{Remaining, Report};
-use cloudlysis_core::driver::{RECOVER_PAUSE_MS, TURN_INPUTS_MAX};
+use cloudlysis_core::driver::RECOVER_PAUSE_MS;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Machine, MarkCounts, Mono, Now, StoreFault};
 use cloudlysis_io_nats::clock::Clock;
@@ -350,7 +350,7 @@ impl<M: Machine, E: Edge<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         store: &mut Writer<'_>,
         statistics: &Statistics,
     ) -> Ended {
-        let (mut inputs, mut backlog) = (Vec::with_capacity(TURN_INPUTS_MAX), Backlog::new());
+        let (mut inputs, mut backlog) = (Vec::with_capacity(E::TURN_INPUTS_MAX), Backlog::new());
         let mut told_to_stop = false;
         let (stored, recovered) = (statistics.stored(), Instant::now());
         let mut observed_at = Instant::now().checked_sub(OBSERVE_INTERVAL).unwrap_or_else(Instant::now);
@@ -384,7 +384,7 @@ impl<M: Machine, E: Edge<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
             }
             let wait_started = Instant::now();
             if backlog.len() > 0 {
-                let capacity = TURN_INPUTS_MAX.saturating_sub(backlog.len());
+                let capacity = E::TURN_INPUTS_MAX.saturating_sub(backlog.len());
                 inputs.extend(std::iter::from_fn(|| self.inputs.try_recv().ok()).take(capacity));
             } else if !self.wait(driver, store, observed_at, &mut inputs).await {
                 return Ended::Closed;
@@ -420,9 +420,7 @@ impl<M: Machine, E: Edge<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
             match driver.turn(&mut self.metered(store), now, backlog.turn(started)) {
                 Ok(released) => {
                     telemetry::turn(self.name, count - backlog.len(), started.elapsed());
-                    for effect in released.into_effects() {
-                        self.edge.perform(effect);
-                    }
+                    self.edge.committed(driver.machine(), released.into_effects());
                 }
                 Err(halt) => return Ended::Halted(halt),
             }
@@ -457,7 +455,7 @@ impl<M: Machine, E: Edge<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         let wake = if self.sweeping.is_unfinished() { Instant::now() } else { wake };
         tokio::select! {
             biased;
-            received = self.inputs.recv_many(inputs, TURN_INPUTS_MAX) => received > 0,
+            received = self.inputs.recv_many(inputs, E::TURN_INPUTS_MAX) => received > 0,
             Ok(()) = self.stop.changed() => true,
             Some(reload) = self.reloads.recv(), if self.reload.is_none() => {
                 self.reload = self.stop.borrow().is_none().then_some(reload);

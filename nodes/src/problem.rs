@@ -7,7 +7,7 @@ use serde::Serialize;
 use tonic::{Code, Status};
 
 /// An error response. `code` is stable, so that programs can compare it. `detail` is text for people.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Problem(Box<Details>);
 
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -61,6 +61,10 @@ impl Problem {
 
     pub(crate) fn code(&self) -> &str {
         &self.0.code
+    }
+
+    pub(crate) fn is_retryable(&self) -> bool {
+        self.0.retryable
     }
 
     pub(crate) fn detail(&self) -> &str {

@@ -50,6 +50,11 @@ pub(crate) struct Call<'a> {
 }
 
 impl Call<'_> {
+    /// Adds time for which the node will wait, unless the client chose the deadline.
+    pub(crate) fn extended(self, time: Duration) -> Self {
+        if self.is_shortened { self } else { Self { deadline: self.deadline + time, ..self } }
+    }
+
     pub(crate) fn within(time: Duration) -> Self {
         Self {
             deadline: Instant::now() + time,
@@ -167,7 +172,7 @@ impl Upstream {
         if let Kind::Local(local) = &self.0
             && let Some(queries) = &local.queries
         {
-            return queries.row(message);
+            return timeout_at(call.deadline, queries.row(message)).await.map_err(|_| timed_out())?;
         }
         self.call("/projection.gateway.v1.QueryService/Get", message, Retry::Idempotent, call).await
     }

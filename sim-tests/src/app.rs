@@ -46,7 +46,7 @@ pub fn shop() -> Arc<App> {
 }
 
 /// The shop after a deployment: the checkout saga, one view and the state of the stock have a new field `edition`, and
-/// another view is removed.
+/// another view is removed. The views have other indexes.
 #[must_use]
 pub fn next_edition() -> Arc<App> {
     Arc::clone(&NEXT_EDITION)
@@ -88,6 +88,12 @@ fn load(folder: &Path, added: &[&str], edition: u8) -> App {
     }
     if edition > 1 {
         files.retain(|file| file.path != OPEN_ORDERS);
+        for file in files.iter_mut().filter(|file| file.path.starts_with("projections/")) {
+            file.text = file
+                .text
+                .replace("[status, -cents]", "[-seq, status]")
+                .replace(": stock_level\n", ": stock_level\nindexes: { by_rest: [on_hand] }\n");
+        }
         for file in files.iter_mut().filter(|file| file.path == SUMMARY) {
             let placed = "        status: placed\n";
             assert!(file.text.contains(placed), "the view has changed");

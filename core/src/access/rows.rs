@@ -118,6 +118,26 @@ pub struct RowRules<'a> {
 }
 
 impl RowRules<'_> {
+    /// Whether a rule hides this field, a part of it, or an object that contains it.
+    pub(crate) fn may_hide(&self, path: &[String]) -> bool {
+        let (text, in_row) = (path.join("."), [&["row".to_owned()], path].concat());
+        let is_inside =
+            |hidden: &String| hidden.strip_prefix(&text).is_some_and(|rest| rest.starts_with('.'));
+        self.rules.iter().any(|rule| {
+            rule.hides(&text) || rule.hide.iter().any(is_inside) || rule.known.missing(&in_row).is_some()
+        })
+    }
+
+    /// The field and the text that every visible row has, if the only rule is like `row.owner == caller.id`.
+    pub(crate) fn equality(&self) -> Option<(&[String], &str)> {
+        let [rule] = self.rules else { return None };
+        let (left, right) = rule.rows.as_ref()?.0.compared_paths()?;
+        let (field, other) = if left[0] == "row" { (left, right) } else { (right, left) };
+        let inputs = [("caller", self.caller), ("claims", self.claims), ("tenant", &self.tenant)];
+        let (_, input) = inputs.into_iter().find(|(name, _)| *name == other[0] && field[0] == "row")?;
+        Some((&field[1..], other[1..].iter().try_fold(input, |value, name| value.get(name))?.as_str()?))
+    }
+
     /// Returns the row without its hidden fields, or `None` if it is not visible. Adds the cost to `gas_used`.
     pub fn apply(&self, id: &str, mut row: Value, gas_used: &mut u64) -> Option<Value> {
         let id = Value::from(id);

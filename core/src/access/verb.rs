@@ -72,6 +72,12 @@ verbs! {
     DlqReplay = "dlq.replay", "repair", TenantOrAll;
     DlqDiscard = "dlq.discard", "repair", TenantOrAll;
     DlqEdit = "dlq.edit", "repair", TenantOrAll;
+    ViewList = "view.list", "read", Installation;
+    ViewDiff = "view.diff", "inspect", TenantOrAll;
+    ViewRebuild = "view.rebuild", "manage", Installation;
+    ViewPromote = "view.promote", "manage", Installation;
+    ViewRollback = "view.rollback", "manage", Installation;
+    ViewDrop = "view.drop", "manage", Installation;
     EventShow = "event.show", "inspect", TenantOrAll;
     AcceptGap = "aggregate.accept-gap", "repair", Tenant;
     NodeInfo = "node.info", "read", Installation;

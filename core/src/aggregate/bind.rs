@@ -90,6 +90,12 @@ pub(super) fn read_checkpoint(txn: &dyn ReadTxn) -> Result<Checkpoint, Halt> {
 }
 
 impl Aggregate {
+    /// The stream in the positions of its commands.
+    #[must_use]
+    pub fn stream(&self) -> u32 {
+        crate::query::Position::stream_of(&self.checkpoint)
+    }
+
     pub(super) fn bind_if_due(&mut self, now: Now, cx: &mut Cx<'_, Input, Effect>) {
         if self.binding.deadline().is_none_or(|at| at > now.mono) {
             return;

@@ -105,6 +105,14 @@ impl CheckpointedConsumer {
         Ok(())
     }
 
+    /// Stages the checkpoint if it has advanced. After the first call, the machine must call this at the end of every turn:
+    /// the checkpoint is no longer staged for each message.
+    pub(crate) fn finish_turn<I>(&mut self, cx: &mut Cx<'_, I, Effect>) {
+        if self.unstaged.replace(false) == Some(true) {
+            self.stage_checkpoint(cx);
+        }
+    }
+
     fn advance<I>(&mut self, admitted: &Admitted, cx: &mut Cx<'_, I, Effect>) -> Result<(), Halt> {
         let (before, stream_seq) = (self.checkpoint.seq, admitted.stream_seq);
         if let Some(catch_up) = &self.members.catch_up {
@@ -121,8 +129,10 @@ impl CheckpointedConsumer {
         self.checkpoint.move_to(stream_seq, admitted.fingerprint);
         let omit_checkpoint =
             self.config.faults.has(InjectedFault::ConsumerCheckpointLate) && stream_seq.is_multiple_of(2);
-        if !omit_checkpoint {
-            self.stage_checkpoint(cx);
+        match &mut self.unstaged {
+            _ if omit_checkpoint => {}
+            Some(is_unstaged) => *is_unstaged = true,
+            None => self.stage_checkpoint(cx),
         }
         self.check_end_of_history(self.pending == 0, cx);
         Ok(())

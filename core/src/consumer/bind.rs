@@ -3,19 +3,18 @@
 
 use super::audit::sequences_of;
 use super::checkpoint::{self, Checkpoint, ObservedMessage};
-use super::{CheckpointedConsumer, Effect, Members, NoStream, Phase, PositionRefused, Rival, StreamFacts};
+use super::{CheckpointedConsumer, Effect, NoStream, Phase, PositionRefused, Rival, StreamFacts};
 use crate::backoff::full_jitter_ms;
 use crate::cx::Cx;
 use crate::faults::InjectedFault;
 use crate::halt::{Fence, Halt};
 use crate::marks::Mark;
 use crate::outcome::{Outcome, Token};
-use crate::store::Table;
 use crate::time::{Mono, Now};
 use crate::wire::jetstream::{AckPolicy, ConsumerConfig, DeliverPolicy, ReplayPolicy};
-use crate::wire::keys;
 use crate::wire::stream::{
-    EARLIER_RELEASE_METADATA, LAST_DELIVERED_METADATA, OWNER_METADATA, PlatformStream, TENANTS_METADATA,
+    ConsumerRole, EARLIER_RELEASE_METADATA, LAST_DELIVERED_METADATA, OWNER_METADATA, PlatformStream,
+    TENANTS_METADATA,
 };
 
 const MS: u64 = 1_000_000;
@@ -98,18 +97,24 @@ impl CheckpointedConsumer {
         self.reads_losses = true;
     }
 
-    /// Forgets the checkpoint: the stream is read from its first message on, like by a new consumer.
-    pub fn forget_checkpoint<I>(&mut self, cx: &mut Cx<'_, I, Effect>) {
-        let consumer = &self.config.consumer;
-        cx.delete(Table::Checkpoint, &self.key);
-        cx.delete(Table::Meta, &keys::tenants(consumer));
-        cx.delete(Table::Meta, &keys::catch_up(consumer));
-        self.checkpoint = Checkpoint::default();
-        self.members = Members { tenants: self.config.tenants.clone(), catch_up: None };
-        self.members_unsaved = true;
-        self.doubted_since = None;
-        self.pending = 0;
-        self.phase = Phase::Unbound(Unbound::at_once());
+    /// Makes a new consumer skip the messages up to this sequence. The stream must have reached it.
+    pub fn begin_after<I>(&mut self, seq: u64, cx: &mut Cx<'_, I, Effect>) {
+        self.checkpoint.seq = seq;
+        self.stage_checkpoint(cx);
+    }
+
+    /// A sequence that the stream has certainly reached.
+    #[must_use]
+    pub fn known_end(&self) -> u64 {
+        self.checkpoint.seq.max(self.end_at_binding)
+    }
+
+    /// The sequence up to which no message is missing; `None` while the consumer is not bound, or a tenant joins. It can be
+    /// after the checkpoint, because of the filters.
+    #[must_use]
+    pub fn reach(&self) -> Option<u64> {
+        let is_known = matches!(self.phase, Phase::Bound(_)) && self.catch_up().is_none();
+        is_known.then(|| if self.pending == 0 { self.known_end() } else { self.checkpoint.seq })
     }
 
     /// Binds again after a pause that grows with every failed attempt.
@@ -230,13 +235,14 @@ impl CheckpointedConsumer {
     pub(super) fn compare(&self, seen: &[ObservedMessage], facts: &StreamFacts) -> Result<(), Fence> {
         let stream = self.config.stream.to_string();
         let owner = facts.consumer.as_ref().and_then(|consumer| consumer.owner.as_ref());
-        if let Some(owner) = owner
-            && *owner != self.config.store_id
+        let versions = facts.siblings.versions.iter().map(|(consumer, owner)| (consumer, owner));
+        let mut owners = owner.map(|owner| (&self.config.consumer, owner)).into_iter().chain(versions);
+        if let Some((consumer, owner)) = owners.find(|(_, owner)| **owner != self.config.store_id)
             && !self.config.adopt
             && !self.config.faults.has(InjectedFault::ConsumerIgnoreOwner)
         {
             return Err(Fence::ForeignConsumer {
-                consumer: self.config.consumer.to_string(),
+                consumer: consumer.to_string(),
                 owner: owner.clone(),
                 own: self.config.store_id.clone(),
             });
@@ -274,6 +280,15 @@ impl CheckpointedConsumer {
         let limits = &self.config.limits;
         let give_up_at = now.mono.plus_ms(limits.request_timeout_ms);
         self.phase = Phase::Unbound(Unbound::Positioning { token, give_up_at, attempt });
+        self.end_at_binding = facts.last_seq;
+        // The store that we replace had other versions of the view.
+        for (consumer, _) in
+            facts.siblings.versions.iter().filter(|(_, owner)| *owner != self.config.store_id)
+        {
+            cx.emit(Effect::Remove { stream: self.config.stream, consumer: consumer.clone() });
+        }
+        // Views settle their messages in order, so an adapter needs to send only the last ack of a turn.
+        let is_of_view = ConsumerRole::Projection.is_of(self.config.consumer.as_str());
         let (filters, next_seq) = self.filters_and_start(facts);
         let resume_at = next_seq + u64::from(self.config.faults.has(InjectedFault::ConsumerResumeTooFar));
         let consumer = ConsumerConfig {
@@ -281,7 +296,7 @@ impl CheckpointedConsumer {
             name: Some(self.config.consumer.to_string()),
             deliver_policy: DeliverPolicy::ByStartSequence,
             opt_start_seq: Some(resume_at),
-            ack_policy: AckPolicy::Explicit,
+            ack_policy: if is_of_view { AckPolicy::All } else { AckPolicy::Explicit },
             ack_wait_ns: limits.ack_wait_ms * MS,
             // The node itself makes a dead letter of a message that it cannot apply; the broker never gives up.
             max_deliver: -1,

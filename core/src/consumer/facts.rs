@@ -69,6 +69,8 @@ pub struct Siblings {
     pub rival: Option<Box<Rival>>,
     /// The names of those that have none of ours.
     pub without_our_tenants: BTreeSet<String>,
+    /// The consumers of our partition and replica for other versions of the view, with their owners.
+    pub versions: Vec<(ConsumerName, String)>,
 }
 
 impl Siblings {
@@ -79,6 +81,11 @@ impl Siblings {
         tenants: &Tenants,
         (name, metadata): (&str, &BTreeMap<String, String>),
     ) {
+        if ConsumerName::node_of(name) == ConsumerName::node_of(own_name) {
+            self.versions.extend(
+                metadata.get(OWNER_METADATA).map(|owner| (ConsumerName(name.to_owned()), owner.clone())),
+            );
+        }
         match Rival::of(own_name, tenants, (name, metadata)) {
             Some(rival) => drop(self.rival.get_or_insert(Box::new(rival))),
             None => drop(self.without_our_tenants.insert(name.to_owned())),
@@ -104,7 +111,9 @@ impl Rival {
         tenants: &Tenants,
         (name, metadata): (&str, &BTreeMap<String, String>),
     ) -> Option<Self> {
-        let is_sibling = name != own_name && ConsumerName::role_of(name) == ConsumerName::role_of(own_name);
+        let partition = |name| ConsumerName::node_of(name).map(|(partition, _)| partition);
+        let is_sibling = partition(name) != partition(own_name)
+            && ConsumerName::role_of(name) == ConsumerName::role_of(own_name);
         if !is_sibling || !metadata.contains_key(OWNER_METADATA) {
             return None;
         }

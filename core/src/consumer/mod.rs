@@ -75,6 +75,7 @@ use crate::wire::subject::Filter;
 use bind::Unbound;
 use bytes::Bytes;
 use pull::Bound;
+pub use pull::PullEnd;
 
 /// The limits of one consumer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -150,33 +151,6 @@ pub struct Delivery {
     pub pending: u64,
     /// The reply subject for its ack.
     pub ack: String,
-}
-
-/// Why a pull ended.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PullEnd {
-    /// It expired, or got all its messages.
-    Served,
-    /// The consumer moved to another server: pull again.
-    LeaderChanged,
-    /// The consumer does not exist any more, or no server answers for it.
-    ConsumerGone,
-    /// The broker refused the request.
-    Refused,
-}
-
-impl PullEnd {
-    /// What the status line of a reply to a pull request means.
-    #[must_use]
-    pub fn of_status(code: u16, description: &str) -> Self {
-        match (code, description) {
-            (404 | 408, _) => Self::Served,
-            (409, "Batch Completed" | "Message Size Exceeds MaxBytes") => Self::Served,
-            (409, "Leadership Change" | "Server Shutdown") => Self::LeaderChanged,
-            (409, "Consumer Deleted") | (503, _) => Self::ConsumerGone,
-            _ => Self::Refused,
-        }
-    }
 }
 
 /// What happened, for a consumer. Deliveries do not come this way, but through [`CheckpointedConsumer::admit`].
@@ -325,6 +299,10 @@ pub struct CheckpointedConsumer {
     tokens: Tokens,
     /// Messages that the broker still had for us at the positioning or the last delivery.
     pending: u64,
+    /// The last sequence of the stream before the last positioning.
+    end_at_binding: u64,
+    /// Whether the checkpoint has advanced in this turn; `None` if it is staged for each message.
+    unstaged: Option<bool>,
 }
 
 impl CheckpointedConsumer {
@@ -358,6 +336,8 @@ impl CheckpointedConsumer {
             foreign_owner: None,
             tokens: Tokens::new(incarnation),
             pending: 0,
+            end_at_binding: 0,
+            unstaged: None,
         })
     }
 

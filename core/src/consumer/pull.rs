@@ -1,8 +1,9 @@
 //! Pulling: requests enough messages in advance, and notices when the broker is silent.
 
 use super::audit::Audit;
-use super::{CheckpointedConsumer, Effect, Limits, Phase, PullEnd};
+use super::{CheckpointedConsumer, Effect, Limits, Phase};
 use crate::cx::Cx;
+use crate::defaults;
 use crate::faults::InjectedFault;
 use crate::marks::Mark;
 use crate::outcome::Token;
@@ -12,6 +13,36 @@ use crate::wire::jetstream::PullRequest;
 /// Silence for two heartbeats and this long, in milliseconds, means that the pull is lost. The extra time is for
 /// network delays.
 const SILENCE_SLACK_MS: u64 = 1_000;
+
+/// A large pull must not fill the buffer that the broker has for the connection.
+const LARGE_PULL_BYTES_MAX: u64 = 16 << 20;
+
+/// Why a pull ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PullEnd {
+    /// It expired, or got all its messages.
+    Served,
+    /// The consumer moved to another server: pull again.
+    LeaderChanged,
+    /// The consumer does not exist any more, or no server answers for it.
+    ConsumerGone,
+    /// The broker refused the request.
+    Refused,
+}
+
+impl PullEnd {
+    /// What the status line of a reply to a pull request means.
+    #[must_use]
+    pub fn of_status(code: u16, description: &str) -> Self {
+        match (code, description) {
+            (404 | 408, _) => Self::Served,
+            (409, "Batch Completed" | "Message Size Exceeds MaxBytes") => Self::Served,
+            (409, "Leadership Change" | "Server Shutdown") => Self::LeaderChanged,
+            (409, "Consumer Deleted") | (503, _) => Self::ConsumerGone,
+            _ => Self::Refused,
+        }
+    }
+}
 
 /// One pull request.
 #[derive(Clone, PartialEq, Debug)]
@@ -97,6 +128,7 @@ impl CheckpointedConsumer {
         }
         let request = PullRequest {
             batch,
+            max_bytes: if batch > defaults::CONSUMER.batch { LARGE_PULL_BYTES_MAX } else { 0 },
             expires_ns: limits.pull_expires_ms * 1_000_000,
             idle_heartbeat_ns: limits.heartbeat_ms * 1_000_000,
             ..PullRequest::default()

@@ -1,4 +1,4 @@
-//! Removes the dead letters of a consumer, because its view is rebuilt or removed.
+//! Counts the dead letters of a version of a view, and removes them with it.
 //!
 //! If a key was selected, the selection counts it as released, and its messages as superseded.
 
@@ -7,12 +7,17 @@ use super::rows::KeyRow;
 use super::{DeadLetterKey, DeadLetters};
 use crate::cx::Cx;
 use crate::halt::Halt;
-use crate::store::{Table, try_scan};
+use crate::store::{ReadTxn, Table, count_prefix, try_scan};
 use crate::time::Now;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 impl DeadLetters {
+    /// Counts the blocked keys of a consumer, up to `max`.
+    pub(crate) fn keys_of(txn: &dyn ReadTxn, consumer: &str, max: u64) -> Result<u64, Halt> {
+        Ok(count_prefix(txn, Table::DeadLetterKey, &DeadLetterKey::source_prefix(consumer), max)?)
+    }
+
     /// Removes at most `messages_max` dead letters of a consumer, in order. Returns how many were removed.
     ///
     /// # Errors

@@ -78,7 +78,7 @@ pub(super) const fn removal(table: Table) -> Removal {
         | Table::SagaHistory
         | Table::SagaHeld
         | Table::Effect => Removal::Swept(Phase::Data, ALONE),
-        Table::SagaForgotten => Removal::Swept(Phase::Last, ALONE),
+        Table::SagaForgotten | Table::ViewIndex => Removal::Swept(Phase::Last, ALONE),
         Table::TimerDue => Removal::With(Table::Timer),
         Table::DeadLetter | Table::DeadLetterGroup | Table::Redrive | Table::RedriveKey => {
             Removal::With(Table::DeadLetterKey)
@@ -140,6 +140,7 @@ pub(super) const fn row_name(table: Table) -> Option<&'static str> {
         Table::Meta
         | Table::Checkpoint
         | Table::ViewSource
+        | Table::ViewIndex
         | Table::SagaDefinition
         | Table::SagaPinned
         | Table::SagaCause

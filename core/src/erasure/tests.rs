@@ -62,6 +62,7 @@ fn fill(store: &mut MemoryStore, tenant_name: &str) {
     put(Table::Refusal, keys::command(&tenant_id, &name, &id, &command), b"x");
     put(Table::Refusal, keys::aggregate(&tenant_id, &name, &id), b"x");
     put(Table::View, keys::view(&tenant_id, &name, &id), b"x");
+    put(Table::ViewIndex, [&keys::of_view("i:", &tenant_id.token(), &name)[..], &[0xFF]].concat(), b"x");
     put(Table::ViewSource, keys::view_source(&tenant_id, &name, &name, &id), b"x");
     put(Table::SagaCause, keys::saga_cause(&tenant_id, &name, &id, "why"), b"");
     put(

@@ -49,7 +49,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 /// Maximum number of messages that a flow applies in one turn, however fast they are: more than can arrive in one.
-pub const MESSAGES_PER_TURN: u32 = 1_024;
+pub const MESSAGES_PER_TURN: u32 = 8_192;
 
 /// The reason why a flow applies a deferred message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -246,6 +246,16 @@ impl Fairness {
     #[must_use]
     pub fn lacks(&self, view: &Name, up_to: u64) -> bool {
         self.queues.iter().any(|(flow, queue)| flow.name == *view && queue.first_order <= up_to)
+    }
+
+    /// The number of deferred messages of a view.
+    #[must_use]
+    pub fn of_view(&self, view: &Name) -> u64 {
+        self.queues
+            .iter()
+            .filter(|(flow, _)| flow.name == *view)
+            .map(|(_, queue)| queue.next - queue.first)
+            .sum()
     }
 
     /// The flow with the most deferred messages, and their number.

@@ -2,6 +2,7 @@
 //!
 //! ```yaml
 //! projection: order_summary
+//! indexes: { by_status: [status, -cents] }
 //! on:
 //!   order.order_placed:
 //!     view_id: event.aggregate_id          # the id of the row; null for none
@@ -13,11 +14,30 @@ use super::reader::{Fields, Reader};
 use super::renamed::EventNames;
 use super::yaml::Node;
 use super::{definitions, known_fields};
+use crate::calendar::Zones;
 use crate::program::contract::PROJECT;
-use crate::program::dag::{DagProgram, Expression};
+use crate::program::dag::{Contract, DagProgram, Expression};
 use crate::program::fields::KnownFields;
+use crate::query::{Field, SortField, index, parse};
 use crate::wire::id::{Name, derive_hex};
+use serde_json::Value;
 use std::collections::BTreeMap;
+
+/// Each index makes every change of a row slower.
+const INDEXES_MAX: usize = 16;
+/// The name of the field, and of the index that finds expired rows.
+const EXPIRES: &str = "expires";
+
+/// What earlier definitions of a view need from the application.
+#[derive(Clone, Debug)]
+struct Environment(Zones, EventNames);
+
+/// Always equal: it is not a part of the definition.
+impl PartialEq for Environment {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct ProjectionDef {
@@ -28,7 +48,15 @@ pub struct ProjectionDef {
     pub row: KnownFields,
     /// The same with the fields inside them, for roles that hide some.
     pub(crate) nested_row: KnownFields,
-    /// A hash that changes with the definition. A view with another hash is rebuilt.
+    pub indexes: BTreeMap<Name, Vec<SortField>>,
+    /// The field with the time at which a row expires.
+    pub expires: Option<Field>,
+    /// A new version answers queries only after `view promote`.
+    pub is_promoted_manually: bool,
+    /// The part of the manifest that makes rows.
+    pub(crate) manifest: Value,
+    environment: Environment,
+    /// A hash that changes with that part. Another hash makes a new version of the view.
     pub hash: String,
     /// How events changed.
     pub(crate) names: EventNames,
@@ -37,6 +65,8 @@ pub struct ProjectionDef {
 /// How one event type changes a view.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ProjectionSource {
+    /// A list. The other two run once for each `item` of it.
+    pub for_each: Option<Expression>,
     /// The id of the row, computed from `event`.
     pub view_id: Expression,
     /// The program that computes the new content of the row.
@@ -48,6 +78,10 @@ impl ProjectionDef {
         let mut fields = Fields::of(node, "projection", reader);
         let name = fields.required("projection", reader).and_then(|name| reader.name(name));
         let on_node = fields.required("on", reader);
+        let (indexes, expires) = (fields.optional("indexes"), fields.optional(EXPIRES));
+        let promote = fields
+            .optional("promote")
+            .and_then(|node| reader.one_of(node, "promotion", ["auto", "manual"].into_iter()));
         definitions::accept(&mut fields);
         fields.finish(reader);
         let sources = on_node.map(|node| reader.entries(node)).unwrap_or_default();
@@ -69,18 +103,47 @@ impl ProjectionDef {
                 reader.set_fields("event", event);
             }
             let mut fields = Fields::of(source, "source of a projection", reader);
+            let for_each = fields.optional("for_each");
+            let inputs: &[&str] =
+                if for_each.is_some() { &["view", "event", "item"] } else { PROJECT.inputs };
+            let for_each = for_each.and_then(|node| Expression::compile(node, &["event"], reader));
             let view_id = fields.required("view_id", reader);
             let project = fields.required("project", reader);
             fields.finish(reader);
-            let view_id = view_id.and_then(|node| Expression::compile(node, &["event"], reader));
-            let project = project.map(|node| DagProgram::compile(node, PROJECT, reader));
+            let view_id = view_id.and_then(|node| Expression::compile(node, &inputs[1..], reader));
+            let project =
+                project.map(|node| DagProgram::compile(node, Contract { inputs, ..PROJECT }, reader));
             if let (Some(trigger), Some(view_id), Some(project)) = (trigger, view_id, project) {
-                on.insert(trigger, ProjectionSource { view_id, project });
+                on.insert(trigger, ProjectionSource { for_each, view_id, project });
             }
         }
-        let hash = derive_hex(&["projection", &node.to_json().to_string()]);
+        let mut indexes = indexes.map(|node| read_indexes(node, &row, reader)).unwrap_or_default();
+        let expires = expires.and_then(|node| {
+            let time = read_field(node, &row, reader)?.field.as_time();
+            if time.is_none() {
+                reader.error(
+                    node.span,
+                    "`expires` must name a field of the row that has a time".into(),
+                    None,
+                );
+            }
+            time
+        });
+        indexes.extend(
+            expires
+                .clone()
+                .map(|field| (Name::parse(EXPIRES).expect("a name"), vec![SortField::ascending(field)])),
+        );
+        let mut manifest = node.to_json();
+        manifest.as_object_mut()?.retain(|field, _| field != "indexes" && field != "promote");
+        let hash = derive_hex(&["projection", &manifest.to_string()]);
         Some(Self {
             name: name?,
+            indexes,
+            expires,
+            is_promoted_manually: promote == Some("manual"),
+            manifest,
+            environment: Environment(reader.zones().clone(), EventNames::default()),
             on,
             row,
             nested_row: known_fields::nested_in_rows(&programs),
@@ -100,7 +163,18 @@ impl ProjectionDef {
             parts.extend(renamed);
             self.hash = derive_hex(&parts);
         }
-        self.names = names_of_view;
+        (self.names, self.environment.1) = (names_of_view, names.clone());
+    }
+
+    /// Compiles the stored manifest of an earlier version. It reads events as the application defines them today.
+    pub(crate) fn earlier(&self, manifest: &Value, hash: &str) -> Option<Self> {
+        let (Environment(zones, names), node, mut errors) =
+            (&self.environment, Node::of_json(manifest), Vec::new());
+        let mut reader = Reader::new("", &mut errors).for_stored_definition().with_zones(zones);
+        definitions::use_stored(&node, &mut reader);
+        let definition =
+            Self::read(&node, &mut reader).filter(|_| errors.iter().all(|error| error.is_warning))?;
+        Some(Self { hash: hash.to_owned(), names: names.clone(), ..definition })
     }
 
     /// Finds the program for a stored event. Returns it with the name that the event has in this definition.
@@ -122,6 +196,47 @@ impl ProjectionDef {
         kinds.dedup();
         kinds
     }
+}
+
+fn read_indexes(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> BTreeMap<Name, Vec<SortField>> {
+    let mut indexes = BTreeMap::new();
+    for (key, list) in reader.entries(node) {
+        let fields: Option<Vec<SortField>> =
+            reader.items(list).iter().map(|item| read_field(item, row, reader)).collect();
+        let Some((name, fields)) = reader.key_name(key).zip(fields) else { continue };
+        let is_repeated = |at: usize| fields[..at].iter().any(|other| other.field == fields[at].field);
+        let error = if !(1..=index::FIELDS_MAX).contains(&fields.len()) || (0..fields.len()).any(is_repeated)
+        {
+            format!("index `{name}` needs 1 to {} different fields", index::FIELDS_MAX)
+        } else if fields.iter().any(|one| one.field == Field::ID) {
+            format!("remove `id` from `{name}`: every index ends with it")
+        } else if name.as_str() == EXPIRES {
+            format!("the name `{EXPIRES}` is reserved")
+        } else if indexes.len() == INDEXES_MAX {
+            format!("a view can have at most {INDEXES_MAX} indexes")
+        } else {
+            indexes.insert(name, fields);
+            continue;
+        };
+        reader.error(key.span, error, None);
+    }
+    indexes
+}
+
+fn read_field(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> Option<SortField> {
+    let help = "write the name of a field, such as `status`, `customer.city` or `decimal(total)`".to_owned();
+    let (message, help) = match parse::sort(&reader.text(node)?).as_deref() {
+        Ok([one]) => {
+            match one.field.path().and_then(|path| row.missing(&[&["view".to_owned()], path].concat())) {
+                None => return Some(one.clone()),
+                Some(missing) => missing,
+            }
+        }
+        Ok(_) => ("expected one field".to_owned(), help),
+        Err(error) => (error.to_string(), help),
+    };
+    reader.error(node.span, message, Some(help));
+    None
 }
 
 pub(super) fn event_key(text: &str) -> Option<(Name, Name)> {

@@ -332,10 +332,11 @@ pub fn upcast(program: &dyn Program, mut event: Value, gas: &mut Gas) -> Result<
 pub fn project(
     program: &dyn Program,
     view: &Value,
-    event: &Value,
+    (event, item): (&Value, Option<&Value>),
     gas: &mut Gas,
 ) -> Result<Projected, ProgramError> {
-    let mut sections = sections(program, &[("view", view), ("event", event)], gas)?;
+    let inputs = [("view", view), ("event", event), ("item", item.unwrap_or(&Value::Null))];
+    let mut sections = sections(program, &inputs[..2 + usize::from(item.is_some())], gas)?;
     let deleted = flag(&mut sections, "delete")?;
     let next = next_value(&mut sections, "view", view)?;
     match (deleted, next) {

@@ -17,9 +17,11 @@
 //! contract. If no case applies, the output is empty.
 
 mod condition;
+mod run;
 
 pub use condition::{Condition, NamedValues};
 
+use super::ProgramError;
 use super::contract::items_max;
 use super::coverage::Coverage;
 use super::expr::{DECIMALS, Expr, Parsed, context};
@@ -28,12 +30,11 @@ use super::gas::Gas;
 use super::shape;
 use super::template::{Template, compile_expression, is_identifier, parse_expression};
 use super::value::to_cel;
-use super::{Inputs, Program, ProgramError};
 use crate::calendar::Zones;
 use crate::manifest::reader::{Fields, Reader};
 use crate::manifest::yaml::{Node, Span, Yaml, first_of};
 use cel::Context;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::fmt;
 
 /// The maximum number of steps in one program.
@@ -212,6 +213,11 @@ impl Expression {
     /// [`ProgramError`] when the evaluation fails.
     pub fn run(&self, inputs: &[(&str, &Value)], gas: &mut Gas) -> Result<Value, ProgramError> {
         self.expr.read(inputs, gas).unwrap_or_else(|| self.expr.eval_json(&bind(inputs, &self.zones), gas))
+    }
+
+    /// The two sides of `a.b == c.d`, if the expression is nothing else.
+    pub(crate) fn compared_paths(&self) -> Option<(&[String], &[String])> {
+        self.expr.compared_paths()
     }
 }
 
@@ -422,66 +428,4 @@ fn bind<'v>(inputs: &[(&str, &'v Value)], zones: &Zones) -> Context<'v, 'v> {
         scope.add_variable_as_val(*name, to_cel(value));
     }
     scope
-}
-
-impl Program for DagProgram {
-    fn run(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Value, ProgramError> {
-        let mut scope = bind(inputs, &self.zones);
-        let mut evaluated = vec![false; self.steps.len()];
-        let mut out = Map::new();
-        let Some(at) = self.select(&mut evaluated, &mut scope, gas)? else { return Ok(Value::Object(out)) };
-        self.coverage.reached(at);
-        let case = &self.cases[at];
-        evaluate(&self.steps, &case.needs, &mut evaluated, &mut scope, gas)?;
-        for (name, output) in &case.sections {
-            let value = match output {
-                Output::Template(template) => template.fill(inputs, &scope, gas)?,
-                Output::Expr(expr) => expr.eval_json(&scope, gas)?,
-            };
-            out.insert((*name).to_owned(), value);
-        }
-        Ok(Value::Object(out))
-    }
-}
-
-impl DagProgram {
-    /// The position of the case that applies to these inputs; `None` also if a condition fails.
-    #[must_use]
-    pub fn case_for(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Option<usize> {
-        self.select(&mut vec![false; self.steps.len()], &mut bind(inputs, &self.zones), gas).ok()?
-    }
-
-    fn select(
-        &self,
-        evaluated: &mut [bool],
-        scope: &mut Context<'_, '_>,
-        gas: &mut Gas,
-    ) -> Result<Option<usize>, ProgramError> {
-        for (at, case) in self.cases.iter().enumerate() {
-            evaluate(&self.steps, &case.when_needs, evaluated, scope, gas)?;
-            if case.when.as_ref().map_or(Ok(true), |when| when.eval_bool(scope, gas))? {
-                return Ok(Some(at));
-            }
-        }
-        Ok(None)
-    }
-}
-
-/// Adds the values of the needed steps to the scope.
-fn evaluate(
-    steps: &[Step],
-    needs: &[usize],
-    evaluated: &mut [bool],
-    scope: &mut Context<'_, '_>,
-    gas: &mut Gas,
-) -> Result<(), ProgramError> {
-    for at in needs {
-        if std::mem::replace(&mut evaluated[*at], true) {
-            continue;
-        }
-        let step = &steps[*at];
-        let value = step.expr.eval(scope, gas)?.into_owned();
-        scope.add_variable_as_val(step.name.as_str(), value);
-    }
-    Ok(())
 }

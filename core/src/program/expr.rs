@@ -201,6 +201,13 @@ impl Expr {
         self.has_decimals
     }
 
+    pub(super) fn compared_paths(&self) -> Option<(&[String], &[String])> {
+        match self.simple.as_deref()? {
+            syntax::Simple::Equal(left, right) => Some((left, right)),
+            syntax::Simple::Path(_) => None,
+        }
+    }
+
     pub(super) fn variables(&self) -> &[String] {
         &self.variables
     }

@@ -92,6 +92,24 @@ impl Template {
         }
     }
 
+    /// As [`fill`](Self::fill) without an evaluator; `None` if one is needed, or the gas is used up.
+    pub(super) fn read(&self, inputs: &[(&str, &Value)], gas: &mut Gas) -> Option<Value> {
+        gas.charge(1).ok()?;
+        match self {
+            Self::Literal(value) => Some(value.clone()),
+            Self::Expr(expr) => expr.read(inputs, gas)?.ok(),
+            Self::List(_) => None,
+            Self::Object(entries) => {
+                let mut out = Map::new();
+                for (key, template) in entries {
+                    let value = template.read(inputs, gas)?;
+                    out.insert(key.clone(), value);
+                }
+                Some(out.into())
+            }
+        }
+    }
+
     /// Evaluates all expressions in the template.
     pub(super) fn fill(
         &self,

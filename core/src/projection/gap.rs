@@ -40,7 +40,7 @@ impl Projection {
         gap: Gap,
         rows: &dyn ReadTxn,
     ) -> Result<bool, Halt> {
-        let Some(consumer) = self.consumers.get(view) else { return Ok(false) };
+        let consumer = &self.versions[view].consumer;
         let subject = message.route().subject();
         let Some(key) = DeadLetterKey::source(consumer.name().as_str(), subject.as_str()) else {
             return Ok(false);

@@ -1,29 +1,23 @@
-//! The state of a view: which definition made its rows, and whether the view is complete.
+//! The state of a version: which definition made its rows, and whether it is complete.
 //!
-//! It is stored in the row `definition:view:<name>`. For a complete view the row is the hash of the definition, as in
-//! every release. Otherwise it is a JSON record. Earlier releases take that for the hash of another definition, and do
-//! not continue with the view.
+//! For a complete version the row is the hash of the definition, as in every release. Otherwise it is a JSON record. Earlier
+//! releases take that for the hash of another definition, and do not continue with the view.
 //!
 //! ```text
-//!   (no row) ─────────► Building ─ has reached the end of the stream ─► Complete
-//!                          ▲                                               │ another definition, or none
-//!                          └──── all rows are removed ─── Clearing ◄───────┘
+//! Building ─ has reached the end of the stream ─► Complete ─ is dropped ─► Clearing ─► (no row)
 //! ```
 //!
 //! Queries read this row in the same snapshot as the view ([`is_complete_for`]). A view may be complete for all tenants
 //! except those with deferred events. Then the row `late:view:<name>` contains the sequence up to which deferred events
 //! are missing.
 
-use crate::cx::Cx;
 use crate::fairness::{self, Flow};
 use crate::halt::Halt;
 use crate::store::{ReadTxn, Table, scan_prefix};
 use crate::wire::id::{Name, TenantId};
-use crate::wire::keys;
+use crate::wire::keys::{self, ViewMeta};
 use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;
-
-const PREFIX: &str = "definition:view:";
 
 /// The state of a view's rows.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,17 +43,13 @@ enum Unfinished {
     Building { hash: String, until: Option<u64> },
 }
 
-pub(super) fn key(view: &Name) -> Vec<u8> {
-    format!("{PREFIX}{view}").into_bytes()
-}
-
 impl ViewState {
     /// Reads the state of a view; `None` if it was never built.
     ///
     /// # Errors
     /// When the row cannot be decoded.
     pub fn read(rows: &dyn ReadTxn, view: &Name) -> Result<Option<Self>, Halt> {
-        rows.get(Table::Meta, &key(view))?.map(|row| Self::decode(view, row)).transpose()
+        rows.get(Table::Meta, &ViewMeta::State.of(view))?.map(|row| Self::decode(view, row)).transpose()
     }
 
     /// Decodes the row of a view.
@@ -88,29 +78,19 @@ impl ViewState {
     }
 }
 
-/// Every view that has a row in the store, including views that are no longer defined.
-pub(super) fn stored_views(rows: &dyn ReadTxn) -> Result<Vec<Name>, Halt> {
-    let mut views = Vec::new();
-    scan_prefix(rows, Table::Meta, PREFIX.as_bytes(), &mut |key, _| {
-        views.extend(std::str::from_utf8(&key[PREFIX.len()..]).ok().and_then(|name| Name::parse(name).ok()));
+/// The views or versions that have a row of this kind.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn stored_names(rows: &dyn ReadTxn, kind: ViewMeta) -> Result<Vec<Name>, Halt> {
+    let mut names = Vec::new();
+    scan_prefix(rows, Table::Meta, kind.prefix(), &mut |key, _| {
+        names.extend(
+            std::str::from_utf8(&key[kind.prefix().len()..]).ok().and_then(|name| Name::parse(name).ok()),
+        );
         ControlFlow::Continue(())
     })?;
-    Ok(views)
-}
-
-/// The key of the row with the sequence up to which deferred events are missing.
-fn deferred_until_key(view: &Name) -> Vec<u8> {
-    format!("late:view:{view}").into_bytes()
-}
-
-/// Records that a view is complete except for deferred events up to this sequence.
-pub(super) fn record_deferred_until<I, E>(view: &Name, until: u64, cx: &mut Cx<'_, I, E>) {
-    cx.put(Table::Meta, &deferred_until_key(view), &keys::position(until));
-}
-
-/// Removes that row, because the view is built again, perhaps from another stream.
-pub(super) fn clear_deferred_until<I, E>(view: &Name, cx: &mut Cx<'_, I, E>) {
-    cx.delete(Table::Meta, &deferred_until_key(view));
+    Ok(names)
 }
 
 /// Whether a tenant can query a complete view: it has no deferred events that are needed for that.
@@ -121,7 +101,9 @@ pub fn is_complete_for(rows: &dyn ReadTxn, tenant: &TenantId, view: &Name, hash:
     if !is_complete(rows, view, hash)? {
         return Ok(false);
     }
-    let Some(until) = rows.get(Table::Meta, &deferred_until_key(view))?.and_then(keys::parse_position) else {
+    let Some(until) =
+        rows.get(Table::Meta, &ViewMeta::DeferredUntil.of(view))?.and_then(keys::parse_position)
+    else {
         return Ok(true);
     };
     let flow = Flow { tenant: tenant.clone(), name: view.clone() };
@@ -132,7 +114,7 @@ pub fn is_complete_for(rows: &dyn ReadTxn, tenant: &TenantId, view: &Name, hash:
 ///
 /// # Errors
 /// When the row cannot be decoded.
-pub fn is_complete(rows: &dyn ReadTxn, view: &Name, hash: &str) -> Result<bool, Halt> {
+fn is_complete(rows: &dyn ReadTxn, view: &Name, hash: &str) -> Result<bool, Halt> {
     Ok(match ViewState::read(rows, view)? {
         Some(ViewState::Complete { hash: made_by }) => made_by == hash,
         Some(ViewState::Clearing | ViewState::Building { .. }) | None => false,

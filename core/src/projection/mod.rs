@@ -8,7 +8,7 @@
 //!               └ drop        └───────────────┴──────────────────────────┴─► dead letter, block the source, term
 //! ```
 //!
-//! Every view has its own durable consumer and checkpoint. So a new view can read all events from the first one on
+//! Every version of a view has its own durable consumer and checkpoint. So a new one can read all events from the first one on
 //! while the others continue. A row and the checkpoint change in one commit. Events are ordered by source, and a source
 //! is one aggregate. An event that cannot be applied blocks only its own source (see [`dead_letters`]).
 //!
@@ -16,7 +16,8 @@
 //! |---|---|
 //! | `view` | sequence that last changed it, and the row |
 //! | `view_source` | view and aggregate → the last version applied, and how many versions were dropped |
-//! | `meta` | view → the definition that made its rows, and whether the view is complete |
+//! | `view_index` | the entries of the indexes |
+//! | `meta` | see [`ViewMeta`](crate::wire::keys::ViewMeta) |
 //! | `checkpoint`, `parked`, `parked_key` | of the consumers and the dead letters |
 //!
 //! - INV-PRJ-1: a view's row and the checkpoint past its event are stored in one commit.
@@ -27,45 +28,64 @@
 //! A tenant whose events take long to apply does not delay the others ([`fairness`]). Its events may wait in the table
 //! `deferred` although the checkpoint has passed them.
 //!
-//! Views that are new, changed or no longer defined: [`rebuild`]. What operators do with dead letters: [`redrive`].
+//! In keys, inputs and effects of consumers, `view` is the name of a version ([`Catalog`]). What operators do with versions:
+//! [`operate`]; with dead letters: [`redrive`].
 //!
 //! Not here: queries ([`query`](crate::query) reads the rows).
 
 mod apply;
+mod catalog;
+mod deploy;
+pub mod diff;
+mod expiry;
 mod gap;
+mod indexes;
 mod made;
-pub mod rebuild;
+pub mod operate;
+mod promote;
 pub mod redrive;
+mod remove;
 mod retire;
+mod rows;
 mod source;
-mod sweep;
+mod status;
 #[cfg(test)]
 pub(crate) mod tests;
+mod version;
+mod walk;
 
-pub use apply::ViewRow;
-pub use made::{ViewState, is_complete, is_complete_for};
+pub use catalog::{Catalog, Role, VersionRecord};
+pub use indexes::check_indexes;
+pub use made::{ViewState, is_complete_for, stored_names};
+pub use rows::ViewRow;
 pub use source::Source;
+pub use status::VersionStatus;
+pub use version::Failure;
 
-use crate::consumer::{self, Admission, Checkpoint, CheckpointedConsumer, ConsumerStatus, Delivery};
+use crate::consumer::{self, Checkpoint, CheckpointedConsumer, Delivery};
 use crate::cx::{Cx, Machine, Tick};
-use crate::dead_letters::{self, DeadLetterKey, DeadLetters, KeyBlocked, operate};
+use crate::dead_letters::operate::Operation;
+use crate::dead_letters::{self, DeadLetterKey, DeadLetters, KeyBlocked};
 use crate::drain::{Drain, Remaining, Report};
 use crate::erasure::Erased;
 use crate::fairness::{self, Due, Fairness, Flow, MESSAGES_PER_TURN};
-use crate::faults::{InjectedFault, InjectedFaults};
+use crate::faults::InjectedFaults;
 use crate::halt::Halt;
 use crate::manifest::ProjectionDef;
 use crate::placement::{self, Tenants};
+use crate::query::Index;
 use crate::store::ReadTxn;
 use crate::time::{Mono, Now};
-use crate::wire::id::Name;
-use crate::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
-use crate::wire::subject::Filter;
-use rebuild::{Progress, Work};
+use crate::wire::id::{EntityId, Name, ReplicaName, TenantId};
+use operate::{ViewReply, ViewVerb};
+use promote::Switch;
 use redrive::OperatorReply;
+use remove::Removal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use sweep::Sweep;
+use version::Version;
+
+type ProjectionCx<'a> = Cx<'a, Input, Effect>;
 
 /// The settings of a projection node.
 #[derive(Clone, PartialEq, Debug)]
@@ -74,6 +94,12 @@ pub struct Config {
     pub definitions: BTreeMap<Name, Arc<ProjectionDef>>,
     /// The number of this partition.
     pub partition: u32,
+    /// The name of this node, if the partition has several.
+    pub replica: Option<ReplicaName>,
+    /// For development: a changed definition is promoted whatever its manifest and its dead letters say.
+    pub always_promotes: bool,
+    /// How long a retired version is kept.
+    pub retention_ms: u64,
     /// The tenants of this partition.
     pub tenants: Tenants,
     /// Erased tenants.
@@ -88,7 +114,7 @@ pub struct Config {
     pub consumer_limits: consumer::Limits,
     /// Most dead letters.
     pub dead_letters_max: u64,
-    /// Most rows of a view that one commit removes.
+    /// Most rows of a view that one commit removes, or adds to a new index.
     pub removed_at_once_max: usize,
     /// The gas for one program run.
     pub gas_max: u64,
@@ -115,8 +141,10 @@ pub enum Input {
     OperatorRequest {
         /// Identifies the request.
         ticket: u64,
-        operation: Box<operate::Operation>,
+        operation: Box<Operation>,
     },
+    /// An operator sent a request about the versions of a view.
+    ViewRequest { ticket: u64, view: Name, verb: ViewVerb },
     /// The missing events that block a source were accepted. Only this machine sends it.
     GapAccepted {
         /// The blocked key.
@@ -153,10 +181,39 @@ pub enum Effect {
     KeyBlocked(Box<KeyBlocked>),
     /// Answer an operator.
     Answered(Box<OperatorReply>),
-    /// Report the progress of a view.
+    /// Answer a [`Input::ViewRequest`].
+    ViewAnswered(ViewReply),
+    /// Tell live queries that a row has changed.
+    RowChanged(RowChanged),
+    /// Report the progress of a version.
     Progressed { view: Name, progress: Progress },
     /// The drain has ended.
     Drained(Report),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RowChanged {
+    pub version: Name,
+    pub tenant: TenantId,
+    pub id: EntityId,
+    /// The row as it was stored.
+    pub before: Option<Vec<u8>>,
+}
+
+/// The progress of a version, for the log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Progress {
+    /// Its rows are being built, up to the sequence `until`. The stream lacks `missing` messages.
+    Building {
+        until: u64,
+        missing: u64,
+    },
+    Failed(Failure),
+    Complete,
+    /// It answers queries in place of another version.
+    Promoted,
+    /// Its rows and its consumer are removed.
+    Removed,
 }
 
 /// The timers of a projection node.
@@ -164,8 +221,8 @@ pub enum Effect {
 pub enum Timer {
     /// A timer of a consumer.
     Consumer(consumer::Timer),
-    /// Remove more rows or consumers.
-    Removal,
+    /// Continue with indexes, expired rows, promotions or removals.
+    Maintenance,
     /// Replay or discard more dead letters.
     DeadLetters,
     /// Apply more deferred events.
@@ -179,20 +236,25 @@ pub enum Timer {
 pub struct Projection {
     config: Config,
     incarnation: u64,
-    consumers: BTreeMap<Name, CheckpointedConsumer>,
-    /// Views that are not complete, with what is being done about them.
-    works: BTreeMap<Name, Work>,
-    /// Views that cannot be built, because the stream begins at this sequence. Not persisted: every start checks again.
-    refused: BTreeMap<Name, u64>,
+    /// By view.
+    catalogs: BTreeMap<Name, Catalog>,
+    /// By view. Not persisted.
+    switches: BTreeMap<Name, Switch>,
+    /// Exactly the versions of the catalogs, by their names.
+    versions: BTreeMap<Name, Version>,
+    removals: BTreeMap<Name, Removal>,
+    /// The store does not have the decisions of the recovery yet.
+    is_unsaved: bool,
+    maintenance_at: Option<Mono>,
     dead_letters: DeadLetters,
     fairness: Fairness,
     drain: Drain,
 }
 
 impl Projection {
-    /// The consumer of each view.
+    /// The consumer of each version.
     pub fn consumers(&self) -> impl Iterator<Item = (&Name, &CheckpointedConsumer)> {
-        self.consumers.iter()
+        self.versions.iter().map(|(name, version)| (name, &version.consumer))
     }
 
     /// The events that could not be applied.
@@ -207,44 +269,36 @@ impl Projection {
         &self.fairness
     }
 
-    /// Why the node is not ready; empty if it is.
-    #[must_use]
-    pub fn not_ready(&self) -> Vec<String> {
-        let mut reasons = Vec::new();
-        if self.drain.is_stopping() {
-            reasons.push("draining".to_owned());
-        }
-        if !self.consumers.is_empty() && self.consumers.keys().all(|view| self.refused.contains_key(view)) {
-            reasons.extend(
-                self.incomplete_views().into_iter().map(|(view, reason)| format!("view {view}: {reason}")),
-            );
-            return reasons;
-        }
-        for (view, consumer) in &self.consumers {
-            // Other views can be queried meanwhile.
-            if !self.is_active(view)
-                || matches!(self.works.get(view), Some(Work::Building { is_rebuild: true, .. }))
-            {
-                continue;
+    fn running(&self, name: &Name) -> Option<&Version> {
+        self.versions.get(name).filter(|version| version.is_running())
+    }
+
+    /// Does only one kind of work, because a step does not see its own writes.
+    fn maintain(&mut self, now: Now, cx: &mut ProjectionCx<'_>) -> Result<(), Halt> {
+        for version in self.versions.values_mut() {
+            if !version.indexes.are_ready() {
+                return version.indexes.step(self.config.removed_at_once_max, cx);
             }
-            match consumer.status() {
-                ConsumerStatus::Bound | ConsumerStatus::Stopped => {}
-                ConsumerStatus::NoStream => reasons.push(format!("view {view}: stream_missing")),
-                ConsumerStatus::Unbound => reasons.push(match consumer.foreign_owner() {
-                    Some(fence) => format!("view {view}: {fence}"),
-                    None => format!("view {view}: consumer_unbound"),
-                }),
+            if version.expiry_due(&self.fairness).is_some_and(|at| at <= now.wall) {
+                return version.delete_expired(now.wall, self.config.removed_at_once_max, cx);
             }
         }
-        // One complete view is enough for queries.
-        let incomplete = self.incomplete_views();
-        if reasons.is_empty()
-            && !self.consumers.is_empty()
-            && self.consumers.keys().all(|view| incomplete.iter().any(|(name, _)| *name == view))
-        {
-            reasons.extend(incomplete.into_iter().map(|(view, reason)| format!("view {view}: {reason}")));
+        self.continue_removal(now, cx)
+    }
+
+    fn next_maintenance(&self, now: Now) -> Option<Mono> {
+        if self.versions.values().any(|version| !version.indexes.are_ready()) {
+            return Some(Mono::ZERO);
         }
-        reasons
+        let idle = self.catalogs.iter().filter(|(view, _)| !self.switches.contains_key(*view));
+        let retired =
+            idle.flat_map(|(_, catalog)| &catalog.versions).filter_map(|version| self.kept_until(version));
+        let expired = self.versions.values().filter_map(|version| version.expiry_due(&self.fairness));
+        let timed = retired.chain(expired).map(|at| now.mono.plus_ms(at.ms_since(now.wall)));
+        timed
+            .chain(self.switches.values().map(|switch| switch.give_up_at))
+            .chain(self.removals.values().map(Removal::deadline))
+            .min()
     }
 }
 
@@ -254,8 +308,9 @@ impl Machine for Projection {
     type Effect = Effect;
     type Timer = Timer;
     type Durable = (
-        BTreeMap<Name, Checkpoint>,
-        BTreeMap<Name, Option<ViewState>>,
+        BTreeMap<Name, Catalog>,
+        Vec<(Checkpoint, ViewState, Vec<Index>)>,
+        Vec<Name>,
         dead_letters::Durable,
         fairness::Durable,
     );
@@ -267,51 +322,42 @@ impl Machine for Projection {
     fn recover(config: Config, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let config = Config { tenants: config.erased.without_erased(&config.tenants), ..config };
         placement::check_narrowing(config.narrows, &config.tenants, &config.erased, txn)?;
-        let (mut consumers, mut works) = (BTreeMap::new(), BTreeMap::new());
-        for (at, (name, definition)) in config.definitions.iter().enumerate() {
-            let consumer = consumer::Config {
-                consumer: ConsumerName::new(ConsumerRole::Projection, Some(name), config.partition),
-                stream: PlatformStream::AggregateEvents,
-                filters: definition.aggregates().iter().map(Filter::aggregates).collect(),
-                tenants: config.tenants.clone(),
-                erased: config.erased.clone(),
-                had_no_other_tenants: config.narrows,
-                store_id: config.store_id.clone(),
-                adopt: config.adopt,
-                accepts_replaced_stream: false,
-                limits: config.consumer_limits,
-                seed: config.seed ^ at as u64,
-                faults: config.faults,
-            };
-            let mut consumer = CheckpointedConsumer::recover(consumer, incarnation, txn)?;
-            // A consumer without filters would read every message.
-            if config.tenants != Tenants::from_iter([]) {
-                let clears_half = config.faults.has(InjectedFault::ProjectionClearsHalf);
-                let work = Self::work_of(ViewState::read(txn, name)?, &definition.hash, clears_half);
-                if work == Some(Work::Changed) {
-                    consumer.always_read_losses();
-                }
-                consumers.insert(name.clone(), consumer);
-                works.extend(work.map(|work| (name.clone(), work)));
-            }
-        }
-        let undefined =
-            made::stored_views(txn)?.into_iter().filter(|name| !config.definitions.contains_key(name));
-        works.extend(undefined.map(|name| (name, Work::Clearing(Sweep::default()))));
-        let dead_letters = DeadLetters::recover(config.dead_letters_max, config.faults, txn)?;
-        let fairness = Fairness::recover(config.fairness, config.faults, txn)?;
-        let (refused, drain) = (BTreeMap::new(), Drain::Running);
-        Ok(Self { config, incarnation, consumers, works, refused, dead_letters, fairness, drain })
+        let mut machine = Self {
+            incarnation,
+            catalogs: BTreeMap::new(),
+            switches: BTreeMap::new(),
+            versions: BTreeMap::new(),
+            removals: BTreeMap::new(),
+            is_unsaved: false,
+            maintenance_at: Some(Mono::ZERO),
+            dead_letters: DeadLetters::recover(config.dead_letters_max, config.faults, txn)?,
+            fairness: Fairness::recover(config.fairness, config.faults, txn)?,
+            drain: Drain::Running,
+            config,
+        };
+        machine.recover_versions(txn)?;
+        Ok(machine)
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Effect>) -> Result<(), Halt> {
+        if std::mem::take(&mut self.is_unsaved) {
+            cx.then(input);
+            return self.save_all(cx);
+        }
         match input {
             Input::Delivered { view, delivery } => self.on_delivered(now, &view, &delivery, cx),
-            Input::Consumer { view, input } => self.on_consumer(now, &view, input, cx),
+            Input::Consumer { view, input } => match self.versions.get_mut(&view) {
+                Some(version) => version.on_consumer(now, input, cx),
+                None => {
+                    self.on_removed_consumer(now, &view, &input, cx);
+                    Ok(())
+                }
+            },
+            Input::ViewRequest { ticket, view, verb } => self.on_view_request(now, ticket, &view, verb, cx),
             Input::OperatorRequest { ticket, operation } => self.on_request(now, ticket, *operation, cx),
             Input::DeadLetterDue { remaining } => self.on_dead_letter_due(now, remaining, cx),
             Input::ConnectionChanged { connected } => {
-                for (view, consumer) in &mut self.consumers {
+                for (view, Version { consumer, .. }) in &mut self.versions {
                     let input = consumer::Input::ConnectionChanged { connected };
                     consumer_cx(view, cx, |cx| consumer.handle(now, input, cx))?;
                 }
@@ -321,25 +367,22 @@ impl Machine for Projection {
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
             Input::Stopped { deadline_ms } => {
                 self.drain.stop(now, deadline_ms, self.config.faults);
-                self.consumers.values_mut().for_each(CheckpointedConsumer::stop);
+                self.versions.values_mut().for_each(|version| version.consumer.stop());
                 Ok(())
             }
             Input::Tick(Tick) => {
-                let active: Vec<Name> =
-                    self.consumers.keys().filter(|view| self.is_active(view)).cloned().collect();
-                for view in active {
-                    let Some(consumer) = self.consumers.get_mut(&view) else { continue };
-                    consumer_cx(&view, cx, |cx| consumer.tick(now, cx));
+                for (name, version) in &mut self.versions {
+                    consumer_cx(name, cx, |cx| version.consumer.tick(now, cx));
                 }
                 if !self.drain.is_stopping() {
-                    self.remove_next_rows(now, cx)?;
+                    self.maintain(now, cx)?;
                     let remaining = self.dead_letters.tick(now);
                     if remaining > 0 {
                         cx.then(Input::DeadLetterDue { remaining });
                     }
-                    let (works, refused) = (&self.works, &self.refused);
-                    if let Some(flow) =
-                        self.fairness.next_flow(|flow| rebuild::can_apply(works, refused, &flow.name))
+                    if let Some(flow) = self
+                        .fairness
+                        .next_flow(|flow| self.versions.get(&flow.name).is_some_and(Version::is_running))
                     {
                         cx.then(Input::DeferredDue(flow, Due::TimeSlice(MESSAGES_PER_TURN)));
                     }
@@ -352,6 +395,27 @@ impl Machine for Projection {
         }
     }
 
+    fn finish_turn(&mut self, now: Now, cx: &mut Cx<'_, Input, Effect>) -> Result<(), Halt> {
+        for version in self.versions.values_mut() {
+            consumer_cx(&version.name, cx, |cx| version.consumer.finish_turn(cx));
+            version.check_complete(&self.fairness, cx);
+            version.indexes.save_checkpoint(version.consumer.checkpoint().seq, cx);
+        }
+        let changing = self
+            .catalogs
+            .iter()
+            .filter(|(_, catalog)| catalog.versions.iter().any(|version| !version.role.is_serving()));
+        for view in changing.map(|(view, _)| view.clone()).collect::<Vec<_>>() {
+            self.change_roles(now, &view, cx)?;
+        }
+        self.versions
+            .values_mut()
+            .flat_map(|version| &mut version.last_events)
+            .for_each(|last| last.committed_seq = last.seq);
+        self.maintenance_at = self.next_maintenance(now);
+        Ok(())
+    }
+
     fn step_took(&mut self, ns: u64) {
         self.fairness.took(ns);
     }
@@ -361,33 +425,32 @@ impl Machine for Projection {
     }
 
     fn deadline(&self) -> Option<(Mono, Timer)> {
-        let active = self.consumers.iter().filter(|(view, _)| self.is_active(view));
-        let consumers = active
+        let consumers = self
+            .consumers()
             .filter_map(|(_, consumer)| consumer.deadline())
             .map(|(at, timer)| (at, Timer::Consumer(timer)));
-        let removal = self.removal_deadline().map(|at| (at, Timer::Removal));
+        let maintenance = self.maintenance_at.map(|at| (at, Timer::Maintenance));
         let dead_letters = self.dead_letters.deadline().map(|at| (at, Timer::DeadLetters));
         let deferred =
-            self.fairness.deadline(|flow| self.can_apply(&flow.name)).map(|at| (at, Timer::Deferred));
+            self.fairness.deadline(|flow| self.running(&flow.name).is_some()).map(|at| (at, Timer::Deferred));
         // A stopping node removes no rows and replays no dead letters.
         let paused_when_stopping =
-            removal.into_iter().chain(dead_letters).chain(deferred).filter(|_| !self.drain.is_stopping());
+            maintenance.into_iter().chain(dead_letters).chain(deferred).filter(|_| !self.drain.is_stopping());
         let drain = self.drain.deadline(Remaining::default()).map(|at| (at, Timer::Drain));
         consumers.chain(paused_when_stopping).chain(drain).min_by_key(|(at, _)| *at)
     }
 
     fn durable(&self) -> Self::Durable {
-        let checkpoints = self
-            .consumers
-            .iter()
-            .map(|(name, consumer)| (name.clone(), consumer.checkpoint().clone()))
-            .collect();
-        let works = self.works.iter().map(|(name, work)| (name.clone(), work.made())).collect();
-        (checkpoints, works, self.dead_letters.durable(), self.fairness.durable())
+        let of = |version: &Version| {
+            (version.consumer.checkpoint().clone(), version.state.clone(), version.indexes.all.clone())
+        };
+        let (versions, removals) =
+            (self.versions.values().map(of).collect(), self.removals.keys().cloned().collect());
+        (self.catalogs.clone(), versions, removals, self.dead_letters.durable(), self.fairness.durable())
     }
 
     fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
-        self.consumers.values().try_for_each(|consumer| consumer.check(txn))?;
+        self.consumers().try_for_each(|(_, consumer)| consumer.check(txn))?;
         self.dead_letters.check(txn)?;
         self.fairness.check(txn)
     }
@@ -403,31 +466,4 @@ fn consumer_cx<R>(
         |effect| Effect::Consumer { view: view.clone(), effect },
         run,
     )
-}
-
-impl Projection {
-    fn on_delivered(
-        &mut self,
-        now: Now,
-        view: &Name,
-        delivery: &Delivery,
-        cx: &mut Cx<'_, Input, Effect>,
-    ) -> Result<(), Halt> {
-        if !self.can_apply(view) {
-            return Ok(());
-        }
-        let (Some(consumer), Some(definition)) =
-            (self.consumers.get_mut(view), self.config.definitions.get(view).cloned())
-        else {
-            return Ok(());
-        };
-        match consumer_cx(view, cx, |cx| consumer.admit(now, delivery, cx)) {
-            Admission::Drop => {}
-            Admission::Apply(admitted) => {
-                self.apply_or_defer(now, view, &definition, (delivery, admitted), cx)?;
-            }
-        }
-        self.check_complete(view, cx);
-        Ok(())
-    }
 }

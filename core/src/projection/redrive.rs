@@ -11,7 +11,6 @@
 //!
 //! INV-PRJ-3: a dropped event is recorded in the commit that removes it ([`Source`](super::Source)).
 
-use super::rebuild::Work;
 use super::{Effect, Input, Projection};
 use crate::cx::Cx;
 use crate::dead_letters::operate::{DeadLetterResult, Operation, Verb};
@@ -86,25 +85,27 @@ impl Projection {
     /// The view that a blocked key belongs to.
     fn view_of(&self, key: &DeadLetterKey) -> Option<Name> {
         let Some(Subject::Source { consumer, .. }) = key.subject() else { return None };
-        let found = self.consumers.iter().find(|(_, candidate)| candidate.name().as_str() == consumer);
+        let found = self.consumers().find(|(_, candidate)| candidate.name().as_str() == consumer);
         found.map(|(view, _)| view.clone())
     }
 
     fn replay(
-        &self,
+        &mut self,
         key: &DeadLetterKey,
         message: &ReleasedMessage,
         cx: &mut Cx<'_, Input, Effect>,
     ) -> Result<ReleaseResult, Halt> {
-        let view = self.view_of(key).filter(|view| self.can_apply(view));
-        let found = view.as_ref().and_then(|view| Some((view, self.config.definitions.get(view)?)));
+        let found = self
+            .view_of(key)
+            .and_then(|view| self.running(&view))
+            .map(|version| (version.name.clone(), version.definition.clone()));
         let Some((view, definition)) = found else {
             let detail = "the view does not apply events now: `/ready` shows the reason".to_owned();
             let cause = Cause { kind: "view_not_read".into(), detail };
             return Ok(ReleaseResult::Failed { cause, definition: None });
         };
-        let ReleasedMessage { subject, headers, payload, stream_seq, .. } = message;
-        let result = self.read_and_project(view, definition, (subject, headers, payload), *stream_seq, cx)?;
+        let ReleasedMessage { subject, payload, stream_seq, .. } = message;
+        let result = self.read_and_project(&view, (subject, payload), *stream_seq, cx)?;
         Ok(match result {
             Ok(()) => ReleaseResult::Applied,
             Err(cause) => ReleaseResult::Failed { cause, definition: Some(definition.hash.clone()) },
@@ -116,10 +117,6 @@ impl Projection {
         let Some((view, message)) = self.view_of(key).zip(DeadLetters::first(cx.txn(), key)?) else {
             return Ok(());
         };
-        // The rows of the view are being removed, so no new one may be added.
-        if matches!(self.works.get(&view), Some(Work::Clearing(_))) {
-            return Ok(());
-        }
         cx.mark(Mark::ProjectionDropped);
         if self.config.faults.has(InjectedFault::ProjectionForgetDropped) {
             return Ok(());

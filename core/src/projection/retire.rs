@@ -1,4 +1,4 @@
-//! Deletes the consumer of a view that is no longer defined.
+//! Deletes the consumer of a version that was dropped.
 //!
 //! ```text
 //! inspect ─► there is no consumer ────────────────► done

@@ -33,15 +33,31 @@ pub const NATS_EXPECTED_LAST_MSG_ID: &str = "Nats-Expected-Last-Msg-Id";
 
 /// Headers in the order in which they were added. A name may occur more than once.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Headers(Vec<(String, String)>);
+pub struct Headers {
+    /// All names and values. Every delivered message has them, so they share one allocation.
+    text: String,
+    /// Where each name begins, and where its value begins and ends.
+    bounds: Vec<[usize; 3]>,
+}
 
 impl Headers {
     /// Adds a header. Line breaks in a value would end the header, so they are replaced by spaces.
     pub fn append(&mut self, name: &str, value: &str) {
         debug_assert!(Self::is_name(name), "header name {name:?}");
-        let value =
-            if value.contains(['\r', '\n']) { value.replace(['\r', '\n'], " ") } else { value.to_owned() };
-        self.0.push((name.to_owned(), value));
+        match value.bytes().fold(false, |any, byte| any | (byte == b'\r') | (byte == b'\n')) {
+            true => self.push(name, &value.replace(['\r', '\n'], " ")),
+            false => self.push(name, value),
+        }
+    }
+
+    fn push(&mut self, name: &str, value: &str) {
+        if self.is_empty() {
+            // Enough for the headers of the platform.
+            (self.text, self.bounds) = (String::with_capacity(384), Vec::with_capacity(8));
+        }
+        let start = self.text.len();
+        self.text.extend([name, value]);
+        self.bounds.push([start, start + name.len(), self.text.len()]);
     }
 
     /// Whether this is a legal header name.
@@ -53,35 +69,34 @@ impl Headers {
     /// The first value under this exact name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.iter().find(|(key, _)| *key == name).map(|(_, value)| value)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+        self.bounds.iter().map(|&[name, value, end]| (&self.text[name..value], &self.text[value..end]))
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.bounds.is_empty()
     }
 
     /// The size of the encoded block in bytes; 0 if there are no headers.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
-        if self.0.is_empty() {
+        if self.bounds.is_empty() {
             return 0;
         }
-        "NATS/1.0\r\n\r\n".len()
-            + self.0.iter().map(|(name, value)| name.len() + value.len() + 4).sum::<usize>()
+        "NATS/1.0\r\n\r\n".len() + self.text.len() + 4 * self.bounds.len()
     }
 
     /// The header block as NATS sends it; empty if there are no headers.
     #[must_use]
     pub fn encode(&self) -> String {
         let mut out = String::with_capacity(self.encoded_len());
-        if !self.0.is_empty() {
+        if !self.bounds.is_empty() {
             out.push_str("NATS/1.0\r\n");
-            for (name, value) in &self.0 {
+            for (name, value) in self.iter() {
                 write!(out, "{name}: {value}\r\n").expect("writing to a string");
             }
             out.push_str("\r\n");
@@ -105,7 +120,7 @@ impl Headers {
             if name.is_empty() || name.contains(' ') {
                 return None;
             }
-            out.0.push((name.to_owned(), value.trim().to_owned()));
+            out.push(name, value.trim());
         }
         None
     }

@@ -77,7 +77,9 @@ impl Rules {
         if raw.len() > self.bytes_max {
             return Err(IdError::TooLong { what, bytes: raw.len(), bytes_max: self.bytes_max });
         }
-        if let Some((at, character)) = raw.char_indices().find(|(at, c)| !(self.allows)(*at, *c)) {
+        // Every kind of id allows these characters after the first one.
+        let unchecked = if token::is_all_plain(raw) { &raw[..raw.len().min(1)] } else { raw };
+        if let Some((at, character)) = unchecked.char_indices().find(|(at, c)| !(self.allows)(*at, *c)) {
             return Err(IdError::Character { what, character, at, allowed: self.allowed });
         }
         let bytes = token::escaped_len(raw);
@@ -121,7 +123,10 @@ macro_rules! id {
             /// Reads the id back from its token.
             #[must_use]
             pub fn from_token(text: &str) -> Option<Self> {
-                Self::parse(&token::unescape(text)?).ok()
+                match text {
+                    _ if text.len() > 1 && token::is_all_plain(text) => Self::parse(text).ok(),
+                    _ => Self::parse(&token::unescape(text)?).ok(),
+                }
             }
         }
 
@@ -204,6 +209,19 @@ id! {
         escaped_bytes_max: 96,
         allowed: "all characters except control characters",
         allows: |_, c| !c.is_control(),
+    }
+}
+
+id! {
+    /// One of several projection nodes of a partition.
+    ReplicaName,
+    Rules {
+        what: "replica name",
+        bytes_min: 1,
+        bytes_max: 48,
+        escaped_bytes_max: 48,
+        allowed: "letters, digits, `_` and `-`",
+        allows: |_, c| c.is_ascii_alphanumeric() || c == '_' || c == '-',
     }
 }
 

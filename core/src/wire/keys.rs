@@ -157,8 +157,8 @@ pub const BY_TENANT: [(Table, &str); 5] = [
 /// The tenant's token in a key of one of these tables.
 #[must_use]
 pub fn tenant_token(key: &[u8], space: &str) -> Option<String> {
-    let rest = std::str::from_utf8(key.strip_prefix(space.as_bytes())?).ok()?;
-    Some(rest.split(':').next()?.to_owned())
+    let token = key.strip_prefix(space.as_bytes())?.split(|byte| *byte == b':').next()?;
+    String::from_utf8(token.to_vec()).ok()
 }
 
 /// The tenants whose messages a checkpointed consumer applies.
@@ -171,6 +171,45 @@ pub fn tenants(consumer: &ConsumerName) -> Vec<u8> {
 #[must_use]
 pub fn catch_up(consumer: &ConsumerName) -> Vec<u8> {
     compose("catch_up", &[consumer.as_str()])
+}
+
+/// The rows in the table `meta` for a view, or for one of its versions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ViewMeta {
+    /// View → its versions.
+    Catalog,
+    /// View → the version that answers queries.
+    Serving,
+    /// Version → the hash of its definition, and whether it is complete.
+    State,
+    /// Version → the sequence up to which deferred events are missing.
+    DeferredUntil,
+    /// Version → its manifest.
+    Manifest,
+    /// Version → its indexes.
+    Indexes,
+    /// Version → the checkpoint for which its indexes are right.
+    IndexedUntil,
+}
+
+impl ViewMeta {
+    #[must_use]
+    pub const fn prefix(self) -> &'static [u8] {
+        match self {
+            Self::Catalog => b"versions:view:",
+            Self::Serving => b"serving:view:",
+            Self::State => b"definition:view:",
+            Self::DeferredUntil => b"late:view:",
+            Self::Manifest => b"manifest:view:",
+            Self::Indexes => b"indexes:view:",
+            Self::IndexedUntil => b"indexed:view:",
+        }
+    }
+
+    #[must_use]
+    pub fn of(self, name: &Name) -> Vec<u8> {
+        [self.prefix(), name.as_str().as_bytes()].concat()
+    }
 }
 
 /// A row of a view.
@@ -204,7 +243,8 @@ pub fn view_prefix(tenant: &TenantId, view: &Name) -> Vec<u8> {
 /// The common prefix of all rows of a view, in a table whose keys have the tenant first, then the view.
 #[must_use]
 pub fn of_view(space: &str, tenant_token: &str, view: &Name) -> Vec<u8> {
-    let mut key = format!("{space}{tenant_token}:");
+    let mut key = String::with_capacity(96);
+    key.extend([space, tenant_token, ":"]);
     token::escape_into(&mut key, view.as_str());
     key.push(':');
     key.into_bytes()

@@ -5,7 +5,7 @@
 //! setting that would lose messages or break a guarantee is a [`Mismatch`], which names the field.
 
 use super::envelope::MESSAGE_BYTES_MAX;
-use super::id::Name;
+use super::id::{Name, ReplicaName};
 use super::subject::Filter;
 use crate::wire::jetstream::{Discard, Retention, Storage, StreamConfig, StreamInfo};
 use std::fmt;
@@ -307,15 +307,34 @@ impl ConsumerRole {
 
 /// The name of a durable consumer: `role-name-p0`, deterministic and unique.
 ///
-/// The role contains no `-`, and the partition is at the end, so the name between them may contain any `-`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct ConsumerName(String);
+/// The role contains no `-`, and the partition is at the end, so the name between them may contain any `-`. The consumers
+/// of views can also have a version and a replica: `projection-orders-v2-p0_east`.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize, serde::Deserialize)]
+pub struct ConsumerName(pub(crate) String);
 
 impl ConsumerName {
-    /// The role in a consumer name, together with the name of the view, if there is one; without the partition.
+    /// The role in a consumer name, together with the name of the view, if there is one; without version and partition.
     #[must_use]
     pub fn role_of(name: &str) -> &str {
-        name.rsplit_once("-p").map_or(name, |(role, _)| role)
+        let role = name.rsplit_once("-p").map_or(name, |(role, _)| role);
+        role.rsplit_once("-v")
+            .filter(|(_, version)| version.parse::<u32>().is_ok())
+            .map_or(role, |(role, _)| role)
+    }
+
+    /// The partition and the replica in a consumer name. The replica can be empty.
+    #[must_use]
+    pub fn node_of(name: &str) -> Option<(u32, &str)> {
+        let (_, node) = name.rsplit_once("-p")?;
+        let (partition, replica) = node.split_once('_').unwrap_or((node, ""));
+        Some((partition.parse().ok()?, replica))
+    }
+
+    #[must_use]
+    pub fn of_replica(self, replica: Option<&ReplicaName>) -> Self {
+        replica
+            .into_iter()
+            .fold(self, |name, replica| Self(format!("{name}_{}", replica.as_str().replace('-', "_"))))
     }
 
     /// The consumer of a role: for one view, or for all definitions of the partition.

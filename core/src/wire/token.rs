@@ -11,7 +11,7 @@ const fn is_plain(byte: u8) -> bool {
 }
 
 /// Without an early exit, so that the compiler checks many bytes at once.
-fn is_all_plain(raw: &str) -> bool {
+pub(super) fn is_all_plain(raw: &str) -> bool {
     raw.bytes().fold(true, |all, byte| all & is_plain(byte))
 }
 
@@ -47,6 +47,7 @@ pub fn escaped_len(raw: &str) -> usize {
     match raw {
         "" => 1,
         "_" => 3,
+        _ if is_all_plain(raw) => raw.len(),
         _ => raw.bytes().map(|byte| if is_plain(byte) { 1 } else { 3 }).sum(),
     }
 }

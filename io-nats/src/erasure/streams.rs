@@ -5,7 +5,7 @@ use crate::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_core::erasure::losses::Extent;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
-use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream, TENANTS_METADATA};
+use cloudlysis_core::wire::stream::{ConsumerName, OWNER_METADATA, PlatformStream, TENANTS_METADATA};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -79,7 +79,7 @@ pub async fn readers(broker: &JetStreamClient) -> Result<BTreeMap<String, Report
         for ConsumerInfo { name, config, .. } in consumers {
             let Some(data) = config.metadata.get(OWNER_METADATA) else { continue };
             let node = if name.starts_with("projection-") { "projection" } else { "runner" };
-            let partition = name.rsplit_once("-p").and_then(|(_, partition)| partition.parse().ok());
+            let partition = ConsumerName::node_of(&name).map(|(partition, _)| partition);
             let reader = Report { node: node.to_owned(), partition, removed: None, counted: None };
             readers.insert(data.clone(), reader);
         }

@@ -4,6 +4,7 @@ use super::{Current, Tables, Totals, fault, get, scan};
 use cloudlysis_core::store::Visit;
 use cloudlysis_core::{ReadTxn, StoreFault, Table};
 use heed::{RoTxn, WithoutTls};
+use std::ops::{Bound, Range};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLockReadGuard};
 
@@ -44,6 +45,21 @@ impl ReadTxn for Snapshot<'_> {
     }
     fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreFault> {
         scan(self.tables, &self.txn, table, from, visit)
+    }
+    fn scan_backwards(
+        &self,
+        table: Table,
+        range: Range<&[u8]>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StoreFault> {
+        let range = (Bound::Included(range.start), Bound::Excluded(range.end));
+        for row in self.tables[table as usize].rev_range(&self.txn, &range).map_err(|error| fault(&error))? {
+            let (key, value) = row.map_err(|error| fault(&error))?;
+            if visit(key, value).is_break() {
+                break;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -206,7 +206,10 @@ impl Txn for WriterTxn<'_, '_> {
         self.is_dirty = false;
         let writer = &mut *self.writer;
         writer.shared.totals.commits.fetch_add(1, Ordering::Relaxed);
-        writer.shared.totals.visible.journaled();
+        // Otherwise readers would wait for a commit that is not durable yet, or that has failed.
+        if writer.commits == Commits::Journaled {
+            writer.shared.totals.visible.journaled();
+        }
         let position = writer.open.as_ref().map(|open| open.position);
         let position = position
             .filter(|position| writer.commits == Commits::Journaled && position.fits(writer.record.len()));

@@ -1,13 +1,12 @@
 //! Benchmarks of the nodes with real processes, a real broker and real services on one machine. The results are ratios
 //! within one run.
 //!
-//! - [`projection`]: events per second into a view, compared with a simple loop that only pulls and acks the same stream.
+//! - `cloudlysis bench view`, with a real `nats-server`.
 //! - [`sagas`]: shipped orders per second with 1, 32 and 256 customers. Each customer waits for each order.
 //!
-//! `cargo bench -p cloudlysis` takes a minute and prints a table. Without `--bench`, as in `cargo test --benches`,
+//! `cargo bench -p cloudlysis` takes two minutes and prints a table. Without `--bench`, as in `cargo test --benches`,
 //! everything runs once with few events, as a test.
 
-mod projection;
 mod sagas;
 
 #[path = "../../tests/processes/world/mod.rs"]
@@ -27,7 +26,7 @@ struct Scale {
     measured_ms: u64,
 }
 
-const FULL: Scale = Scale { events: 100_000, rounds: 3, warm_up_ms: 1_000, measured_ms: 6_000 };
+const FULL: Scale = Scale { events: 400_000, rounds: 3, warm_up_ms: 1_000, measured_ms: 6_000 };
 const SMOKE: Scale = Scale { events: 500, rounds: 1, warm_up_ms: 50, measured_ms: 200 };
 
 #[tokio::main]
@@ -36,7 +35,14 @@ async fn main() {
     let scale = if is_bench { FULL } else { SMOKE };
     let sync = synced_write().as_secs_f64() * 1_000.0;
     say(&format!("a synced write takes {sync:.2} ms here (median); every step of an order waits for one\n"));
-    projection::run(scale).await;
+    let mut views = std::process::Command::new(env!("CARGO_BIN_EXE_cloudlysis"));
+    views.args([
+        "bench",
+        "view",
+        &format!("--events={}", scale.events),
+        &format!("--rounds={}", scale.rounds),
+    ]);
+    assert!(views.arg("--nats-server").arg(world::original()).status().expect("it starts").success());
     sagas::run(scale).await;
 }
 

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`sagas`], [`schedules`], [`effects`] | list, show and change the sagas, schedules and effects of a runner |
 //! | [`aggregates`] | accept gaps in the events of aggregates |
+//! | [`views`] | list, compare and change the versions of views |
 //! | [`events`] | show the events of aggregates |
 //! | [`restart`], [`replay`] | restart saga instances, replay events |
 //! | [`dlq`], [`redrive`] | show dead letters; replay, discard and edit them |
@@ -43,6 +44,7 @@ pub mod sagas;
 pub mod schedules;
 pub mod signals;
 mod streams;
+pub mod views;
 
 use dlq::DeadLetterReader;
 use effects::Effects;

@@ -28,27 +28,60 @@ const WAITING_MAX: usize = 256;
 /// How long to wait for an answer. A turn takes milliseconds.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(10);
 
-type Answer = Result<OperationResult, Refusal>;
-
 /// The callers that wait for an answer, by ticket.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct PendingRequests(Arc<Mutex<BTreeMap<u64, Waiting>>>);
+#[derive(Clone, Debug)]
+pub(crate) struct PendingRequests<A = OperationResult> {
+    waiting: Arc<Mutex<BTreeMap<u64, Waiting<A>>>>,
+    next: Arc<AtomicU64>,
+}
 
 /// With the name of the operator.
-type Waiting = (oneshot::Sender<Answer>, Option<String>);
+type Waiting<A> = (oneshot::Sender<Result<A, Refusal>>, Option<String>);
+
+impl<A> Default for PendingRequests<A> {
+    fn default() -> Self {
+        Self { waiting: Arc::default(), next: Arc::new(AtomicU64::new(1)) }
+    }
+}
 
 impl PendingRequests {
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<u64, Waiting>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The machine has answered, and its changes are durable.
     pub(crate) fn answered(&self, answered: Answered) {
-        let (caller, name) = self.locked().remove(&answered.ticket).unzip();
-        log(&answered, name.flatten());
-        if let Some(caller) = caller {
+        log(&answered, self.locked().get(&answered.ticket).and_then(|(_, name)| name.clone()));
+        self.reply(answered.ticket, answered.answer);
+    }
+}
+
+impl<A> PendingRequests<A> {
+    fn locked(&self) -> MutexGuard<'_, BTreeMap<u64, Waiting<A>>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn reply(&self, ticket: u64, answer: Result<A, Refusal>) {
+        if let Some((caller, _)) = self.locked().remove(&ticket) {
             // An error means that the caller has disconnected.
-            drop(caller.send(answered.answer));
+            drop(caller.send(answer));
+        }
+    }
+
+    /// `submit` sends the request with its ticket, and returns whether the machine has accepted it.
+    pub(crate) async fn ask(&self, submit: impl FnOnce(u64) -> bool) -> Result<A, RequestError> {
+        let ticket = self.next.fetch_add(1, Ordering::Relaxed);
+        let (answer, answered) = oneshot::channel();
+        {
+            let mut waiting = self.locked();
+            if waiting.len() >= WAITING_MAX {
+                return Err(RequestError::Busy);
+            }
+            waiting.insert(ticket, (answer, super::forwarded::caller()));
+        }
+        let _guard = RemoveOnDrop { ticket, waiting: self };
+        if !submit(ticket) {
+            return Err(RequestError::Busy);
+        }
+        match tokio::time::timeout(ANSWER_DEADLINE, answered).await {
+            Ok(Ok(answer)) => answer.map_err(RequestError::Refused),
+            Ok(Err(_)) | Err(_) => Err(RequestError::Unknown),
         }
     }
 
@@ -127,7 +160,6 @@ type Submit = dyn Fn(u64, Operation) -> bool + Send + Sync;
 pub struct OperatorClient {
     submit: Arc<Submit>,
     waiting: PendingRequests,
-    next: Arc<AtomicU64>,
 }
 
 impl fmt::Debug for OperatorClient {
@@ -146,7 +178,7 @@ impl OperatorClient {
         })
     }
 
-    /// For a projection node, which only supports operations on dead letters.
+    /// For the dead letters of a projection node.
     pub(crate) fn for_projection(
         inputs: mpsc::WeakSender<projection::Input>,
         waiting: PendingRequests,
@@ -162,7 +194,7 @@ impl OperatorClient {
         waiting: PendingRequests,
         submit: impl Fn(u64, Operation) -> bool + Send + Sync + 'static,
     ) -> Self {
-        Self { submit: Arc::new(submit), waiting, next: Arc::new(AtomicU64::new(1)) }
+        Self { submit: Arc::new(submit), waiting }
     }
 
     /// Performs an operation on a saga instance.
@@ -266,33 +298,17 @@ impl OperatorClient {
     /// # Errors
     /// [`RequestError`] says whether the request may have been carried out.
     async fn ask(&self, operation: Operation) -> Result<OperationResult, RequestError> {
-        let ticket = self.next.fetch_add(1, Ordering::Relaxed);
-        let (answer, answered) = oneshot::channel();
-        {
-            let mut waiting = self.waiting.locked();
-            if waiting.len() >= WAITING_MAX {
-                return Err(RequestError::Busy);
-            }
-            waiting.insert(ticket, (answer, super::forwarded::caller()));
-        }
-        let _guard = RemoveOnDrop { ticket, waiting: self.waiting.clone() };
-        if !(self.submit)(ticket, operation) {
-            return Err(RequestError::Busy);
-        }
-        match tokio::time::timeout(ANSWER_DEADLINE, answered).await {
-            Ok(Ok(answer)) => answer.map_err(RequestError::Refused),
-            Ok(Err(_)) | Err(_) => Err(RequestError::Unknown),
-        }
+        self.waiting.ask(|ticket| (self.submit)(ticket, operation)).await
     }
 }
 
 /// Removes the waiting caller when its future is dropped.
-struct RemoveOnDrop {
+struct RemoveOnDrop<'p, A> {
     ticket: u64,
-    waiting: PendingRequests,
+    waiting: &'p PendingRequests<A>,
 }
 
-impl Drop for RemoveOnDrop {
+impl<A> Drop for RemoveOnDrop<'_, A> {
     fn drop(&mut self) {
         self.waiting.locked().remove(&self.ticket);
     }
@@ -321,7 +337,9 @@ mod tests {
     }
 
     /// Sends a request to a machine that gives this answer, or none.
-    async fn ask_machine(answer: Option<Answer>) -> Result<OperationResult, RequestError> {
+    async fn ask_machine(
+        answer: Option<Result<OperationResult, Refusal>>,
+    ) -> Result<OperationResult, RequestError> {
         let (inputs, mut received) = mpsc::channel(1);
         let waiting = PendingRequests::default();
         let operator = OperatorClient::new(inputs.downgrade(), waiting.clone());

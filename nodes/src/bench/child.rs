@@ -65,6 +65,11 @@ impl Server {
         Err(BenchError::NotReady(format!("cloudlysis {}", arguments.join(" "))))
     }
 
+    /// Also waits until the process has released its files.
+    pub(super) async fn kill(mut self) {
+        drop(self.child.kill().await);
+    }
+
     pub(crate) fn url(&self) -> &str {
         &self.url
     }

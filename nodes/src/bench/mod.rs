@@ -2,7 +2,8 @@
 //!
 //! [`broker`] compares the embedded broker with a real `nats-server`, if its path is given. Both use the same client and the
 //! same machine, and are measured alternately, so that other load on the machine affects both. [`saga`] measures sagas
-//! from command to end, with the resources that they use. `gateway` measures commands and queries over HTTP.
+//! from command to end, with the resources that they use. `gateway` measures commands and queries over HTTP, and `view`
+//! the build and the queries of a view.
 
 pub mod broker;
 pub(crate) mod child;
@@ -11,3 +12,4 @@ pub(crate) mod http;
 mod rows;
 pub mod saga;
 mod table;
+pub(crate) mod view;

@@ -13,6 +13,8 @@ pub enum Bench {
     Saga(BenchSagaArguments),
     /// Measure commands and queries over HTTP, with and without access rules, and under overload.
     Gateway(BenchGatewayArguments),
+    /// Measure how fast a view is built, and how fast it answers a query with a filter.
+    View(BenchViewArguments),
     /// Run the plain HTTP service that the other benchmarks start.
     #[command(hide = true)]
     Service,
@@ -115,6 +117,28 @@ pub struct BenchBrokerArguments {
     /// Measure only rows whose name contains this text.
     #[arg(long, default_value = "")]
     pub only: String,
+    /// Print JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct BenchViewArguments {
+    /// Number of events; four make a row.
+    #[arg(long, default_value_t = 400_000, value_parser = clap::value_parser!(u64).range(400..=100_000_000))]
+    pub events: u64,
+    /// Number of queries in each measurement.
+    #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    pub queries: u64,
+    /// Number of measurements for each row; the median is printed.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    pub rounds: u16,
+    /// Executable of a real nats-server, in place of the embedded broker.
+    #[arg(long, env = "CLOUDLYSIS_NATS_SERVER")]
+    pub nats_server: Option<PathBuf>,
+    /// Executable of SQLite; without it, its row is left out.
+    #[arg(long, default_value = "sqlite3")]
+    pub sqlite3: PathBuf,
     /// Print JSON.
     #[arg(long)]
     pub json: bool,

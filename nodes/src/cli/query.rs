@@ -10,13 +10,31 @@ pub struct QueryArguments {
     /// Name of the view.
     pub view: String,
     /// Id of a row; without it, the first page of rows is listed.
-    #[arg(conflicts_with_all = ["limit", "after", "all"])]
+    #[arg(conflicts_with_all = ["limit", "after", "all", "filter", "sort", "count", "explain"])]
     pub id: Option<String>,
+    /// Condition for the rows, such as `status == "paid" && cents > 1000`.
+    #[arg(long)]
+    pub filter: Option<String>,
+    /// Order of the rows, such as `status,-cents`.
+    #[arg(long, value_name = "FIELDS", allow_hyphen_values = true)]
+    pub sort: Option<String>,
+    /// Show only these fields, such as `status,cents`.
+    #[arg(long)]
+    pub fields: Option<String>,
+    /// Wait until the view has this position of a command.
+    #[arg(long, value_name = "POSITION")]
+    pub at_least: Option<String>,
+    /// Print only the number of rows.
+    #[arg(long, conflicts_with_all = ["limit", "after", "all"])]
+    pub count: bool,
+    /// Also show which index is used, and how many rows were read.
+    #[arg(long)]
+    pub explain: bool,
     /// Maximum number of rows in a page.
     #[arg(long, value_name = "NUMBER")]
     pub limit: Option<u32>,
-    /// List only rows after this id.
-    #[arg(long, value_name = "ID")]
+    /// Continue after an earlier page. Without a filter and an order, the cursor is an id.
+    #[arg(long, value_name = "CURSOR")]
     pub after: Option<String>,
     /// List all pages.
     #[arg(long)]

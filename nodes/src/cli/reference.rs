@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 46] = [
+const JSON: [(&str, &str); 53] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     ("audit effects", "`counts` (effect → verdict → number), `doubtful` (effects), `stream`"),
@@ -28,9 +28,10 @@ const JSON: [(&str, &str); 46] = [
     ("bench broker", "one object for each measurement"),
     ("bench gateway", "one object for each measurement"),
     ("bench saga", "one object with all figures"),
+    ("bench view", "one object for each measurement"),
     (
         "command",
-        "`command_id`, `version`, `stream_seq`, `duplicate`; if it was refused, `status`, `code`, `detail`",
+        "`command_id`, `version`, `stream_seq`, `position`, `duplicate`; if it was refused, `status`, `code`, `detail`",
     ),
     ("dlq discard", "on each line one selection, as `dlq selections`"),
     ("dlq edit", "`key`, `messages`, `changed`"),
@@ -69,7 +70,10 @@ const JSON: [(&str, &str); 46] = [
     ("event show", "as a line of `event ls`, and `subject`, `headers`, `payload_bytes`, `payload`"),
     ("node drain", "`clean`, `in_flight`, `waiting`, `nodes`"),
     ("node reload", "`changed`, `elsewhere` (each with `kind`, `name`, `change`), `in_flight`"),
-    ("query", "on each line `id`, `row`, `seq`; for one row also `version` of its aggregate"),
+    (
+        "query",
+        "on each line `id`, `row`, `seq`; for one row also `version` of its aggregate; with `--count` only `count`, `count_exact`",
+    ),
     (
         "saga export",
         "on each line `saga`, `correlation`, `tenant_id`, `truncated`, `blocked`, `entries`; also without `--json`",
@@ -115,6 +119,18 @@ const JSON: [(&str, &str); 46] = [
         "validate",
         "`ok`, `faults`, `warnings`, `secrets`, `without_role`; with `--broker` also `stream`, `unknown_events`",
     ),
+    (
+        "view diff",
+        "`from`, `to`, `same`, `changed`, `added`, `removed`, `skipped`, `complete`, `fields`, `examples`",
+    ),
+    ("view drop", "`version`"),
+    (
+        "view ls",
+        "on each line `view`, `version`, `state`, `definition`, `consumer`, `bound`, `from_seq`, `checkpoint`, `lag_messages`, `lag_ms`, `percent`, `remaining_ms`, `blocked`, `indexes`, `note`",
+    ),
+    ("view promote", "`version`"),
+    ("view rebuild", "`version`"),
+    ("view rollback", "`version`"),
 ];
 
 /// The command line, with the exit codes at the end of each help text.

@@ -106,6 +106,9 @@ pub struct AggregateFlags {
 
 #[derive(Debug, Args)]
 pub struct ProjectionFlags {
+    /// Name of this node, if its partition has several projection nodes.
+    #[arg(long, value_name = "NAME")]
+    pub replica: Option<String>,
     #[command(flatten)]
     pub reader: ReaderFlags,
     /// Accept commands and queries without credentials, also from other machines.
@@ -280,7 +283,11 @@ impl Flags for ProjectionFlags {
 
     fn pairs(&self) -> Vec<Pair> {
         let allow_unauthenticated = switch(Key::AllowUnauthenticated, self.allow_unauthenticated);
-        self.reader.pairs().into_iter().chain([allow_unauthenticated]).collect()
+        self.reader
+            .pairs()
+            .into_iter()
+            .chain([allow_unauthenticated, text(Key::Replica, self.replica.as_ref())])
+            .collect()
     }
 }
 

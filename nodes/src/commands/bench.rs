@@ -2,7 +2,7 @@
 
 use super::{CommandError, print};
 use crate::bench::broker::{self, Plan};
-use crate::bench::{gateway, http};
+use crate::bench::{gateway, http, view};
 use crate::cli::{Bench, BenchGatewayArguments};
 use std::time::Duration;
 
@@ -11,6 +11,17 @@ pub(super) async fn run(command: Bench) -> Result<(), CommandError> {
         Bench::Broker(arguments) => arguments,
         Bench::Saga(arguments) => return super::bench_saga::run(arguments).await,
         Bench::Gateway(arguments) => return measure_gateway(arguments).await,
+        Bench::View(arguments) => {
+            let mut table = super::output::Table::new(view::HEADER.to_owned());
+            for row in view::run(&arguments).await? {
+                if arguments.json {
+                    print(&serde_json::json!(row).to_string())
+                } else {
+                    table.row(&row.text())
+                }
+            }
+            return Ok(());
+        }
         Bench::Service => {
             return serve().await.map_err(|source| CommandError::System { what: "a listener", source });
         }

@@ -61,7 +61,8 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
         if has_history { "existing" } else { "new" }
     ));
     let adopt = if arguments.adopt { "true" } else { "false" };
-    let projection_settings = settings(NodeKind::Projection, &[(Key::Adopt, adopt)])?;
+    let projection_settings =
+        settings(NodeKind::Projection, &[(Key::Adopt, adopt), (Key::ViewsAlwaysPromote, "true")])?;
     let runner_settings = [(Key::Adopt, adopt), (Key::Dispatch, arguments.dispatch.get().as_str())];
     let runner_settings = settings(NodeKind::Runner, &runner_settings)?;
     let gateway_settings = settings(

@@ -36,6 +36,7 @@ mod stopped;
 mod tenant;
 mod test;
 mod validate;
+mod view;
 
 use crate::application::ApplicationError;
 use crate::bench::broker::BenchError;
@@ -299,6 +300,7 @@ pub async fn run(cli: Cli) -> ExitCode {
         Command::Saga(command) => saga::run(command).await,
         Command::Schedule(command) => schedule::run(command).await,
         Command::Effect(command) => effect::run(command).await,
+        Command::View(command) => view::run(command).await,
         Command::Aggregate(command) => aggregate::run(command).await,
         Command::Tenant(command) => tenant::run(command).await,
         Command::Dlq(command) => dlq::run(command).await,
@@ -345,6 +347,7 @@ fn service_name(command: &Command) -> Option<String> {
         | Command::Schedule(_)
         | Command::Effect(_)
         | Command::Aggregate(_)
+        | Command::View(_)
         | Command::Tenant(_)
         | Command::Dlq(_)
         | Command::Node(_)

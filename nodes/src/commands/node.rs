@@ -19,7 +19,7 @@ use crate::erasure::{ErasureParts, Erasures};
 use crate::partition::{self, INPUTS_MAX, Partition, Parts, Reload, Status};
 use crate::placement::PartitionTenants;
 use crate::probes::Info;
-use crate::projection::{ProjectionEdge, Queries};
+use crate::projection::{ProjectionEdge, Queries, Shared, lag};
 use crate::proto::admin::runner_admin_server;
 use crate::proto::command::command_service_server::{self, CommandServiceServer};
 use crate::proto::node::DescribeResponse;
@@ -261,9 +261,11 @@ pub(super) fn projection_and_queries(
     common: &Common,
     store: HeedStore,
 ) -> Result<(Node, Queries), CommandError> {
-    let (sender, receiver) = mpsc::channel(INPUTS_MAX);
-    let edge = ProjectionEdge::new(common.broker.clone(), &sender, Handle::current());
-    let operator = edge.operator();
+    let (sender, receiver) = mpsc::channel(2 * INPUTS_MAX);
+    let shared = Shared::new(store.snapshots(), common.settings.number(Key::ReadyLagMsMax));
+    tokio::spawn(lag::follow(Arc::downgrade(&shared), common.broker.clone(), store.store_id().to_owned()));
+    let edge = ProjectionEdge::new(common.broker.clone(), &sender, Handle::current(), Arc::clone(&shared));
+    let (operator, views) = (edge.operator(), http::views(edge.views()));
     follow_connection(&common.broker, &sender, |connected| projection::Input::ConnectionChanged {
         connected,
     });
@@ -271,7 +273,6 @@ pub(super) fn projection_and_queries(
     let (current, app) = watch::channel(Arc::clone(&common.app));
     let erasures = Erasures::of(&store, &common.erased);
     let erased = erasures.erased();
-    let queries = Queries::new(app.clone(), common.placed.tenants(), erasures.erased(), snapshots.clone());
     let (partition, tenants) = (common.placed.partition(), common.placed.tenants());
     let narrows = common.placed.narrows();
     let store_id = store.store_id().to_owned();
@@ -285,6 +286,9 @@ pub(super) fn projection_and_queries(
     let (seed, settings) = (seed(&store), common.settings.clone());
     let config = move || projection::Config {
         definitions: app.borrow().projections.clone(),
+        replica: settings.text(Key::Replica).parse().ok(),
+        always_promotes: settings.is_on(Key::ViewsAlwaysPromote),
+        retention_ms: settings.number(Key::ViewsRetentionMs),
         partition,
         tenants: tenants.borrow().clone(),
         erased: erased.borrow().clone(),
@@ -306,10 +310,17 @@ pub(super) fn projection_and_queries(
         .map_err(thread_error)?;
     erasures.follow(follower(common, "projection", Some(common.placed.partition()), &running.reloads));
     common.placed.follow(running.reloads.clone(), common.settings.time(Key::DrainDeadlineMs));
+    let queries = Queries::new(
+        current.subscribe(),
+        common.placed.tenants(),
+        erasures.erased(),
+        running.status.clone(),
+        shared,
+    );
     let services = server::grpc(Routes::new(QueryServiceServer::new(queries.clone())));
     let dead_letters = http::dead_letters("projection", DeadLetterReader { snapshots: snapshots.clone() });
     let redrive = http::redrive("projection", Redrive { snapshots, operator });
-    let admin = Admin { http: dead_letters.merge(redrive), runner: None };
+    let admin = Admin { http: dead_letters.merge(redrive).merge(views), runner: None };
     let services = (services, &[query_service_server::SERVICE_NAME][..]);
     let peer = Some(Peer { kind: "projection", current, partition: running.reloads.clone() });
     Ok((Node { peer, ..finish(&common.settings, running, services, admin, info) }, queries))

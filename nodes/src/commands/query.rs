@@ -16,16 +16,55 @@ const PAGE_WITH_ALL: u32 = 1_000;
 const WIDTH_MAX: usize = 40;
 
 pub(super) async fn run(arguments: QueryArguments) -> Result<(), CommandError> {
-    let QueryArguments { node, view, id, limit, mut after, all } = arguments;
+    let QueryArguments {
+        node,
+        view,
+        id,
+        filter,
+        sort,
+        fields,
+        at_least,
+        count,
+        explain,
+        limit,
+        mut after,
+        all,
+    } = arguments;
+    let limit = limit.or(all.then_some(PAGE_WITH_ALL)).map(|limit| limit.to_string());
+    let switch = |is_on: bool| is_on.then(|| "true".to_owned());
+    let arguments = [
+        ("filter", filter),
+        ("sort", sort),
+        ("fields", fields),
+        ("at_least", at_least),
+        ("limit", limit),
+        ("count", switch(count)),
+        ("explain", switch(explain)),
+    ];
+    let arguments: BTreeMap<_, _> =
+        arguments.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     if let Some(id) = id {
-        return one(&node, &view, &id).await;
+        return one(&node, &view, &id, &arguments).await;
     }
-    let limit = limit.or(all.then_some(PAGE_WITH_ALL));
     let mut table = Table::default();
     loop {
-        let limit = limit.map(|limit| ("limit", limit.to_string()));
-        let query: Vec<_> = limit.into_iter().chain(after.map(|after| ("after", after))).collect();
+        let query = arguments.clone().into_iter().chain(after.map(|after| ("after", after))).collect();
         let page = get(&node, &["v1", "query", &view], &query).await?.body;
+        if let Some(plan) = page.get("explain") {
+            let examined =
+                plan["examined"].as_u64().map(|rows| format!("; rows examined: {rows}")).unwrap_or_default();
+            progress(&format!("index: {}{examined}", plan["index"].as_str().unwrap_or("none")));
+        }
+        if count {
+            let (count, is_exact) = (&page["count"], page["count_exact"] == true);
+            let text = format!("{}{count}", if is_exact { "" } else { "at least " });
+            print(&if node.json {
+                json!({ "count": count, "count_exact": is_exact }).to_string()
+            } else {
+                text
+            });
+            return Ok(());
+        }
         let rows = page["rows"].as_array().map(Vec::as_slice).unwrap_or_default();
         if node.json {
             rows.iter().for_each(|row| print(&row.to_string()));
@@ -33,7 +72,8 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), CommandError> {
             table.print(rows);
         }
         let Some(next) = page["next"].as_str() else { return Ok(()) };
-        if !all {
+        // A long search can end a page before it has found a row.
+        if !all && !rows.is_empty() {
             progress(&format!("there are more rows: use --after {} or --all", cell(next)));
             return Ok(());
         }
@@ -44,15 +84,24 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), CommandError> {
 async fn get(
     node: &NodeArguments,
     path: &[&str],
-    query: &[(&str, String)],
+    query: &BTreeMap<&str, String>,
 ) -> Result<Response, CommandError> {
-    let answer = exchange(node, Method::GET, path, |request| request.query(query)).await?;
+    let answer = match query.contains_key("filter") {
+        // It can be too long for an address.
+        true => exchange(node, Method::POST, path, |request| request.body(json!(query).to_string())).await?,
+        false => exchange(node, Method::GET, path, |request| request.query(query)).await?,
+    };
     if answer.status.is_success() { Ok(answer) } else { Err(answer.refusal().into()) }
 }
 
 /// Prints one row, with the version of its aggregate, if the gateway knows it.
-async fn one(node: &NodeArguments, view: &str, id: &str) -> Result<(), CommandError> {
-    let Response { version, mut body, .. } = get(node, &["v1", "query", view, id], &[]).await?;
+async fn one(
+    node: &NodeArguments,
+    view: &str,
+    id: &str,
+    query: &BTreeMap<&str, String>,
+) -> Result<(), CommandError> {
+    let Response { version, mut body, .. } = get(node, &["v1", "query", view, id], query).await?;
     if let (Some(version), Some(fields)) = (version, body.as_object_mut()) {
         fields.insert("version".to_owned(), json!(version));
     }

@@ -96,11 +96,11 @@ pub(super) async fn locate(
             }
         };
         let (serves, is_alone_in_partition) = match kind {
-            NodeFor::Aggregate | NodeFor::Projection => (true, true),
+            NodeFor::Aggregate => (true, true),
             NodeFor::Sagas => (sagas, true),
             NodeFor::Effects => (effects, true),
             NodeFor::Runner => (true, sagas && effects),
-            NodeFor::Any => (true, false),
+            NodeFor::Any | NodeFor::Projection => (true, false),
         };
         if serves && has_tenant && name.is_none_or(|name| *name == its_name) {
             // Then a node of another partition that does not answer makes no difference.
@@ -110,7 +110,10 @@ pub(super) async fn locate(
             found.push((its_name, node));
         }
     }
-    if let Some(problem) = failure.filter(|_| found.len() < 2) {
+    // If the node has no replica name, one that does not answer is taken to be of another partition.
+    let is_only_one =
+        kind == NodeFor::Projection && tenant.is_some() && found.iter().any(|(name, _)| !name.contains('_'));
+    if let Some(problem) = failure.filter(|_| found.len() < 2 && !is_only_one) {
         return Err(problem);
     }
     match &found[..] {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! {"command": "place", "payload": {…}, "command_id": "…"?}     x-tenant-id: acme
-//! 202 {"command_id": "…", "stream_seq": 7, "version": 1, "duplicate": false}     200 when it is a duplicate
+//! 202 {"command_id": "…", "position": "…", "stream_seq": 7, "version": 1, "duplicate": false}   200 when it is a duplicate
 //! ```
 //!
 //! The command id is in the body or in the header `Idempotency-Key`. If both are missing, the gateway generates an id and
@@ -127,14 +127,21 @@ fn answer(
     let with_ids = |problem: Problem| problem.of(command_id.as_str(), correlation_id);
     match outcome {
         Some(Outcome::Accepted(accepted)) => {
-            let body = json!({
+            let mut body = json!({
                 "command_id": accepted.command_id,
                 "stream_seq": accepted.stream_seq,
                 "version": accepted.version,
                 "duplicate": accepted.duplicate,
             });
+            // A node of an earlier release has none.
+            let position =
+                HeaderValue::from_str(&accepted.position).ok().filter(|position| !position.is_empty());
+            if position.is_some() {
+                body["position"] = accepted.position.into();
+            }
             let mut response = response::accepted(body, accepted.duplicate, correlation_id);
             response.headers_mut().extend(entity_tag(accepted.version));
+            response.headers_mut().extend(position.map(|position| (response::POSITION_HEADER, position)));
             Ok(response)
         }
         Some(Outcome::Refused(why)) => {

@@ -18,6 +18,7 @@ use super::context::RequestContext;
 use super::description::CurrentDescription;
 use super::limits::{Class, Limits, Slot};
 use super::partitions::PartitionNodes;
+use super::replicas::Replicas;
 use super::{Upstreams, readiness};
 use crate::application::{ApplicationError, CurrentApp};
 use crate::authentication::{AuthenticationError, Authenticator};
@@ -46,7 +47,7 @@ const DRAIN_DEADLINE: Duration = Duration::from_secs(3_660);
 
 pub(super) struct Nodes {
     pub(super) aggregate: Upstream,
-    pub(super) projections: PartitionNodes,
+    pub(super) projections: Replicas,
     pub(super) runners: PartitionNodes,
 }
 
@@ -109,7 +110,7 @@ impl Gateway {
         Ok(Arc::new(Self {
             nodes: Nodes {
                 aggregate,
-                projections: PartitionNodes::new(projections),
+                projections: Replicas::new(projections),
                 runners: PartitionNodes::new(runners),
             },
             description: CurrentDescription::new(Arc::clone(&app)),
@@ -154,8 +155,14 @@ impl Gateway {
             traces::request(parts.method.as_str(), route.name, &mut context.context, context.begins_trace);
         span.record("request_id", &context.id);
         let request_id = HeaderValue::from_str(&context.id);
-        let mut incoming =
-            Incoming { gateway: self, route, request: context, identity: Identity::Anonymous, started };
+        let mut incoming = Incoming {
+            gateway: self,
+            route,
+            request: context,
+            identity: Identity::Anonymous,
+            started,
+            is_continued: false,
+        };
         let handled = async {
             incoming.identity = incoming.authenticate(&parts).await?;
             span.record("caller", incoming.caller());
@@ -194,6 +201,8 @@ pub(super) struct Incoming {
     pub(super) request: RequestContext,
     identity: Identity,
     started: Instant,
+    /// It is a live query that has been admitted.
+    is_continued: bool,
 }
 
 /// What a request is about, for the audit log.
@@ -264,6 +273,16 @@ impl Incoming {
         Err(problem)
     }
 
+    /// Counts a live query for as long as it lasts.
+    pub(super) fn live_slot(&self, tenant: &TenantId) -> Result<Slot<'_>, Problem> {
+        self.gateway.limits.admit(Class::Live, Some(tenant))
+    }
+
+    /// Authenticates a live query again: tokens expire, and grants change.
+    pub(super) async fn continued(&self, request: &Parts) -> Result<Self, Problem> {
+        Ok(Self { identity: self.authenticate(request).await?, is_continued: true, ..self.clone() })
+    }
+
     /// Decides about the action of this request. `requested` is the tenant that the request names.
     pub(super) fn permit(
         &self,
@@ -278,7 +297,9 @@ impl Incoming {
         let named =
             || requested.clone().or_else(|| (action.scope() == Scope::Tenant).then(TenantId::default_tenant));
         let report = |reason: &str, detail: &str| {
-            audit(requested.as_ref(), Decision::Reported(reason, detail));
+            if !self.is_continued {
+                audit(requested.as_ref(), Decision::Reported(reason, detail));
+            }
             (named(), None, None, true)
         };
         let (tenant, rule, rows, is_reported) = match &self.identity {
@@ -309,7 +330,9 @@ impl Incoming {
             Action::Command(_) | Action::Signal(_) => (Some(Class::Commands), gateway.command_deadline, true),
             // Runners limit their own commands, and sagas must be able to finish.
             Action::RunnerCommand(_) => (None, gateway.command_deadline, true),
-            Action::Query { .. } => (Some(Class::Queries), gateway.query_deadline, false),
+            Action::Query { .. } => {
+                ((!self.is_continued).then_some(Class::Queries), gateway.query_deadline, false)
+            }
             Action::Admin(verb) if !is_for_operators(verb) => (None, ADMIN_DEADLINE, false),
             Action::Admin(AdminVerb::NodeDrain | AdminVerb::NodeReload) => {
                 (Some(Class::Operators), DRAIN_DEADLINE, true)

@@ -6,14 +6,14 @@ mod runner_admin;
 
 use super::edge::{Gateway, Incoming, RouteInfo};
 use super::input::bad_request;
-use super::{commands, queries, signals};
+use super::{commands, live, queries, signals};
 use crate::problem::Problem;
 use crate::proto::admin::runner_admin_server;
 use crate::proto::command::command_service_server::{self, CommandService, CommandServiceServer};
 use crate::proto::command::submit_response::Outcome;
 use crate::proto::command::{Refusal, SubmitRequest, SubmitResponse};
 use crate::proto::query::query_service_server::{self, QueryService, QueryServiceServer};
-use crate::proto::query::{GetRequest, GetResponse, ListRequest, ListResponse};
+use crate::proto::query::{GetRequest, GetResponse, ListRequest, ListResponse, WatchRequest, WatchResponse};
 use crate::proto::signal::signal_service_server::{self, SignalService, SignalServiceServer};
 use crate::proto::signal::{SendRequest, SendResponse};
 use crate::server;
@@ -99,6 +99,14 @@ impl QueryService for Services {
     async fn get(&self, mut request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
         let (incoming, mut message) = (incoming(&mut request), request.into_inner());
         Ok(Response::new(queries::get(&incoming, tenant(&message.tenant_id)?, &mut message).await?))
+    }
+
+    async fn watch(&self, mut request: Request<WatchRequest>) -> Result<Response<WatchResponse>, Status> {
+        let (incoming, WatchRequest { query, resume, no_wait }) =
+            (incoming(&mut request), request.into_inner());
+        let mut query = query.unwrap_or_default();
+        let permit = queries::permit(&incoming, tenant(&query.tenant_id)?, &mut query)?;
+        Ok(Response::new(live::poll(&permit, &query, &resume, no_wait).await?))
     }
 
     async fn list(&self, mut request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {

@@ -1,7 +1,7 @@
 //! The limits of one gateway: the rate of each tenant, and the requests in flight.
 //!
-//! Commands, queries and operator verbs are counted separately, so that a node that hangs does not block requests for the
-//! others. The last eighth of the requests in flight is reserved for tenants that have few. A request is refused at once;
+//! Each [`Class`] is counted separately, so that a node that hangs does not block requests for the others.
+//! The last eighth of the requests in flight is reserved for tenants that have few. A request is refused at once;
 //! nothing is queued.
 //!
 //! Limit: [`BUCKETS_MAX`] tenants that were active in the last seconds. Further ones share a bucket.
@@ -21,14 +21,15 @@ const BUCKETS_MAX: usize = 100_000;
 const OPERATOR_REQUESTS_MAX: u64 = 256;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Class {
+pub(crate) enum Class {
     /// Commands and signals.
     Commands,
     Queries,
     Operators,
+    Live,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Usage {
     /// Zero for no limit.
     per_second: u64,
@@ -39,17 +40,18 @@ struct Usage {
     swept_at: Mono,
 }
 
-pub(super) struct Limits {
+#[derive(Debug)]
+pub(crate) struct Limits {
     started: Instant,
     /// By [`Class`].
-    usage: [Mutex<Usage>; 3],
+    usage: [Mutex<Usage>; 4],
 }
 
 /// One request in flight.
-pub(super) struct Slot<'l>(&'l Mutex<Usage>, Option<TenantId>);
+pub(crate) struct Slot<'l>(&'l Mutex<Usage>, Option<TenantId>);
 
 impl Limits {
-    pub(super) fn of(settings: &Settings) -> Self {
+    pub(crate) fn of(settings: &Settings) -> Self {
         Self::new(
             settings.number(Key::CommandsPerSecond),
             settings.number(Key::QueriesPerSecond),
@@ -57,17 +59,22 @@ impl Limits {
         )
     }
 
-    fn new(commands: u64, queries: u64, in_flight_max: u64) -> Self {
+    pub(crate) fn new(commands: u64, queries: u64, in_flight_max: u64) -> Self {
         let usage =
             |(per_second, in_flight_max)| Mutex::new(Usage { per_second, in_flight_max, ..Usage::default() });
         Self {
             started: Instant::now(),
-            usage: [(commands, in_flight_max), (queries, in_flight_max), (0, OPERATOR_REQUESTS_MAX)]
-                .map(usage),
+            usage: [
+                (commands, in_flight_max),
+                (queries, in_flight_max),
+                (0, OPERATOR_REQUESTS_MAX),
+                (0, in_flight_max),
+            ]
+            .map(usage),
         }
     }
 
-    pub(super) fn admit(&self, class: Class, tenant: Option<&TenantId>) -> Result<Slot<'_>, Problem> {
+    pub(crate) fn admit(&self, class: Class, tenant: Option<&TenantId>) -> Result<Slot<'_>, Problem> {
         let (shared, tenant) = (&self.usage[class as usize], tenant.cloned());
         let mut usage = shared.lock().unwrap_or_else(PoisonError::into_inner);
         let (free, reserved) = (usage.in_flight_max - usage.in_flight, usage.in_flight_max / 8);

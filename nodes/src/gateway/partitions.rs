@@ -1,4 +1,4 @@
-//! Sends requests to the node that has the tenant. Each projection node and each runner has the tenants of its partition.
+//! Sends requests to the runner that has the tenant. Each runner has the tenants of its partition.
 //!
 //! ```text
 //! request ─► the node that had the tenant last ─► answer
@@ -12,7 +12,6 @@
 
 use crate::admin::fault::CODE_METADATA;
 use crate::problem::Problem;
-use crate::projection::is_incomplete;
 use crate::upstream::{Upstream, was_not_sent};
 use axum::http::StatusCode;
 use cloudlysis_core::wire::id::TenantId;
@@ -22,7 +21,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tonic::{Code, Status};
 
 /// Maximum number of tenants whose node is remembered.
-const KNOWN_MAX: usize = 10_000;
+pub(super) const KNOWN_MAX: usize = 10_000;
 
 /// Nodes that one request asks at the same time.
 pub(super) const FAN_OUT_MAX: usize = 32;
@@ -136,11 +135,11 @@ pub(super) fn problem_code(status: &Status) -> Option<&str> {
 }
 
 /// Whether a node says that the tenant is in another partition.
-fn is_elsewhere(status: &Status) -> bool {
+pub(super) fn is_elsewhere(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition && problem_code(status).is_none()
 }
 
-fn is_no_answer(status: &Status) -> bool {
+pub(super) fn is_no_answer(status: &Status) -> bool {
     let has_code = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled);
-    has_code && !is_incomplete(status) && problem_code(status).is_none()
+    has_code && problem_code(status).is_none()
 }

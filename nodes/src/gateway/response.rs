@@ -5,6 +5,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::Value;
 
 const CORRELATION_HEADER: HeaderName = HeaderName::from_static("x-correlation-id");
+pub(super) const POSITION_HEADER: HeaderName = HeaderName::from_static("cloudlysis-position");
 const REPLAYED_HEADER: HeaderName = HeaderName::from_static("idempotency-replayed");
 
 /// Status 202, or 200 for a duplicate.

@@ -55,6 +55,7 @@ pub const ROUTES: &[Route] = &[
     route(POST, traces::COMMANDS, Handler::Command),
     route(POST, traces::SIGNALS, Handler::Signal),
     route(GET, "/v1/query/{view}", Handler::Page),
+    route(POST, "/v1/query/{view}", Handler::Page),
     route(GET, "/v1/query/{view}/{id}", Handler::Row),
     route(GET, "/v1/openapi.json", Handler::Openapi),
     route(GET, "/metrics", Handler::Metrics),
@@ -101,6 +102,12 @@ pub const ROUTES: &[Route] = &[
     admin(POST, "/v1/admin/runner/dlq/selections/{id}/unselect", Verb::DlqSelect, Runner),
     admin(POST, "/v1/admin/runner/dlq/skip", Verb::DlqDiscard, Runner),
     admin(POST, "/v1/admin/runner/dlq/edit", Verb::DlqEdit, Runner),
+    admin(GET, "/v1/admin/projection/views", Verb::ViewList, Projection),
+    admin(GET, "/v1/admin/projection/views/{view}/diff", Verb::ViewDiff, Projection),
+    admin(POST, "/v1/admin/projection/views/{view}/rebuild", Verb::ViewRebuild, Projection),
+    admin(POST, "/v1/admin/projection/views/{view}/promote", Verb::ViewPromote, Projection),
+    admin(POST, "/v1/admin/projection/views/{view}/rollback", Verb::ViewRollback, Projection),
+    admin(POST, "/v1/admin/projection/views/{view}/drop", Verb::ViewDrop, Projection),
     admin(GET, "/v1/admin/projection/dlq", Verb::DlqList, Projection),
     admin(GET, "/v1/admin/projection/dlq/groups", Verb::DlqGroups, Projection),
     admin(GET, "/v1/admin/projection/dlq/messages", Verb::DlqShow, Projection),
@@ -115,7 +122,8 @@ pub const ROUTES: &[Route] = &[
 ];
 
 /// Paths that end with a verb. A misspelt one gets the list of the right ones.
-const WITH_VERBS: [&str; 5] = [
+const WITH_VERBS: [&str; 6] = [
+    "/v1/admin/projection/views/{view}/",
     "/v1/admin/runner/sagas/{saga}/{id}/",
     "/v1/admin/runner/schedules/{schedule}/",
     "/v1/admin/runner/effects/ledger/{id}/",
@@ -147,7 +155,7 @@ impl Route {
             Handler::Command => Box::pin(commands::submit(&incoming, request)).await,
             Handler::Signal => Box::pin(signals::send(&incoming, request)).await,
             Handler::Row => Box::pin(queries::one(&incoming, request.into_parts().0)).await,
-            Handler::Page => Box::pin(queries::list(&incoming, request.into_parts().0)).await,
+            Handler::Page => Box::pin(queries::list(&incoming, request, &probes)).await,
             Handler::Openapi => Ok(description::show(&permit(Verb::Openapi)?, request.headers())),
             Handler::Metrics => permit(Verb::NodeMetrics).map(|_| probes.metrics()),
             Handler::Info => permit(Verb::NodeInfo).map(|_| probes.info()),
@@ -190,6 +198,7 @@ pub(crate) fn router(gateway: &Arc<Gateway>, probes: &Probes, settings: &Setting
         return router;
     }
     let exposed = [
+        "cloudlysis-position",
         "etag",
         "idempotency-replayed",
         "retry-after",

@@ -8,6 +8,9 @@ use cloudlysis_core::program::fields::KnownFields;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
+const OF_PAGE: [&str; 6] = ["Filter", "Sort", "Limit", "After", "Count", "Explain"];
+const OF_ALL: [&str; 5] = ["Fields", "AtLeast", "WaitMs", "Stale", "Tenant"];
+
 pub(super) fn add(app: &App, document: &mut Document<'_>) {
     for view in app.projections.values() {
         let name = view.name.as_str();
@@ -18,6 +21,7 @@ pub(super) fn add(app: &App, document: &mut Document<'_>) {
             "properties": {
                 "id": { "type": "string" },
                 "row": schema(&row),
+                "stale": { "type": "boolean" },
                 "seq": {
                     "type": "integer",
                     "format": "int64",
@@ -35,6 +39,11 @@ pub(super) fn add(app: &App, document: &mut Document<'_>) {
                     "type": ["string", "null"],
                     "description": "The value of `after` for the next page; `null` at the end.",
                 },
+                "as_of": { "type": "string", "description": "The position of the view." },
+                "count": { "type": "integer" },
+                "count_exact": { "type": "boolean", "description": "Otherwise there may be more rows." },
+                "explain": { "type": "object", "description": "`index`, `examined` and `version`." },
+                "stale": { "type": "boolean" },
                 "rows": { "type": "array", "items": schema(&result) },
             },
         });
@@ -44,14 +53,14 @@ pub(super) fn add(app: &App, document: &mut Document<'_>) {
             "operationId": list,
             "summary": format!("Read a page of the view `{name}`."),
             "tags": [name],
-            "parameters": (["Limit", "After", "Tenant"].map(parameter)),
+            "parameters": OF_PAGE.iter().chain(&OF_ALL).copied().map(parameter).collect::<Value>(),
             "responses": responses(&page, &["unknown_view", "tenant_not_placed"]),
         });
         let mut get = json!({
             "operationId": get,
             "summary": format!("Read a row of the view `{name}`."),
             "tags": [name],
-            "parameters": (["Id", "Tenant"].map(parameter)),
+            "parameters": std::iter::once("Id").chain(OF_ALL).map(parameter).collect::<Value>(),
             "responses": responses(&result, &["row_not_found", "unknown_view", "tenant_not_placed"]),
         });
         let version = header("The version of the aggregate, if the row has its id. Send it in `If-Match`.");
@@ -69,7 +78,10 @@ fn responses(found: &str, not_found: &[&str]) -> Value {
         },
         "400": known_problem("invalid_request"),
         "404": problem("Not found.", not_found.iter().copied()),
-        "410": known_problem("tenant_erased"),
+        "409": problem("The events of `at_least` are dead letters.", ["view_blocked"]),
+        "410": problem("The tenant, or the index of the cursor, is gone.", ["tenant_erased", "view_changed"]),
+        "412": problem("`at_least` is a position in another stream.", ["other_stream"]),
+        "422": problem("No index has the order.", ["not_indexed"]),
         "503": known_problem("unavailable"),
         "504": known_problem("unavailable"),
     })

@@ -24,7 +24,7 @@ const PROBLEMS: [(&str, &str, &[&str]); 8] = [
     (
         "unavailable",
         "The view cannot be read now. Send the query again.",
-        &["view_incomplete", "projection_unavailable", "query_timeout"],
+        &["view_incomplete", "projection_unavailable", "query_timeout", "view_behind"],
     ),
 ];
 
@@ -85,7 +85,16 @@ pub(super) fn parameters() -> Value {
         let schema = json!({ "type": "string" });
         json!({ "name": name, "in": "header", "description": description, "schema": schema })
     };
+    let query = |name: &str, kind: &str, description: &str| json!({ "name": name, "in": "query", "description": description, "schema": { "type": kind } });
     json!({
+        "Filter": query("filter", "string", "A condition, such as `status == 'paid' && cents > 1000`."),
+        "Sort": query("sort", "string", "The order, such as `status,-cents`. It needs an index."),
+        "Fields": query("fields", "string", "Return only these fields, such as `status,cents`."),
+        "Count": query("count", "integer", "Count the rows of all pages, up to this number."),
+        "Explain": query("explain", "boolean", "Show the index, and how many rows were read."),
+        "AtLeast": query("at_least", "string", "Wait until the view has this `position` of a command."),
+        "WaitMs": query("wait_ms", "integer", "How long to wait for `at_least`."),
+        "Stale": query("stale", "string", "`ok` returns rows also if the view lacks `at_least`."),
         "Id": {
             "name": "id",
             "in": "path",
@@ -119,7 +128,7 @@ pub(super) fn parameters() -> Value {
             "name": "limit",
             "in": "query",
             "description": "The maximum number of rows. A page may have fewer.",
-            "schema": { "type": "integer", "minimum": 1, "maximum": u32::MAX },
+            "schema": { "type": "integer", "minimum": 1, "maximum": cloudlysis_core::query::LIMIT_MAX },
         },
         "After": {
             "name": "after",
@@ -146,6 +155,7 @@ pub(super) fn schemas() -> Map<String, Value> {
         "properties": {
             "command_id": text,
             "duplicate": { "type": "boolean", "description": "The same command was accepted before." },
+            "position": { "type": "string", "description": "For `at_least` of a query." },
             "stream_seq": count,
             "version": (version("The new version of the aggregate.")),
         },

@@ -1,10 +1,14 @@
 //! A queue of received inputs that are not handled yet. It limits the duration of a turn, even if single inputs take long.
 
+use cloudlysis_core::defaults::SLICE_NS;
+use cloudlysis_core::driver::TURN_INPUTS_MAX;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// After this time a turn handles no further input, so that the effects of the turn are released.
 const TURN_MAX: Duration = Duration::from_millis(100);
+/// The same for more than the usual number of inputs. Their number alone must not use up the time slice of a tenant.
+const LARGE_TURN_MAX: Duration = Duration::from_nanos(SLICE_NS / 5 * 3);
 
 /// The inputs that wait for the next turn, in order.
 #[derive(Debug)]
@@ -42,7 +46,10 @@ impl<I> Backlog<I> {
 
     /// Takes the inputs of one turn.
     pub(super) fn turn(&mut self, started: Instant) -> impl Iterator<Item = I> + '_ {
-        std::iter::from_fn(move || if started.elapsed() < TURN_MAX { self.0.pop_front() } else { None })
+        (0..).map_while(move |taken| {
+            let time_max = if taken < TURN_INPUTS_MAX { TURN_MAX } else { LARGE_TURN_MAX };
+            if started.elapsed() < time_max { self.0.pop_front() } else { None }
+        })
     }
 }
 

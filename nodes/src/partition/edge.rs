@@ -6,6 +6,14 @@ use cloudlysis_io_nats::store::Statistics;
 
 /// Performs the effects of a machine, and reports its state.
 pub trait Edge<M: Machine>: Send + 'static {
+    /// The most inputs of one turn, if they are fast.
+    const TURN_INPUTS_MAX: usize = cloudlysis_core::driver::TURN_INPUTS_MAX;
+
+    /// Performs the effects of a turn.
+    fn committed(&mut self, _machine: &M, effects: Vec<M::Effect>) {
+        effects.into_iter().for_each(|effect| self.perform(effect));
+    }
+
     /// Performs a released effect, and sends its result back as an input.
     fn perform(&mut self, effect: M::Effect);
 

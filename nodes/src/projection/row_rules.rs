@@ -1,7 +1,7 @@
 //! Pages for callers who may not read every row: compiles their rules, and hides the position at which a page ends.
 //!
-//! A long search can end at a row that the caller must not know. Its id is then encrypted, with a key that only this process
-//! has. The cursor also has the last id that the caller knows. After a restart the search continues from there, which is slower
+//! A long search can end at a row that the caller must not know. Its position is then encrypted, with a key that only this process
+//! has. The cursor also has the last position that the caller knows. After a restart the search continues from there, which is slower
 //! but gives the same rows.
 
 use crate::authentication::random;
@@ -16,10 +16,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Beyond this number, all compiled rules are forgotten.
 const COMPILED_MAX: usize = 4_096;
-/// Every id is padded to the length of the longest.
-const ID_BYTES: usize = 128;
+/// Every position is padded to the length of the longest.
+const POSITION_BYTES: usize = cloudlysis_core::query::CURSOR_BYTES_MAX;
 /// Longer than every id, so that a cursor cannot be mistaken for one.
-const SEALED_CHARS: usize = (NONCE_LEN + ID_BYTES + MAX_TAG_LEN) / 3 * 4;
+const SEALED_CHARS: usize = (NONCE_LEN + POSITION_BYTES + MAX_TAG_LEN) / 3 * 4;
 const PREFIX: &str = "cursor.";
 
 #[derive(Debug, Default)]
@@ -61,14 +61,20 @@ impl Cursors {
             return known.to_owned();
         }
         let (nonce, mut id) = (random::<NONCE_LEN>(), position.as_bytes().to_vec());
-        id.resize(ID_BYTES, 0);
+        id.resize(POSITION_BYTES, 0);
         self.0
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(scope), &mut id)
             .expect("an id is short");
         format!("{PREFIX}{}{known}", URL_SAFE_NO_PAD.encode([&nonce[..], &id].concat()))
     }
 
-    /// The last id that the caller knows, and the position. Both are empty at the beginning.
+    /// Whether another process has sealed the cursor.
+    pub(super) fn is_foreign(&self, scope: &str, cursor: &str) -> bool {
+        let (known, position) = self.open(scope, cursor);
+        known != cursor && known == position
+    }
+
+    /// The last position that the caller knows, and the real one. Both are empty at the beginning.
     pub(super) fn open<'c>(&self, scope: &str, cursor: &'c str) -> (&'c str, String) {
         let parts = cursor.strip_prefix(PREFIX).and_then(|rest| rest.split_at_checked(SEALED_CHARS));
         let (sealed, known) = parts.unwrap_or(("", cursor));

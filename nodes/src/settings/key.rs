@@ -61,6 +61,7 @@ const READERS: &[NodeKind] = &[NodeKind::Projection, NodeKind::Runner];
 /// Nodes that submit commands to other nodes.
 const CALLERS: &[NodeKind] = &[NodeKind::Runner, NodeKind::Gateway];
 const AGGREGATE: &[NodeKind] = &[NodeKind::Aggregate];
+const PROJECTION: &[NodeKind] = &[NodeKind::Projection];
 const RUNNER: &[NodeKind] = &[NodeKind::Runner];
 const GATEWAY: &[NodeKind] = &[NodeKind::Gateway];
 
@@ -165,7 +166,7 @@ keys! {
     CorsOrigins = "cors.origins", GATEWAY, Kind::Origins, "", "The websites whose scripts may call the gateway.";
     CommandsPerSecond = "limits.commands_per_second", GATEWAY, number((0, 10_000_000)), "0", "The commands and signals of one tenant that this gateway accepts in a second. 0 means no limit.";
     QueriesPerSecond = "limits.queries_per_second", GATEWAY, number((0, 10_000_000)), "0", "The queries of one tenant that this gateway accepts in a second. 0 means no limit.";
-    InFlightMax = "limits.in_flight_max", GATEWAY, number((1, 1_000_000)), "4096", "The limit of commands in flight, and the limit of queries in flight. The last eighth is reserved for tenants with fewer requests than that.";
+    InFlightMax = "limits.in_flight_max", GATEWAY, number((1, 1_000_000)), "4096", "The limit of commands in flight, and the same for queries and for live queries. The last eighth is reserved for tenants with fewer requests than that.";
     AuditStream = "audit.stream", GATEWAY, Kind::Switch, "false", "Also writes the audit log to the stream ACCESS_AUDIT. Only then does a gateway connect to `broker`.";
     AuditStreamMib = "audit.stream_mib", GATEWAY, number((1, 1 << 30)), "1024", "The size limit in MiB with which that stream is created. The oldest records are removed.";
     Broker = "broker", EVERY, Kind::Broker, "nats://127.0.0.1:4222", "The NATS server. JetStream must be enabled. With authentication: `nats://user:password@host` or `nats://token@host`. The environment variable may also be called `NATS_URL`, after the node's prefix.";
@@ -184,7 +185,7 @@ keys! {
     Adopt = "adopt", READERS, Kind::Switch, "false", "Takes over consumers that belong to another data directory.";
     Gateway = "gateway", RUNNER, Kind::Node, "http://127.0.0.1:8080", "The address of the gateway, which receives the commands of sagas.";
     Aggregate = "aggregate", GATEWAY, Kind::Node, "http://127.0.0.1:8081", "The address of the aggregate node.";
-    Projection = "projection", GATEWAY, Kind::Nodes, "http://127.0.0.1:8082", "The address of the projection node. With several partitions, the addresses of all of them, separated by commas.";
+    Projection = "projection", GATEWAY, Kind::Nodes, "http://127.0.0.1:8082", "The address of the projection node. With several partitions or replicas, the addresses of all of them, separated by commas.";
     Runner = "runner", GATEWAY, Kind::Nodes, "http://127.0.0.1:8083", "The address of the runner, which receives signals and operator verbs. With several partitions, the addresses of all of them, separated by commas.";
     Mode = "mode", RUNNER, Kind::Choice(MODES), "combined", "What the runner does: sagas and effects, or one of the two. In the second case another runner does the rest.";
     Dispatch = "dispatch", RUNNER, Kind::Choice(DISPATCHES), "commit", "How the effects of a saga are dispatched: `commit`, inside the runner's commit, which needs `mode = combined`; or `broker`, as messages.";
@@ -199,8 +200,12 @@ keys! {
     DeadLettersMax = "dead_letters_max", READERS, number((1, 100_000_000)), defaults::DEAD_LETTERS_MAX, "The limit of stored dead letters. The node stops before it exceeds the limit; raise it and start the node again.";
     // One day longer than the workflow streams keep their messages, because these can be read again during that time.
     RetentionMs = "retention_ms", RUNNER, number((1_000, 315_360_000_000)), "2678400000", "How long finished sagas and effects are kept. It must be longer than the maximum age of the workflow streams; otherwise `audit` reports removed effects as lost.";
-    ConsumerBatch = "consumer.batch", READERS, number((1, 10_000)), defaults::CONSUMER.batch, "The number of messages in one pull request.";
-    ConsumerInFlightMax = "consumer.in_flight_max", READERS, number((1, 100_000)), defaults::CONSUMER.in_flight_max, "The number of messages in all open pull requests; the consumer's `max_ack_pending`.";
+    Replica = "replica", PROJECTION, Kind::Replica, "", "The name of the node, if its partition has several projection nodes.";
+    ReadyLagMsMax = "ready.lag_ms_max", PROJECTION, number((0, 86_400_000)), "0", "The node is not ready while the lag of a view is longer. 0 turns this off.";
+    ViewsRetentionMs = "views.retention_ms", PROJECTION, number((0, 315_360_000_000)), defaults::VIEW_RETENTION_MS, "How long the previous version of a view is kept and updated for a rollback.";
+    ViewsAlwaysPromote = "views.always_promote", PROJECTION, Kind::Switch, "false", "Promote changed views even with `promote: manual` or with new dead letters, as `dev` does.";
+    ConsumerBatch = "consumer.batch", READERS, number((1, 10_000)), defaults::CONSUMER.batch, "The number of messages in one pull request; 8192 for projection nodes. A request for more than 256 ends after 16 MiB.";
+    ConsumerInFlightMax = "consumer.in_flight_max", READERS, number((1, 100_000)), defaults::CONSUMER.in_flight_max, "The number of messages in all open pull requests; the consumer's `max_ack_pending`. 16384 for projection nodes.";
     ConsumerAckWaitMs = "consumer.ack_wait_ms", READERS, number(WAIT_MS), defaults::CONSUMER.ack_wait_ms, "The consumer's `ack_wait`: a message without an acknowledgement is delivered again after this time.";
     ConsumerPullExpiresMs = "consumer.pull_expires_ms", READERS, number(WAIT_MS), defaults::CONSUMER.pull_expires_ms, "A pull request expires after this time.";
     ConsumerHeartbeatMs = "consumer.heartbeat_ms", READERS, number((500, 30_000)), defaults::CONSUMER.heartbeat_ms, "The interval of heartbeats of an idle pull request; at most half of `consumer.pull_expires_ms`.";
@@ -241,6 +246,16 @@ keys! {
 }
 
 impl Key {
+    /// The default for one kind of node. A view commits thousands of events at once while it catches up.
+    #[must_use]
+    pub fn default_of(self, node: NodeKind) -> String {
+        match (node, self) {
+            (NodeKind::Projection, Self::ConsumerBatch) => "8192".to_owned(),
+            (NodeKind::Projection, Self::ConsumerInFlightMax) => "16384".to_owned(),
+            _ => self.default(),
+        }
+    }
+
     /// Finds a setting by its current or earlier name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {

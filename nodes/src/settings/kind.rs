@@ -1,5 +1,6 @@
 //! The types of settings: parses values, checks them, and hides secrets.
 
+use cloudlysis_core::wire::id::ReplicaName;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::servers;
 use reqwest::Url;
@@ -30,6 +31,8 @@ pub enum Kind {
     Origins,
     /// A text that is never printed, or empty.
     Secret,
+    /// The name of a replica, or empty.
+    Replica,
     /// One of these words.
     Choice(&'static [&'static str]),
     /// A whole number between two limits.
@@ -48,8 +51,9 @@ impl fmt::Display for Kind {
             Self::Nodes => f.write_str("http://host:port or https://host:port, several separated by commas"),
             Self::File => write!(f, "the path of a file, or nothing"),
             Self::List => f.write_str("names separated by commas, or nothing"),
-Self::Origins => f.write_str("origins such as https://shop.example, without a path, separated by commas; or nothing"),
-Self::Secret => f.write_str("a secret text, or nothing"),
+            Self::Origins => f.write_str("origins such as https://shop.example, without a path, separated by commas; or nothing"),
+            Self::Replica => f.write_str("at most 48 letters, digits, `_` and `-`, or nothing"),
+            Self::Secret => f.write_str("a secret text, or nothing"),
             Self::Choice(words) => {
                 let words: Vec<String> = words.iter().map(|word| format!("`{word}`")).collect();
                 f.write_str(&words.join(" or "))
@@ -74,6 +78,7 @@ impl Kind {
             | Self::File
             | Self::List
             | Self::Origins
+            | Self::Replica
             | Self::Secret
             | Self::Choice(_) => Value::from(text),
         })
@@ -88,6 +93,9 @@ impl Kind {
             Self::Node => bounded(value).is_some_and(is_node),
             Self::Nodes => bounded(value).is_some_and(|text| text.split(',').all(is_node)),
             Self::Origins => bounded(value).is_some_and(|text| items(text).all(is_origin)),
+            Self::Replica => {
+                value.as_str().is_some_and(|text| text.is_empty() || ReplicaName::parse(text).is_ok())
+            }
             Self::File | Self::List | Self::Secret => bounded(value).is_some(),
             Self::Choice(words) => value.as_str().is_some_and(|text| words.contains(&text)),
             Self::Number { min, max } => value.as_u64().is_some_and(|number| (min..=max).contains(&number)),
@@ -107,6 +115,7 @@ impl Kind {
             Self::Secret if value.as_str() == Some("") => value.clone(),
             Self::Secret => Value::from(Address::HIDDEN),
             Self::Switch
+            | Self::Replica
             | Self::Text
             | Self::File
             | Self::List
@@ -124,6 +133,7 @@ impl Kind {
             Self::Broker | Self::Node | Self::Nodes => text.contains(&format!("{}@", Address::HIDDEN)),
             Self::Secret => text == Address::HIDDEN,
             Self::Switch
+            | Self::Replica
             | Self::Text
             | Self::File
             | Self::List

@@ -315,7 +315,7 @@ pub(super) fn duplicate_variables(node: NodeKind, sources: &SettingSources) -> V
 /// Reads all layers and merges them.
 pub(super) fn merge(node: NodeKind, sources: &SettingSources) -> Result<Vec<LayerValue>, SettingsError> {
     let keys = Key::ALL.iter().filter(|key| key.is_of(node));
-    let defaults = keys.map(|key| (key.name().to_owned(), parse_text(key.name(), &key.default())));
+    let defaults = keys.map(|key| (key.name().to_owned(), parse_text(key.name(), &key.default_of(node))));
     let variables = variables(node, &sources.env);
     let env =
         variables.iter().map(|variable| (variable.name.clone(), parse_text(&variable.name, variable.text)));

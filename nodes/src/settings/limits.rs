@@ -56,7 +56,10 @@ impl Settings {
     pub fn store_name(&self) -> String {
         match self.node() {
             NodeKind::Aggregate | NodeKind::Gateway => self.node().name().to_owned(),
-            NodeKind::Projection => self.of_partition(self.node().name()),
+            NodeKind::Projection => match (self.of_partition(self.node().name()), self.text(Key::Replica)) {
+                (name, "") => name,
+                (name, replica) => format!("{name}_{replica}"),
+            },
             NodeKind::Runner => match self.mode() {
                 Mode::Combined(_) => self.of_partition(COMBINED),
                 Mode::Sagas => self.of_partition(SAGAS),

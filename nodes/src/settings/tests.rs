@@ -42,7 +42,7 @@ fn all_defaults_are_valid_and_reach_the_limits_of_each_node() {
         assert_eq!(settings.all().count(), Key::ALL.iter().filter(|key| key.is_of(node)).count());
         match node {
             NodeKind::Aggregate => assert_eq!(settings.aggregate_limits().commands_max, 4_096),
-            NodeKind::Projection => assert_eq!(settings.consumer_limits().batch, 256),
+            NodeKind::Projection => assert_eq!(settings.consumer_limits().batch, 8_192),
             NodeKind::Runner => {
                 assert_eq!(settings.consumer_limits().batch, 256);
                 assert_eq!(settings.outbox_limits().tracked_max, 8_192);

@@ -50,7 +50,12 @@ pub const CATALOGUE: &[Metric] = &[
         &[],
         "Audit records that are in the log, but not in the audit stream.",
     ),
-    metric("cloudlysis_build_info", Kind::Gauge, &["version"], "The version of the node; always 1."),
+    metric(
+        "cloudlysis_build_info",
+        Kind::Gauge,
+        &["version", "commit"],
+        "The version of the node, and the commit of a release build; always 1.",
+    ),
     metric(
         "cloudlysis_checkpoint_sequence",
         Kind::Gauge,
@@ -251,10 +256,34 @@ pub const CATALOGUE: &[Metric] = &[
         "Calls to another node that were repeated after a lost answer.",
     ),
     metric(
+        "cloudlysis_view_bound",
+        Kind::Gauge,
+        &["view"],
+        "1 while the consumer of a view receives events.",
+    ),
+    metric(
         "cloudlysis_view_complete",
         Kind::Gauge,
         &["view"],
         "1 if a view has all its rows and answers queries; 0 while it is being built, or if it cannot be built.",
+    ),
+    metric(
+        "cloudlysis_view_lag_messages",
+        Kind::Gauge,
+        &["view"],
+        "Stored events that the serving version of a view has not committed yet.",
+    ),
+    metric(
+        "cloudlysis_view_lag_seconds",
+        Kind::Gauge,
+        &["view"],
+        "The age of the oldest such event. It also grows while the broker does not answer.",
+    ),
+    metric(
+        "cloudlysis_view_redeliveries_total",
+        Kind::Counter,
+        &[],
+        "Events that a view received again, for example after a failed commit.",
     ),
 ];
 

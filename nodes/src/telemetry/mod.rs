@@ -13,6 +13,7 @@ pub(crate) mod message_spans;
 mod otlp;
 pub(crate) mod trace_headers;
 pub mod traces;
+pub(crate) mod views;
 
 pub use lines::LogFormat;
 pub use otlp::Export;
@@ -117,7 +118,8 @@ pub fn metrics() -> Result<PrometheusHandle, BuildError> {
         });
     }
     catalogue::describe();
-    gauge!("cloudlysis_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+    gauge!("cloudlysis_build_info", "version" => env!("CARGO_PKG_VERSION"), "commit" => env!("BUILD_COMMIT"))
+        .set(1.0);
     Ok(INSTALLED.get_or_init(|| handle).clone())
 }
 
@@ -208,10 +210,6 @@ pub(crate) fn consumer(node: &'static str, consumer: &str, pending: u64, checkpo
     gauge!("cloudlysis_consumer_lag_messages", "node" => node, "consumer" => consumer.clone())
         .set(pending as f64);
     gauge!("cloudlysis_checkpoint_sequence", "node" => node, "consumer" => consumer).set(checkpoint as f64);
-}
-
-pub(crate) fn view(view: &str, is_complete: bool) {
-    gauge!("cloudlysis_view_complete", "view" => view.to_owned()).set(f64::from(u8::from(is_complete)));
 }
 
 /// If a stream has no limit, `max_bytes` is not positive.

@@ -173,3 +173,9 @@ async fn the_commands_in_the_readme_of_a_new_application_work() {
 async fn the_examples_of_the_api_page_work() {
     execute(include_str!("../../../docs/api.md")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_examples_of_the_pages_on_views_work() {
+    execute(include_str!("../../../docs/queries.md")).await;
+    execute(include_str!("../../../docs/views.md")).await;
+}

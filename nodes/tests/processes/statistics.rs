@@ -53,9 +53,20 @@ async fn bench_gateway_prints_a_row_for_each_server_and_load() {
     let mut process = cloudlysis("bench", &arguments, dir.path());
     assert!(process.exit(LATER * 2).await.success(), "{}", process.log());
     let rows: Vec<Value> = process.out().lines().map(|line| line.parse().expect("JSON")).collect();
-    assert_eq!(rows.len(), 10);
+    assert_eq!(rows.len(), 11);
     assert!(
         rows.iter().all(|row| row["per_second"].is_number() && row["memory_mib"].as_f64() > Some(0.0)),
         "{rows:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bench_view_compares_a_build_with_a_pull_loop() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let arguments =
+        ["bench", "view", "--events=800", "--queries=20", "--rounds=1", "--json"].map(str::to_owned);
+    let mut process = cloudlysis("bench", &arguments, dir.path());
+    assert!(process.exit(LATER * 2).await.success(), "{}", process.log());
+    let rows: Vec<Value> = process.out().lines().map(|line| line.parse().expect("JSON")).collect();
+    assert!(rows.len() >= 6 && rows[..4].iter().all(|row| row["ratio"].as_f64() > Some(0.0)), "{rows:?}");
 }

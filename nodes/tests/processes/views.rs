@@ -1,5 +1,13 @@
 //! Views are changed, removed and added again between restarts of the shop.
 
+pub(crate) mod live;
+mod replicas;
+mod versions;
+
+pub(crate) use live::a_live_query_follows_its_filter_and_resumes;
+pub(crate) use replicas::a_replica_that_cannot_apply_events_reports_its_lag_and_is_left_out;
+pub(crate) use versions::queries_go_on_while_versions_change_and_replicas_are_killed;
+
 use crate::manifests::shop_with;
 use crate::world::shop::Command;
 use crate::world::{Node, SOON, World, eventually};
@@ -41,13 +49,9 @@ pub(crate) async fn a_changed_view_is_rebuilt_and_a_removed_view_is_deleted(worl
     shop.order_becomes("acme", "o-1", "shipped").await;
     eventually("the view is rebuilt", SOON, async || {
         let answer = shop.get_as("acme", "/v1/query/stock_level/tea").await?;
-        // Queries fail until all rows are rebuilt.
-        if answer.status == 503 {
-            assert_eq!(answer.problem(), "view_incomplete", "{answer:?}");
-            return Err("it is incomplete".into());
-        }
-        assert_eq!((answer.status, &answer.body["row"]["lost"]), (200, &Value::from(0)), "{answer:?}");
-        if answer.body["row"]["sold"] == 2 { Ok(()) } else { Err(answer.body.to_string()) }
+        assert_eq!(answer.status, 200, "{answer:?}");
+        let row = &answer.body["row"];
+        if row["sold"] == 2 && row["lost"] == 0 { Ok(()) } else { Err(row.to_string()) }
     })
     .await;
     eventually("the metric shows that the view is complete", SOON, async || {
@@ -55,7 +59,6 @@ pub(crate) async fn a_changed_view_is_rebuilt_and_a_removed_view_is_deleted(worl
         if complete > 0.0 { Ok(()) } else { Err(format!("{complete}")) }
     })
     .await;
-    assert!(node.log().contains("its definition has changed"), "{}", node.log());
     eventually("the consumer of the removed view is deleted", SOON, async || {
         if has_consumer(&world, "open_orders").await { Err("its consumer is there".into()) } else { Ok(()) }
     })
@@ -64,7 +67,7 @@ pub(crate) async fn a_changed_view_is_rebuilt_and_a_removed_view_is_deleted(worl
     shop.order_becomes("acme", "o-2", "shipped").await;
     stop(node).await;
 
-    // With the original manifests, the changed view is rebuilt again, and the removed view starts from the first event.
+    // With the original manifests, the retired version answers again, and the removed view starts from the first event.
     let node = world.dev("data").await;
     let shop = node.shop();
     eventually("both views are complete again", SOON, async || {

@@ -138,6 +138,8 @@ pub struct Turn<'w> {
     pub broker: &'w SimulatedServer,
     /// The rows of the node after the turn.
     pub rows: Committed<'w>,
+    /// For the readers of the core that oracles call.
+    pub faults: cloudlysis_core::InjectedFaults,
 }
 
 /// What the oracles of rows need to know from the others.

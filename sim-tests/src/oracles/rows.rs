@@ -82,6 +82,7 @@ impl Rows {
                 | Table::Refusal
                 | Table::View
                 | Table::ViewSource
+                | Table::ViewIndex
                 | Table::Ended
                 | Table::SagaDefinition
                 | Table::SagaPinned

@@ -4,6 +4,11 @@
 //! the first event. Rows of a view that is being removed are not checked. When a view becomes complete, all its rows are
 //! checked (INV-PRJ-4).
 
+mod commits;
+mod queries;
+
+pub use commits::Views;
+
 use super::postponed::deferred_for;
 use super::progress::Progress;
 use super::{Turn, Violation};
@@ -58,86 +63,12 @@ struct Source {
     open: bool,
 }
 
-#[derive(Clone, Debug)]
-pub struct Views {
-    folds: Vec<Fold>,
-    /// Whether this store was checked before. Then a turn without changes needs no check.
-    was_checked: bool,
-}
-
 fn broken(invariant: Invariant, fold: &Fold, detail: &str) -> Violation {
     Violation::new(invariant, format!("view {} at {}: {detail}", fold.name, fold.reach.seq))
 }
 
 fn text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
-}
-
-impl Views {
-    pub(super) fn new() -> Self {
-        let folds = shop().projections.keys().map(|name| Fold::new(name.clone(), None)).collect();
-        Self { folds, was_checked: false }
-    }
-
-    /// Called after the store was replaced by an older one: all rows are checked again at the next commit.
-    pub(super) fn on_restored(&mut self) {
-        *self = Self::new();
-    }
-
-    /// Compares every row of every view with the current log.
-    pub(super) fn compare_all(mut self, turn: &Turn<'_>) -> Result<(), Violation> {
-        let mut keys = BTreeSet::new();
-        for fold in &mut self.folds {
-            fold.update_definition(turn)?;
-            fold.apply_released(turn, &mut keys)?;
-            fold.advance(Progress::after(turn, &fold.consumer)?, turn, &mut keys)?;
-            fold.check_blocked_sources(turn, true, 0, &mut keys)?;
-        }
-        let scanned = turn.rows.scan(Table::View, b"", &mut |key, _| {
-            keys.insert(key.to_vec());
-            ControlFlow::Continue(())
-        });
-        scanned.map_err(|fault| Violation::new(Invariant::Prj2, fault.to_string()))?;
-        self.folds.iter().try_for_each(|fold| keys.iter().try_for_each(|key| fold.compare(key, &turn.rows)))
-    }
-
-    pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
-        if std::mem::replace(&mut self.was_checked, true) && changes.is_empty() {
-            return Ok(());
-        }
-        let mut touched = BTreeSet::new();
-        let mut cleared = BTreeSet::new();
-        for fold in &mut self.folds {
-            let is_new = fold.update_definition(turn)?;
-            if is_new {
-                cleared.insert(fold.name.clone());
-            }
-            let after = if is_new && fold.definition.is_some() {
-                // A restored store may be further than this commit shows.
-                Some(Progress::after(turn, &fold.consumer)?)
-            } else {
-                Progress::change(turn, changes, &fold.consumer)?.map(|(_, after)| after)
-            };
-            let seq_before = fold.reach.seq;
-            fold.apply_released(turn, &mut touched)?;
-            if let Some(after) = after {
-                fold.advance(after, turn, &mut touched)?;
-            }
-            fold.check_blocked_sources(turn, is_new, seq_before, &mut touched)?;
-        }
-        for change in changes.iter().filter(|change| change.table == Table::View) {
-            let is_removed = change.after.is_none() && cleared.iter().any(|view| is_of(view, &change.key));
-            if !touched.contains(&change.key) && !is_removed {
-                return Err(stray(change, &touched));
-            }
-        }
-        for fold in &self.folds {
-            for key in &touched {
-                fold.compare(key, &turn.rows)?;
-            }
-        }
-        self.folds.iter().try_for_each(|fold| fold.check_complete(turn, changes))
-    }
 }
 
 fn is_of(view: &Name, key: &[u8]) -> bool {
@@ -150,25 +81,6 @@ fn accepted_by(message: &StoredMessage) -> Option<String> {
     let headers = message.headers.to_headers();
     let decoded = EventMessage::decode(&subject, &headers, &message.payload, "oracle").ok()?;
     GapsAccepted::of(&decoded).map(|_| subject)
-}
-
-/// The violation for a changed row to which no event belongs: either an event of another tenant changed it, or nothing did.
-fn stray(change: &Change, touched: &BTreeSet<Vec<u8>>) -> Violation {
-    let key = text(&change.key);
-    if touched.is_empty() && change.after.is_some() {
-        return Violation::new(
-            Invariant::Prj1,
-            format!("row {key} is stored, but no checkpoint passes an event"),
-        );
-    }
-    let without_tenant = |key: &str| {
-        let mut parts: Vec<String> = key.split(':').map(str::to_owned).collect();
-        parts.remove(1);
-        parts
-    };
-    let by_another_tenant = touched.iter().any(|other| without_tenant(&text(other)) == without_tenant(&key));
-    let invariant = if by_another_tenant { Invariant::Ten1 } else { Invariant::Prj2 };
-    Violation::new(invariant, format!("row {key} changes, and no event of its tenant is about it"))
 }
 
 fn decode(message: &StoredMessage) -> Option<EventMessage> {
@@ -221,7 +133,7 @@ impl Fold {
         let editions = [shop(), next_edition()];
         let definition = editions
             .iter()
-            .filter_map(|app| app.projections.get(&self.name))
+            .flat_map(|app| app.projections.values())
             .find(|definition| definition.hash == hash);
         *self = Self::new(self.name.clone(), definition.cloned());
         Ok(true)
@@ -430,7 +342,7 @@ impl Fold {
             let key = keys::view(&decoded.tenant, &self.name, &id);
             touched.insert(key.clone());
             let row = self.rows.get(&key).map_or(Value::Null, |(_, row)| row.clone());
-            let Ok(projected) = contract::project(&source.project, &row, &event, &mut gas) else {
+            let Ok(projected) = contract::project(&source.project, &row, (&event, None), &mut gas) else {
                 // The whole message is not applied. This happens, for example, if the first event of a row was lost.
                 before.into_iter().rev().for_each(|(key, row)| match row {
                     Some(row) => drop(self.rows.insert(key, row)),

@@ -135,7 +135,7 @@ impl World {
             return Some(format!("{messages} events are deferred"));
         }
         for (view, consumer) in life.driver.machine().consumers() {
-            let kind = if view.as_str() == "stock_level" { "stock" } else { "order" };
+            let kind = if view.as_str().starts_with("stock_level") { "stock" } else { "order" };
             let last = self
                 .oracles
                 .last_seq(cloudlysis_core::wire::stream::PlatformStream::AggregateEvents, Some(kind));

@@ -26,10 +26,23 @@ const REMOVED_AT_ONCE_MAX: usize = 3;
 static VIEWS: LazyLock<BTreeSet<Name>> =
     LazyLock::new(|| shop().projections.keys().chain(next_edition().projections.keys()).cloned().collect());
 
+/// The first versions of all views come first, then the second ones.
+fn version_of(consumer: ConsumerIndex) -> Option<Name> {
+    let view = VIEWS.iter().nth(usize::from(consumer) % VIEWS.len())?;
+    match usize::from(consumer) / VIEWS.len() {
+        0 => Some(view.clone()),
+        earlier => format!("{view}-v{}", earlier + 1).parse().ok(),
+    }
+}
+
 pub(super) fn node(plan: &Plan) -> Node<Projection> {
     let config = Config {
         definitions: shop().projections.clone(),
         partition: 0,
+        replica: None,
+        always_promotes: false,
+        // Some deployments go back to a retired version, and others come after it was dropped.
+        retention_ms: [0, 500, 3_600_000][(plan.seed % 3) as usize],
         tenants: Tenants::All,
         erased: Erased::default(),
         narrows: false,
@@ -69,7 +82,7 @@ impl Shell for Projection {
     }
 
     fn fact(_: &Config, fact: Fact) -> Option<Input> {
-        let view = |consumer: ConsumerIndex| VIEWS.iter().nth(usize::from(consumer)).cloned();
+        let view = version_of;
         match fact {
             Fact::Consumer(consumer, input) => Some(Input::Consumer { view: view(consumer)?, input }),
             Fact::Delivered(consumer, delivery) => Some(Input::Delivered { view: view(consumer)?, delivery }),
@@ -88,16 +101,19 @@ impl Shell for Projection {
     fn perform(world: &mut World, id: NodeId, effect: Effect) -> Result<(), Violation> {
         match effect {
             Effect::Consumer { view, effect } => {
-                let position = VIEWS.iter().position(|other| *other == view);
-                let consumer =
-                    position.and_then(|index| ConsumerIndex::try_from(index).ok()).unwrap_or(NO_CONSUMER);
+                let consumer = (0..NO_CONSUMER)
+                    .find(|index| version_of(*index).as_ref() == Some(&view))
+                    .unwrap_or(NO_CONSUMER);
                 world.perform_consumer_effect(id, consumer, effect)
             }
             Effect::Answered(answered) => {
                 let answer = answered.answer.map(OperationResult::DeadLetters);
                 world.on_dead_letter_operator_answered(answered.ticket, &answered.operation, &answer)
             }
-            Effect::Progressed { .. } | Effect::KeyBlocked(_) => Ok(()),
+            Effect::ViewAnswered(_)
+            | Effect::RowChanged(_)
+            | Effect::Progressed { .. }
+            | Effect::KeyBlocked(_) => Ok(()),
             Effect::Drained(report) => world.on_drained::<Self>(id, report),
         }
     }

@@ -130,7 +130,7 @@ impl World {
         }
         let node = M::node(&mut self.nodes, id);
         let turn =
-            Turn { node: id, now_ns, was_draining, broker: &self.broker, rows: node.store.committed() };
+            Turn { node: id, now_ns, was_draining, broker: &self.broker, rows: node.store.committed(), faults: self.plan.injected };
         self.oracles.on_changes(&turn, &report.changes)?;
         match report.end {
             TurnEnd::Released(effects) => {

@@ -151,8 +151,21 @@ impl ReadTxn for Counting<'_> {
     }
 }
 
+/// A store of views as it would be without any tenant: it has only versions and checkpoints.
+struct WithoutRows<'t>(&'t dyn ReadTxn);
+
+impl ReadTxn for WithoutRows<'_> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreFault> {
+        if [Table::Meta, Table::Checkpoint].contains(&table) { self.0.get(table, key) } else { Ok(None) }
+    }
+
+    fn scan(&self, _: Table, _: &[u8], _: &mut Visit<'_>) -> Result<(), StoreFault> {
+        Ok(())
+    }
+}
+
 /// Everything that the tenant gets from these stores, if it uses the ids of `nodes`.
-fn answers(nodes: &Nodes, mut runner: SimStore, views: &SimStore) -> Vec<String> {
+fn answers(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<String> {
     let (tenant, others, committed) = (tenant(), nodes.runner.store.committed(), runner.committed());
     let (txn, only) = (&Counting(&committed, Cell::new(0)), Some(&tenant));
     let effects = |stage| {
@@ -185,13 +198,25 @@ fn answers(nodes: &Nodes, mut runner: SimStore, views: &SimStore) -> Vec<String>
     for (_, name, id) in keys_of(&others, Table::Saga).filter_map(|key| keys::parse_saga(&key)) {
         answers.push(format!("{:?}", saga::queries::show(txn, &tenant, &name, &id)));
         for view in nodes.projection.config.definitions.keys() {
-            let views = &views.committed();
-            let (row, version) =
-                (query::get(views, &tenant, view, &id), query::version(views, &tenant, view, &id));
-            answers.push(format!(
-                "{row:?} {version:?} {:?}",
-                query::list(views, &tenant, view, Some(&id), 1, None)
-            ));
+            let Some(view) = &query::View::open(views, &tenant, view).expect("reads") else { continue };
+            for (filter, after) in [("", id.as_str()), ("status > ''", "")] {
+                let query = &query::Query::parse(filter, "", "").expect("a query");
+                let search = query::Search {
+                    txn: views,
+                    view,
+                    query,
+                    rules: None,
+                    now: Wall::MAX,
+                    is_late: &|| false,
+                };
+                let version = query::version(views, &tenant, &view.version.name, &id);
+                answers.push(format!(
+                    "{:?} {version:?} {:?} {:?}",
+                    search.get(&id),
+                    search.page(after, 1),
+                    search.count(100)
+                ));
+            }
         }
     }
     let config = nodes.runner.config.clone();
@@ -224,8 +249,8 @@ fn a_second_tenant_learns_nothing_about_the_others() {
             copy.clear_next_commit();
             tried.extend(TABLES.into_iter().filter(|table| keys_of(&copy.committed(), *table).count() > 0));
             assert_eq!(
-                answers(nodes, copy, &nodes.projection.store),
-                answers(nodes, empty.clone(), &empty),
+                answers(nodes, copy, &nodes.projection.store.committed()),
+                answers(nodes, empty, &WithoutRows(&nodes.projection.store.committed())),
                 "seed {seed}"
             );
         }

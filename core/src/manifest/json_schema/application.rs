@@ -84,6 +84,12 @@ pub(super) fn projection() -> Value {
     let source = object(
         "source of a projection",
         vec![
+            field(
+                "for_each",
+                "",
+                "a list, from `event`. `view_id` and `project` run for each `item` of it",
+                such_as(expression(), [json!("[1, 2]")]),
+            ),
             field("view_id", "required", "which row, from `event`. `null`: none", row),
             field("project", "required", project, reference("row")),
         ],
@@ -93,6 +99,19 @@ pub(super) fn projection() -> Value {
         vec![
             field("projection", "required", "the name of the view", name()),
             field("on", "required", "how an event changes the view", by_trigger(source)),
+            field(
+                "indexes",
+                "",
+                "for each name, the fields by which queries can sort and search",
+                by_name(such_as(list(such_as(text(), [json!("seq")])), [json!(["seq"])])),
+            ),
+            field("expires", "", "the field with the time at which a row expires", text()),
+            field(
+                "promote",
+                "`auto`",
+                "`manual`: a new version answers queries only after `view promote`",
+                choice(&["auto", "manual"]),
+            ),
             define(),
         ],
     )
@@ -145,7 +164,7 @@ pub(super) fn role() -> Value {
             field(
                 "hide",
                 "none",
-                "fields that are left out, such as `margin` or `customer.email`",
+                "fields that are left out, such as `margin` or `customer.email`. `lines.price` covers every item of the list `lines`",
                 list(text()),
             ),
         ],

@@ -52,7 +52,7 @@ fn set_changes_fields_and_state_replaces_all() {
 
 #[test]
 fn a_row_is_written_deleted_or_unchanged() {
-    let project = |output: Value| project(&FixedOutput(output), &Value::Null, &json!({}), &mut gas());
+    let project = |output: Value| project(&FixedOutput(output), &Value::Null, (&json!({}), None), &mut gas());
     assert_eq!(project(json!({ "set": { "a": 1 } })), Ok(Projected::Row(json!({ "a": 1 }))));
     assert_eq!(project(json!({ "delete": true })), Ok(Projected::Deleted));
     assert_eq!(project(json!({})), Ok(Projected::Unchanged));

@@ -1,6 +1,7 @@
 //! Conditions that share named values, as the cases of a program share its steps. Simulations use them for their rules.
 
-use super::{Step, bind, compile_steps, evaluate, steps_needed_for};
+use super::run::evaluate;
+use super::{Step, bind, compile_steps, steps_needed_for};
 use crate::calendar::Zones;
 use crate::manifest::reader::Reader;
 use crate::manifest::yaml::Node;

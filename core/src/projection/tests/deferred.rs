@@ -1,11 +1,12 @@
 //! A tenant whose events take long does not delay other tenants. In these tests every step takes one nanosecond.
 
 use super::{
-    Bench, Config, ODD, Projection, Upstream, added, bind, config, config_with, message, name, sent, store,
+    Bench, Config, Projection, Upstream, added, bind, config, message, name, sent, store,
     tenant, value,
 };
 use crate::fairness::Limits;
 use crate::projection::is_complete_for;
+use crate::store::Table;
 use serde_json::json;
 
 const VIEW: &str = "odd";
@@ -49,7 +50,7 @@ fn a_view_is_complete_for_other_tenants_before_a_slow_one() {
 }
 
 #[test]
-fn a_rebuild_removes_the_deferred_events_of_the_view() {
+fn a_view_is_removed_with_its_deferred_events() {
     let mut upstream = Upstream::new();
     for qty in 1..=4 {
         store(&mut upstream, &message("acme", "tea", qty, vec![added(qty)]));
@@ -58,11 +59,12 @@ fn a_rebuild_removes_the_deferred_events_of_the_view() {
     bind(&mut bench, &mut upstream, VIEW);
     consume_at_once(&mut bench, &mut upstream);
     assert_eq!(bench.machine().fairness().messages(), 3);
-    let changed = ODD.replacen("set: { qty: = event.payload.qty }", "set: { n: = event.payload.qty }", 1);
-    let mut bench = Bench::with(bench.store, with_short_slices(config_with(VIEW, &changed)));
-    bind(&mut bench, &mut upstream, VIEW);
-    assert_eq!(bench.machine().fairness().messages(), 0, "its rows are gone, and what waited for them");
-    consume_at_once(&mut bench, &mut upstream);
-    drop(bench.run_due_timers());
-    assert_eq!(value(&bench, VIEW, "acme", "tea"), json!({ "n": 4 }), "INV-PRJ-2");
+    let mut bench = Bench::with(bench.store, config("another"));
+    for _ in 0..20 {
+        drop(bench.advance(1));
+    }
+    assert_eq!(bench.machine().fairness().messages(), 0);
+    for table in [Table::Deferred, Table::View, Table::ViewSource] {
+        assert_eq!(bench.store.table(table).count(), 0, "{table}");
+    }
 }

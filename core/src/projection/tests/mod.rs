@@ -1,12 +1,14 @@
 //! Test setup for projections: a projection node with a simulated event stream.
 
 mod deferred;
+mod node;
 mod properties;
-mod rebuild;
+mod queries;
 mod redrive;
 mod script;
+mod versions;
 
-use super::{Config, Effect, Input, Progress, Projection, Timer, ViewRow};
+use super::{Config, Effect, Input, Projection, Timer, ViewRow};
 use crate::bench::{Bench, Committed, MutationTests, Sent, Upstream, faults, shop_with, test_mutations};
 use crate::consumer;
 use crate::dead_letters::{BlockedKey, DeadLetters, KeyFilter};
@@ -25,8 +27,11 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (InjectedFault::ProjectionStaleRow, script::events_of_one_message_are_applied_one_after_the_other),
     (InjectedFault::ProjectionSkipDedupe, script::events_stored_twice_are_applied_once),
     (InjectedFault::ProjectionForgetTenant, script::each_tenant_has_its_own_rows),
-    (InjectedFault::ProjectionClearsHalf, rebuild::an_interrupted_rebuild_continues_under_any_definition),
-    (InjectedFault::ProjectionShownTooSoon, rebuild::a_changed_view_is_rebuilt_and_then_complete),
+    (InjectedFault::ProjectionClearsHalf, versions::an_interrupted_removal_continues),
+    (InjectedFault::ProjectionShownTooSoon, versions::a_new_view_answers_only_when_it_is_complete),
+    (InjectedFault::ProjectionPromotesBehind, versions::a_changed_view_is_built_while_the_old_one_answers),
+    (InjectedFault::ProjectionReachesDeadLetter, queries::for_each_changes_all_rows_or_none_and_a_position_says_which),
+    (InjectedFault::ProjectionKeepsOldEntry, queries::an_index_is_added_without_a_replay),
     (
         InjectedFault::ProjectionForgetDropped,
         redrive::a_dropped_event_is_recorded_and_later_events_are_applied,
@@ -80,6 +85,9 @@ fn config_with(view: &str, odd: &str) -> Config {
     Config {
         definitions,
         partition: 0,
+        replica: None,
+        always_promotes: false,
+        retention_ms: 600_000,
         tenants: Tenants::All,
         erased: Erased::default(),
         narrows: false,
@@ -144,7 +152,11 @@ fn sent(view: &str, sent: Sent) -> Input {
 fn perform(upstream: &mut Upstream, effects: Vec<Effect>) -> Vec<Sent> {
     let consumers = effects.into_iter().filter_map(|effect| match effect {
         Effect::Consumer { effect, .. } => upstream.perform(effect),
-        Effect::Answered(_) | Effect::KeyBlocked(_) | Effect::Progressed { .. } => None,
+        Effect::Answered(_)
+        | Effect::ViewAnswered(_)
+        | Effect::RowChanged(_)
+        | Effect::KeyBlocked(_)
+        | Effect::Progressed { .. } => None,
         Effect::Drained(report) => panic!("{report:?}"),
     });
     consumers.collect()
@@ -152,25 +164,12 @@ fn perform(upstream: &mut Upstream, effects: Vec<Effect>) -> Vec<Sent> {
 
 /// Runs the node until it has no more effects, without deliveries.
 fn bind(bench: &mut Bench<Projection>, upstream: &mut Upstream, view: &str) {
-    progress(bench, upstream, view);
-}
-
-/// The same. Returns the reported progress of the view.
-fn progress(bench: &mut Bench<Projection>, upstream: &mut Upstream, view: &str) -> Vec<Progress> {
-    let mut reports = Vec::new();
     loop {
         let mut effects = bench.run_due_timers();
         if effects.is_empty() {
-            return reports;
+            return;
         }
         while !effects.is_empty() {
-            reports.extend(effects.iter().filter_map(|effect| match effect {
-                Effect::Progressed { progress, .. } => Some(progress.clone()),
-                Effect::Consumer { .. }
-                | Effect::Answered(_)
-                | Effect::KeyBlocked(_)
-                | Effect::Drained(_) => None,
-            }));
             let facts = perform(upstream, effects);
             effects = if facts.is_empty() {
                 Vec::new()
@@ -205,9 +204,12 @@ fn words(effects: &[Effect]) -> Vec<String> {
         Effect::Consumer { effect: consumer::Effect::Term { ack, reason }, .. } => {
             Some(format!("term {ack}: {reason}"))
         }
-        Effect::Consumer { .. } | Effect::Answered(_) | Effect::KeyBlocked(_) | Effect::Progressed { .. } => {
-            None
-        }
+        Effect::Consumer { .. }
+        | Effect::Answered(_)
+        | Effect::ViewAnswered(_)
+        | Effect::RowChanged(_)
+        | Effect::KeyBlocked(_)
+        | Effect::Progressed { .. } => None,
         Effect::Drained(report) => Some(format!("drained, clean: {}", report.clean)),
     };
     effects.iter().filter_map(word).collect()

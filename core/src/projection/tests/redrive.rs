@@ -23,6 +23,7 @@ fn reason() -> Reason {
 fn request(bench: &mut Bench<Projection>, verb: Verb) -> Result<DeadLetterResult, Refusal> {
     let operation = Box::new(Operation { tenant: None, verb });
     let mut effects = bench.turn([Input::OperatorRequest { ticket: 7, operation }]);
+    effects.retain(|effect| !matches!(effect, Effect::RowChanged(_)));
     match effects.pop() {
         Some(Effect::Answered(answered)) if answered.ticket == 7 => answered.answer,
         other => panic!("no answer: {other:?}"),

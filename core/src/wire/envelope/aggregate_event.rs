@@ -10,6 +10,7 @@ use crate::wire::id::{CommandId, EntityId, Name, TenantId};
 use crate::wire::subject::Route;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::borrow::Cow;
 
 /// The event type that records a refused command. It changes no state, and no aggregate may declare it.
 pub const COMMAND_REFUSED: &str = "command_refused";
@@ -41,13 +42,13 @@ pub struct EventMessage {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Wire {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    tenant_id: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    aggregate_type: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    aggregate_id: Option<String>,
+struct Wire<'a> {
+    #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
+    tenant_id: Option<Text<'a>>,
+    #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
+    aggregate_type: Option<Text<'a>>,
+    #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
+    aggregate_id: Option<Text<'a>>,
     #[serde(default)]
     version: u64,
     // The first event. With `flatten`, serde would copy its payload.
@@ -60,11 +61,15 @@ struct Wire {
     command_id: Option<CommandId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     timestamp: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    correlation_id: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    traceparent: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
+    correlation_id: Option<Text<'a>>,
+    #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
+    traceparent: Option<Text<'a>>,
 }
+
+/// Serde borrows a text inside an `Option` only with such a type.
+#[derive(Serialize, Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl EventMessage {
     #[must_use]
@@ -110,17 +115,17 @@ impl EventMessage {
     pub fn encode(&self) -> Vec<u8> {
         let (first, further) = self.events.split_first().expect("a message has at least one event");
         let wire = Wire {
-            tenant_id: Some(self.tenant.to_string()),
-            aggregate_type: Some(self.aggregate.to_string()),
-            aggregate_id: Some(self.id.to_string()),
+            tenant_id: Some(Text(self.tenant.as_str().into())),
+            aggregate_type: Some(Text(self.aggregate.as_str().into())),
+            aggregate_id: Some(Text(self.id.as_str().into())),
             version: self.version,
             event_type: first.kind.clone(),
             payload: first.payload.clone(),
             further_events: further.to_vec(),
             command_id: self.command_id.clone(),
             timestamp: self.timestamp.clone(),
-            correlation_id: Some(self.context.correlation_id.clone()),
-            traceparent: self.context.traceparent.as_ref().map(|parent| parent.as_str().to_owned()),
+            correlation_id: Some(Text(self.context.correlation_id.as_str().into())),
+            traceparent: self.context.traceparent.as_ref().map(|parent| Text(parent.as_str().into())),
         };
         crate::json::encode(&wire)
     }
@@ -135,21 +140,45 @@ impl EventMessage {
         body: &[u8],
         position: &str,
     ) -> Result<Self, DecodeError> {
+        Self::decode_with(subject, body, |wire| {
+            let mut context = Context::extract(|name| headers.get(name), position);
+            if headers.is_empty() {
+                if let Some(Text(correlation)) = wire.correlation_id.as_ref().filter(|id| !id.0.is_empty()) {
+                    context.correlation_id = correlation.to_string();
+                }
+                context.traceparent =
+                    wire.traceparent.as_ref().and_then(|raw| TraceParent::parse(&raw.0).ok());
+            }
+            context
+        })
+    }
+
+    /// For views, which send no messages. The context is empty, and must not be used.
+    pub(crate) fn decode_without_context(subject: &str, body: &[u8]) -> Result<Self, DecodeError> {
+        Self::decode_with(subject, body, |_| Context {
+            correlation_id: String::new(),
+            traceparent: None,
+            tracestate: None,
+            causation_id: None,
+        })
+    }
+
+    fn decode_with(
+        subject: &str,
+        body: &[u8],
+        context: impl FnOnce(&Wire<'_>) -> Context,
+    ) -> Result<Self, DecodeError> {
         let Some(Route::Aggregate { tenant, kind, id }) = Route::parse(subject) else {
             return Err(DecodeError::Subject { envelope: "aggregate event", subject: subject.to_owned() });
         };
-        let wire: Wire = serde_json::from_slice(body)
+        // One check of the whole body for UTF-8 is faster than one for each text.
+        let wire: Wire<'_> = std::str::from_utf8(body)
+            .map_or_else(|_| serde_json::from_slice(body), serde_json::from_str)
             .map_err(|error| DecodeError::malformed("aggregate event", &error))?;
-        agree("tenant_id", wire.tenant_id.as_deref(), tenant.as_str())?;
-        agree("aggregate_type", wire.aggregate_type.as_deref(), kind.as_str())?;
-        agree("aggregate_id", wire.aggregate_id.as_deref(), id.as_str())?;
-        let mut context = Context::extract(|name| headers.get(name), position);
-        if headers.is_empty() {
-            if let Some(correlation) = wire.correlation_id.filter(|id| !id.is_empty()) {
-                context.correlation_id = correlation;
-            }
-            context.traceparent = wire.traceparent.and_then(|raw| TraceParent::parse(&raw).ok());
-        }
+        agree("tenant_id", wire.tenant_id.as_ref().map(|text| &*text.0), tenant.as_str())?;
+        agree("aggregate_type", wire.aggregate_type.as_ref().map(|text| &*text.0), kind.as_str())?;
+        agree("aggregate_id", wire.aggregate_id.as_ref().map(|text| &*text.0), id.as_str())?;
+        let context = context(&wire);
         let mut events = Vec::with_capacity(1 + wire.further_events.len());
         events.push(Event { kind: wire.event_type, payload: wire.payload });
         events.extend(wire.further_events);

@@ -10,7 +10,7 @@ fn closed_store() -> (tempfile::TempDir, Rows) {
     let dir = tempdir();
     let mut store = open(dir.path(), SMALL);
     let mut model = Rows::new();
-    for seq in 0..28_u64 {
+    for seq in 0..25_u64 {
         // Each segment keeps live rows, because damage in a dead segment is allowed.
         let removed_seq = if seq % 2 == 0 { u64::MAX } else { seq.wrapping_sub(10) };
         let changes = [message("a", seq, &[seq as u8; 120]), removal("a", removed_seq)];

@@ -19,6 +19,13 @@
 //! POST /admin/NODE/dlq/skip                          discard the first message of a key: {"key", "position", "reason"}
 //! POST /admin/NODE/dlq/edit                          replace a message body: {"key", "position", "payload", "reason"}
 //!
+//! Versions of views; each POST also accepts "reason"
+//! GET  /admin/projection/views                       all versions, with their state and lag
+//! GET  /admin/projection/views/VIEW/diff?sample=     the differences between two versions
+//! POST /admin/projection/views/VIEW/rebuild          {"from_seq"?, "no_promote"?}
+//! POST /admin/projection/views/VIEW/VERB             VERB is promote or rollback: {"force"?}
+//! POST /admin/projection/views/VIEW/drop             {"version"}
+//!
 //! Aggregates
 //! POST /admin/aggregate/TYPE/ID/accept-gap           continue an aggregate without its missing events: {"reason"}
 //!
@@ -69,12 +76,14 @@ mod redrive;
 mod reload;
 mod sagas;
 mod schedules;
+mod views;
 
 pub use aggregates::router as aggregates;
 pub use dlq::router as dead_letters;
 pub use drain::router as drain;
 pub use events::router as events;
 pub use redrive::router as redrive;
+pub use views::router as views;
 
 use super::Runner;
 use super::fault::{Fault, Kind};

@@ -13,6 +13,7 @@ pub mod process;
 pub mod sagas;
 pub mod schedules;
 mod time;
+pub mod views;
 
 pub use super::rows::PageRequest;
 pub use time::Rfc3339;

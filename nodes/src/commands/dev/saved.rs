@@ -60,7 +60,6 @@ fn describe(Change { kind, name, change }: &Change) -> String {
     let note = match change {
         Difference::Added => " (new)",
         Difference::Removed => " (removed)",
-        Difference::Changed if *kind == "projection" => " (is built again)",
         Difference::Changed => "",
     };
     format!("{kind} {name}{note}")

@@ -145,6 +145,8 @@ impl Cluster {
             // For logs and operators, and for nodes that stop.
             ProjectionEffect::KeyBlocked(_)
             | ProjectionEffect::Answered(_)
+            | ProjectionEffect::ViewAnswered(_)
+            | ProjectionEffect::RowChanged(_)
             | ProjectionEffect::Progressed { .. }
             | ProjectionEffect::Drained(_) => {}
         }

@@ -47,6 +47,9 @@ pub(super) fn aggregate(app: &App, faults: InjectedFaults) -> aggregate::Config 
 pub(super) fn projection(app: &App, faults: InjectedFaults) -> projection::Config {
     projection::Config {
         definitions: app.projections.clone(),
+        replica: None,
+        always_promotes: false,
+        retention_ms: defaults::VIEW_RETENTION_MS,
         partition: 0,
         tenants: Tenants::All,
         erased: Erased::default(),

@@ -155,8 +155,9 @@ impl World {
     }
 
     fn row(&self, view: &Name, id: &EntityId) -> Result<Value, Halt> {
-        let row = query::get(&self.cluster.projection.store.committed(), &self.tenant, view, id)?;
-        Ok(row.map_or(Value::Null, |row| row.value))
+        let txn = &self.cluster.projection.store.committed();
+        let Some(view) = query::View::open(txn, &self.tenant, view)? else { return Ok(Value::Null) };
+        Ok(view.row(txn, id, self.now().wall)?.map_or(Value::Null, |row| row.value))
     }
 
     fn instance(&self, saga: &Name, id: &EntityId) -> Result<Value, Halt> {

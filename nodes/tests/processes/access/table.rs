@@ -15,7 +15,13 @@ use tonic::{Code, Request};
 const TABLE: &str = "\
 command          Submit !commands/{type}/{id}
 signal           Send !{id}/{name}
-query            Get List {view} {view}/{id}
+query            Get List Watch {view} !{view} {view}/{id}
+view.list        views
+view.diff        diff
+view.rebuild     !rebuild
+view.promote     !promote
+view.rollback    !rollback
+view.drop        !drop
 openapi          openapi.json
 node.info        /info
 node.metrics     /metrics
@@ -54,7 +60,18 @@ dlq.discard      DiscardSelection SkipDeadLetter !discard !skip
 dlq.edit         EditDeadLetter !edit
 aggregate.accept-gap !accept-gap";
 
-const FOR_ALL_TENANTS: [&str; 5] = ["node.info", "node.metrics", "node.drain", "node.reload", "dlq.groups"];
+const FOR_ALL_TENANTS: [&str; 10] = [
+    "view.list",
+    "view.rebuild",
+    "view.promote",
+    "view.rollback",
+    "view.drop",
+    "node.info",
+    "node.metrics",
+    "node.drain",
+    "node.reload",
+    "dlq.groups",
+];
 
 /// In the order of [`GRPC_SERVICES`].
 const PROTOS: [&str; GRPC_SERVICES.len()] = [
@@ -113,6 +130,11 @@ async fn grpc(channel: &Channel, (path, right): (&str, &str), credential: &str, 
         "node.drain" | "node.reload" => return unary(channel, path, credential, u64::MAX).await,
         "command" => (tenant.into(), "order", "cancel"),
         "signal" => (tenant.into(), "alarm", "stop"),
+        "query" if path.ends_with("Watch") => {
+            let query =
+                AnyRequest { first: tenant.into(), second: "order_summary".into(), fourth: String::new() };
+            (query.encode_to_vec(), "", "")
+        }
         "query" => (tenant.into(), "order_summary", ""),
         "saga.replay" => (Vec::new(), tenant, ""),
         _ if right.starts_with("dlq.") || right.starts_with("audit.") || right.ends_with(".list") => {
@@ -134,8 +156,11 @@ async fn http(caller: &Caller, method: &str, pattern: &str, tenant: &str) -> u16
     ];
     let path = names.iter().fold(pattern.to_owned(), |path, (name, value)| path.replace(name, value));
     // Operator verbs refuse this body, so they change nothing.
-    let body =
-        if method == "GET" || path.starts_with("/v1/signal") { "" } else { r#"{"command": "cancel"}"# };
+    let body = if method == "GET" || path.starts_with("/v1/signal") || path.starts_with("/v1/query") {
+        ""
+    } else {
+        r#"{"command": "cancel"}"#
+    };
     let answer = send(caller.request(method, &path).header("x-tenant-id", tenant).body(body)).await;
     let is_served = !["unknown_route", "unknown_verb", "method_not_allowed"]
         .iter()

@@ -118,7 +118,7 @@ async fn saved_commands_and_views_are_used() {
         "projection: cancelled\non: { booking.cancelled: { view_id: event.aggregate_id, project: { view: {} } } }\n",
     )
     .expect("written");
-    let changes = "aggregate booking, projection bookings (is built again), projection cancelled (new)";
+    let changes = "aggregate booking, projection bookings, projection cancelled (new)";
     school.prints(&format!("changed: {changes} in "), 1).await;
     assert_eq!(school.command("b-1", "cancel", json!({})).await, 202);
     school.row_has("b-1", "course", "pottery").await;

@@ -11,6 +11,7 @@ use crate::simulation::story::Violation;
 use crate::sources::Location;
 use cloudlysis_core::aggregate::Record;
 use cloudlysis_core::dead_letters::{Cause, DeadLetter, DeadLetterKey, DeadLetters, KeyFilter, Subject};
+use cloudlysis_core::projection::ViewRow;
 use cloudlysis_core::saga::queries::{self, WaitsFor};
 use cloudlysis_core::saga::{Incoming, Instance, Status, WorkState};
 use cloudlysis_core::store::try_scan;
@@ -75,7 +76,14 @@ impl World<'_> {
         // The new rows are no changes of the application, so no rule sees them.
         while self.cluster.step()? {}
         let (old, new) = (view_rows(&old)?, view_rows(&self.cluster.projection.store)?);
-        let Some((key, _)) = old.symmetric_difference(&new).next() else { return Ok(()) };
+        // An expired row is deleted at any later time.
+        let has_expired = |(key, row): &Row| {
+            let field = self.simulation.app.projections.get(&keys::parse_view(key)?.1)?.expires.as_ref()?;
+            Some(field.time_in(&ViewRow::decode(row).ok()?.value)? <= self.cluster.now().wall)
+        };
+        let Some((key, _)) = old.symmetric_difference(&new).find(|row| has_expired(row) != Some(true)) else {
+            return Ok(());
+        };
         Err(Violation::of_platform(
             "a view does not match its events",
             String::from_utf8_lossy(key).into_owned(),

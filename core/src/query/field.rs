@@ -1,0 +1,168 @@
+//! A value of a row that a filter, a sort order or an index reads: `status`, `customer.city`, `decimal(total)`, `id`.
+
+use super::key;
+use super::parse::{self, SyntaxError};
+use crate::time::Wall;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::borrow::Cow;
+use std::fmt;
+
+/// A decoded row.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RowRef<'r> {
+    pub(crate) id: &'r str,
+    pub(crate) seq: u64,
+    pub(crate) value: &'r Value,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Place {
+    Id,
+    Seq,
+    Path(Vec<String>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Function {
+    Decimal,
+    Timestamp,
+    Size,
+    LowerAscii,
+}
+
+impl Function {
+    pub(super) const ALL: [Self; 4] = [Self::Decimal, Self::Timestamp, Self::Size, Self::LowerAscii];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Decimal => "decimal",
+            Self::Timestamp => "timestamp",
+            Self::Size => "size",
+            Self::LowerAscii => "lowerAscii",
+        }
+    }
+
+    /// Writes nothing if the function does not accept the value.
+    pub(super) fn encode(self, value: &Value, out: &mut Vec<u8>) -> Option<()> {
+        match (self, value) {
+            (Self::Decimal, Value::Number(_)) => key::value(value, out),
+            (Self::Decimal, _) => key::number(value.as_str()?, out)?,
+            (Self::Timestamp, _) => key::time(value.as_str()?, out)?,
+            (Self::LowerAscii, _) => key::text(&value.as_str()?.to_ascii_lowercase(), out),
+            (Self::Size, Value::Array(items)) => key::value(&items.len().into(), out),
+            (Self::Size, Value::Object(fields)) => key::value(&fields.len().into(), out),
+            (Self::Size, _) => key::value(&value.as_str()?.chars().count().into(), out),
+        }
+        Some(())
+    }
+}
+
+/// Its text can be parsed again.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Field {
+    pub(super) place: Place,
+    pub(super) function: Option<Function>,
+}
+
+impl Field {
+    pub(crate) const ID: Self = Self { place: Place::Id, function: None };
+
+    /// The names that lead to it in the row; `None` for `id` and `seq`.
+    pub(crate) fn path(&self) -> Option<&[String]> {
+        match &self.place {
+            Place::Path(path) => Some(path),
+            Place::Id | Place::Seq => None,
+        }
+    }
+
+    /// The same field of the row, read as a time.
+    pub(crate) fn as_time(&self) -> Option<Self> {
+        let is_possible = self.path().is_some() && matches!(self.function, None | Some(Function::Timestamp));
+        is_possible.then(|| Self { place: self.place.clone(), function: Some(Function::Timestamp) })
+    }
+
+    /// The time in this field of a row, rounded up to a millisecond.
+    #[must_use]
+    pub fn time_in(&self, value: &Value) -> Option<Wall> {
+        Wall::not_before(self.find(RowRef { id: "", seq: 0, value })?.as_str()?)
+    }
+
+    /// The value before the function is applied.
+    pub(super) fn find<'r>(&self, row: RowRef<'r>) -> Option<Cow<'r, Value>> {
+        Some(match &self.place {
+            Place::Id => Cow::Owned(row.id.into()),
+            Place::Seq => Cow::Owned(row.seq.into()),
+            Place::Path(path) => {
+                Cow::Borrowed(path.iter().try_fold(row.value, |value, name| value.get(name))?)
+            }
+        })
+    }
+
+    pub(super) fn key(&self, row: RowRef<'_>) -> Vec<u8> {
+        let mut out = Vec::with_capacity(32);
+        match (self.find(row), self.function) {
+            (None, _) => out.push(key::MISSING),
+            (Some(value), None) => key::value(&value, &mut out),
+            (Some(value), Some(function)) => {
+                function.encode(&value, &mut out).unwrap_or_else(|| out.push(key::MISSING))
+            }
+        }
+        out
+    }
+}
+
+impl fmt::Display for Field {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let place = match &self.place {
+            Place::Id => "id".to_owned(),
+            Place::Seq => "seq".to_owned(),
+            Place::Path(path) if parse::is_plain(path) => path.join("."),
+            Place::Path(path) => {
+                path.iter().fold("row".to_owned(), |text, name| format!("{text}[{}]", Value::from(&**name)))
+            }
+        };
+        match self.function {
+            None => f.write_str(&place),
+            Some(function) => write!(f, "{}({place})", function.name()),
+        }
+    }
+}
+
+impl From<Field> for String {
+    fn from(field: Field) -> Self {
+        field.to_string()
+    }
+}
+
+impl TryFrom<String> for Field {
+    type Error = SyntaxError;
+
+    fn try_from(text: String) -> Result<Self, SyntaxError> {
+        parse::field(&text)
+    }
+}
+
+/// A field of a sort order or of an index.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SortField {
+    pub(crate) field: Field,
+    pub(crate) is_descending: bool,
+}
+
+impl SortField {
+    pub(crate) const fn ascending(field: Field) -> Self {
+        Self { field, is_descending: false }
+    }
+
+    /// The fields as a manifest lists them: `[status, -cents]`.
+    pub(crate) fn list(fields: &[Self]) -> String {
+        let text = |one: &Self| format!("{}{}", if one.is_descending { "-" } else { "" }, one.field);
+        format!("[{}]", fields.iter().map(text).collect::<Vec<_>>().join(", "))
+    }
+
+    pub(super) fn append(&self, key: &[u8], out: &mut Vec<u8>) {
+        out.extend(key.iter().map(|byte| if self.is_descending { !byte } else { *byte }));
+    }
+}

@@ -1,0 +1,173 @@
+//! Live queries as server-sent events.
+//!
+//! ```text
+//! call the node, which waits for changes ─► authenticate and decide again ─► write the events ─► call the node …
+//! ```
+//!
+//! The next call starts when the connection has taken the last events. So a slow reader holds at most two answers, and gets
+//! only the latest state of a row. The stream outlasts a node that is not available, and ends with the rights of the caller.
+
+use super::edge::{Incoming, Permit};
+use super::queries::{self, append, append_row};
+use super::replicas::Target;
+use crate::problem::Problem;
+use crate::projection::{POLL_TIME, wait_time};
+use crate::proto::query::{ListRequest, WatchRequest, WatchResponse};
+use crate::shutdown::stopped;
+use crate::upstream::Retry;
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use cloudlysis_core::wire::id::TenantId;
+use futures_util::{StreamExt, stream};
+use serde_json::json;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+
+const MEDIA_TYPE: &str = "text/event-stream";
+/// A reader that takes nothing for this time is disconnected.
+const SEND_WITHIN: Duration = Duration::from_secs(60);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The pause after a reader is up to date. Changes of that time are sent together.
+const PAUSE: Duration = Duration::from_millis(20);
+
+pub(super) fn is_requested(headers: &HeaderMap) -> bool {
+    // The first type decides, so that a client which accepts several gets JSON as before.
+    let first = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()?.split([',', ';']).next());
+    first.is_some_and(|first| first.trim().eq_ignore_ascii_case(MEDIA_TYPE))
+}
+
+pub(super) async fn poll(
+    permit: &Permit<'_>,
+    query: &ListRequest,
+    resume: &str,
+    no_wait: bool,
+) -> Result<WatchResponse, Problem> {
+    let wait =
+        if resume.is_empty() { wait_time(&query.at_least, query.wait_ms) } else { POLL_TIME + RETRY_AFTER };
+    let (target, call) =
+        (Target { tenant: permit.one_tenant(), view: &query.view, wait }, permit.call.extended(wait));
+    let send = permit.nodes().projections.send(
+        target,
+        |_| "",
+        |node, routing| async move {
+            let request = WatchRequest {
+                query: Some(ListRequest { routing, ..query.clone() }),
+                resume: resume.to_owned(),
+                no_wait,
+            };
+            node.call("/projection.gateway.v1.QueryService/Watch", &request, Retry::Idempotent, call).await
+        },
+    );
+    send.await
+}
+
+pub(super) async fn serve(
+    mut incoming: Incoming,
+    request: Parts,
+    tenant: Option<TenantId>,
+    query: ListRequest,
+    mut stopping: watch::Receiver<bool>,
+) -> Result<Response, Problem> {
+    let (sender, mut events) = mpsc::channel(1);
+    incoming.request.timeout = None;
+    tokio::spawn(async move {
+        let run = async {
+            if let Err(problem) = follow(&incoming, &request, tenant, query, &sender).await {
+                drop(sender.send_timeout(Err(problem), SEND_WITHIN).await);
+            }
+        };
+        tokio::select! {
+            () = run => {}
+            () = sender.closed() => {}
+            () = stopped(&mut stopping) => {}
+        }
+    });
+    let stopping = || {
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "projection_unavailable", "the gateway is stopping")
+            .retryable(1_000)
+    };
+    let first = events.recv().await.ok_or_else(stopping)??;
+    let rest = stream::poll_fn(move |cx| events.poll_recv(cx))
+        .map(|events| events.unwrap_or_else(|problem| event("problem", &problem)));
+    let headers = [("content-type", MEDIA_TYPE), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
+    Ok((headers, Body::from_stream(stream::iter([first]).chain(rest).map(Ok::<_, Infallible>)))
+        .into_response())
+}
+
+/// JSON has no line breaks, so a value cannot begin another field or event.
+fn event(name: &str, data: &impl serde::Serialize) -> Vec<u8> {
+    let mut text = Vec::new();
+    append(&mut text, &format!("event: {name}\ndata: "), data);
+    text.extend(b"\n\n");
+    text
+}
+
+async fn follow(
+    first: &Incoming,
+    request: &Parts,
+    tenant: Option<TenantId>,
+    mut query: ListRequest,
+    sender: &mpsc::Sender<Result<Vec<u8>, Problem>>,
+) -> Result<(), Problem> {
+    let tenant = queries::permit(first, tenant, &mut query)?.one_tenant().clone();
+    let _slot = first.live_slot(&tenant)?;
+    let mut resume = request
+        .headers
+        .get("last-event-id")
+        .map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned())
+        .unwrap_or_default();
+    let (mut incoming, mut was_up_to_date) = (first.continued(request).await?, false);
+    loop {
+        let answer = poll(
+            &queries::permit(&incoming, Some(tenant.clone()), &mut query)?,
+            &query,
+            &resume,
+            !was_up_to_date,
+        )
+        .await;
+        let rules = query.row_rules.take();
+        incoming = first.continued(request).await?;
+        drop(queries::permit(&incoming, Some(tenant.clone()), &mut query)?);
+        let (text, pause) = match answer {
+            Ok(_) if rules != query.row_rules => continue,
+            Ok(answer) => {
+                let text = events_of(&answer, resume.is_empty(), was_up_to_date);
+                (resume, was_up_to_date) = (answer.resume, answer.up_to_date);
+                (text, if was_up_to_date { PAUSE } else { Duration::ZERO })
+            }
+            // A browser does not connect again after an HTTP error.
+            Err(problem) if problem.is_retryable() && !resume.is_empty() => {
+                was_up_to_date = false;
+                (event("problem", &problem), RETRY_AFTER)
+            }
+            Err(problem) => return Err(problem),
+        };
+        if sender.send_timeout(Ok(text), SEND_WITHIN).await.is_err() {
+            return Ok(());
+        }
+        sleep(pause).await;
+    }
+}
+
+fn events_of(answer: &WatchResponse, is_start: bool, was_up_to_date: bool) -> Vec<u8> {
+    // A client that resumes with this id gets a `refetch`, because it has only a part of the rows.
+    let mut text = if is_start || answer.refetch { b"id: 0\n".to_vec() } else { Vec::new() };
+    if answer.refetch {
+        text.extend(event("refetch", &json!({})));
+    }
+    for row in &answer.upserts {
+        text.extend(b"event: upsert\ndata: ");
+        append_row(&mut text, row);
+        text.extend(b"\n\n");
+    }
+    text.extend(answer.removals.iter().flat_map(|id| event("remove", &json!({ "id": id }))));
+    let is_news = !text.is_empty() || !was_up_to_date;
+    // Without news this is no event, but it keeps proxies from closing the connection.
+    text.extend(format!("id: {}\n", answer.resume).bytes());
+    text.extend(if answer.up_to_date && is_news { event("up-to-date", &json!({})) } else { b"\n".to_vec() });
+    text
+}

@@ -1,0 +1,116 @@
+//! Checks what queries depend on, after a commit: indexes (INV-PRJ-5), promotions (INV-PRJ-6) and positions (INV-PRJ-7).
+
+use super::{Fold, is_of};
+use crate::oracles::Turn;
+use crate::oracles::progress::Progress;
+use cloudlysis_core::projection::{VersionRecord, check_indexes};
+use cloudlysis_core::query::{Position, Reached, View};
+use cloudlysis_core::wire::keys::ViewMeta;
+use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::wire::subject::Route;
+use cloudlysis_core::{Halt, ReadTxn, Table, invariant};
+use cloudlysis_io_sim::store::Change;
+use cloudlysis_nats_core::jetstream::StoredMessage;
+use std::ops::ControlFlow;
+
+const STREAM: &str = PlatformStream::AggregateEvents.name();
+
+/// `before` has the progress of each fold before the commit.
+pub(super) fn check(
+    folds: &[Fold],
+    before: &[Progress],
+    turn: &Turn<'_>,
+    changes: &[Change],
+) -> Result<(), Halt> {
+    let changed =
+        |key: Vec<u8>| changes.iter().find(|change| change.table == Table::Meta && change.key == key);
+    for (fold, earlier) in folds.iter().zip(before) {
+        let Some(definition) = &fold.definition else {
+            if changed(ViewMeta::State.of(&fold.name)).is_some_and(|change| change.after.is_none()) {
+                check_removed(fold, turn)?;
+            }
+            continue;
+        };
+        // A wrong entry stays, so not every commit needs the check.
+        if fold.reach.seq / 8 != earlier.seq / 8 || changed(ViewMeta::Indexes.of(&fold.name)).is_some() {
+            check_indexes(&turn.rows, &fold.name)?;
+        }
+        let serving = |row: &Option<Vec<u8>>| {
+            let record: VersionRecord = serde_json::from_slice(row.as_ref()?).ok()?;
+            folds.iter().find(|other| other.name == record.name)
+        };
+        if let Some((old, new)) = changed(ViewMeta::Serving.of(&definition.name))
+            .and_then(|change| serving(&change.before).zip(serving(&change.after)))
+            && old.name == fold.name
+            && new.name != old.name
+        {
+            for message in turn.broker.log(STREAM, 1)?.iter().filter(|message| new.reads(&message.subject)) {
+                let was_seen =
+                    earlier.has(&message.subject, message.seq) && !old.deferred.contains_key(&message.seq);
+                invariant!(
+                    !was_seen || has(new, message),
+                    Prj6,
+                    "{} is promoted without {}",
+                    new.name,
+                    message.seq
+                );
+            }
+        }
+        if fold.reach != *earlier {
+            // Every event is checked when it is passed, and the first two that are not.
+            let log = turn.broker.log(STREAM, earlier.common(&fold.reach) + 1)?;
+            for message in log.iter().take_while(|message| message.seq <= fold.reach.seq + 2) {
+                check_position(fold, message, turn)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn has(fold: &Fold, message: &StoredMessage) -> bool {
+    fold.reach.has(&message.subject, message.seq) && !fold.deferred.contains_key(&message.seq)
+}
+
+fn check_removed(fold: &Fold, turn: &Turn<'_>) -> Result<(), Halt> {
+    let mut rows = 0;
+    turn.rows.scan(Table::View, b"", &mut |key, _| {
+        rows += usize::from(is_of(&fold.name, key));
+        ControlFlow::Continue(())
+    })?;
+    invariant!(
+        rows == 0,
+        Prj4,
+        "{} is removed, and a later version would find {rows} of its rows",
+        fold.name
+    );
+    Ok(())
+}
+
+/// The rows equal the fold (INV-PRJ-2). So a query reads its write if the fold has applied it.
+fn check_position(fold: &Fold, message: &StoredMessage, turn: &Turn<'_>) -> Result<(), Halt> {
+    let (Some(Route::Aggregate { tenant, kind, id }), Some(definition)) =
+        (Route::parse(&message.subject), &fold.definition)
+    else {
+        return Ok(());
+    };
+    let Some(view) =
+        View::open(&turn.rows, &tenant, &definition.name)?.filter(|view| view.version.name == fold.name)
+    else {
+        return Ok(());
+    };
+    let expected = match fold.blocked.get(&message.subject.to_string()) {
+        _ if !fold.reads(&message.subject) => Reached::Yes,
+        Some(letters) if letters[0].seq <= message.seq => Reached::Blocked,
+        _ if has(fold, message) => Reached::Yes,
+        Some(_) | None => Reached::NotYet,
+    };
+    let position = Position { seq: message.seq, aggregate: Some((kind, id)), ..view.as_of(&turn.rows)? };
+    let reached = View { faults: turn.faults, ..view }.has_reached(&turn.rows, &position)?;
+    invariant!(
+        reached == expected,
+        Prj7,
+        "{} answers {reached:?} for {position}, not {expected:?}",
+        fold.name
+    );
+    Ok(())
+}
