@@ -56,6 +56,10 @@ pub enum QueryError {
     Hidden { argument: &'static str, field: String },
     #[error("sort: no index has this order; add `{line}` under `indexes` in the projection")]
     NotIndexed { line: String },
+    #[error(
+        "sort: the index with this order has a field that a role of the caller hides; add an index with only {fields}"
+    )]
+    IndexHidden { fields: String },
     #[error("sort: the index `{index}` is being filled")]
     IndexIncomplete { index: Name },
     #[error("after: the view no longer has the index of this cursor; start with the first page")]
@@ -98,7 +102,12 @@ impl View {
             return Ok(None);
         };
         let is_complete = projection::is_complete_for(txn, tenant, &version.name, &version.hash)?;
-        Ok(is_complete.then(|| Self { tenant: tenant.clone(), name: name.clone(), version, faults: InjectedFaults::NONE }))
+        Ok(is_complete.then(|| Self {
+            tenant: tenant.clone(),
+            name: name.clone(),
+            version,
+            faults: InjectedFaults::NONE,
+        }))
     }
 
     /// Reads a whole row, without row rules.

@@ -284,7 +284,7 @@ impl Upstream {
             stream_seq: seq,
             stored_at_ns: stored.at_ns,
             consumer_seq: consumer.delivered,
-            pending: self.last_seq - seq,
+            pending: self.waiting(),
             ack: seq.to_string(),
         })
     }

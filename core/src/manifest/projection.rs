@@ -119,12 +119,14 @@ impl ProjectionDef {
         }
         let mut indexes = indexes.map(|node| read_indexes(node, &row, reader)).unwrap_or_default();
         let expires = expires.and_then(|node| {
-            let time = read_field(node, &row, reader)?.field.as_time();
+            let is_duration = node.to_json().as_str().is_some_and(|text| text.starts_with(char::is_numeric));
+            let time = if is_duration { None } else { read_field(node, &row, reader)?.field.as_time() };
             if time.is_none() {
+                let help = "set a field such as `until: = timestamp(event.timestamp) + duration('30m')`, and write `expires: until`";
                 reader.error(
                     node.span,
                     "`expires` must name a field of the row that has a time".into(),
-                    None,
+                    Some(help.into()),
                 );
             }
             time

@@ -48,7 +48,7 @@ impl Function {
         match (self, value) {
             (Self::Decimal, Value::Number(_)) => key::value(value, out),
             (Self::Decimal, _) => key::number(value.as_str()?, out)?,
-            (Self::Timestamp, _) => key::time(value.as_str()?, out)?,
+            (Self::Timestamp, _) => key::time(&with_time(value.as_str()?), out)?,
             (Self::LowerAscii, _) => key::text(&value.as_str()?.to_ascii_lowercase(), out),
             (Self::Size, Value::Array(items)) => key::value(&items.len().into(), out),
             (Self::Size, Value::Object(fields)) => key::value(&fields.len().into(), out),
@@ -56,6 +56,11 @@ impl Function {
         }
         Some(())
     }
+}
+
+/// A date stands for its beginning in UTC, as in expressions.
+fn with_time(text: &str) -> Cow<'_, str> {
+    if text.len() == "2026-06-01".len() { format!("{text}T00:00:00Z").into() } else { text.into() }
 }
 
 /// Its text can be parsed again.
@@ -77,6 +82,12 @@ impl Field {
         }
     }
 
+    /// Rows store times and decimals as text. So a field is converted like the value with which it is compared.
+    pub(super) fn convert_like(&mut self, other: Option<Function>) {
+        let other = other.filter(|function| matches!(function, Function::Decimal | Function::Timestamp));
+        self.function = self.function.or(other);
+    }
+
     /// The same field of the row, read as a time.
     pub(crate) fn as_time(&self) -> Option<Self> {
         let is_possible = self.path().is_some() && matches!(self.function, None | Some(Function::Timestamp));
@@ -86,7 +97,7 @@ impl Field {
     /// The time in this field of a row, rounded up to a millisecond.
     #[must_use]
     pub fn time_in(&self, value: &Value) -> Option<Wall> {
-        Wall::not_before(self.find(RowRef { id: "", seq: 0, value })?.as_str()?)
+        Wall::not_before(&with_time(self.find(RowRef { id: "", seq: 0, value })?.as_str()?))
     }
 
     /// The value before the function is applied.

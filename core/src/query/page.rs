@@ -59,7 +59,15 @@ impl Search<'_> {
         self.check_fields()?;
         let rule = self.rule_condition();
         let parts: Vec<_> = rule.iter().chain(self.query.filter.parts()).collect();
-        read(&Plan::all(self.view, &self.usable_indexes(rule.as_ref())?, &parts, &self.query.sort)?)
+        let (usable, hidden) = self.indexes(rule.as_ref())?;
+        let plans = |indexes| Plan::all(self.view, indexes, &parts, &self.query.sort);
+        match plans(&usable) {
+            Err(QueryError::NotIndexed { line }) if plans(&hidden).is_ok() => {
+                let fields = line.split_once(' ').map_or("", |(_, fields)| fields).to_owned();
+                Err(QueryError::IndexHidden { fields })
+            }
+            plans => read(&plans?),
+        }
     }
 
     /// Reads at most `limit` rows after a cursor, which is empty for the first page.

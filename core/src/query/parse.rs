@@ -195,7 +195,9 @@ impl<'t> Parser<'t> {
     fn comparison(&mut self, left: Operand, comparison: Comparison) -> Parsed<Condition> {
         let reversed = Comparison { order: comparison.order.reverse(), ..comparison };
         let (mut field, comparison, key, function) = match (left, self.operand()?) {
-            (Operand::Field(left), Operand::Field(right)) => {
+            (Operand::Field(mut left), Operand::Field(mut right)) => {
+                left.convert_like(right.function);
+                right.convert_like(left.function);
                 return Ok(Condition::CompareFields(left, comparison, right));
             }
             (Operand::Field(field), Operand::Constant(key, function)) => (field, comparison, key, function),
@@ -211,11 +213,8 @@ impl<'t> Parser<'t> {
         Ok(Condition::Compare(field, comparison, key))
     }
 
-    /// Rows store times and decimals as text. So a field is converted like the constant with which it is compared.
     fn match_types(&self, field: &mut Field, key: &[u8], function: Option<Function>) -> Parsed<()> {
-        field.function = field
-            .function
-            .or(function.filter(|function| matches!(function, Function::Decimal | Function::Timestamp)));
+        field.convert_like(function);
         let (tag, what) = match (field.function, &field.place) {
             (None, Place::Path(_)) => return Ok(()),
             (None, Place::Id) | (Some(Function::LowerAscii), _) => (key::TEXT, "a text"),

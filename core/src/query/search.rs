@@ -120,12 +120,12 @@ impl Search<'_> {
         ))
     }
 
-    pub(super) fn usable_indexes(&self, rule: Option<&Condition>) -> Result<Vec<Index>, Halt> {
-        let mut indexes = Index::all(self.txn, &self.view.version.name)?;
+    /// The indexes that may be used for this caller, and the others.
+    pub(super) fn indexes(&self, rule: Option<&Condition>) -> Result<(Vec<Index>, Vec<Index>), Halt> {
+        let indexes = Index::all(self.txn, &self.view.version.name)?;
         let is_known =
             |field: &Field| !self.is_hidden(field) || rule.is_some_and(|rule| rule.fields() == [field]);
-        indexes.retain(|index| index.fields.iter().all(|one| is_known(&one.field)));
-        Ok(indexes)
+        Ok(indexes.into_iter().partition(|index| index.fields.iter().all(|one| is_known(&one.field))))
     }
 
     /// Whether the caller sees every row that matches the filter.

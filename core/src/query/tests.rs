@@ -45,6 +45,7 @@ fn search<T>(
         tenant: tenant.clone(),
         name: name.clone(),
         version: serde_json::from_value(version).expect("a record"),
+        faults: crate::bench::faults(),
     };
     read(Search {
         txn,
@@ -233,7 +234,8 @@ fn filters_are_true_false_or_unknown() {
     for filter in [
         "id == 'o-1' && row.id == 7.0 && seq < row.id && 8 > row['id']",
         "decimal(total) == 9.5 && total < decimal('10') && total > '10'",
-        "at == timestamp('2026-12-24T18:00:00Z')",
+        "at == timestamp('2026-12-24T18:00:00Z') && at > timestamp('2026-12-24')",
+        "decimal(total) == total && at == timestamp(at)",
         "2 in tags && 'e-mail' in who && size(tags) == 2 && total.size() == 4",
         r#"who["e-mail"].lowerAscii().contains("\x61nn\141@\ud83d\ude00")"#,
         "ok && !!ok && no == null && ok != null && has(no) && !has(other.deep)",

@@ -4,7 +4,8 @@
 //! load ─► pause ─► wait until a token has an unknown key, or the keys are old ─► load ─► …
 //! ```
 //!
-//! One task loads, so no flood of tokens can shorten the pause. If a load fails, the previous keys stay in use.
+//! One task loads, so no flood of tokens can shorten the pause. If a load fails, the previous keys stay in use. A set
+//! without keys is no such failure: the issuer has withdrawn them.
 //!
 //! A token with an unknown key id waits for the next load. So a new key is not refused because someone else has just caused a
 //! load. If that load does not have the id, later tokens with it are refused at once. Limits: [`WAITING_MAX`] waiting requests,
@@ -47,7 +48,11 @@ impl Keys {
                     text.truncate(text.trim_end_matches('=').len());
                 }
             }
-            let key = DecodingKey::from_jwk(&Jwk::deserialize(unpadded).ok()?).ok()?;
+            // RFC 9864 gives this algorithm a name for each curve.
+            if unpadded["alg"] == "Ed25519" {
+                unpadded["alg"] = "EdDSA".into();
+            }
+            let key = DecodingKey::from_jwk(&Jwk::deserialize(&unpadded).ok()?).ok()?;
             let is_weak = match key.kind() {
                 DecodingKeyKind::SecretOrDer(bytes) => {
                     key.family() == AlgorithmFamily::Hmac && bytes.len() < SECRET_BYTES_MIN
@@ -56,15 +61,19 @@ impl Keys {
             };
             let verifies = json["key_ops"].as_array().is_none_or(|uses| uses.contains(&"verify".into()));
             (verifies && json["use"].as_str().is_none_or(|text| text == "sig") && !is_weak)
-                .then(|| (json.clone(), key))
+                .then_some((unpadded, key))
         };
-        let keys: Vec<_> = set["keys"].as_array().into_iter().flatten().filter_map(usable).collect();
-        if keys.is_empty() {
+        let all = set["keys"].as_array().ok_or("not a JWK set: it has no list `keys`")?;
+        Ok(Self(all.iter().filter_map(usable).collect()))
+    }
+
+    pub(super) fn check_not_empty(&self) -> Result<(), String> {
+        if self.0.is_empty() {
             return Err(format!(
                 "`keys` has no key for signatures; an RSA key needs {RSA_BITS_MIN} bits, and a shared secret {SECRET_BYTES_MIN} bytes"
             ));
         }
-        Ok(Self(keys))
+        Ok(())
     }
 
     fn with_id<'k>(&'k self, id: Option<&'k str>) -> impl Iterator<Item = &'k (Value, DecodingKey)> {
@@ -148,7 +157,8 @@ impl KeySet {
                     std::mem::take(&mut waiting.by_id)
                 };
                 let Loaded { keys, pause, age_max } = load().await;
-                let more = if keys.is_ok() { age_max.saturating_sub(pause) } else { Duration::ZERO };
+                let has_keys = keys.as_ref().is_ok_and(|keys| !keys.0.is_empty());
+                let more = if has_keys { age_max.saturating_sub(pause) } else { Duration::ZERO };
                 set.state.send_modify(|state| set.store(state, keys, asked));
                 tokio::time::sleep(pause).await;
                 drop(tokio::time::timeout(more, set.wanted.notified()).await);
@@ -160,6 +170,14 @@ impl KeySet {
     fn store(&self, state: &mut State, keys: Result<Keys, String>, asked: BTreeMap<[u8; 32], usize>) {
         state.loads += 1;
         let previous_error = state.error.take();
+        let keys = keys.and_then(|keys| match keys.check_not_empty() {
+            Ok(()) => Ok(keys),
+            Err(error) => {
+                // A gateway that was ready stays ready, because it can have other issuers.
+                state.keys = state.keys.take().map(|_| Arc::new(keys));
+                Err(error)
+            }
+        });
         match keys {
             Err(error) => {
                 if previous_error.as_ref() != Some(&error) {

@@ -52,7 +52,9 @@ fn read_file(path: &str, grants: &Path) -> Result<Keys, String> {
 pub(super) fn check(source: &KeySource, grants: &Path) -> Result<(), String> {
     match source {
         KeySource::Discover(url) | KeySource::Url(url) => address(url).map(drop),
-        KeySource::File(path) => read_file(path, grants).map(drop),
+        KeySource::File(path) => {
+            read_file(path, grants)?.check_not_empty().map_err(|error| format!("{path}: {error}"))
+        }
     }
 }
 

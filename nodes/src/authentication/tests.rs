@@ -20,8 +20,7 @@ fn jwk(id: &str) -> Value {
 fn policy(keys: &str) -> (Policy, tempfile::TempDir) {
     signature::install();
     let dir = tempfile::tempdir().expect("a directory");
-    let public =
-        json!({ "kty": "OKP", "crv": "Ed25519", "kid": "public", "x": URL_SAFE_NO_PAD.encode(PUBLIC) });
+    let public = json!({ "kty": "OKP", "crv": "Ed25519", "alg": "Ed25519", "kid": "public", "x": URL_SAFE_NO_PAD.encode(PUBLIC) });
     std::fs::write(
         dir.path().join("jwks"),
         json!({ "keys": [{ "kty": "new" }, public, jwk("a")] }).to_string(),
@@ -131,4 +130,17 @@ async fn a_thousand_unknown_ids_a_second_refuse_no_valid_key_and_do_not_flood_th
     assert!(set.with(Some("old")).await.is_err(), "a removed key");
     let requests = requests.lock().expect("a lock");
     assert!(requests.windows(2).all(|pair| pair[1] - pair[0] >= Duration::from_secs(30)), "{requests:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_issuer_can_withdraw_all_its_keys() {
+    let start = Instant::now();
+    let set = KeySet::start("staff".parse().expect("a name"), true, move || {
+        let keys = if start.elapsed() < AGE_MAX { json!([jwk("old")]) } else { json!([]) };
+        let keys = Keys::parse(&json!({ "keys": keys }));
+        std::future::ready(Loaded { keys, pause: PAUSE, age_max: AGE_MAX }).boxed()
+    });
+    assert!(set.with(Some("old")).await.is_ok());
+    tokio::time::sleep(AGE_MAX + PAUSE).await;
+    assert!(set.with(Some("old")).await.is_err());
 }

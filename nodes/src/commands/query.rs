@@ -9,9 +9,12 @@ use crate::cli::{NodeArguments, QueryArguments};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 /// The number of rows in a page with `--all`: the largest page that a node returns.
 const PAGE_WITH_ALL: u32 = 1_000;
+/// How long the request for a further page is repeated.
+const REPEAT_WITHIN: Duration = Duration::from_secs(30);
 /// The maximum width of a column. Longer values are printed completely, and move the next columns.
 const WIDTH_MAX: usize = 40;
 
@@ -86,12 +89,23 @@ async fn get(
     path: &[&str],
     query: &BTreeMap<&str, String>,
 ) -> Result<Response, CommandError> {
-    let answer = match query.contains_key("filter") {
-        // It can be too long for an address.
-        true => exchange(node, Method::POST, path, |request| request.body(json!(query).to_string())).await?,
-        false => exchange(node, Method::GET, path, |request| request.query(query)).await?,
-    };
-    if answer.status.is_success() { Ok(answer) } else { Err(answer.refusal().into()) }
+    let started = Instant::now();
+    loop {
+        let answer = match query.contains_key("filter") {
+            // It can be too long for an address.
+            true => {
+                exchange(node, Method::POST, path, |request| request.body(json!(query).to_string())).await?
+            }
+            false => exchange(node, Method::GET, path, |request| request.query(query)).await?,
+        };
+        // A refusal after the first page would leave the user with a part of the rows.
+        let pause = answer.body["retry_after_ms"].as_u64().filter(|_| query.contains_key("after"));
+        match pause.map(Duration::from_millis) {
+            _ if answer.status.is_success() => return Ok(answer),
+            Some(pause) if started.elapsed() + pause < REPEAT_WITHIN => tokio::time::sleep(pause).await,
+            Some(_) | None => return Err(answer.refusal().into()),
+        }
+    }
 }
 
 /// Prints one row, with the version of its aggregate, if the gateway knows it.

@@ -82,7 +82,14 @@ impl<'n> Client<'n> {
                 Err(RequestError::Refused { status: 404 | 409, .. }) if !selections.is_empty() => {
                     return Ok(selections);
                 }
-                Err(error) => return Err(error.into()),
+                Err(mut error) => {
+                    if let (RequestError::Refused { status: 404, detail, .. }, DlqNode::Runner, None) =
+                        (&mut error, self.kind, &keys.key)
+                    {
+                        detail.push_str("; for the dead letters of views, add --of projection");
+                    }
+                    return Err(error.into());
+                }
             };
             selections.push(changed.selection);
             match changed.next {

@@ -86,7 +86,7 @@ pub(super) async fn locate(
         (node.call("/node.admin.v1.NodeAdmin/Describe", request, Retry::Idempotent, call).await, node)
     };
     let mut answers = stream::iter(candidates).map(describe).buffer_unordered(FAN_OUT_MAX);
-    let (mut found, mut failure) = (Vec::new(), None);
+    let (mut found, mut others, mut failure) = (Vec::new(), Vec::new(), None);
     while let Some((answer, node)) = answers.next().await {
         let DescribeResponse { name: its_name, has_tenant, sagas, effects } = match answer {
             Ok(answer) => answer,
@@ -108,6 +108,8 @@ pub(super) async fn locate(
                 return Ok(node);
             }
             found.push((its_name, node));
+        } else if serves && has_tenant {
+            others.push(its_name);
         }
     }
     // If the node has no replica name, one that does not answer is taken to be of another partition.
@@ -117,11 +119,16 @@ pub(super) async fn locate(
         return Err(problem);
     }
     match &found[..] {
-        [] if name.is_some() => Err(Problem::new(
-            StatusCode::NOT_FOUND,
-            "unknown_node",
-            "no node with this name serves the request",
-        )),
+        [] if name.is_some() => {
+            others.sort();
+            let names = if others.is_empty() {
+                String::new()
+            } else {
+                format!("; use one of: {}", others.join(", "))
+            };
+            let detail = format!("no node with this name serves the request{names}");
+            Err(Problem::new(StatusCode::NOT_FOUND, "unknown_node", detail))
+        }
         [] => Err(Problem::new(
             StatusCode::NOT_FOUND,
             "tenant_not_placed",

@@ -9,7 +9,7 @@
 
 use super::edge::{Incoming, Permit};
 use super::queries::{self, append, append_row};
-use super::replicas::Target;
+use super::replicas::{Target, Wait};
 use crate::problem::Problem;
 use crate::projection::{POLL_TIME, wait_time};
 use crate::proto::query::{ListRequest, WatchRequest, WatchResponse};
@@ -28,6 +28,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 const MEDIA_TYPE: &str = "text/event-stream";
+const LAST_ID_HEADER: &str = "last-event-id";
 /// A reader that takes nothing for this time is disconnected.
 const SEND_WITHIN: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -36,8 +37,10 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) fn is_requested(headers: &HeaderMap) -> bool {
     // The first type decides, so that a client which accepts several gets JSON as before.
-    let first = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()?.split([',', ';']).next());
-    first.is_some_and(|first| first.trim().eq_ignore_ascii_case(MEDIA_TYPE))
+    let first = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()?.split(',').next());
+    let mut parts = first.unwrap_or_default().split(';').map(str::trim);
+    parts.next().is_some_and(|name| name.eq_ignore_ascii_case(MEDIA_TYPE))
+        && !parts.any(|part| part.strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0)))
 }
 
 pub(super) async fn poll(
@@ -46,10 +49,12 @@ pub(super) async fn poll(
     resume: &str,
     no_wait: bool,
 ) -> Result<WatchResponse, Problem> {
-    let wait =
-        if resume.is_empty() { wait_time(&query.at_least, query.wait_ms) } else { POLL_TIME + RETRY_AFTER };
-    let (target, call) =
-        (Target { tenant: permit.one_tenant(), view: &query.view, wait }, permit.call.extended(wait));
+    let wait = match resume {
+        "" => Wait::ForPosition(wait_time(&query.at_least, query.wait_ms)),
+        _ => Wait::ForChanges(POLL_TIME + RETRY_AFTER),
+    };
+    let target = Target::new(permit.one_tenant(), &query.view, wait, permit.call);
+    let call = target.call;
     let send = permit.nodes().projections.send(
         target,
         |_| "",
@@ -73,6 +78,7 @@ pub(super) async fn serve(
     mut stopping: watch::Receiver<bool>,
 ) -> Result<Response, Problem> {
     let (sender, mut events) = mpsc::channel(1);
+    let is_resumed = request.headers.contains_key(LAST_ID_HEADER);
     incoming.request.timeout = None;
     tokio::spawn(async move {
         let run = async {
@@ -90,7 +96,11 @@ pub(super) async fn serve(
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "projection_unavailable", "the gateway is stopping")
             .retryable(1_000)
     };
-    let first = events.recv().await.ok_or_else(stopping)??;
+    let first = match events.recv().await.unwrap_or_else(|| Err(stopping())) {
+        // A browser connects again when a stream ends, but not after an HTTP error.
+        Err(problem) if is_resumed && problem.is_retryable() => event("problem", &problem),
+        first => first?,
+    };
     let rest = stream::poll_fn(move |cx| events.poll_recv(cx))
         .map(|events| events.unwrap_or_else(|problem| event("problem", &problem)));
     let headers = [("content-type", MEDIA_TYPE), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
@@ -117,7 +127,7 @@ async fn follow(
     let _slot = first.live_slot(&tenant)?;
     let mut resume = request
         .headers
-        .get("last-event-id")
+        .get(LAST_ID_HEADER)
         .map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned())
         .unwrap_or_default();
     let (mut incoming, mut was_up_to_date) = (first.continued(request).await?, false);
@@ -139,7 +149,6 @@ async fn follow(
                 (resume, was_up_to_date) = (answer.resume, answer.up_to_date);
                 (text, if was_up_to_date { PAUSE } else { Duration::ZERO })
             }
-            // A browser does not connect again after an HTTP error.
             Err(problem) if problem.is_retryable() && !resume.is_empty() => {
                 was_up_to_date = false;
                 (event("problem", &problem), RETRY_AFTER)

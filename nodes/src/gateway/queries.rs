@@ -6,7 +6,7 @@
 use super::commands::entity_tag;
 use super::context::{self, TENANT_HEADER};
 use super::edge::{Ids, Incoming, Permit};
-use super::replicas::Target;
+use super::replicas::{Target, Wait};
 use super::response::POSITION_HEADER;
 use super::{input, live, query_arguments};
 use crate::probes::Probes;
@@ -77,8 +77,8 @@ pub(super) async fn get(
     // The rules may read fields that the node leaves out.
     message.row_rules = if message.fields.is_empty() { None } else { row_rules(&permit) };
     let (message, wait) = (&*message, wait_time(&message.at_least, message.wait_ms));
-    let (target, call) =
-        (Target { tenant: permit.one_tenant(), view: &message.view, wait }, permit.call.extended(wait));
+    let target = Target::new(permit.one_tenant(), &message.view, Wait::ForPosition(wait), permit.call);
+    let call = target.call;
     let send = permit.nodes().projections.send(
         target,
         |answer: &GetResponse| &answer.as_of,
@@ -126,8 +126,8 @@ pub(super) async fn page(
 ) -> Result<ListResponse, Problem> {
     let permit = permit(incoming, tenant, &mut message)?;
     let (message, wait) = (&message, wait_time(&message.at_least, message.wait_ms));
-    let (target, call) =
-        (Target { tenant: permit.one_tenant(), view: &message.view, wait }, permit.call.extended(wait));
+    let target = Target::new(permit.one_tenant(), &message.view, Wait::ForPosition(wait), permit.call);
+    let call = target.call;
     let texts = [&message.filter, &message.sort, &message.fields, &message.at_least];
     let is_plain = texts.iter().all(|text| text.is_empty()) && message.count == 0;
     let send = permit.nodes().projections.send(

@@ -6,7 +6,7 @@
 //!
 //! The gateway learns from refusals which nodes do not have a tenant. A replica declines if it is not ready, has a long lag,
 //! or is behind an answer that this gateway has given. So answers go back in time only if no node can do better.
-//! If a node is silent for [`HEDGE_AFTER`], the next one is asked too.
+//! If a node is silent for [`HEDGE_AFTER`], the next one is asked too. That includes a node which waits for a position.
 //!
 //! Limit: [`KNOWN_MAX`] pairs of tenant and view. Then the gateway forgets all of them and starts again.
 
@@ -14,16 +14,16 @@ use super::partitions::{KNOWN_MAX, PartitionError, is_elsewhere, is_no_answer};
 use crate::problem::Problem;
 use crate::projection::errors::{self, BEHIND, DECLINED, Kind};
 use crate::proto::query::Routing;
-use crate::upstream::Upstream;
+use crate::upstream::{Call, Upstream};
 use cloudlysis_core::query::Position;
 use cloudlysis_core::wire::id::TenantId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
-use tonic::Status;
+use tonic::{Code, Status};
 
 const HEDGE_AFTER: Duration = Duration::from_millis(500);
 /// A node that did not answer is asked last for this time.
@@ -52,8 +52,34 @@ struct Known {
 pub(super) struct Target<'t> {
     pub(super) tenant: &'t TenantId,
     pub(super) view: &'t str,
-    /// For this time, silence of a node is no failure.
-    pub(super) wait: Duration,
+    wait: Wait,
+    /// Includes the time for which a node can wait.
+    pub(super) call: Call<'t>,
+}
+
+/// What a node may wait for before it answers, and for how long.
+#[derive(Clone, Copy)]
+pub(super) enum Wait {
+    /// Another replica may have the position earlier.
+    ForPosition(Duration),
+    /// Only the node that has answered before can continue a live query.
+    ForChanges(Duration),
+}
+
+impl<'t> Target<'t> {
+    pub(super) fn new(tenant: &'t TenantId, view: &'t str, wait: Wait, call: Call<'t>) -> Self {
+        let (Wait::ForPosition(time) | Wait::ForChanges(time)) = wait;
+        Self { tenant, view, wait, call: call.extended(time) }
+    }
+
+    /// The time after which the next node is asked too.
+    fn hedge_after(&self) -> Duration {
+        match self.wait {
+            Wait::ForPosition(Duration::ZERO) => HEDGE_AFTER,
+            Wait::ForPosition(time) => HEDGE_AFTER.min(time / 4),
+            Wait::ForChanges(time) => time + HEDGE_AFTER,
+        }
+    }
 }
 
 impl Replicas {
@@ -123,7 +149,7 @@ impl Replicas {
         let (mut attempts, Known { mut elsewhere, seen, .. }) = self.attempts(&key);
         let seen = seen.map(|(position, _)| position.to_string()).unwrap_or_default();
         let (mut calls, mut asked, mut silent, mut error) =
-            (FuturesUnordered::new(), BTreeSet::new(), BTreeSet::new(), None::<Status>);
+            (FuturesUnordered::new(), BTreeSet::new(), BTreeMap::new(), None::<Status>);
         loop {
             if let Some((node, has_alternative)) =
                 attempts.iter().position(|(node, _)| !asked.contains(node)).and_then(|at| attempts.remove(at))
@@ -131,16 +157,18 @@ impl Replicas {
                 let answer = call(&self.nodes[node], Some(Routing { seen: seen.clone(), has_alternative }));
                 calls.push(async move { (node, answer.await) });
                 asked.insert(node);
-                silent.insert(node);
+                silent.insert(node, Instant::now());
             }
-            let Ok(next) = timeout(target.wait + HEDGE_AFTER, calls.next()).await else { continue };
+            let Ok(next) = timeout(target.hedge_after(), calls.next()).await else { continue };
             let Some((node, answer)) = next else { return Err(error) };
-            silent.remove(&node);
+            let asked_at = silent.remove(&node);
             let status = match answer {
                 Ok(answer) => {
                     elsewhere.remove(&node);
                     self.remember(key, elsewhere, as_of(&answer).parse().ok().zip(Some(node)));
-                    self.avoid(silent);
+                    // Otherwise a short `wait_ms` of one client would change where the queries of all go.
+                    silent.retain(|_, since| Some(*since) < asked_at && since.elapsed() >= HEDGE_AFTER);
+                    self.avoid(silent.into_keys());
                     return Ok(answer);
                 }
                 Err(status) => status,
@@ -149,6 +177,13 @@ impl Replicas {
                 Some(DECLINED) => _ = asked.remove(&node),
                 // The time of the query is over.
                 Some(BEHIND) => return Err(Some(status)),
+                // The client chose the deadline, so the node is not at fault.
+                None if target.call.is_shortened
+                    && is_no_answer(&status)
+                    && (status.code() != Code::Unavailable || Instant::now() >= target.call.deadline) =>
+                {
+                    return Err(Some(Status::deadline_exceeded("the deadline of the client has passed")));
+                }
                 None if is_elsewhere(&status) => _ = elsewhere.insert(node),
                 None if is_no_answer(&status) => {
                     self.avoid([node]);
@@ -188,6 +223,52 @@ impl Replicas {
         };
         if let Some(seen) = seen.filter(is_later) {
             known.seen = Some(seen);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::upstream::{Pool, PoolOptions};
+    use tokio::time::sleep;
+
+    fn two() -> Replicas {
+        let pool =
+            Pool::new(PoolOptions { connections_max: 1, idle_max: AVOID_FOR, tls: None, bearer: None });
+        // The tests answer for the nodes, so nothing connects to this address.
+        let node = |name: &str| Upstream::remote(name.into(), "http://127.0.0.1", &pool).expect("a URL");
+        Replicas::new(["a", "b"].map(node).into())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_that_has_the_position_answers_while_another_one_waits() {
+        let (replicas, tenant, wait) = (two(), TenantId::default_tenant(), Duration::from_millis(300));
+        let target = Target::new(&tenant, "orders", Wait::ForPosition(wait), Call::within(AVOID_FOR));
+        let send = replicas.send(
+            target,
+            |()| "",
+            async |node, _| {
+                if std::ptr::eq(node, &raw const replicas.nodes[0]) {
+                    sleep(wait).await;
+                    return Err(BEHIND.status("behind"));
+                }
+                Ok(())
+            },
+        );
+        assert_eq!(send.await, Ok(()));
+        assert!(replicas.locked().avoided_until.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_short_deadline_of_a_client_does_not_count_against_a_replica() {
+        let (replicas, tenant) = (two(), TenantId::default_tenant());
+        for (is_shortened, avoided) in [(true, 0), (false, 2)] {
+            let call = Call { is_shortened, ..Call::within(Duration::ZERO) };
+            let target = Target::new(&tenant, "orders", Wait::ForPosition(Duration::ZERO), call);
+            let send = replicas.send(target, |()| "", async |_, _| Err(Status::deadline_exceeded("late")));
+            assert_eq!(send.await.expect_err("late").code(), "query_timeout");
+            assert_eq!(replicas.locked().avoided_until.len(), avoided);
         }
     }
 }

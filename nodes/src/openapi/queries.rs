@@ -1,8 +1,10 @@
-//! `GET /v1/query/{view}` and `GET /v1/query/{view}/{id}`: two operations for each view.
+//! `GET` and `POST /v1/query/{view}`, and `GET /v1/query/{view}/{id}`: three operations for each view.
+//!
+//! Live queries are only mentioned: generated clients would ask for them in `Accept`, and cannot read them.
 
 use super::Document;
 use super::names::{component, operation};
-use super::responses::{header, known_problem, parameter, problem, schema};
+use super::responses::{header, known_problem, parameter, parameters, problem, schema};
 use cloudlysis_core::manifest::{App, ProjectionDef};
 use cloudlysis_core::program::fields::KnownFields;
 use serde_json::{Map, Value, json};
@@ -12,6 +14,10 @@ const OF_PAGE: [&str; 6] = ["Filter", "Sort", "Limit", "After", "Count", "Explai
 const OF_ALL: [&str; 5] = ["Fields", "AtLeast", "WaitMs", "Stale", "Tenant"];
 
 pub(super) fn add(app: &App, document: &mut Document<'_>) {
+    if app.projections.is_empty() {
+        return;
+    }
+    let arguments = document.components.add("QueryArguments", arguments());
     for view in app.projections.values() {
         let name = view.name.as_str();
         let row = document.components.add(&component(&[name, "row"]), row(view));
@@ -48,10 +54,20 @@ pub(super) fn add(app: &App, document: &mut Document<'_>) {
             },
         });
         let page = document.components.add(&component(&[name, "page"]), page);
-        let [list, get] = ["list", "get"].map(|verb| document.operations.unique(&operation(&[verb, name])));
+        let [list, get, search] =
+            ["list", "get", "search"].map(|verb| document.operations.unique(&operation(&[verb, name])));
+        let search = json!({
+            "operationId": search,
+            "summary": format!("Read a page of the view `{name}`, with a filter that is too long for an address."),
+            "tags": [name],
+            "parameters": [parameter("Tenant")],
+            "requestBody": { "required": true, "content": { "application/json": { "schema": schema(&arguments) } } },
+            "responses": responses(&page, &["unknown_view", "tenant_not_placed"]),
+        });
         let list = json!({
             "operationId": list,
             "summary": format!("Read a page of the view `{name}`."),
+            "description": "With `Accept: text/event-stream`, the answer is a stream of the rows and their changes.",
             "tags": [name],
             "parameters": OF_PAGE.iter().chain(&OF_ALL).copied().map(parameter).collect::<Value>(),
             "responses": responses(&page, &["unknown_view", "tenant_not_placed"]),
@@ -65,9 +81,21 @@ pub(super) fn add(app: &App, document: &mut Document<'_>) {
         });
         let version = header("The version of the aggregate, if the row has its id. Send it in `If-Match`.");
         get["responses"]["200"]["headers"] = json!({ "ETag": version });
-        document.paths.insert(format!("/v1/query/{name}"), json!({ "get": list }));
+        document.paths.insert(format!("/v1/query/{name}"), json!({ "get": list, "post": search }));
         document.paths.insert(format!("/v1/query/{name}/{{id}}"), json!({ "get": get }));
     }
+}
+
+/// The parameters of a page as the fields of a body.
+fn arguments() -> Value {
+    let all = parameters();
+    let in_address = OF_PAGE.iter().chain(&OF_ALL).map(|name| &all[name]).filter(|one| one["in"] == "query");
+    let fields = in_address.filter_map(|one| {
+        let mut field = one["schema"].clone();
+        field["description"] = one["description"].clone();
+        Some((one["name"].as_str()?.to_owned(), field))
+    });
+    json!({ "type": "object", "additionalProperties": false, "properties": fields.collect::<Map<_, _>>() })
 }
 
 fn responses(found: &str, not_found: &[&str]) -> Value {

@@ -94,7 +94,12 @@ pub(super) fn parameters() -> Value {
         "Explain": query("explain", "boolean", "Show the index, and how many rows were read."),
         "AtLeast": query("at_least", "string", "Wait until the view has this `position` of a command."),
         "WaitMs": query("wait_ms", "integer", "How long to wait for `at_least`."),
-        "Stale": query("stale", "string", "`ok` returns rows also if the view lacks `at_least`."),
+        "Stale": {
+            "name": "stale",
+            "in": "query",
+            "description": "`ok` returns rows also if the view lacks `at_least`.",
+            "schema": { "type": "string", "enum": ["ok"] },
+        },
         "Id": {
             "name": "id",
             "in": "path",
@@ -105,7 +110,7 @@ pub(super) fn parameters() -> Value {
         "Tenant": {
             "name": TENANT_HEADER,
             "in": "header",
-            "description": "The tenant. Without it: the default tenant.",
+            "description": "The tenant. Without it: the caller's only tenant, or the default tenant if there are no access rules.",
             "schema": { "type": "string", "maxLength": 64, "pattern": "^[A-Za-z0-9_-]*$" },
         },
         "IdempotencyKey": header(

@@ -118,6 +118,8 @@ fn operations_have_the_codes_and_fields_of_the_manifests() {
     let refused = send["responses"]["422"]["description"].as_str().expect("a text");
     assert!(refused.contains("`taken`") && refused.contains("`command_id_reused`"), "{refused}");
     assert_eq!(document["paths"]["/v1/query/stays"]["get"]["operationId"], "list_stays");
+    assert_eq!(document["paths"]["/v1/query/stays"]["post"]["operationId"], "search_stays");
+    assert_eq!(document["components"]["schemas"]["QueryArguments"]["properties"]["stale"]["enum"][0], "ok");
     assert_eq!(document["paths"]["/v1/query/stays/{id}"]["get"]["operationId"], "get_stays");
     let row = json!({ "room": {}, "status": { "type": "string" }, "paid": { "type": ["boolean", "null"] } });
     assert_eq!(document["components"]["schemas"]["StaysRow"]["properties"], row);

@@ -62,7 +62,7 @@ pub(super) fn of_query(error: QueryError) -> Status {
     match &error {
         QueryError::Invalid { argument, detail } => invalid(argument, detail),
         QueryError::Hidden { .. } => HIDDEN.status(error),
-        QueryError::NotIndexed { .. } => NOT_INDEXED.status(error),
+        QueryError::NotIndexed { .. } | QueryError::IndexHidden { .. } => NOT_INDEXED.status(error),
         QueryError::IndexIncomplete { .. } => INCOMPLETE.status(error),
         QueryError::IndexRemoved => CHANGED.status(error),
         QueryError::Store(halt) => unreadable(halt),

@@ -110,6 +110,7 @@ impl Remote {
         let mut cause = "the node is not available";
         for attempt in 1..=ATTEMPTS_MAX {
             let started = Instant::now();
+            // A write that was not sent is answered with `busy`, which tells the client more than a timeout.
             let Some(endpoint) = (started < call.deadline).then(|| self.choose(&mut turn, started)).flatten()
             else {
                 break;

@@ -1,8 +1,7 @@
 //! A tenant whose events take long does not delay other tenants. In these tests every step takes one nanosecond.
 
 use super::{
-    Bench, Config, Projection, Upstream, added, bind, config, message, name, sent, store,
-    tenant, value,
+    Bench, Config, Projection, Upstream, added, bind, config, message, name, sent, store, tenant, value,
 };
 use crate::fairness::Limits;
 use crate::projection::is_complete_for;
@@ -59,7 +58,7 @@ fn a_view_is_removed_with_its_deferred_events() {
     bind(&mut bench, &mut upstream, VIEW);
     consume_at_once(&mut bench, &mut upstream);
     assert_eq!(bench.machine().fairness().messages(), 3);
-    let mut bench = Bench::with(bench.store, config("another"));
+    let mut bench = Bench::<Projection>::with(bench.store, config("another"));
     for _ in 0..20 {
         drop(bench.advance(1));
     }

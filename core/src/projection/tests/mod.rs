@@ -30,7 +30,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (InjectedFault::ProjectionClearsHalf, versions::an_interrupted_removal_continues),
     (InjectedFault::ProjectionShownTooSoon, versions::a_new_view_answers_only_when_it_is_complete),
     (InjectedFault::ProjectionPromotesBehind, versions::a_changed_view_is_built_while_the_old_one_answers),
-    (InjectedFault::ProjectionReachesDeadLetter, queries::for_each_changes_all_rows_or_none_and_a_position_says_which),
+    (
+        InjectedFault::ProjectionReachesDeadLetter,
+        queries::for_each_changes_all_rows_or_none_and_a_position_says_which,
+    ),
     (InjectedFault::ProjectionKeepsOldEntry, queries::an_index_is_added_without_a_replay),
     (
         InjectedFault::ProjectionForgetDropped,

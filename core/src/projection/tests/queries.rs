@@ -81,6 +81,7 @@ fn a_row_rule_uses_an_index_and_hidden_fields_give_no_order() {
     ] {
         assert!(matches!(page(filter, sort), Err(QueryError::Hidden { .. })), "{filter}");
     }
+    assert_eq!(page("", "kind"), Err(QueryError::IndexHidden { fields: "[owner, kind]".into() }));
 }
 
 #[test]

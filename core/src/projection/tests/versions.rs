@@ -120,7 +120,6 @@ fn a_version_with_other_aggregate_types_does_not_wait_for_events_that_it_never_g
     ));
     node.add("a", json!({}));
     node.settle();
-    eprintln!("DBG {:?} {:?} {:?}", node.roles(), blocked_keys(&node.bench), node.bench.machine().consumers().map(|(n,c)| (n, c.reach(), c.pending())).collect::<Vec<_>>());
     assert_eq!(
         (node.row("o-1"), node.ask(ROLLBACK), &node.row("a")["n"]),
         (json!(1), Some(Ok(1)), &json!(2))

@@ -92,6 +92,9 @@ pub(crate) async fn a_live_query_follows_its_filter_and_resumes(world: World) {
     assert_eq!(fleet.projection.run_for_acme(&world, "view", &["rebuild", "stock_level"]).await.0, Some(0));
     assert_eq!(reader.next().await, ["refetch", "upsert mug {on_hand:4}"]);
     fleet.projection.kill();
+    let resumed = request().header("accept", "text/event-stream").header("last-event-id", &reader.last_id);
+    let text = resumed.send().await.expect("an answer").text().await.expect("a text");
+    assert!(text.starts_with("event: problem\n"), "a browser gives up after an HTTP error: {text}");
     fleet.projection.restart().await;
     assert_eq!(reader.next().await, ["refetch", "upsert mug {on_hand:4}"]);
 }
