@@ -21,8 +21,20 @@ fn git(arguments: &[&str]) -> Option<String> {
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
 }
 
-/// Only a release build has it, because every commit would make a debug build start again.
+/// The commit that `cargo package` has recorded.
+fn packaged_commit() -> Option<String> {
+    let text = fs::read_to_string(".cargo_vcs_info.json").ok()?;
+    text.split('"').skip_while(|word| *word != "sha1").nth(2)?.get(..12).map(str::to_owned)
+}
+
+/// Only a release build asks git, because every commit would make a debug build start again.
 fn commit() -> Option<String> {
+    println!("cargo::rerun-if-env-changed=CLOUDLYSIS_COMMIT");
+    if let Some(commit) =
+        env::var("CLOUDLYSIS_COMMIT").ok().filter(|commit| !commit.is_empty()).or_else(packaged_commit)
+    {
+        return Some(commit);
+    }
     env::var("PROFILE").ok().filter(|profile| profile == "release")?;
     // A copy of the sources can be inside another repository.
     git(&["ls-files", "--error-unmatch", "build.rs"])?;

@@ -107,6 +107,7 @@ faults! {
     EffectNeverHeld = "effects are called before the streams are verified";
     EffectIgnoreThrottle = "a call starts although the maximum number of calls is in flight for its key";
     EffectIgnoreRate = "a call starts although the maximum number of calls per second has started for its key";
+    RestoreTrustsBackup = "a restored runner continues as if it had done nothing since the backup";
     EffectStartNotStored = "an attempt is released although its start is not stored";
     AggregateConflictIsForeign = "after a conflict, an aggregate does not check whether its own events were stored";
     AggregateForgetUnanswered = "a command is reported as not done although an earlier append had no answer";

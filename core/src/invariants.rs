@@ -88,6 +88,7 @@ invariants! {
     Eff8 = "INV-EFF-8", "the calls in flight, and the calls that start within a second, do not exceed the limits of their key";
     Eff9 = "INV-EFF-9", "a refusal after an attempt without an answer is not a definite refusal: the saga learns that the effect may have been carried out, or an operator decides";
     Eff10 = "INV-EFF-10", "if a service asks to wait, no attempt starts before that time is over";
+    Eff11 = "INV-EFF-11", "after a restore, an effect that may have been called since the backup is called only if an operator says so";
     Sch1 = "INV-SCH-1", "both tables contain the same timers";
     Sch2 = "INV-SCH-2", "a timer fires once, or is cancelled";
     Sch3 = "INV-SCH-3", "no timer fires before its time by the wall clock";

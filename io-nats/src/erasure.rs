@@ -19,7 +19,7 @@
 mod streams;
 
 pub(crate) use streams::purge;
-pub use streams::{TenantMessages, copies, forget_consumers, messages_of, readers, replicas};
+pub use streams::{TenantMessages, consumers, copies, forget_consumers, messages_of, readers, replicas};
 
 use crate::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
 use crate::placement::make_bucket;

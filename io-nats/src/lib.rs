@@ -7,6 +7,7 @@
 //! | [`connect`] | one connection to NATS, its reconnect policy and its state |
 //! | [`client`] | publishing and the JetStream API; every answer is mapped to what it proves |
 //! | [`streams`] | streams are created at bootstrap and always validated |
+//! | [`archive`] | saves and restores whole streams |
 //! | [`consumer`] | the requests of a consumer: inspecting, positioning, pulling, acknowledging |
 //! | [`store`] | LMDB through heed: one environment per partition, durable commits |
 //! | [`clock`] | the wall clock and a monotonic clock |
@@ -21,6 +22,7 @@
 pub mod access;
 pub mod address;
 mod answer;
+pub mod archive;
 pub mod client;
 pub mod clock;
 pub mod connect;

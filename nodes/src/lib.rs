@@ -36,6 +36,7 @@ pub mod cli;
 pub mod commands;
 pub mod erasure;
 pub mod gateway;
+mod host;
 pub mod introspection;
 pub mod loopback;
 pub mod openapi;

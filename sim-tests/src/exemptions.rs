@@ -65,6 +65,13 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "the_first_saga_of_an_application_ignores_old_events",
     },
     Exemption {
+        invariant: Invariant::Eff11,
+        reason: "Worlds lose the store of a runner, but do not restore it. The test catches \
+                 `RestoreTrustsBackup`.",
+        file: "core/src/runner/tests/restore.rs",
+        test: "a_restored_runner_repeats_no_call_without_an_operator",
+    },
+    Exemption {
         invariant: Invariant::Agg8,
         reason: "A world breaks it only in a disaster, and there the oracle reports the more general INV- \
                  DIV-1. It catches `AggregateTrustSequence` and `AggregateNeverAudit` in this way.",
@@ -109,7 +116,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     InjectedFault::OutboxLooksAtLast,
     // A lane must be released while earlier entries of its tenant are only on disk. That is too rare.
     InjectedFault::OutboxReleaseMovesCursor,
-    // See INV-SAGA-14 and INV-SAGA-15 above.
+    // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.
+    InjectedFault::RestoreTrustsBackup,
     InjectedFault::SagaSignalIdShared,
     InjectedFault::SagaFirstReadsOldEvents,
 ];

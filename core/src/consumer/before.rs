@@ -11,6 +11,8 @@
 //! only the lost store knew. If the consumer is gone, or its broker was restarted since, this sequence is unknown: then
 //! all stored messages count as seen.
 //!
+//! A store that was restored from a backup does the same, and reads on from its checkpoint.
+//!
 //! The new store may be lost too, before it has read everything. So the metadata of every consumer contains the highest
 //! sequence that any owner had seen.
 //!
@@ -133,7 +135,7 @@ impl CheckpointedConsumer {
     pub fn is_reading_history(&self) -> bool {
         match self.before {
             Some(before) => !before.read,
-            None => self.replaces && self.checkpoint.incarnation.is_none(),
+            None => self.is_restored || (self.replaces && self.checkpoint.incarnation.is_none()),
         }
     }
 
@@ -144,12 +146,12 @@ impl CheckpointedConsumer {
         facts: &StreamFacts,
         cx: &mut Cx<'_, I, super::Effect>,
     ) {
-        if !self.replaces || self.before.is_some() || self.checkpoint.incarnation.is_some() {
+        if self.before.is_some() || !self.is_reading_history() {
             return;
         }
         let stored = facts.last_seq;
         let seen = facts.consumer.as_ref().map_or(stored, |consumer| consumer.seen_seq.min(stored));
-        let read = facts.messages == 0;
+        let read = facts.messages == 0 || self.checkpoint.seq >= stored;
         self.store_before(PriorHistory { seen, stored, at: now.wall, read }, cx);
     }
 

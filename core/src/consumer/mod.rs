@@ -284,6 +284,8 @@ pub struct CheckpointedConsumer {
     members_unsaved: bool,
     /// This store replaces one that was lost.
     replaces: bool,
+    /// This store was restored from a backup.
+    is_restored: bool,
     /// Persisted. What was in the stream when this store replaced a lost one.
     before: Option<PriorHistory>,
     /// Persisted. See [`CheckpointedConsumer::by_cause`].
@@ -328,6 +330,7 @@ impl CheckpointedConsumer {
             members,
             members_unsaved,
             replaces,
+            is_restored: txn.get(Table::Meta, keys::RESTORED)?.is_some(),
             before,
             by_cause,
             phase: Phase::Unbound(Unbound::at_once()),

@@ -18,7 +18,7 @@ use super::{Arrival, Effect, Effects, Ended};
 use crate::cx::Cx;
 use crate::faults::InjectedFault;
 use crate::halt::Halt;
-use crate::store::Table;
+use crate::store::{Table, WriteBatch};
 use crate::time::Now;
 use crate::wire::envelope::{EffectCommand, EffectResult};
 use crate::wire::id::{CommandId, TenantId};
@@ -36,6 +36,24 @@ pub enum LedgerAnswer {
     Waits,
     /// The ledger has no row for it, and was not allowed to add one.
     Unknown,
+}
+
+/// Stages a row of the ledger for a store that is restored from a backup. An unsettled effect may have been called since.
+pub(crate) fn restore_row(key: &[u8], value: &[u8], out: &mut WriteBatch) -> Result<(), Halt> {
+    let row = LedgerRow::decode(value)?;
+    let reason = match row.phase {
+        Phase::Settled { .. } => {
+            out.put(Table::Effect, key, value);
+            return Ok(());
+        }
+        Phase::NeedsAttention { reason } => reason,
+        Phase::Open | Phase::Started { .. } => MAYBE_CALLED.to_owned(),
+    };
+    let (phase, attempts, ambiguous) =
+        (Phase::NeedsAttention { reason }, row.attempts + 1, row.ambiguous + 1);
+    out.put(Table::Effect, key, &LedgerRow { phase, attempts, ambiguous, ..row }.encode());
+    out.put(Table::EffectNeedsAttention, key, b"");
+    Ok(())
 }
 
 impl Effects {

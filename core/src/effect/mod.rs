@@ -69,6 +69,7 @@ mod upstreams;
 
 pub use circuit::{CircuitLimits, CircuitState};
 pub use doubt::LedgerAnswer;
+pub(crate) use doubt::restore_row;
 pub use ledger::{Answer, Call, Intervention, LedgerRow, OperatorAction, Phase};
 
 use crate::attempts::Attempts;

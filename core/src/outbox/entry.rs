@@ -254,6 +254,17 @@ impl Row {
         Ok(Self { enqueued_at, entry })
     }
 
+    /// Its row in a store that is restored from a backup. An effect may have been sent and called since.
+    pub(crate) fn restored(mut self) -> Vec<u8> {
+        if let Body::Message { stream: Destination::Commands, subject, payload, .. } = &mut self.entry.body
+            && let Ok(command) = EffectCommand::decode(subject, &Headers::default(), payload.as_bytes(), "")
+        {
+            let command = EffectCommand { maybe_called: true, ..command };
+            *payload = String::from_utf8(command.encode()).expect("JSON is text");
+        }
+        Self::encode(&self.entry, self.enqueued_at)
+    }
+
     /// Reads the target only, not the rest of the row.
     pub(super) fn target(row: &[u8]) -> Result<Target, Halt> {
         let tag = row.first().copied();

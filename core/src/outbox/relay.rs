@@ -404,8 +404,9 @@ impl Entry {
     /// The message or the events that the entry left in a stream, if any.
     fn stored(&self, end: &End) -> Option<Stored> {
         match (&self.body, end) {
-            (Body::Message { stream, subject, payload, .. }, End::Published { seq }) => {
-                let fingerprint = MessageFingerprint::of(subject, payload.as_bytes(), None);
+            (Body::Message { stream, subject, .. }, End::Published { seq }) => {
+                // Only the id counts: a lost or restored runner may have stored this message with another payload.
+                let fingerprint = MessageFingerprint::of_id(subject);
                 Some(Stored { stream: stream.stream(), seq: *seq, fingerprint })
             }
             (Body::Command(command), End::Accepted(accepted)) => {

@@ -30,7 +30,7 @@ use crate::manifest::WorkOutcome;
 use crate::outbox::{Entry, Origin, WorkRef};
 use crate::saga::{FinishedBeforeLoss, Incoming, InstanceKey, WorkEnded};
 use crate::store::{ReadTxn, Table, scan_prefix};
-use crate::time::{Mono, Now};
+use crate::time::{Mono, Now, Wall};
 use crate::wire::envelope::{EffectCommand, EventMessage};
 use crate::wire::id::{CommandId, TenantId};
 use crate::wire::keys;
@@ -102,6 +102,13 @@ impl Runner {
     /// What the stream contained when this store replaced a lost one.
     pub(super) fn before(&self, source: Source) -> Option<PriorHistory> {
         self.consumers.get(&source).and_then(CheckpointedConsumer::before)
+    }
+
+    /// What the previous runner may have seen. A restored store can have deferred events, which are applied before its
+    /// consumer is bound. Until then, everything counts as seen.
+    pub(super) fn seen_events(&self) -> Option<PriorHistory> {
+        let unknown = PriorHistory { seen: u64::MAX, stored: u64::MAX, at: Wall::MAX, read: false };
+        self.before(Source::Events).or_else(|| self.reads_history().then_some(unknown))
     }
 
     /// Sagas that start with an event up to this sequence use the work ids of an earlier release.

@@ -20,7 +20,7 @@
 //!
 //! A request of an operator is an input too ([`operate`]). It is answered after the commit.
 //!
-//! After the store was lost, a runner first learns from the streams what was done (`history`).
+//! After the store was lost or restored ([`restore`]), a runner first learns from the streams what was done (`history`).
 //!
 //! A runner can also do only one half of the work: [`Mode`] says which streams it reads.
 //!
@@ -42,6 +42,7 @@ pub mod operate;
 mod queries;
 mod redrive;
 mod replay;
+pub mod restore;
 mod retention;
 mod route;
 mod source;
@@ -319,7 +320,7 @@ impl Machine for Runner {
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Effect>) -> Result<(), Halt> {
-        self.sagas.follow(self.before(Source::Events), self.ids_by_cause());
+        self.sagas.follow(self.seen_events(), self.ids_by_cause());
         self.handle_input(now, input, cx)?;
         self.hold_outgoing();
         Ok(())

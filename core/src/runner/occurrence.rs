@@ -112,6 +112,7 @@ impl Runner {
                     payload,
                     saga: None,
                     can_be_undone: false,
+                    maybe_called: false,
                     timestamp: Some(now.wall.rfc3339()),
                     context,
                 };

@@ -123,7 +123,12 @@ impl Runner {
                 Err(error) => Err(unreadable(error)),
             },
             Source::Commands => match EffectCommand::decode(subject, headers, payload, &position) {
-                Ok(command) if self.before(source).is_some_and(|before| stream_seq <= before.seen) => {
+                // If our own ledger was never lost, it knows whether the effect was called.
+                Ok(command)
+                    if self
+                        .before(source)
+                        .is_some_and(|before| stream_seq <= before.seen || command.maybe_called) =>
+                {
                     self.on_doubtful_effect(now, &command, Arrival::Delivered, cx)?;
                     Ok(())
                 }

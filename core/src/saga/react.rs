@@ -166,6 +166,7 @@ impl Sagas {
                         saga: Some(saga.clone()),
                         can_be_undone: !compensates
                             && transition.definition.compensation.contains_key(&item.name),
+                        maybe_called: instance.remade,
                         timestamp: Some(now.wall.rfc3339()),
                         context,
                     };

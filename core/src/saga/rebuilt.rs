@@ -41,7 +41,8 @@ impl Sagas {
     /// The time at which the instance reacts to an event.
     pub(super) fn event_time(&self, now: Now, happened: &Happened, instance: &mut Instance) -> Now {
         let Some(before) = self.before.filter(|_| instance.remade) else { return now };
-        if happened.stream_seq.is_some_and(|seq| seq > before.seen) {
+        let sent_at = || happened.event["timestamp"].as_str().and_then(Wall::of_rfc3339);
+        if happened.stream_seq.map_or_else(|| sent_at() > Some(before.at), |seq| seq > before.seen) {
             instance.end_rebuild_if_idle(before);
         }
         instance.reaction_time(now, happened.at)
@@ -58,6 +59,12 @@ impl Sagas {
 }
 
 impl Instance {
+    /// Its row in a store that is restored from a backup. It may have requested more work since.
+    pub(crate) fn restored(mut self) -> Vec<u8> {
+        self.remade |= !self.status.is_final();
+        self.encode()
+    }
+
     fn end_rebuild_if_idle(&mut self, before: PriorHistory) {
         let is_busy = self.works.iter().any(|work| work.state == WorkState::InFlight)
             || self.timers.iter().any(|timer| timer.due <= before.at);

@@ -133,6 +133,15 @@ pub fn previous_owner(consumer: &ConsumerName) -> Vec<u8> {
     compose("before", &[consumer.as_str()])
 }
 
+/// Whether this is a key of [`previous_owner`].
+#[must_use]
+pub fn is_previous_owner(key: &[u8]) -> bool {
+    key.starts_with(b"before:")
+}
+
+/// Marks the store of a runner that was restored from a backup.
+pub const RESTORED: &[u8] = b"restored";
+
 /// The key of [`previous_owner`] for the consumer that has this checkpoint key; `None` if it is not a checkpoint key.
 #[must_use]
 pub fn previous_owner_by_checkpoint(key: &[u8]) -> Option<Vec<u8>> {

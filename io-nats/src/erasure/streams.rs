@@ -74,9 +74,7 @@ pub async fn messages_of(
 pub async fn readers(broker: &JetStreamClient) -> Result<BTreeMap<String, Report>, ErasureError> {
     let mut readers = BTreeMap::new();
     for stream in PlatformStream::ALL {
-        let consumers: Vec<ConsumerInfo> =
-            list(broker, &format!("CONSUMER.LIST.{stream}"), "consumers").await?;
-        for ConsumerInfo { name, config, .. } in consumers {
+        for ConsumerInfo { name, config, .. } in consumers(broker, stream).await? {
             let Some(data) = config.metadata.get(OWNER_METADATA) else { continue };
             let node = if name.starts_with("projection-") { "projection" } else { "runner" };
             let partition = ConsumerName::node_of(&name).map(|(partition, _)| partition);
@@ -129,6 +127,17 @@ pub async fn copies(broker: &JetStreamClient) -> Result<Vec<String>, ErasureErro
     let copies = copies
         .filter(|config| config.mirror.iter().chain(&config.sources).any(|origin| is_ours(&origin.name)));
     Ok(copies.map(|config| config.name).collect())
+}
+
+/// All consumers of a stream.
+///
+/// # Errors
+/// If the broker refuses or does not answer.
+pub async fn consumers(
+    broker: &JetStreamClient,
+    stream: PlatformStream,
+) -> Result<Vec<ConsumerInfo>, ErasureError> {
+    list(broker, &format!("CONSUMER.LIST.{stream}"), "consumers").await
 }
 
 /// All pages of a list.

@@ -180,7 +180,7 @@ fn record_at(bytes: &[u8], position: Position) -> Option<&[u8]> {
 }
 
 /// The next op of a record. It is an error if the op is unknown: the checksum was correct, so a later release wrote it.
-fn next_op<'r>(ops: &mut &'r [u8]) -> io::Result<Option<Write<'r>>> {
+pub(super) fn next_op<'r>(ops: &mut &'r [u8]) -> io::Result<Option<Write<'r>>> {
     let Some((kind, rest)) = ops.split_first() else { return Ok(None) };
     *ops = rest;
     let bytes = usize::from(take(ops, 1)?[0]);

@@ -17,6 +17,7 @@
 //! - A lock file keeps other processes out of the directory, with our own error message. LMDB itself would allow them.
 //! - Readers take snapshots beside the writer. The map grows only while there are none, because LMDB requires it.
 
+mod copy;
 mod journal;
 mod readers;
 mod rewrite;
@@ -25,6 +26,7 @@ mod tests;
 mod visible;
 mod writer;
 
+pub use copy::CopyError;
 pub use readers::{Snapshots, Statistics};
 pub use writer::{Commits, Writer, WriterTxn};
 
@@ -355,6 +357,7 @@ const fn page_aligned(bytes: usize) -> usize {
     bytes.saturating_add(PAGE - 1) / PAGE * PAGE
 }
 
+/// Keeps other processes out of a directory until the file is dropped.
 ///
 /// # Errors
 /// If another process uses the directory, or if the lock file cannot be written.

@@ -23,6 +23,12 @@ struct Snapshot<'s> {
 }
 
 impl Snapshots {
+    /// The size of the store on disk, in bytes.
+    #[must_use]
+    pub fn used_bytes(&self) -> u64 {
+        Statistics { current: Arc::clone(&self.current), totals: Arc::clone(&self.totals) }.usage().0
+    }
+
     /// Calls `read` with a snapshot of everything that was committed before this call. It should be short, because LMDB
     /// cannot reuse the pages of a snapshot. Do not call it on the writer's thread: it would wait for itself.
     ///

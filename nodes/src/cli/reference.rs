@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 53] = [
+const JSON: [(&str, &str); 56] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     ("audit effects", "`counts` (effect → verdict → number), `doubtful` (effects), `stream`"),
@@ -25,6 +25,7 @@ const JSON: [(&str, &str); 53] = [
         "audit lost",
         "on each line `saga`, `correlation`, `tenant_id`, `status`, `began_seq`, `reacted_seq`, `brought_seq`, `work`",
     ),
+    ("backup", "on each line `result`, `kind`, `name`, `bytes`"),
     ("bench broker", "one object for each measurement"),
     ("bench gateway", "one object for each measurement"),
     ("bench saga", "one object with all figures"),
@@ -53,6 +54,7 @@ const JSON: [(&str, &str); 53] = [
     ),
     ("dlq skip", "`key`, `messages`, `changed`"),
     ("dlq unselect", "one selection, as `dlq selections`"),
+    ("doctor", "`ok`, `nodes`, `findings` (each with `severity`, `check`, `subject`, `problem`, `advice`)"),
     (
         "effect ls",
         "on each line `effect`, `command_id`, `tenant_id`, `stage`, `outcome`, `reason`, `attempts`, `ambiguous`, `in_doubt`, `since`, `last`, `saga`, `intervention`, `abandoned`",
@@ -74,6 +76,7 @@ const JSON: [(&str, &str); 53] = [
         "query",
         "on each line `id`, `row`, `seq`; for one row also `version` of its aggregate; with `--count` only `count`, `count_exact`",
     ),
+    ("restore", "as `backup`"),
     (
         "saga export",
         "on each line `saga`, `correlation`, `tenant_id`, `truncated`, `blocked`, `entries`; also without `--json`",
@@ -134,7 +137,7 @@ const JSON: [(&str, &str); 53] = [
 ];
 
 /// The command line, with the exit codes at the end of each help text.
-fn command() -> Command {
+pub(crate) fn command() -> Command {
     let codes = EXIT_CODES.map(|(code, meaning)| format!("  {code}  {meaning}"));
     with_exit_codes(Cli::command(), &format!("Exit codes:\n{}", codes.join("\n")))
 }

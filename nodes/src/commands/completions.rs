@@ -1,4 +1,4 @@
-//! `cloudlysis completions`: prints the completion script for a shell.
+//! `cloudlysis completions` and `cloudlysis man`: the help in the formats of shells and of `man`.
 
 use super::CommandError;
 use crate::cli::{Cli, CompletionsArguments, Shell};
@@ -12,6 +12,12 @@ const PROGRAM: &str = "cloudlysis";
 pub(super) fn run(arguments: &CompletionsArguments) -> Result<(), CommandError> {
     let result = io::stdout().write_all(&script(arguments.shell));
     result.map_err(|source| CommandError::System { what: "standard output", source })
+}
+
+pub(super) fn man_pages(folder: &std::path::Path) -> Result<(), CommandError> {
+    let written = std::fs::create_dir_all(folder)
+        .and_then(|()| clap_mangen::generate_to(crate::cli::reference::command(), folder));
+    written.map_err(|source| CommandError::Report { file: folder.to_owned(), source })
 }
 
 fn script(shell: Shell) -> Vec<u8> {

@@ -14,6 +14,7 @@ use crate::application::watch::Watch;
 use crate::authentication::read_grants;
 use crate::cli::DevArguments;
 use crate::gateway::{Gateway, Upstreams};
+use crate::host::Host;
 use crate::placement::PartitionTenants;
 use crate::probes::{self, Probes};
 use crate::server;
@@ -134,7 +135,13 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
         partitions: nodes.iter().map(|node| (node.name, node.status.clone())).collect(),
         draining: stopping_edge.clone(),
         metrics,
-        info: node::info(&app, &nodes, &arguments.application.time_zones, settings),
+        info: super::info::of(
+            &app,
+            &nodes,
+            &arguments.application.time_zones,
+            settings,
+            Host::new(&gateway_settings, Some(&arguments.data)),
+        ),
     });
     let [aggregate, projection, runner] = &nodes;
     // The runner is drained first, because it needs the others.

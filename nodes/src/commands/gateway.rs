@@ -1,8 +1,9 @@
 //! Starts a gateway, alone (`cloudlysis serve gateway`) or beside other nodes, and connects a runner to one.
 
-use super::{CommandError, node, print};
+use super::{CommandError, print};
 use crate::cli::NodeFlags;
 use crate::gateway::{AuditStream, Gateway, Upstreams, routes};
+use crate::host::Host;
 use crate::probes::{self, Probes};
 use crate::server::{self, ListenerAccess};
 use crate::settings::{Key, Settings};
@@ -134,7 +135,13 @@ pub(super) async fn serve(
         stream,
     )?;
     let ((stop, stopping), (drain, draining)) = (watch::channel(false), watch::channel(false));
-    let info = node::info(app, &[], &flags.application.time_zones, settings.to_json());
+    let info = super::info::of(
+        app,
+        &[],
+        &flags.application.time_zones,
+        settings.to_json(),
+        Host::new(settings, None),
+    );
     let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info })
         .with_gateway(&gateway);
     let mut signals = Signals::listen().map_err(|source| CommandError::System { what: "signals", source })?;

@@ -4,17 +4,22 @@ mod access;
 mod aggregate;
 mod answer;
 mod audit;
+mod backup;
 mod bench;
 mod bench_saga;
 mod command;
 mod completions;
 mod dev;
 mod dlq;
+mod doctor;
 mod effect;
 mod embedded;
 mod erase;
 mod event;
 mod gateway;
+mod health;
+mod info;
+mod installation;
 mod new;
 mod node;
 mod node_store;
@@ -80,7 +85,7 @@ pub enum CommandError {
     },
     #[error("--filter: no file and no name of a test contains this text")]
     NoTestSelected,
-    /// The results of tests cannot be written.
+    /// A file with results cannot be written.
     #[error("{}: {source}", file.display())]
     Report { file: PathBuf, source: std::io::Error },
     #[error("{0}")]
@@ -123,6 +128,13 @@ pub enum CommandError {
     /// An argument names something that cannot be used.
     #[error("{0}")]
     Argument(String),
+    #[error("{0}")]
+    Backup(#[from] backup::BackupError),
+    #[error("{0}")]
+    Unhealthy(String),
+    /// `doctor` has printed the problems.
+    #[error("problems were found")]
+    Reported,
     /// `access check` has printed why.
     #[error("denied")]
     Denied,
@@ -220,6 +232,8 @@ impl CommandError {
             | Self::Report { .. }
             | Self::Broker(StartError::Recovery(_) | StartError::System(_))
             | Self::Answer(_)
+            | Self::Unhealthy(_)
+            | Self::Reported
             | Self::Halted(_) => 1,
             Self::Denied => 5,
             Self::Upstream(_)
@@ -247,6 +261,7 @@ impl CommandError {
                 ConnectError::Unauthorised { .. } => 5,
                 ConnectError::Unreachable { .. } => 6,
             },
+            Self::Backup(error) => error.exit_code(),
             Self::Simulate(error) => error.exit_code(),
             Self::New(error) => error.exit_code(),
             Self::Request(error) => error.exit_code(),
@@ -306,6 +321,11 @@ pub async fn run(cli: Cli) -> ExitCode {
         Command::Dlq(command) => dlq::run(command).await,
         Command::Node(command) => node_verbs::run(command).await,
         Command::Audit(command) => audit::run(command).await,
+        Command::Doctor(arguments) => doctor::run(arguments).await,
+        Command::Health(arguments) => health::run(&arguments).await,
+        Command::Backup(arguments) => backup::run(arguments).await,
+        Command::Restore(arguments) => backup::restore::run(arguments).await,
+        Command::Man { to } => completions::man_pages(&to),
         Command::Bench(command) => bench::run(command).await,
         Command::Completions(arguments) => completions::run(&arguments),
     };
@@ -313,7 +333,7 @@ pub async fn run(cli: Cli) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            if !matches!(error, CommandError::Denied) {
+            if !matches!(error, CommandError::Denied | CommandError::Reported) {
                 print_error(&error);
             }
             ExitCode::from(error.exit_code())
@@ -352,6 +372,11 @@ fn service_name(command: &Command) -> Option<String> {
         | Command::Dlq(_)
         | Command::Node(_)
         | Command::Audit(_)
+        | Command::Doctor(_)
+        | Command::Health(_)
+        | Command::Backup(_)
+        | Command::Restore(_)
+        | Command::Man { .. }
         | Command::Bench(_)
         | Command::Completions(_) => return None,
     };

@@ -30,7 +30,6 @@ use crate::runner::{Application, RunnerEdge, Targets, Watcher};
 use crate::server;
 use crate::settings::{Key, Settings};
 use crate::telemetry;
-use crate::time_zones::TimeZones;
 use crate::upstream::Upstream;
 use axum::Router;
 use cloudlysis_core::erasure::Erased;
@@ -43,7 +42,7 @@ use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::{Commits, HeedStore};
 use futures_util::future::BoxFuture;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -86,7 +85,7 @@ pub(super) struct Node {
     /// Present if a runner in the same process can reload this node.
     pub(super) peer: Option<Peer>,
     admin: Admin,
-    info: Info,
+    pub(super) info: Info,
     drainable: Drainable,
     drain_deadline: Duration,
     join: BoxFuture<'static, ()>,
@@ -183,6 +182,12 @@ fn finish<I: Send + 'static>(
     info: Info,
 ) -> Node {
     let (name, status) = (settings.node().name(), partition.status.clone());
+    let folder = settings.store_name();
+    let info = Arc::new(move || {
+        let mut info = info();
+        info["folder"] = folder.as_str().into();
+        info
+    });
     Node {
         name,
         status: status.clone(),
@@ -477,22 +482,4 @@ pub(super) fn runner_watched(
 
 fn names<'n>(names: impl Iterator<Item = &'n Name>) -> Vec<&'n str> {
     names.map(|name| name.as_str()).collect()
-}
-
-/// The answer of `/info`. The nodes describe what they run at the time of the request.
-pub(super) fn info(app: &App, nodes: &[Node], time_zones: &TimeZones, settings: Value) -> Info {
-    let time_zones = time_zones.to_json();
-    let application = app.name.clone();
-    let nodes: BTreeMap<&str, Info> = nodes.iter().map(|node| (node.name, Arc::clone(&node.info))).collect();
-    Arc::new(move || {
-        let nodes: BTreeMap<&str, Value> = nodes.iter().map(|(name, info)| (*name, info())).collect();
-        json!({
-            "name": "cloudlysis",
-            "version": env!("CARGO_PKG_VERSION"),
-            "application": application,
-            "nodes": nodes,
-            "time_zones": time_zones,
-            "settings": settings,
-        })
-    })
 }

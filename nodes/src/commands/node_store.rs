@@ -33,11 +33,15 @@ pub(super) fn open(data: &Path, name: &str, app: &App) -> Result<HeedStore, Comm
     };
     let is_renamed = app.renamed_from.as_ref().is_some_and(|before| owner == before.as_str());
     if owner.is_empty() || is_renamed {
-        fs::write(&file, format!("{}\n", app.name)).map_err(system_error)?;
+        write_owner(&directory, app.name.as_str()).map_err(system_error)?;
     } else if owner != app.name.as_str() {
         return Err(CommandError::AnotherApplication { owner, app: app.name.clone() });
     }
     Ok(store)
+}
+
+pub(super) fn write_owner(directory: &Path, application: &str) -> io::Result<()> {
+    fs::write(directory.join(APPLICATION_FILE), format!("{application}\n"))
 }
 
 /// Whether the store has applied messages of a stream. Then a missing stream means lost data, not a first start.

@@ -2,7 +2,7 @@
 
 mod response;
 
-pub(super) use response::{Response, exchange};
+pub(super) use response::{Response, download, exchange};
 
 use super::answer::Answer;
 use crate::admin::messages::Page;
@@ -40,6 +40,8 @@ pub enum RequestError {
         http::with_causes(source)
     )]
     NoAnswer { url: Address, source: reqwest::Error },
+    #[error("the node has stopped sending its answer")]
+    Stalled,
     #[error("{flags}: {detail}")]
     Pem { flags: &'static str, detail: String },
     #[error("--payload is not JSON: {0}")]
@@ -88,7 +90,7 @@ impl RequestError {
             Self::Refused { status: 404, .. } => 3,
             Self::Refused { status: 409, .. } => 4,
             Self::Refused { status: 401 | 403, .. } => 5,
-            Self::NoAnswer { .. } | Self::Refused { status: 429 | 503 | 504, .. } => 6,
+            Self::NoAnswer { .. } | Self::Stalled | Self::Refused { status: 429 | 503 | 504, .. } => 6,
             Self::Refused { .. } => 1,
             Self::Repeatable { source, .. } => source.exit_code(),
         }
@@ -116,7 +118,8 @@ fn url(node: &str, path: &[&str]) -> Option<Url> {
 
 /// The token for the node, if one is configured.
 fn token(node: &NodeArguments) -> Result<Option<Token>, TokenError> {
-    match &node.token_file {
+    match &node.credentials.token_file {
+        _ if node.credentials.is_anonymous => Ok(None),
         Some(file) => Token::read(file).map(Some),
         None => std::env::var("CLOUDLYSIS_TOKEN").ok().map(|text| Token::parse(&text)).transpose(),
     }
@@ -143,11 +146,12 @@ fn client(node: &NodeArguments, is_local: bool) -> Result<Client, RequestError> 
         return Ok(client.clone());
     }
     let authorities = node
+        .credentials
         .ca_file
         .as_ref()
         .map(|file| pem("--ca-file", &[file], Certificate::from_pem_bundle))
         .transpose()?;
-    let files = node.cert_file.as_ref().zip(node.key_file.as_ref());
+    let files = node.credentials.cert_file.as_ref().zip(node.credentials.key_file.as_ref());
     let identity = files
         .map(|(chain, key)| pem("--cert-file and --key-file", &[chain, key], Identity::from_pem))
         .transpose()?;

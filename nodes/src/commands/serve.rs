@@ -6,14 +6,15 @@ use super::validate::contents;
 use super::{CommandError, node_store, print};
 use super::{embedded, gateway};
 use crate::admin::reload::Read;
-use crate::application;
 use crate::cli::{Flags, NodeFlags, Serve};
+use crate::host::Host;
 use crate::placement::PartitionTenants;
 use crate::probes::{self, Probes};
 use crate::server::ListenerAccess;
 use crate::settings::{Key, NodeKind, Settings};
 use crate::shutdown::Signals;
 use crate::token::Guard;
+use crate::{admin, application};
 use crate::{erasure, introspection, server, telemetry, tls};
 use axum::Router;
 use cloudlysis_core::erasure::Erased;
@@ -132,6 +133,8 @@ async fn serve_partition(
         placed,
         erased,
     };
+    let directory = Path::new(common.settings.text(Key::Data)).join(common.settings.store_name());
+    let backup = admin::http::backup(store.snapshots(), directory.clone());
     let node = start(&common, store)?;
     drop(starting);
     let (stop, stopping) = watch::channel(false);
@@ -141,14 +144,15 @@ async fn serve_partition(
         partitions: vec![(name, status)],
         draining: stopping.clone(),
         metrics,
-        info: node::info(
+        info: super::info::of(
             app,
             std::slice::from_ref(&node),
             &flags.application.time_zones,
             common.settings.to_json(),
+            Host::new(&common.settings, Some(&directory)),
         ),
     });
-    let admin = guard.around(node::admin_router(&common, &[&node], stopping.clone()));
+    let admin = guard.around(node::admin_router(&common, &[&node], stopping.clone()).merge(backup));
     let services = services(&common.settings, address, &guard, node.services.clone());
     let introspection = introspection::router(&probes, node.grpc_services);
     let router = admin.merge(services).merge(probes.router()).merge(introspection);

@@ -5,7 +5,6 @@ use super::{CommandError, erase, print};
 use crate::cli::{PlacementBroker, Tenant};
 use cloudlysis_core::placement::{Placement, read_tenant};
 use cloudlysis_io_nats::client::JetStreamClient;
-use cloudlysis_io_nats::connect::{Connection, Options};
 use cloudlysis_io_nats::erasure;
 use cloudlysis_io_nats::placement::{Bucket, BucketError, tenants_with_events};
 use serde_json::json;
@@ -60,14 +59,6 @@ pub(super) async fn run(command: Tenant) -> Result<(), CommandError> {
 }
 
 pub(super) async fn open(at: &PlacementBroker) -> Result<(JetStreamClient, Bucket), CommandError> {
-    let connection = Connection::open(&Options {
-        url: at.broker.clone(),
-        access: at.access.access(),
-        name: "cloudlysis-tenant".to_owned(),
-        fail_fast: true,
-        seed: u64::from(std::process::id()),
-    })
-    .await?;
-    let broker = JetStreamClient::new(connection);
+    let broker = super::installation::connect(&at.broker, &at.access).await?;
     Ok((broker.clone(), Bucket::new(broker)))
 }

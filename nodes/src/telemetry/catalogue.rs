@@ -351,7 +351,7 @@ mod tests {
 
     #[test]
     fn alerts_use_only_existing_metrics() {
-        let rules = include_str!("../../../docs/operations/alerts.yaml");
+        let rules = include_str!("../../../deploy/alerts.yaml");
         let unknown: Vec<&str> =
             metric_names(rules).filter(|name| !CATALOGUE.iter().any(|metric| metric.name == *name)).collect();
         assert_eq!(unknown, [""; 0]);
@@ -364,7 +364,7 @@ mod tests {
         let exceptions = ["cloudlysis_outbox_depth", "cloudlysis_marks_total"];
         let missing: Vec<&str> =
             documented.filter(|name| !exceptions.contains(name) && !rules.contains(name)).collect();
-        assert_eq!(missing, [""; 0], "docs/operations/alerts.yaml has no rule for these");
+        assert_eq!(missing, [""; 0], "deploy/alerts.yaml has no rule for these");
     }
 
     /// With `CLOUDLYSIS_WRITE_DOCS=1` this test writes the table.

@@ -41,6 +41,9 @@
 //! | [`admin`] | operations over gRPC |
 //! | [`recovery`] | the procedures of the operating guide after a disk or messages are lost |
 //! | [`restored_streams`] | streams that were restored from a backup |
+//! | [`backup`] | backups of running nodes, and restores |
+//! | [`upgrade`] | a rolling upgrade from the last release, and back |
+//! | [`doctor`] | `cloudlysis doctor` and `cloudlysis health` |
 //! | [`openapi`] | a client that is generated from `/v1/openapi.json` |
 //! | [`documentation`] | the tutorial, the README and the API page, executed as written |
 //! | [`workload`], [`audit`] | random orders, and the checks of the final state |
@@ -55,6 +58,7 @@ mod aggregates;
 mod ambiguous_calls;
 mod application_tests;
 mod audit;
+mod backup;
 mod blocked_keys;
 mod broker_outage;
 mod client_verbs;
@@ -63,6 +67,7 @@ mod cluster;
 mod crashes;
 mod credentials;
 mod dead_letters;
+mod doctor;
 mod documentation;
 mod drain;
 mod erasing;
@@ -92,6 +97,7 @@ mod tenant_shares;
 mod timers;
 mod token;
 mod traces;
+mod upgrade;
 mod views;
 mod workload;
 mod world;
@@ -183,6 +189,8 @@ macro_rules! on_both_brokers {
 }
 
 on_both_brokers!(
+    backup::a_restore_of_separate_runners_charges_nobody_twice,
+    doctor::doctor_finds_the_nodes_behind_a_gateway_and_their_problems,
     orders::an_order_is_placed_and_shipped,
     orders::an_order_cancelled_while_its_card_is_charged_is_refunded,
     orders::refused_commands_get_a_problem_with_a_code,

@@ -258,7 +258,14 @@ impl CurrentLogs {
         broker: &SimulatedServer,
         now_ns: u64,
     ) -> Option<Violation> {
-        let turn = Turn { node: NodeId::Projection, now_ns, was_draining: false, broker, rows, faults: cloudlysis_core::InjectedFaults::NONE };
+        let turn = Turn {
+            node: NodeId::Projection,
+            now_ns,
+            was_draining: false,
+            broker,
+            rows,
+            faults: cloudlysis_core::InjectedFaults::NONE,
+        };
         Views::new().compare_all(&turn).err()
     }
 

@@ -129,8 +129,14 @@ impl World {
             self.trace.add(event, || change.to_string());
         }
         let node = M::node(&mut self.nodes, id);
-        let turn =
-            Turn { node: id, now_ns, was_draining, broker: &self.broker, rows: node.store.committed(), faults: self.plan.injected };
+        let turn = Turn {
+            node: id,
+            now_ns,
+            was_draining,
+            broker: &self.broker,
+            rows: node.store.committed(),
+            faults: self.plan.injected,
+        };
         self.oracles.on_changes(&turn, &report.changes)?;
         match report.end {
             TurnEnd::Released(effects) => {

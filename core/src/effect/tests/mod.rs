@@ -224,6 +224,7 @@ fn command(effect: &str, id: &str) -> EffectCommand {
         payload: json!({ "order": "o-1", "cents": 5, "card": "valid", "url": "http://outside" }),
         saga: Some(SagaRef { saga, correlation, work }),
         can_be_undone: false,
+        maybe_called: false,
         timestamp: None,
         context: Context::generate(id),
     }

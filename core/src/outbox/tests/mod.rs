@@ -226,6 +226,7 @@ fn effect_command(instance: &str, id: &str) -> EffectCommand {
         payload: json!({ "cents": 5 }),
         saga: Some(saga(instance)),
         can_be_undone: false,
+        maybe_called: false,
         timestamp: None,
         context: Context::generate(id),
     }

@@ -11,7 +11,8 @@ use crate::store::Table;
 use crate::wire::keys;
 use crate::wire::stream::{ConsumerName, ConsumerRole};
 
-const WHOLE: [&str; 7] = ["reserve", "charge_card", "confirm", "ship_parcel", "ship", "sell", "send_receipt"];
+pub(super) const WHOLE: [&str; 7] =
+    ["reserve", "charge_card", "confirm", "ship_parcel", "ship", "sell", "send_receipt"];
 
 /// The same streams, aggregates and services, and a runner with an empty store.
 fn with_new_store(world: &World, dispatch: Dispatch) -> World {
@@ -23,13 +24,13 @@ fn with_new_store(world: &World, dispatch: Dispatch) -> World {
     next
 }
 
-fn needs_attention(world: &World) -> Vec<ListedEffect> {
+pub(super) fn needs_attention(world: &World) -> Vec<ListedEffect> {
     let which = EffectFilter { stage: Some(Stage::NeedsAttention), ..EffectFilter::default() };
     queries::list(&world.bench.store, &which, b"", 100).expect("reads").effects
 }
 
 /// An operator retries all effects that need a decision, until there are none.
-fn retry_all(world: &mut World) -> usize {
+pub(super) fn retry_all(world: &mut World) -> usize {
     let mut decisions = 0;
     while let Some(ListedEffect { tenant, command_id, .. }) = needs_attention(world).pop() {
         let reason = Reason::parse("its service knows its keys").expect("a reason");

@@ -11,6 +11,7 @@ mod operating;
 mod properties;
 mod redrive;
 mod replay;
+mod restore;
 mod retention;
 mod script;
 mod signals;
@@ -60,6 +61,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     ),
     (InjectedFault::RunnerTickFollowsTick, replay::a_replayed_event_starts_an_instance_once),
     (InjectedFault::SagaStateOnlyCached, script::an_effect_is_dispatched_in_the_commit_of_its_saga),
+    (InjectedFault::RestoreTrustsBackup, restore::no_call_is_repeated_without_an_operator),
     (InjectedFault::SagaSignalIdShared, signals::the_id_of_a_signal_belongs_to_one_instance),
     (InjectedFault::SagaFirstReadsOldEvents, replay::the_first_saga_of_an_application_ignores_old_events),
 ];
@@ -168,6 +170,8 @@ struct Services {
     log: Vec<String>,
     /// Commands and calls that arrived, including repeated ones.
     calls: u64,
+    /// The idempotency key of each call to a service.
+    requested: Vec<String>,
     /// Aggregates ignore commands and do not answer.
     aggregates_are_down: bool,
     /// Services ignore calls and do not answer.
@@ -205,6 +209,7 @@ impl Services {
 
     fn call(&mut self, effect: &effect::Effect) -> Answered {
         let effect::Effect::Execute { idempotency_key, tenant, effect, request, .. } = effect;
+        self.requested.push(idempotency_key.clone());
         let body = request.body().cloned().unwrap_or_default();
         let order = body["order"].as_str().unwrap_or_default();
         // If the charge is in doubt, the saga asks for a refund. Here nothing was charged, so there is nothing to

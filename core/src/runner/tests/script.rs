@@ -332,6 +332,7 @@ fn an_effect_without_a_saga_is_carried_out_and_has_a_result() {
         payload: json!({ "order": "o-7", "cents": 5, "card": "valid" }),
         saga: None,
         can_be_undone: false,
+        maybe_called: false,
         timestamp: None,
         context: super::Context::generate("test"),
     };

@@ -185,6 +185,16 @@ impl Row {
         }
     }
 
+    /// Its row in a store that is restored from a backup. Occurrences may have fired since, so the schedule continues as if
+    /// its times had changed.
+    pub(crate) fn restored(mut self) -> Vec<u8> {
+        self.times.clear();
+        if self.backfill.take().is_some() {
+            self.error = Some("a backfill was stopped because the runner was restored from a backup".into());
+        }
+        self.encode()
+    }
+
     /// Whether the same request was made before, if the row still remembers it.
     pub(super) fn was_requested(&self, key: &CommandId, what: Request) -> Result<bool, Refusal> {
         match self.asked.iter().find(|earlier| earlier.key == *key) {

@@ -32,6 +32,8 @@ pub struct EffectCommand {
     pub saga: Option<SagaRef>,
     /// The saga has a compensation for this effect, and runs it if the effect may have been carried out.
     pub can_be_undone: bool,
+    /// The sender was lost or restored, and may have requested this effect before.
+    pub maybe_called: bool,
     /// When the effect was requested, RFC 3339.
     pub timestamp: Option<String>,
     pub context: Context,
@@ -72,6 +74,8 @@ struct Metadata {
     saga: Option<SagaRef>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     can_be_undone: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    maybe_called: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -126,7 +130,11 @@ impl EffectCommand {
             command_id: Some(self.command_id.to_string()),
             effect_name: Some(self.effect.to_string()),
             payload: self.payload.clone(),
-            metadata: Metadata { saga: self.saga.clone(), can_be_undone: self.can_be_undone },
+            metadata: Metadata {
+                saga: self.saga.clone(),
+                can_be_undone: self.can_be_undone,
+                maybe_called: self.maybe_called,
+            },
             timestamp: self.timestamp.clone(),
         };
         serde_json::to_vec(&wire).expect("JSON values serialise")
@@ -156,6 +164,7 @@ impl EffectCommand {
             command_id: command,
             payload: wire.payload,
             can_be_undone: wire.metadata.can_be_undone,
+            maybe_called: wire.metadata.maybe_called,
             saga: wire.metadata.saga,
             timestamp: wire.timestamp,
             context: Context::extract(|name| headers.get(name), position),
@@ -238,6 +247,7 @@ mod tests {
                 work: name("charge"),
             }),
             can_be_undone: true,
+            maybe_called: false,
             timestamp: None,
             context: Context::generate("t"),
         };

@@ -6,6 +6,7 @@
 //! ```text
 //! POST /admin/drain    {"deadline_ms"?}     drain the process; the answer comes when the drain has ended, with what remains
 //! POST /admin/reload   {"deadline_ms"?}     reload the manifests of the runner; the answer lists the changes
+//! GET  /admin/backup                        a copy of the store; not JSON, and not through a gateway
 //!
 //! Dead letters of a node; NODE is projection or runner
 //! GET  /admin/NODE/dlq?group=&after=&limit=          blocked keys, and the causes
@@ -68,6 +69,7 @@
 //! tenant, as at the gateway; lists without it contain all tenants. Errors are RFC 9457 problems.
 
 mod aggregates;
+mod backup;
 mod dlq;
 mod drain;
 mod effects;
@@ -79,6 +81,7 @@ mod schedules;
 mod views;
 
 pub use aggregates::router as aggregates;
+pub use backup::router as backup;
 pub use dlq::router as dead_letters;
 pub use drain::router as drain;
 pub use events::router as events;

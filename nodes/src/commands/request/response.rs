@@ -7,6 +7,11 @@ use reqwest::header::ETAG;
 use reqwest::{Method, RequestBuilder, StatusCode};
 use serde::Deserialize;
 use serde_json::Value;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A node copies up to 64 GiB before it begins to answer.
+const PREPARED_WITHIN: Duration = Duration::from_secs(1_800);
 
 /// The response of a node, also if it refused the request.
 #[derive(Debug)]
@@ -36,18 +41,12 @@ impl Response {
     }
 }
 
-/// Sends a request to a node. `with` can add a query, a body and headers. Only a missing response is an error.
-pub(in crate::commands) async fn exchange(
-    node: &NodeArguments,
-    method: Method,
-    path: &[&str],
-    with: impl FnOnce(RequestBuilder) -> RequestBuilder,
-) -> Result<Response, RequestError> {
+fn request(node: &NodeArguments, method: Method, path: &[&str]) -> Result<RequestBuilder, RequestError> {
     let url =
         url(node.node.as_str(), path).ok_or_else(|| RequestError::Address { url: node.node.clone() })?;
     // A request to this machine, with its token, must not go through a proxy.
     let client = client(node, url.host_str().is_some_and(is_loopback_host))?;
-    let mut request = client.request(method, url).timeout(DEADLINE);
+    let mut request = client.request(method, url);
     if let Some(tenant) = &node.tenant {
         // Tables print the default tenant as `_`.
         request = request.header("x-tenant-id", if tenant == "_" { "" } else { tenant });
@@ -58,14 +57,55 @@ pub(in crate::commands) async fn exchange(
     if let Some(token) = token(node)? {
         request = request.bearer_auth(token.as_str());
     }
-    // The text of reqwest's error would contain the whole URL.
-    let no_answer = |source: reqwest::Error| {
-        let source = source.without_url();
-        RequestError::NoAnswer { url: node.node.clone(), source }
-    };
-    let response = with(request).send().await.map_err(no_answer)?;
+    Ok(request)
+}
+
+/// The text of reqwest's error would contain the whole URL.
+fn no_answer(node: &NodeArguments) -> impl Fn(reqwest::Error) -> RequestError {
+    |source| RequestError::NoAnswer { url: node.node.clone(), source: source.without_url() }
+}
+
+async fn read(node: &NodeArguments, response: reqwest::Response) -> Result<Response, RequestError> {
     let tag = response.headers().get(ETAG).and_then(|tag| tag.to_str().ok());
     let version = tag.and_then(|tag| tag.trim_matches('"').parse().ok());
-    let (status, body) = (response.status(), response.bytes().await.map_err(no_answer)?);
+    let (status, body) = (response.status(), response.bytes().await.map_err(no_answer(node))?);
     Ok(Response { status, version, body: serde_json::from_slice(&body).unwrap_or(Value::Null) })
+}
+
+/// Sends a request to a node. `with` can add a query, a body and headers. Only a missing response is an error.
+pub(in crate::commands) async fn exchange(
+    node: &NodeArguments,
+    method: Method,
+    path: &[&str],
+    with: impl FnOnce(RequestBuilder) -> RequestBuilder,
+) -> Result<Response, RequestError> {
+    let request = with(request(node, method, path)?.timeout(DEADLINE));
+    read(node, request.send().await.map_err(no_answer(node))?).await
+}
+
+/// A body that is not JSON, and can be large.
+pub(in crate::commands) struct Download<'n> {
+    node: &'n NodeArguments,
+    response: reqwest::Response,
+}
+
+impl Download<'_> {
+    /// `None` at the end. It is an error if the body is incomplete.
+    pub(in crate::commands) async fn chunk(&mut self) -> Result<Option<bytes::Bytes>, RequestError> {
+        let chunk = timeout(DEADLINE, self.response.chunk()).await.map_err(|_| RequestError::Stalled)?;
+        chunk.map_err(no_answer(self.node))
+    }
+}
+
+pub(in crate::commands) async fn download<'n>(
+    node: &'n NodeArguments,
+    path: &[&str],
+) -> Result<Download<'n>, RequestError> {
+    let response = timeout(PREPARED_WITHIN, request(node, Method::GET, path)?.send()).await;
+    let response = response.map_err(|_| RequestError::Stalled)?.map_err(no_answer(node))?;
+    if response.status().is_success() {
+        Ok(Download { node, response })
+    } else {
+        Err(read(node, response).await?.refusal())
+    }
 }

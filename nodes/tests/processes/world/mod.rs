@@ -93,6 +93,13 @@ impl World {
         }
     }
 
+    /// Replaces the broker with an empty one, at another address.
+    pub(crate) async fn replace_broker(&mut self) {
+        let dir = self.data("new-broker");
+        std::fs::create_dir_all(&dir).expect("created");
+        self.broker = Some(NatsServer::start(self.program.as_ref().expect("a broker process"), &dir).await);
+    }
+
     /// Starts a second server with the broker's program and this configuration of users.
     pub(crate) async fn broker_with_authorization(&self, authorization: &str) -> NatsServer {
         let dir = self.data("guarded");

@@ -9,6 +9,8 @@ use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_cloudlysis");
+
 /// Starts the binary with these arguments.
 pub(crate) fn cloudlysis(name: &str, arguments: &[String], dir: &Path) -> Process {
     cloudlysis_in(&[], name, arguments, dir)
@@ -16,7 +18,11 @@ pub(crate) fn cloudlysis(name: &str, arguments: &[String], dir: &Path) -> Proces
 
 /// Like [`cloudlysis`], with additional environment variables: `NAME=value`.
 pub(crate) fn cloudlysis_in(environment: &[String], name: &str, arguments: &[String], dir: &Path) -> Process {
-    let program = [env!("CARGO_BIN_EXE_cloudlysis").to_owned()];
+    launch(PROGRAM, environment, name, arguments, dir)
+}
+
+fn launch(program: &str, environment: &[String], name: &str, arguments: &[String], dir: &Path) -> Process {
+    let program = [program.to_owned()];
     // `env` replaces itself with the program, so the process id is that of the program.
     let command: Vec<&str> =
         environment.iter().chain(&program).chain(arguments).map(String::as_str).collect();
@@ -50,6 +56,7 @@ pub(crate) struct Node {
     process: Process,
     address: Address,
     name: String,
+    program: String,
     environment: Vec<String>,
     arguments: Vec<String>,
     dir: std::path::PathBuf,
@@ -67,16 +74,39 @@ impl Node {
         arguments: &[String],
         dir: &Path,
     ) -> Self {
-        let mut process = cloudlysis_in(environment, name, arguments, dir);
+        Self::start_program(PROGRAM, environment, name, arguments, dir).await
+    }
+
+    /// Restarts will use the program of another release.
+    pub(crate) fn use_program(&mut self, program: &str) {
+        program.clone_into(&mut self.program);
+    }
+
+    pub(crate) async fn start_program(
+        program: &str,
+        environment: &[String],
+        name: &str,
+        arguments: &[String],
+        dir: &Path,
+    ) -> Self {
+        let mut process = launch(program, environment, name, arguments, dir);
         let address = Address::new(announced_url(&mut process).await);
         let (name, environment, arguments) = (name.to_owned(), environment.to_vec(), arguments.to_vec());
-        Self { process, address, name, environment, arguments, dir: dir.to_owned() }
+        Self {
+            process,
+            address,
+            name,
+            program: program.to_owned(),
+            environment,
+            arguments,
+            dir: dir.to_owned(),
+        }
     }
 
     /// Starts the process again with the same arguments after it has ended. Existing clients use the new address.
     pub(crate) async fn restart(&mut self) {
         assert!(self.process.ended().is_some(), "{} is still running", self.name);
-        self.process = cloudlysis_in(&self.environment, &self.name, &self.arguments, &self.dir);
+        self.process = launch(&self.program, &self.environment, &self.name, &self.arguments, &self.dir);
         self.address.set(announced_url(&mut self.process).await);
     }
 

@@ -1,0 +1,140 @@
+//! Saves a stream as an archive and restores it, with the snapshot API of JetStream.
+//!
+//! ```text
+//! save:     SNAPSHOT ─► description;  chunk ─► ack;  …;  empty message with a status
+//! restore:  RESTORE ─► subject;       chunk ─► ack;  …;  empty message ─► result
+//! ```
+//!
+//! An archive has no consumers: nodes create them again from their checkpoints.
+
+use crate::client::{ApiAnswer, JetStreamClient};
+use async_nats::{Request, StatusCode};
+use bytes::Bytes;
+use cloudlysis_core::wire::jetstream::{ApiError, err_code};
+use futures_util::StreamExt;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::io::{self, Read, Write};
+use std::time::Duration;
+use thiserror::Error;
+
+const CHUNK_BYTES: u64 = 128 << 10;
+const CHUNK_WITHIN: Duration = Duration::from_secs(60);
+/// The server may unpack the whole archive before it answers.
+const RESULT_WITHIN: Duration = Duration::from_secs(6 * 3_600);
+
+/// What the server says about an archive. It needs the same to restore it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Description {
+    pub config: Value,
+    pub state: Value,
+}
+
+#[derive(Debug, Error)]
+pub enum ArchiveError {
+    #[error("the broker has refused: {0}")]
+    Refused(String),
+    #[error(
+        "the broker does not answer; check that it runs, and that this user has the permissions of `operator`"
+    )]
+    NoAnswer,
+    #[error("{0}")]
+    File(#[from] io::Error),
+}
+
+fn answer<T>(answer: ApiAnswer<T>) -> Result<T, ArchiveError> {
+    match answer {
+        ApiAnswer::Ok(answer) => Ok(answer),
+        ApiAnswer::Error(error) => Err(ArchiveError::Refused(error.description)),
+        ApiAnswer::NoAnswer => Err(ArchiveError::NoAnswer),
+    }
+}
+
+/// The configuration and the state of a stream; `None` if it does not exist.
+///
+/// # Errors
+/// If the broker refuses or does not answer.
+pub async fn describe(broker: &JetStreamClient, stream: &str) -> Result<Option<Description>, ArchiveError> {
+    match broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
+        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
+        other @ (ApiAnswer::Ok(_) | ApiAnswer::Error(_) | ApiAnswer::NoAnswer) => answer(other).map(Some),
+    }
+}
+
+/// Writes the archive of a stream. It has at least the messages that were stored before this call.
+///
+/// # Errors
+/// If the archive is incomplete.
+pub async fn save(
+    broker: &JetStreamClient,
+    stream: &str,
+    out: &mut impl Write,
+) -> Result<Description, ArchiveError> {
+    let client = broker.connection().client();
+    let inbox = client.new_inbox();
+    let mut chunks = client.subscribe(inbox.clone()).await.map_err(|_| ArchiveError::NoAnswer)?;
+    let request = json!({ "deliver_subject": inbox, "no_consumers": true, "chunk_size": CHUNK_BYTES });
+    let reconnects = broker.connection().reconnects();
+    let description = answer(broker.api(&format!("STREAM.SNAPSHOT.{stream}"), &request).await)?;
+    loop {
+        let chunk = tokio::time::timeout(CHUNK_WITHIN, chunks.next()).await;
+        // Chunks that were sent while the connection was lost are missing.
+        let chunk = chunk.ok().flatten().filter(|_| broker.connection().reconnects() == reconnects);
+        let chunk = chunk.ok_or(ArchiveError::NoAnswer)?;
+        if chunk.payload.is_empty() {
+            return match chunk.status.filter(|status: &StatusCode| !status.is_success()) {
+                Some(status) => {
+                    Err(ArchiveError::Refused(format!("{status} {}", chunk.description.unwrap_or_default())))
+                }
+                None => Ok(description),
+            };
+        }
+        out.write_all(&chunk.payload)?;
+        if let Some(reply) = chunk.reply {
+            broker.send(reply.to_string(), Bytes::new()).await;
+        }
+    }
+}
+
+/// Creates a stream from its archive.
+///
+/// # Errors
+/// If the stream exists, or the broker does not accept the archive.
+pub async fn restore(
+    broker: &JetStreamClient,
+    stream: &str,
+    description: &Description,
+    mut archive: impl Read,
+) -> Result<(), ArchiveError> {
+    #[derive(Deserialize)]
+    struct Started {
+        deliver_subject: String,
+    }
+    #[derive(Deserialize)]
+    struct Ended {
+        error: Option<ApiError>,
+    }
+    let Started { deliver_subject } =
+        answer(broker.api(&format!("STREAM.RESTORE.{stream}"), description).await)?;
+    loop {
+        let mut chunk = Vec::new();
+        let is_last = archive.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? == 0;
+        let request = Request::new().payload(chunk.into());
+        let request = request.timeout(Some(if is_last { RESULT_WITHIN } else { CHUNK_WITHIN }));
+        let mut changes = broker.connection().changes();
+        changes.mark_unchanged();
+        let reply = tokio::select! {
+            reply = broker.connection().client().send_request(deliver_subject.clone(), request) => reply.ok(),
+            _ = changes.changed() => None,
+        };
+        let reply = reply.ok_or(ArchiveError::NoAnswer)?.payload;
+        match serde_json::from_slice(&reply) {
+            Ok(Ended { error: Some(error) }) => return Err(ArchiveError::Refused(error.description)),
+            Ok(Ended { error: None }) if is_last => return Ok(()),
+            Err(_) if reply.is_empty() && !is_last => {}
+            Ok(_) | Err(_) => {
+                return Err(ArchiveError::Refused(String::from_utf8_lossy(&reply).into_owned()));
+            }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! `cloudlysis restore`: creates streams and stores from a backup.
+//!
+//! It checks all files and all targets before it changes anything, and it replaces nothing. A store gets its name only when it
+//! is complete. A stream that has all messages of the backup is kept, so the command can be repeated after a failure.
+
+use super::folder::{self, Contents, Folder, STORES, STREAMS, SavedStore, SavedStream};
+use super::{BackupError, of_stream, report};
+use crate::cli::RestoreArguments;
+use crate::commands::{CommandError, installation, node_store, progress};
+use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::runner::restore::convert_row;
+use cloudlysis_core::wire::stream::INCARNATION_METADATA;
+use cloudlysis_io_nats::archive::{self, Description};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::store::{HeedStore, MapSize};
+use std::fs::{self, File};
+use std::io::BufReader;
+use std::path::Path;
+
+fn selected<'c>(contents: &'c Contents, names: &[String]) -> Result<Vec<&'c SavedStore>, BackupError> {
+    let all: Vec<&str> = contents.stores.iter().map(|store| store.file.name.as_str()).collect();
+    if let Some(store) = names.iter().find(|name| !all.contains(&name.as_str())) {
+        return Err(BackupError::NoStore { store: store.clone(), all: all.join(", ") });
+    }
+    Ok(contents.stores.iter().filter(|store| names.is_empty() || names.contains(&store.file.name)).collect())
+}
+
+/// Whether the stream is there already. It is an error if another stream has its name.
+async fn is_present(broker: &JetStreamClient, saved: &SavedStream) -> Result<bool, BackupError> {
+    let name = &saved.file.name;
+    let Some(found) = archive::describe(broker, name).await.map_err(of_stream(name))? else {
+        return Ok(false);
+    };
+    let identity = |stream: &Description| stream.config["metadata"][INCARNATION_METADATA].clone();
+    let end = |stream: &Description| stream.state["last_seq"].as_u64();
+    if identity(&found) == identity(&saved.description) && end(&found) >= end(&saved.description) {
+        Ok(true)
+    } else {
+        Err(BackupError::StreamExists(name.clone()))
+    }
+}
+
+fn restore_store(saved: &SavedStore, copy: File, data: &Path, application: &str) -> Result<(), CommandError> {
+    let name = &saved.file.name;
+    let (partial, target) = (data.join(format!("{name}.restoring")), data.join(name));
+    if partial.exists() {
+        // Another restore that runs at this moment has the lock.
+        let _lock = cloudlysis_io_nats::store::lock(&partial)?;
+        fs::remove_dir_all(&partial).map_err(folder::at(&partial))?;
+    }
+    let filled =
+        HeedStore::open(&partial, MapSize::default())?.fill_from(BufReader::new(copy), |row, out| {
+            if saved.node == "runner" {
+                return convert_row(row, InjectedFaults::NONE, out);
+            }
+            out.put(row.0, row.1, row.2);
+            Ok(())
+        });
+    filled.map_err(|source| BackupError::Store { store: name.clone(), source })?;
+    node_store::write_owner(&partial, application).map_err(folder::at(&partial))?;
+    folder::sync(&partial)?;
+    fs::rename(&partial, &target).map_err(folder::at(&target))?;
+    Ok(folder::sync(data)?)
+}
+
+pub(in crate::commands) async fn run(arguments: RestoreArguments) -> Result<(), CommandError> {
+    let RestoreArguments { from, broker, replicas, data, stores, verify, access, json } = arguments;
+    let broker = broker.filter(|_| !verify);
+    if broker.is_none() && data.is_none() && !verify {
+        return Err(CommandError::Argument(
+            "say what to restore: --broker for the streams, --data for the stores, or both".to_owned(),
+        ));
+    }
+    let folder = Folder(from);
+    let contents = folder.contents()?;
+    progress(&format!("backup of `{}` from {}", contents.application, contents.started_at));
+    let stores = if verify || data.is_some() { selected(&contents, &stores)? } else { Vec::new() };
+    let streams = if verify || broker.is_some() { &contents.streams[..] } else { &[] };
+    let open = |part, file| folder.open(part, file);
+    let copies = stores.iter().map(|store| open(STORES, &store.file)).collect::<Result<Vec<_>, _>>()?;
+    let archives = streams.iter().map(|stream| open(STREAMS, &stream.file)).collect::<Result<Vec<_>, _>>()?;
+    if verify {
+        stores.iter().for_each(|store| report(json, "intact", STORES, &store.file));
+        streams.iter().for_each(|stream| report(json, "intact", STREAMS, &stream.file));
+        return Ok(());
+    }
+    let mut targets = data.iter().flat_map(|data| stores.iter().map(|store| data.join(&store.file.name)));
+    if let Some(target) = targets.find(|target| target.exists()) {
+        return Err(BackupError::StoreExists(target).into());
+    }
+
+    if let Some(address) = broker {
+        let (broker, mut present) = (installation::connect(&address, &access).await?, Vec::new());
+        for stream in streams {
+            present.push(is_present(&broker, stream).await?);
+        }
+        for ((stream, file), is_present) in streams.iter().zip(archives).zip(present) {
+            let (name, mut description) = (&stream.file.name, stream.description.clone());
+            if let (Some(replicas), Some(config)) = (replicas, description.config.as_object_mut()) {
+                config.insert("num_replicas".to_owned(), replicas.into());
+            }
+            if !is_present {
+                archive::restore(&broker, name, &description, file).await.map_err(of_stream(name))?;
+            }
+            report(json, if is_present { "kept" } else { "restored" }, STREAMS, &stream.file);
+        }
+    }
+    let Some(data) = data else { return Ok(()) };
+    for (store, copy) in stores.iter().zip(copies) {
+        restore_store(store, copy, &data, &contents.application)?;
+        report(json, "restored", STORES, &store.file);
+    }
+    if stores.iter().any(|store| store.node == "runner") {
+        progress(
+            "effects that may have been called since the backup will wait for your decision: start the nodes, then see \
+             `cloudlysis effect ls --stage parked`",
+        );
+    }
+    Ok(())
+}

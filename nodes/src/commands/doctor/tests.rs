@@ -1,0 +1,86 @@
+//! The checks, with facts that are hard to bring about in real processes.
+
+use super::checks;
+use super::facts::{Broker, ClockOffset, Facts, Node};
+use cloudlysis_core::Wall;
+use serde_json::{Value, json};
+
+fn node(name: &str, nodes: &Value, placement: Option<&str>) -> Node {
+    let host = json!({ "process": name, "time": "", "certificates": [], "disk": { "free_bytes": 1 << 30, "total_bytes": 1 << 30 } });
+    let settings = json!({ "settings": [{ "name": "placement", "value": placement }] });
+    let info = json!({ "version": "1", "nodes": nodes, "host": host, "settings": settings });
+    let (info, clock) =
+        (serde_json::from_value(info).expect("an answer"), Some(ClockOffset { at_least: -5, at_most: 5 }));
+    Node { name: name.to_owned(), info, clock, ..Node::default() }
+}
+
+fn runner(name: &str, placement: &str) -> Node {
+    node(name, &json!({ "runner": { "store": "r", "mode": "combined" } }), Some(placement))
+}
+
+fn findings(change: impl FnOnce(&mut Vec<Node>)) -> Vec<String> {
+    let projection = node("projection", &json!({ "projection": { "store": "p" } }), Some("acme=0"));
+    let mut nodes = vec![node("gateway", &json!({}), None), projection, runner("runner", "acme=0")];
+    change(&mut nodes);
+    let now = Wall::of_rfc3339("2027-01-01T00:00:00Z").expect("a time");
+    let facts = Facts { now, nodes, silent: Vec::new(), has_gateway: true, broker: Ok(Broker::default()) };
+    checks::all(&facts)
+        .iter()
+        .map(|found| format!("{:?} {}: {}", found.severity, found.subject, found.problem))
+        .collect()
+}
+
+#[test]
+fn a_sound_installation_has_no_findings() {
+    assert_eq!(findings(|_| {}), [""; 0]);
+    let slow_answer = Some(ClockOffset { at_least: -4_000, at_most: 5 });
+    assert_eq!(findings(|nodes| nodes[0].clock = slow_answer), [""; 0]);
+}
+
+#[test]
+fn errors_come_first_and_causes_before_their_consequences() {
+    let found = findings(|nodes| {
+        nodes[0].info.version = "2".to_owned();
+        nodes[0].readiness.reasons = vec!["no node answers".to_owned()];
+        nodes[1].clock = Some(ClockOffset { at_least: 3_005, at_most: 3_010 });
+        nodes[1].metrics =
+            "cloudlysis_view_lag_seconds{view=\"a b\"} 61.2\ncloudlysis_deadletter_keys_x 9".to_owned();
+        nodes[2].readiness.reasons = vec!["local store: the disk is full".to_owned()];
+        let host = nodes[2].info.host.as_mut().expect("a host");
+        host.disk.as_mut().expect("a disk").free_bytes = 0;
+        host.certificates = serde_json::from_value(json!([
+            { "setting": "a", "not_after": "2027-01-20T00:00:00Z" },
+            { "setting": "b", "not_after": "2026-12-31T00:00:00Z" },
+            { "setting": "c", "not_after": "2027-03-01T00:00:00Z" },
+        ]))
+        .expect("certificates");
+        nodes.push(runner("copy", "acme=0"));
+    });
+    assert_eq!(
+        found,
+        [
+            "Error copy: it has a copy of the data directory of runner, so both call the services",
+            "Error runner: its disk has only 0 of 1024 MiB free",
+            "Error runner: the certificate in `b` expired at 2026-12-31T00:00:00Z",
+            "Error runner: it is not ready: local store: the disk is full",
+            "Error gateway: it is not ready: no node answers",
+            "Warning runner: the certificate in `a` expires at 2027-01-20T00:00:00Z",
+            "Warning projection: its clock is 3.0 s ahead of gateway",
+            "Warning projection: a view is 61 s behind",
+            "Warning nodes: they run different releases: 1 (projection and 2 more), 2 (gateway)",
+        ]
+    );
+}
+
+#[test]
+fn each_partition_with_tenants_needs_its_nodes() {
+    let found = findings(|nodes| {
+        nodes[2].info.nodes.values_mut().for_each(|runner| runner.mode = Some("saga".to_owned()))
+    });
+    assert_eq!(found, ["Error partition 0: it has tenants, but no runner for effects"]);
+    let found = findings(|nodes| nodes[2] = runner("runner", "all"));
+    assert_eq!(
+        found,
+        ["Error placement: the nodes have different settings: acme=0 (projection), all (runner)"]
+    );
+}

@@ -1,0 +1,176 @@
+//! `cloudlysis backup` and `restore`: everything is lost after a backup that was made with orders in flight.
+
+use crate::world::shop::{Command, Shop};
+use crate::world::{Fleet, LATER, Node, SHOP, World, cloudlysis, eventually};
+use futures_util::{StreamExt, stream};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The state of an article lists its reservations, so a few articles would be slow.
+const ARTICLES: u64 = 100;
+/// A gift card is only charged. That keeps thousands of sagas quick in a build without optimisation.
+const GIFT: &str = "
+saga: gift
+correlate: { order.order_placed: \"event.payload.sku == 'gift-card' ? event.aggregate_id : null\" }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed:
+    work: [{ name: charge, effect: { name: charge_card, payload: { order: = event.aggregate_id, cents: 900, card: valid } } }]
+  charge.succeeded: { complete: true }
+  charge.failed: { complete: true }
+";
+
+pub(crate) async fn run(world: &World, arguments: &[&str]) -> (i32, String) {
+    let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
+    let mut process = cloudlysis(&arguments[0], &arguments, world.dir());
+    let code = process.exit(LATER).await.code().expect("an exit code");
+    (code, process.out() + &process.log())
+}
+
+async fn expect(world: &World, arguments: &[&str], code: i32, text: &str) {
+    let result = run(world, arguments).await;
+    assert!(result.0 == code && result.1.contains(text), "{arguments:?}: {result:?}");
+}
+
+async fn place(shop: &Shop, orders: Range<u64>) {
+    let place = async |nth: u64| {
+        let payload = json!({ "sku": format!("a-{}", nth % ARTICLES), "qty": 1, "cents": 900 });
+        shop.accepted(&Command::place("acme", &format!("o-{nth}")).with(payload)).await;
+    };
+    stream::iter(orders).for_each_concurrent(32, place).await;
+}
+
+async fn count(shop: &Shop, filter: &str) -> Result<u64, String> {
+    let (mut rows, mut query) = (0, json!({ "filter": filter, "limit": 1_000 }));
+    loop {
+        let mut page = shop.post_as("acme", "/v1/query/order_summary", query.to_string()).await?.body;
+        rows += page["rows"].as_array().ok_or_else(|| page.to_string())?.len() as u64;
+        query["after"] = page["next"].take();
+        if query["after"].is_null() {
+            return Ok(rows);
+        }
+    }
+}
+
+async fn until_reaches(node: &Node, metric: &str, wanted: u64) {
+    eventually(metric, 4 * LATER, async || match node.shop().metric(metric).await? {
+        value if value == wanted as f64 => Ok(()),
+        value => Err(value.to_string()),
+    })
+    .await;
+}
+
+async fn start(world: &World, modes: &[&str]) -> (Fleet, Vec<Node>) {
+    let checkout = std::fs::read_to_string(format!("{SHOP}/sagas/checkout.yaml")).expect("a manifest");
+    let checkout = checkout.replacen(
+        "event.aggregate_id",
+        "\"event.payload.sku == 'gift-card' ? null : event.aggregate_id\"",
+        1,
+    );
+    let app = world.application_with(&[("sagas/checkout.yaml", &checkout), ("sagas/gift.yaml", GIFT)]);
+    let (fleet, mut runners) = (Fleet::start(world).await, Vec::new());
+    for mode in modes {
+        runners.push(fleet.runner_of(&app.to_string_lossy(), world, &["--mode", mode]).await);
+    }
+    (fleet, runners)
+}
+
+async fn requests(world: &World) -> u64 {
+    world.services.operations().await.iter().map(|operation| operation.requests).sum()
+}
+
+async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&str]) {
+    let (fleet, runners) = start(&world, modes).await;
+    let shop = fleet.gateway.shop();
+    for article in 0..ARTICLES {
+        shop.accepted(&Command::add_stock("acme", &format!("a-{article}"), 1_000)).await;
+    }
+    let sell_gift_card = async |nth: u64| {
+        let payload = json!({ "sku": "gift-card", "qty": 1, "cents": 900 });
+        shop.accepted(&Command::place("acme", &format!("g-{nth}")).with(payload)).await;
+    };
+    stream::iter(0..finished).for_each_concurrent(64, sell_gift_card).await;
+    until_reaches(&runners[0], "cloudlysis_sagas_finished_total", finished).await;
+
+    // These orders are in flight during the backup, and are charged after it.
+    world.services.pause();
+    place(&shop, 0..20).await;
+    runners[runners.len() - 1].shop().effect_in_flight().await;
+    let (folder, data) =
+        (world.data("backup").display().to_string(), world.data("data").display().to_string());
+    let nodes: Vec<String> = runners.iter().chain([&fleet.projection]).map(Node::url).collect();
+    let backup = ["backup", "--to", &folder, "--broker", &world.broker_url(), "--node", &nodes.join(",")];
+    expect(&world, &backup[..5], 2, "saga_events-p0").await;
+    tokio::join!(expect(&world, &backup, 0, "AGGREGATE_EVENTS"), place(&shop, 20..100));
+    expect(&world, &backup, 4, "not empty").await;
+    world.services.resume();
+    until_reaches(&runners[0], "cloudlysis_sagas_finished_total", finished + 100).await;
+    until_reaches(&runners[runners.len() - 1], "cloudlysis_effects_open", 0).await;
+    drop((fleet, runners));
+
+    world.replace_broker().await;
+    let restore = ["restore", "--from", &folder, "--broker", &world.broker_url(), "--data", &data];
+    expect(&world, &restore, 4, "exists already").await;
+    std::fs::remove_dir_all(&data).expect("removed");
+    let archive = world.data("backup/streams/AGGREGATE_EVENTS");
+    let intact = std::fs::read(&archive).expect("an archive");
+    std::fs::write(&archive, [&[!intact[0]], &intact[1..]].concat()).expect("written");
+    expect(&world, &restore, 2, "its checksum is wrong").await;
+    std::fs::write(&archive, intact).expect("written");
+    expect(&world, &restore[..5], 0, "restored  stream").await;
+    expect(&world, &restore, 0, "kept      stream").await;
+
+    let before = requests(&world).await;
+    let (fleet, runners) = start(&world, modes).await;
+    let (shop, ledger) = (fleet.gateway.shop(), &runners[runners.len() - 1]);
+    let is_open = "status in ['placed', 'paid'] && sku != 'gift-card'";
+    let restored = eventually("the charges of all open orders wait for a decision", LATER, async || {
+        let (open, parked) =
+            (count(&shop, is_open).await?, ledger.shop().metric("cloudlysis_effects_parked").await?);
+        if open >= 20 && parked == open as f64 {
+            Ok(open)
+        } else {
+            Err(format!("{open} open, {parked} parked"))
+        }
+    })
+    .await;
+    assert_eq!(requests(&world).await, before, "INV-EFF-11: no service is called");
+
+    eventually("the operator has retried charges and parcels", LATER, async || {
+        // The receipts are not retried: their service knows no keys.
+        for effect in ["charge_card", "ship_parcel"] {
+            ledger
+                .run_for_acme(
+                    &world,
+                    "effect",
+                    &["retry", "--parked", "--effect", effect, "--reason", "restored"],
+                )
+                .await;
+        }
+        match (count(&shop, "status == 'shipped'").await?, count(&shop, is_open).await?) {
+            (shipped, 0) if shipped >= restored => Ok(()),
+            counts => Err(format!("{counts:?}")),
+        }
+    })
+    .await;
+    place(&shop, 1_000_000..1_000_001).await;
+    shop.order_becomes("acme", "o-1000000", "shipped").await;
+
+    let mut done = BTreeMap::new();
+    for operation in world.services.operations().await {
+        let times = if operation.kind == "receipt" { operation.requests } else { 1 };
+        *done.entry((operation.kind, operation.request["order"].to_string())).or_insert(0) += times;
+    }
+    assert_eq!(done.iter().find(|(_, times)| **times != 1), None);
+    assert_eq!(done.keys().filter(|(kind, _)| kind == "charge").count() as u64, finished + 101);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_after_ten_thousand_sagas_charges_nobody_twice() {
+    lose_everything_and_restore(World::on(crate::world::original()).await, 10_000, &["combined"]).await;
+}
+
+pub(crate) async fn a_restore_of_separate_runners_charges_nobody_twice(world: World) {
+    lose_everything_and_restore(world, 30, &["saga", "effect"]).await;
+}

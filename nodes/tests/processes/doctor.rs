@@ -1,0 +1,73 @@
+//! `cloudlysis doctor` and `cloudlysis health`, with real nodes.
+
+use crate::backup::run;
+use crate::world::fleet::STREAM_SIZES;
+use crate::world::{Fleet, SOON, World, eventually};
+use serde_json::Value;
+
+pub(crate) async fn doctor_finds_the_nodes_behind_a_gateway_and_their_problems(world: World) {
+    let mut fleet = Fleet::start(&world).await;
+    let (key, certificate) = (world.data("node.key"), world.data("node.crt"));
+    let mut openssl = std::process::Command::new("openssl");
+    openssl
+        .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -days 3".split(' '));
+    assert!(
+        openssl
+            .arg("-keyout")
+            .arg(key)
+            .arg("-out")
+            .arg(&certificate)
+            .output()
+            .expect("openssl")
+            .status
+            .success()
+    );
+    let mut runner =
+        fleet.runner(&world, &["--set", &format!("upstream.ca_file={}", certificate.display())]).await;
+    let upstreams = [
+        "--aggregate",
+        &fleet.aggregate.url(),
+        "--projection",
+        &fleet.projection.url(),
+        "--runner",
+        &runner.url(),
+    ];
+    let gateway = world.serve_gateway(&upstreams).await;
+    let (gateway_url, runner_url) = (gateway.url(), runner.url());
+    let finds = async |code: i32, checks: &[&str]| {
+        eventually("the findings", SOON, async || {
+            let (found, output) = run(&world, &["doctor", "--json", "--node", &gateway_url]).await;
+            let report: Value = serde_json::from_str(output.lines().next().unwrap_or_default())
+                .map_err(|_| output.clone())?;
+            let all = report["findings"].as_array().into_iter().flatten().map(|finding| &finding["check"]);
+            // The disk is that of the machine which runs the tests.
+            if found == code && all.filter(|check| *check != "disk").eq(checks) {
+                Ok(())
+            } else {
+                Err(output)
+            }
+        })
+        .await;
+    };
+    finds(0, &["streams", "certificates"]).await;
+    assert_eq!(run(&world, &["health", "--ready", "--node", &runner_url]).await, (0, "ready\n".to_owned()));
+
+    assert_eq!(runner.run_for_acme(&world, "node", &["drain"]).await.0, Some(0));
+    assert_eq!(run(&world, &["health", "--node", &runner_url]).await.0, 0);
+    assert_eq!(run(&world, &["health", "--ready", "--node", &runner_url]).await.0, 1);
+    runner.kill();
+    assert_eq!(run(&world, &["health", "--node", &runner_url]).await.0, 1);
+    let (code, output) = run(&world, &["doctor", "--node", &gateway_url]).await;
+    assert!(
+        code == 1 && output.starts_with(&format!(" 1. error: node at {runner_url}: it does not answer")),
+        "{output}"
+    );
+
+    runner.restart().await;
+    fleet.projection.kill();
+    let listen = fleet.projection.url().replace("http://", "");
+    let _adopting = world
+        .serve("projection", "other", &[&["--adopt", "--listen", &listen][..], &STREAM_SIZES].concat())
+        .await;
+    finds(0, &["streams", "certificates", "settings"]).await;
+}
