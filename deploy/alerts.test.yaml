@@ -1,0 +1,160 @@
+# promtool test rules alerts.test.yaml
+rule_files: [alerts.yaml]
+tests:
+  - name: no alert fires in normal operation
+    interval: 1m
+    input_series:
+      - { series: 'up{job="cloudlysis"}', values: 1x60 }
+      - { series: 'cloudlysis_partition_halted', values: 0x60 }
+      - { series: 'cloudlysis_nats_connected', values: 1x60 }
+      - { series: 'cloudlysis_nats_reconnects_total', values: 3x60 }
+      - { series: 'cloudlysis_gateway_requests_total{status="503"}', values: 0+1x60 }
+      - { series: 'cloudlysis_gateway_requests_total{status="202"}', values: 0+100x60 }
+      - { series: 'cloudlysis_consumer_lag_messages', values: 5x60 }
+      - { series: 'cloudlysis_checkpoint_sequence', values: 0+9x60 }
+      - { series: 'cloudlysis_deadletter_keys', values: 0x60 }
+      - { series: 'cloudlysis_deferred_messages', values: 0x30 9x29 }
+      - { series: 'cloudlysis_commands_unreadable_total', values: 0x60 }
+      - { series: 'cloudlysis_effects_parked', values: 0x60 }
+      - { series: 'cloudlysis_effect_attempts_total{outcome="unknown"}', values: 2x60 }
+      - { series: 'cloudlysis_effects_queued', values: 5x60 }
+      - { series: 'cloudlysis_effect_circuit_state', values: 0x57 2x2 }
+      - { series: 'cloudlysis_effects_in_flight', values: 3x60 }
+      - { series: 'cloudlysis_effect_attempts_total{outcome="answered_2xx"}', values: 0+9x60 }
+      - { series: 'cloudlysis_outbox_oldest_age_seconds', values: 2x60 }
+      - { series: 'cloudlysis_schedule_occurrences_total{outcome="missed"}', values: 1x60 }
+      - { series: 'cloudlysis_schedule_lag_seconds', values: 1x60 }
+      - { series: 'cloudlysis_storage_commit_failures_total', values: 1x60 }
+      - { series: 'cloudlysis_partition_recoveries_total', values: 1x60 }
+      - { series: 'cloudlysis_storage_map_used_bytes', values: 70x60 }
+      - { series: 'cloudlysis_storage_map_size_bytes', values: 100x60 }
+      - { series: 'cloudlysis_stream_bytes', values: 90x60 }
+      - { series: 'cloudlysis_stream_max_bytes', values: 0x60 }
+      - { series: 'cloudlysis_view_lag_seconds', values: 1x60 }
+      - { series: 'cloudlysis_view_complete', values: 1x40 0x19 }
+    promql_expr_test: [{ expr: 'ALERTS{alertstate="firing"}', eval_time: 1h, exp_samples: [] }]
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="cloudlysis"}', values: 0x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisNodeDown", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_partition_halted', values: 1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisPartitionHalted", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_nats_connected', values: 0x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisBrokerAway", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_nats_reconnects_total', values: 0+1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisBrokerFlaps", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_gateway_requests_total{status="503"}', values: 0+10x60 }
+      - { series: 'cloudlysis_gateway_requests_total{status="202"}', values: 0+100x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisGatewayErrors", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_consumer_lag_messages', values: 5x60 }
+      - { series: 'cloudlysis_checkpoint_sequence', values: 7x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisConsumerBehind", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_consumer_lag_messages', values: 1000+100x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisConsumerLagGrows", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_deadletter_keys', values: 1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisDeadLetters", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_deferred_messages', values: 9x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisDeferredMessages", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_commands_unreadable_total', values: 0+1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisAggregateUnreadable", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_effects_parked', values: 1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisEffectsParked", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_effect_attempts_total{outcome="unknown"}', values: 0+1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisEffectsUnanswered", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_effects_queued', values: 0+5x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisEffectsWaitUnderLimits", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_effect_circuit_state', values: 2x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisUpstreamAway", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_effects_in_flight', values: 3x60 }
+      - { series: 'cloudlysis_effect_attempts_total{outcome="answered_2xx"}', values: 4x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisServiceHangs", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_outbox_oldest_age_seconds', values: 0+60x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisOutboxStuck", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_schedule_occurrences_total{outcome="missed"}', values: 0+1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisScheduleMissed", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_schedule_lag_seconds', values: 90x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisScheduleLate", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_storage_commit_failures_total', values: 0+1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisCommitsFail", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_partition_recoveries_total', values: 0+1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisPartitionRecovers", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_storage_map_used_bytes', values: 90x60 }
+      - { series: 'cloudlysis_storage_map_size_bytes', values: 100x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisMapFills", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_stream_bytes', values: 90x60 }
+      - { series: 'cloudlysis_stream_max_bytes', values: 100x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisStreamFills", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_view_lag_seconds', values: 90x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisViewBehind", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_view_complete', values: 0x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisViewIncomplete", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }

@@ -1,0 +1,162 @@
+# Alerting rules for Prometheus; docs/operations/monitoring.md explains them. `dashboard` is a path in Grafana.
+groups:
+  - name: cloudlysis
+    rules:
+      - alert: CloudlysisNodeDown
+        expr: up{job=~".*cloudlysis.*"} == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Run `cloudlysis doctor`."
+          dashboard: /d/cloudlysis?viewPanel=1
+      - alert: CloudlysisPartitionHalted
+        expr: cloudlysis_partition_halted == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The {{ $labels.node }} on {{ $labels.instance }} has halted. /health contains the reason."
+          dashboard: /d/cloudlysis?viewPanel=2
+      - alert: CloudlysisBrokerAway
+        expr: cloudlysis_nats_connected == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has no connection to the NATS server."
+          dashboard: /d/cloudlysis?viewPanel=3
+      - alert: CloudlysisBrokerFlaps
+        expr: increase(cloudlysis_nats_reconnects_total[15m]) > 5
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} often loses its connection to the NATS server."
+          dashboard: /d/cloudlysis-node?viewPanel=12
+      - alert: CloudlysisGatewayErrors
+        expr: sum(rate(cloudlysis_gateway_requests_total{status=~"5.."}[5m])) / sum(rate(cloudlysis_gateway_requests_total[5m])) > 0.05
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "More than 5 % of the requests fail. Run `cloudlysis doctor`."
+          dashboard: /d/cloudlysis?viewPanel=7
+      - alert: CloudlysisConsumerBehind
+        expr: cloudlysis_consumer_lag_messages > 0 and increase(cloudlysis_checkpoint_sequence[10m]) <= 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.consumer }} has messages to apply, but applies none."
+          dashboard: /d/cloudlysis?viewPanel=11
+      - alert: CloudlysisConsumerLagGrows
+        expr: cloudlysis_consumer_lag_messages > 1000 and deriv(cloudlysis_consumer_lag_messages[15m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.consumer }} is {{ $value }} messages behind, and its lag grows."
+          dashboard: /d/cloudlysis?viewPanel=11
+      - alert: CloudlysisDeadLetters
+        expr: cloudlysis_deadletter_keys > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Dead letters block {{ $value }} keys of the {{ $labels.node }}. `cloudlysis dlq groups` shows the causes."
+          dashboard: /d/cloudlysis?viewPanel=4
+      - alert: CloudlysisDeferredMessages
+        expr: cloudlysis_deferred_messages > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "A tenant of {{ $labels.instance }} needs more processor time than it gets. The log names it."
+          dashboard: /d/cloudlysis-node?viewPanel=6
+      - alert: CloudlysisAggregateUnreadable
+        expr: sum by (aggregate) (increase(cloudlysis_commands_unreadable_total[15m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "An aggregate of type {{ $labels.aggregate }} cannot be read. The log of the aggregate node names it."
+          dashboard: /d/cloudlysis?viewPanel=15
+      - alert: CloudlysisEffectsParked
+        expr: cloudlysis_effects_parked > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} effects need a decision. `cloudlysis effect ls --stage parked` lists them."
+          dashboard: /d/cloudlysis?viewPanel=5
+      - alert: CloudlysisEffectsUnanswered
+        expr: sum by (effect) (increase(cloudlysis_effect_attempts_total{outcome="unknown"}[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Calls of {{ $labels.effect }} had no answer. The service may have carried them out."
+          dashboard: /d/cloudlysis?viewPanel=13
+      - alert: CloudlysisEffectsWaitUnderLimits
+        expr: cloudlysis_effects_queued > 0 and deriv(cloudlysis_effects_queued[15m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The application requests more calls than the `limits` of an effect allow."
+          dashboard: /d/cloudlysis-node?viewPanel=7
+      - alert: CloudlysisUpstreamAway
+        expr: cloudlysis_effect_circuit_state > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The service {{ $labels.upstream }} does not answer, and its effects wait."
+          dashboard: /d/cloudlysis-node?viewPanel=9
+      - alert: CloudlysisServiceHangs
+        expr: cloudlysis_effects_in_flight > 0 and on (instance) sum by (instance) (increase(cloudlysis_effect_attempts_total[5m])) == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} calls to services are in flight, and none has ended for minutes."
+          dashboard: /d/cloudlysis-node?viewPanel=7
+      - alert: CloudlysisOutboxStuck
+        expr: cloudlysis_outbox_oldest_age_seconds > 60
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A command or message of {{ $labels.instance }} has been waiting for {{ $value }} s."
+          dashboard: /d/cloudlysis?viewPanel=12
+      - alert: CloudlysisScheduleMissed
+        expr: sum by (schedule) (increase(cloudlysis_schedule_occurrences_total{outcome=~"missed|failed"}[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Occurrences of {{ $labels.schedule }} were missed or have failed. `cloudlysis schedule show` says why."
+          dashboard: /d/cloudlysis?viewPanel=16
+      - alert: CloudlysisScheduleLate
+        expr: cloudlysis_schedule_lag_seconds > 60
+        labels: { severity: warning }
+        annotations:
+          summary: "The schedule {{ $labels.schedule }} fired {{ $value }} s late."
+          dashboard: /d/cloudlysis?viewPanel=17
+      - alert: CloudlysisCommitsFail
+        expr: increase(cloudlysis_storage_commit_failures_total[15m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The {{ $labels.node }} on {{ $labels.instance }} cannot commit. Its disk is full or broken."
+          dashboard: /d/cloudlysis-node?viewPanel=4
+      - alert: CloudlysisPartitionRecovers
+        expr: increase(cloudlysis_partition_recoveries_total[15m]) > 3
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.node }} on {{ $labels.instance }} often recovers from failed commits. Check its disk."
+          dashboard: /d/cloudlysis-node?viewPanel=4
+      - alert: CloudlysisMapFills
+        expr: cloudlysis_storage_map_used_bytes / cloudlysis_storage_map_size_bytes > 0.8
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The store of the {{ $labels.node }} on {{ $labels.instance }} is nearly full, and does not grow."
+          dashboard: /d/cloudlysis-node?viewPanel=5
+      - alert: CloudlysisStreamFills
+        expr: cloudlysis_stream_bytes / (cloudlysis_stream_max_bytes > 0) > 0.8
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The stream {{ $labels.stream }} is nearly full. Increase its limit."
+          dashboard: /d/cloudlysis?viewPanel=14
+      - alert: CloudlysisViewBehind
+        expr: cloudlysis_view_lag_seconds > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The view {{ $labels.view }} is more than a minute behind. See `cloudlysis view ls`."
+          dashboard: /d/cloudlysis?viewPanel=10
+      - alert: CloudlysisViewIncomplete
+        expr: cloudlysis_view_complete == 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The view {{ $labels.view }} answers no queries. /ready of its node says why."
+          dashboard: /d/cloudlysis?viewPanel=6

@@ -1,0 +1,128 @@
+# The example shop on one machine. See README.md.
+name: cloudlysis
+
+x-hardened: &hardened
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  restart: unless-stopped
+  mem_limit: 2g
+
+x-image: &image
+  image: ${APP_IMAGE:-cloudlysis-shop}
+  build: { context: .., dockerfile: deploy/Dockerfile, target: shop }
+
+x-variables: &variables
+  CLOUDLYSIS_VARS__SERVICES: http://services:7070
+  CLOUDLYSIS_VARS__SERVICES_HOST: services:7070
+
+x-node: &node
+  <<: [*hardened, *image]
+  environment: *variables
+  # Longer than any drain.
+  stop_grace_period: 45s
+  healthcheck: { test: [CMD, cloudlysis, health], interval: 10s, timeout: 5s, start_period: 2m }
+
+services:
+  nats:
+    <<: *hardened
+    image: nats:2.15.1-alpine@sha256:7ae34c25dfd6fe2e01c6483eabef20d796690fdcac6c4d94ca780a6cf9877fde
+    command: [--config, /etc/nats/server.conf]
+    stop_grace_period: 30s
+    healthcheck: { test: [CMD, wget, -q, --spider, "http://127.0.0.1:8222/healthz"], interval: 10s }
+    volumes:
+      - nats:/data
+      - ./nats/server.conf:/etc/nats/server.conf:ro
+      - ./nats/users.conf:/etc/nats/users.conf:ro
+    secrets: [{ source: nats-passwords.conf, target: /etc/nats/nats-passwords.conf }]
+
+  aggregate:
+    <<: *node
+    command: >-
+      serve aggregate --config /run/secrets/aggregate.toml --admin-token-file /run/secrets/admin-token --bootstrap
+    volumes: ["aggregate:/data"]
+    secrets: [aggregate.toml, admin-token]
+
+  projection:
+    <<: *node
+    command: serve projection --config /run/secrets/projection.toml --admin-token-file /run/secrets/admin-token
+    volumes: ["projection:/data"]
+    secrets: [projection.toml, admin-token]
+
+  runner:
+    <<: *node
+    command: >-
+      serve runner --config /run/secrets/runner.toml --admin-token-file /run/secrets/admin-token
+      --gateway http://gateway:8080 --gateway-key-file /run/secrets/runner.key
+    volumes: ["runner:/data"]
+    secrets: [runner.toml, admin-token, runner.key]
+
+  gateway:
+    <<: *node
+    command: >-
+      serve gateway --config /run/secrets/gateway.toml --admin-token-file /run/secrets/admin-token
+      --access /run/secrets/grants.yaml --set audit.stream=true
+      --aggregate http://aggregate:8080 --projection http://projection:8080 --runner http://runner:8080
+    # There is no TLS, so only this machine can connect.
+    ports: ["127.0.0.1:8080:8080"]
+    secrets: [gateway.toml, admin-token, grants.yaml]
+
+  services:
+    <<: *hardened
+    image: cloudlysis-shop-services
+    build: { context: .., dockerfile: deploy/Dockerfile, target: shop-services }
+    # It has no handler for SIGTERM.
+    init: true
+    volumes: ["services:/data"]
+
+  # The command line, inside the network: docker compose run --rm tools doctor
+  tools:
+    <<: [*hardened, *image]
+    profiles: [tools]
+    restart: "no"
+    healthcheck: { disable: true }
+    env_file: [secrets/operator.env]
+    environment: { CLOUDLYSIS_NODE: "http://gateway:8080", CLOUDLYSIS_TOKEN_FILE: /run/secrets/operator.key }
+    volumes: ["backup:/backup", "runner:/data"]
+    secrets: [operator.key, client.key, admin-token]
+
+  prometheus:
+    <<: *hardened
+    profiles: [observe]
+    image: prom/prometheus:v3.5.0@sha256:63805ebb8d2b3920190daf1cb14a60871b16fd38bed42b857a3182bc621f4996
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - prometheus:/prometheus
+      - ./observe/prometheus.yaml:/etc/prometheus/prometheus.yml:ro
+      - ./alerts.yaml:/etc/prometheus/alerts.yaml:ro
+    secrets: [prometheus.key]
+
+  grafana:
+    <<: *hardened
+    profiles: [observe]
+    image: grafana/grafana:12.2.0@sha256:74144189b38447facf737dfd0f3906e42e0776212bf575dc3334c3609183adf7
+    ports: ["127.0.0.1:3000:3000"]
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_SECURITY_DISABLE_INITIAL_ADMIN_CREATION: "true"
+    tmpfs: [/tmp]
+    volumes:
+      - grafana:/var/lib/grafana
+      - ./observe/grafana-datasources.yaml:/etc/grafana/provisioning/datasources/cloudlysis.yaml:ro
+      - ./observe/grafana-dashboards.yaml:/etc/grafana/provisioning/dashboards/cloudlysis.yaml:ro
+      - ./dashboards:/etc/grafana/dashboards:ro
+
+volumes: { nats: {}, aggregate: {}, projection: {}, runner: {}, services: {}, backup: {}, prometheus: {}, grafana: {} }
+
+secrets:
+  admin-token: { file: secrets/admin-token }
+  nats-passwords.conf: { file: secrets/nats-passwords.conf }
+  aggregate.toml: { file: secrets/aggregate.toml }
+  projection.toml: { file: secrets/projection.toml }
+  runner.toml: { file: secrets/runner.toml }
+  gateway.toml: { file: secrets/gateway.toml }
+  grants.yaml: { file: secrets/grants.yaml }
+  runner.key: { file: secrets/runner.key }
+  operator.key: { file: secrets/operator.key }
+  client.key: { file: secrets/client.key }
+  prometheus.key: { file: secrets/prometheus.key }

@@ -1,0 +1,70 @@
+{{- $release := .Release.Name }}
+{{- if and (gt (int .Values.partitions) 1) (eq .Values.placement "all") }}
+{{- fail "placement: with several partitions, use `bucket` or a list such as `acme=0,globex=1`" }}
+{{- end }}
+{{- $runners := list }}
+{{- $projections := list }}
+
+{{- range $partition := until (int .Values.partitions) }}
+{{- $args := list (printf "--partition=%d" $partition) (printf "--placement=%s" $.Values.placement) }}
+{{- $name := printf "runner-%d" $partition }}
+{{- $runners = append $runners (printf "http://%s-%s:8080" $release $name) }}
+{{- $gateway := list (printf "--gateway=http://%s-gateways:8080" $release) "--gateway-key-file=/etc/cloudlysis/runner.key" }}
+---
+{{ include "cloudlysis.owner" (dict "root" $ "kind" "runner" "name" $name "hasData" true "args" (concat $args $gateway) "files" (list "runner.key")) }}
+
+{{- range $replica := until (int $.Values.projection.replicas) }}
+{{- $name := printf "projection-%d" $partition }}
+{{- $own := $args }}
+{{- if $replica }}
+{{- $name = printf "%s-r%d" $name $replica }}
+{{- $own = append $args (printf "--replica=r%d" $replica) }}
+{{- end }}
+{{- $projections = append $projections (printf "http://%s-%s:8080" $release $name) }}
+---
+{{ include "cloudlysis.owner" (dict "root" $ "kind" "projection" "name" $name "hasData" true "args" $own) }}
+{{- end }}
+{{- end }}
+
+{{- $args := list }}
+{{- with .Values.streams }}
+{{- if .bootstrap }}
+{{- $args = list "--bootstrap" (printf "--replicas=%d" (int .replicas)) (printf "--events-gib=%d" (int .eventsGib)) (printf "--workflow-gib=%d" (int .workflowGib)) }}
+{{- end }}
+{{- end }}
+---
+{{ include "cloudlysis.deployment" (dict "root" $ "kind" "aggregate" "name" "aggregate" "args" $args) }}
+
+{{- $args := list "--access=/etc/cloudlysis/grants.yaml" (printf "--aggregate=http://%s-aggregate:8080" $release) (printf "--projection=%s" (join "," $projections)) (printf "--runner=%s" (join "," $runners)) }}
+{{- $gateway := dict "root" $ "kind" "gateway" "name" "gateway" "service" "gateways" "args" $args "files" (list "grants.yaml") }}
+---
+{{ include "cloudlysis.deployment" $gateway }}
+---
+# For clients and an Ingress.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $release }}
+spec:
+  selector: {{- include "cloudlysis.labels" $gateway | nindent 4 }}
+  ports: [{ name: http, port: 8080 }]
+
+{{- if .Values.podMonitor }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ $release }}
+spec:
+  jobLabel: app.kubernetes.io/name
+  selector:
+    matchLabels: { app.kubernetes.io/name: cloudlysis, app.kubernetes.io/instance: {{ $release }} }
+  podMetricsEndpoints:
+    - port: http
+      authorization: { credentials: { name: {{ .Values.secret }}, key: prometheus.key } }
+{{- end }}
+
+{{- range .Values.extraObjects }}
+---
+{{ tpl (toYaml .) $ }}
+{{- end }}

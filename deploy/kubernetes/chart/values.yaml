@@ -1,0 +1,49 @@
+# The image of the application. A digest is used before the tag.
+image: { repository: cloudlysis-shop, tag: "0.2.0", digest: "", pullSecrets: [] }
+
+# The Secret with the files of deploy/make-secrets.
+secret: cloudlysis
+# Optional: a Secret with the secrets of effects.
+effectSecrets: ""
+
+# The variables of app.yaml.
+vars: {}
+
+# Each partition has one runner, and `projection.replicas` projection nodes.
+partitions: 1
+# With several partitions: `bucket`, or a list such as `acme=0,globex=1`.
+placement: all
+
+# `bootstrap` creates missing streams. Turn it off after the first installation.
+streams: { bootstrap: true, replicas: 3, eventsGib: 16, workflowGib: 4 }
+
+# Use a class of local or block storage, not a network file system.
+storageClass: ""
+
+# `settings` are those of docs/operations/settings.md, such as `consumer.batch: 64`.
+gateway:
+  replicas: 2
+  settings: {}
+  resources: { requests: { cpu: 250m, memory: 128Mi }, limits: { memory: 1Gi } }
+aggregate:
+  replicas: 2
+  settings: {}
+  resources: { requests: { cpu: 250m, memory: 256Mi }, limits: { memory: 2Gi } }
+projection:
+  replicas: 1
+  storage: 20Gi
+  settings: {}
+  resources: { requests: { cpu: 250m, memory: 256Mi }, limits: { memory: 2Gi } }
+runner:
+  storage: 20Gi
+  settings: {}
+  resources: { requests: { cpu: 500m, memory: 256Mi }, limits: { memory: 2Gi } }
+
+nodeSelector: {}
+tolerations: []
+
+# For the Prometheus Operator.
+podMonitor: false
+
+# More objects, such as an Ingress.
+extraObjects: []

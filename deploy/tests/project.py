@@ -1,0 +1,63 @@
+"""The folders of the project, and what all tests need: commands, waiting, and one build of the programs."""
+
+import functools
+import os
+import subprocess
+import time
+from pathlib import Path
+
+DEPLOY = Path(__file__).resolve().parent.parent
+ROOT = DEPLOY.parent
+# All builds of these tests share it. They are not optimised, unless PROFILE=dist is set.
+TARGET = ROOT / "target" / "installed"
+CARGO = {"CARGO_TARGET_DIR": str(TARGET), "CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "0"}
+
+
+class Failed(AssertionError):
+    """A command or a check has failed."""
+
+
+def run(*command, env=None, **options):
+    """Runs a command, and returns its standard output."""
+    words = [str(word) for word in command]
+    done = subprocess.run(words, capture_output=True, text=True, env={**os.environ, **(env or {})}, **options)
+    if done.returncode:
+        raise Failed(f"{' '.join(words)}: exit code {done.returncode}\n{done.stdout[-4000:]}{done.stderr[-4000:]}")
+    return done.stdout
+
+
+def require(holds, message):
+    if not holds:
+        raise Failed(message)
+
+
+def eventually(attempt, seconds=180):
+    """Repeats `attempt` until it does not fail."""
+    deadline = time.monotonic() + seconds
+    while True:
+        try:
+            return attempt()
+        except Failed:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.3)
+
+
+@functools.cache
+def programs():
+    """The folder that deploy/build fills."""
+    folder = TARGET / "programs"
+    run(DEPLOY / "build", folder, env={"PROFILE": os.environ.get("PROFILE", "dev"), **CARGO})
+    return folder
+
+
+def ship_an_order(cloudlysis, order, *options):
+    """Places an order of the example shop, and waits until it is shipped. `cloudlysis` runs the command line."""
+
+    def send(*words):
+        return cloudlysis(*words, *options)
+
+    eventually(lambda: send("command", "stock", "tea", "add", "--payload", '{"qty": 10}'))
+    place = ["command", "order", order, "place", "--id", order, "--payload", '{"sku": "tea", "qty": 2, "cents": 900}']
+    eventually(lambda: send(*place))
+    eventually(lambda: require("shipped" in send("query", "order_summary", order), f"{order} is not shipped"))

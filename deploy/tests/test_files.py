@@ -1,0 +1,158 @@
+"""Checks the files of deploy/ without running them. Each check must also fail on a planted mistake."""
+
+import json
+import re
+import shutil
+import tempfile
+import tomllib
+import unittest
+from pathlib import Path
+
+import yaml
+
+from project import DEPLOY, ROOT, Failed, require, run
+
+IMAGES = {"APP_IMAGE": "shop", "SERVICES_IMAGE": "shop-services"}
+# `docker stack deploy` accepts these keys, but does nothing with them.
+IGNORED_BY_SWARM = {"build", "container_name", "depends_on", "devices", "links", "network_mode", "restart", "security_opt"}
+
+
+def dockerfile(deploy):
+    run("hadolint", deploy / "Dockerfile")
+
+
+def scripts(deploy):
+    files = [path for path in deploy.rglob("*") if path.is_file() and path.read_bytes().startswith(b"#!/bin/sh")]
+    run("shellcheck", *files)
+
+
+def compose(deploy):
+    run("docker-compose", "--file", deploy / "compose.yaml", "--profile", "*", "config", "--quiet")
+    for service in yaml.safe_load((deploy / "compose.yaml").read_text())["services"].values():
+        for volume in service.get("volumes", []):
+            require(not volume.startswith(".") or (deploy / volume.split(":")[0]).exists(), f"{volume} does not exist")
+
+
+def stack(deploy):
+    run("docker", "stack", "config", "--compose-file", deploy / "stack.yaml", env=IMAGES)
+    for name, service in yaml.safe_load((deploy / "stack.yaml").read_text())["services"].items():
+        require(not IGNORED_BY_SWARM & service.keys(), f"{name} has a key that Swarm ignores")
+        if "volumes" in service:
+            require(service["deploy"]["update_config"]["order"] == "stop-first", f"{name}: two tasks would share a directory")
+
+
+def pinned(deploy):
+    text = "".join((deploy / name).read_text() for name in ["Dockerfile", "compose.yaml", "stack.yaml"])
+    for image in re.findall(r"(?:image:|FROM) ([a-z/]+:\S+)", text):
+        require("@sha256:" in image, f"{image} has no digest")
+    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    for name in ["Dockerfile", "kubernetes/chart/Chart.yaml", "kubernetes/chart/values.yaml", "kubernetes/shop-values.yaml"]:
+        require(version in (deploy / name).read_text(), f"{name} lacks the version {version}")
+
+
+def manifests(deploy):
+    run("kubernetes-validate", "--strict", deploy / "kubernetes/shop.yaml")
+
+
+def chart(deploy):
+    folder = deploy / "kubernetes"
+    template = ["helm", "template", "shop", folder / "chart"]
+    run("helm", "lint", "--strict", folder / "chart")
+    rendered = run(*template, "--values", folder / "shop-values.yaml")
+    require(rendered == (folder / "shop.yaml").read_text(), "shop.yaml is outdated: see shop-values.yaml")
+    options = "partitions=3,placement=bucket,projection.replicas=2,"
+    options += "effectSecrets=e,storageClass=s,nodeSelector.a=b,podMonitor=true"
+    (folder / "large.yaml").write_text(run(*template, "--set", options))
+    run("kubernetes-validate", "--strict", folder / "large.yaml")
+
+
+def alerts(deploy):
+    run("promtool", "check", "rules", deploy / "alerts.yaml")
+    run("promtool", "test", "rules", deploy / "alerts.test.yaml")
+    boards = [json.loads(path.read_text()) for path in (deploy / "dashboards").iterdir()]
+    panels = {f"/d/{board['uid']}?viewPanel={panel['id']}" for board in boards for panel in board["panels"]}
+    for rule in yaml.safe_load((deploy / "alerts.yaml").read_text())["groups"][0]["rules"]:
+        require(f'"{rule["alert"]}"' in (deploy / "alerts.test.yaml").read_text(), f"{rule['alert']} has no test")
+        require(rule["annotations"]["dashboard"] in panels, f"{rule['alert']} links to no panel")
+
+
+def dashboards(deploy):
+    known = set(re.findall(r"cloudlysis_\w+", (ROOT / "docs/operations/metrics.md").read_text()))
+    rules = []
+    for path in (deploy / "dashboards").iterdir():
+        for metric in re.findall(r"cloudlysis_\w+", path.read_text()):
+            require(re.sub("_(bucket|sum)$", "", metric) in known, f"{path.name}: there is no metric {metric}")
+        for panel in json.loads(path.read_text())["panels"]:
+            rules += [{"record": "r", "expr": query["expr"].replace("$__rate_interval", "1m")} for query in panel["targets"]]
+    (deploy / "queries.yaml").write_text(json.dumps({"groups": [{"name": "queries", "rules": rules}]}))
+    run("promtool", "check", "rules", "--lint=none", deploy / "queries.yaml")
+
+
+def provisioning(deploy):
+    run("promtool", "check", "config", "--syntax-only", deploy / "observe/prometheus.yaml")
+    services = yaml.safe_load((deploy / "compose.yaml").read_text())["services"]
+    (source,) = yaml.safe_load((deploy / "observe/grafana-datasources.yaml").read_text())["datasources"]
+    (provider,) = yaml.safe_load((deploy / "observe/grafana-dashboards.yaml").read_text())["providers"]
+    require(f"./dashboards:{provider['options']['path']}:ro" in services["grafana"]["volumes"], "Grafana has no dashboards")
+    for host in re.findall(r"(\w+):\d{4}", source["url"] + (deploy / "observe/prometheus.yaml").read_text()):
+        require(host in services, f"there is no service {host}")
+
+
+def nats(deploy):
+    shutil.copytree(deploy / "secrets", deploy / "nats", dirs_exist_ok=True)
+    for name in ["server.conf", "cluster.conf"]:
+        run(run(ROOT / ".ci/nats-server").strip(), "-t", "-c", deploy / "nats" / name, env={"SERVER_NAME": "nats-1"})
+
+
+# A check, and the mistakes that it must find: file, text, replacement.
+CHECKS = {
+    dockerfile: [("Dockerfile", "USER 65532:65532", "USER root")],
+    scripts: [("build", '"$out/"', "$out/")],
+    compose: [("compose.yaml", "read_only:", "readonly:"), ("compose.yaml", "./alerts.yaml", "./alert.yaml")],
+    stack: [
+        ("stack.yaml", "read_only: true", "mem_limit: 1g"),
+        ("stack.yaml", "read_only: true", "restart: always"),
+        ("stack.yaml", "order: stop-first, failure", "order: start-first, failure"),
+    ],
+    pinned: [("compose.yaml", "alpine@sha256:", "alpine-"), ("Dockerfile", 'version="0', 'version="9')],
+    manifests: [("kubernetes/shop.yaml", "readinessProbe", "readynessProbe")],
+    chart: [
+        ("kubernetes/chart/templates/_node.tpl", "storageClassName", "storageClass"),
+        ("kubernetes/chart/values.yaml", "partitions: 1", "partition: 1"),
+        ("kubernetes/shop-values.yaml", "7070", "7071"),
+    ],
+    alerts: [("alerts.yaml", "halted == 1", "halted == 2"), ("alerts.yaml", "keys > 0", "keys >= 0")],
+    dashboards: [
+        ("dashboards/node.json", "cloudlysis_turns_total", "cloudlysis_turn_total"),
+        ("dashboards/overview.json", "sum by (status)", "sum by status"),
+    ],
+    provisioning: [
+        ("observe/prometheus.yaml", "scrape_interval", "interval"),
+        ("observe/grafana-datasources.yaml", "//prometheus", "//metrics"),
+        ("observe/grafana-dashboards.yaml", "grafana/dashboards", "dashboards"),
+    ],
+    nats: [("nats/users.conf", "permissions", "permission_set"), ("nats/cluster.conf", "store_dir", "dir")],
+}
+
+
+class Files(unittest.TestCase):
+    def copy(self):
+        deploy = Path(self.enterContext(tempfile.TemporaryDirectory())) / "deploy"
+        shutil.copytree(DEPLOY, deploy, ignore=shutil.ignore_patterns("secrets"))
+        run(deploy / "make-secrets")
+        return deploy
+
+    def test_the_files_pass_all_checks(self):
+        for check in CHECKS:
+            with self.subTest(check.__name__):
+                check(self.copy())
+
+    def test_each_check_finds_its_planted_mistakes(self):
+        for check, mistakes in CHECKS.items():
+            for name, old, new in mistakes:
+                with self.subTest(check.__name__, mistake=new):
+                    deploy = self.copy()
+                    text = (deploy / name).read_text()
+                    self.assertIn(old, text)
+                    (deploy / name).write_text(text.replace(old, new))
+                    self.assertRaises(Failed, check, deploy)

@@ -1,0 +1,92 @@
+"""Installs the product outside the checkout in three ways, and ships an order with each program.
+
+The first two use the last commit, not changes that are not committed.
+"""
+
+import json
+import os
+import re
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+from project import CARGO, DEPLOY, ROOT, TARGET, eventually, programs, require, run, ship_an_order
+
+INSTALL = ["cargo", "install", "--debug", "--features=otlp", "--bin=cloudlysis"]
+
+
+class Installation(unittest.TestCase):
+    def setUp(self):
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def serve(self, name, *command):
+        """Starts a program, and returns the address that it prints."""
+        log = self.folder / f"{name}.log"
+        with open(log, "w") as out:
+            process = self.enterContext(subprocess.Popen(command, stdout=out, stderr=out, cwd=self.folder))
+        self.addCleanup(process.kill)
+
+        def address():
+            found = re.search(r"http://(127\.0\.0\.1:\d+)", log.read_text())
+            require(found, log.read_text())
+            return found[1]
+
+        return eventually(address)
+
+    def assert_works(self, program, shop):
+        run(program, "new", "created", cwd=self.folder)
+        run(program, "test", "created", cwd=self.folder)
+        services = self.serve("services", programs() / "shop-services", "--listen=127.0.0.1:0")
+        variables = [f"--var=services=http://{services}", f"--var=services_host={services}"]
+        ports = ["--listen=127.0.0.1:0", "--broker-listen=127.0.0.1:0"]
+        node = self.serve("dev", program, "dev", shop, "--data=data", *ports, *variables)
+        ship_an_order(lambda *words: run(program, *words, cwd=self.folder), "o-1", "--node", f"http://{node}")
+
+    def clone(self):
+        clone = self.folder / "clone"
+        run("git", "init", "--quiet", clone)
+        run("git", "-C", clone, "fetch", "--quiet", "--update-shallow", ROOT, "HEAD")
+        run("git", "-C", clone, "checkout", "--quiet", "-B", "main", "FETCH_HEAD")
+        return clone
+
+    def assert_has_commit(self, program):
+        self.assertIn(run("git", "-C", ROOT, "rev-parse", "--short=12", "HEAD").strip(), run(program, "--version"))
+
+    def test_from_git(self):
+        clone = self.clone()
+        options = ["--locked", f"--git=file://{clone}", f"--root={self.folder}"]
+        run(*INSTALL, *options, "cloudlysis", cwd=self.folder, env=CARGO)
+        self.assert_works(self.folder / "bin/cloudlysis", clone / "examples/shop")
+
+    def test_from_packages(self):
+        clone, unpacked = self.clone(), self.folder / "packages"
+        # The installation below builds them, so they are not verified here.
+        run("cargo", "package", "--workspace", "--locked", "--no-verify", f"--target-dir={clone}/target", cwd=clone)
+        unpacked.mkdir()
+        patches = []
+        for package in (clone / "target/package").glob("cloudlysis*.crate"):
+            self.assertLess(package.stat().st_size, 10 << 20, "the limit of crates.io")
+            run("tar", "-xf", package, "-C", unpacked)
+            patches.append(f'--config=patch.crates-io.{package.stem.rsplit("-", 1)[0]}.path="{unpacked / package.stem}"')
+        (main,) = unpacked.glob("cloudlysis-[0-9]*")
+        # Not `cargo install`: with --locked it refuses the patches, and without it ignores the lock file of the package.
+        run("cargo", "build", "--features=otlp", "--bin=cloudlysis", *patches, cwd=main, env=CARGO)
+        program = self.folder / "cloudlysis"
+        run("cp", TARGET / "debug/cloudlysis", program)
+        self.assert_has_commit(program)
+        self.assert_works(program, clone / "examples/shop")
+
+    def test_from_the_archive(self):
+        checksums = [run(DEPLOY / "archive", programs(), self.folder / name) for name in ["one", "two"]]
+        self.assertEqual(*checksums)
+        (archive,) = (self.folder / "one").glob("*.tar.gz")
+        run("tar", "-xf", archive, "-C", self.folder)
+        top = self.folder / archive.name.removesuffix(".tar.gz")
+        self.assert_has_commit(top / "bin/cloudlysis")
+        run("bash", "-n", top / "share/completions/cloudlysis.bash")
+        self.assertIn("--partial", run("man", "-M", top / "share/man", "cloudlysis-backup", env={"MANPAGER": "cat"}))
+        self.assertIn("$schema", json.loads((top / "share/manifests.schema.json").read_text()))
+        self.assertNotIn("cargo", (top / "examples/shop/app.yaml").read_text())
+        self.assertTrue(os.access(top / "deploy/make-secrets", os.X_OK))
+        self.assert_works(top / "bin/cloudlysis", top / "examples/shop")

@@ -1,0 +1,147 @@
+"""Runs the compose file, the Swarm stack and the Kubernetes manifests with the built image, and ships orders."""
+
+import functools
+import json
+import shlex
+import shutil
+import tempfile
+import unittest
+from pathlib import Path
+
+import yaml
+
+from containers import Container, Network
+from project import DEPLOY, Failed, eventually, require, run, ship_an_order
+
+CLIENT = ["--token-file", "/run/secrets/client.key", "--tenant"]
+NODES = ["gateway", "runner", "projection", "aggregate"]
+
+
+def stage_of(image):
+    return "nats" if image.startswith("nats:") else "shop-services" if "services" in image.lower() else "shop"
+
+
+def containers_of(file):
+    """The services of a compose or stack file, without Prometheus and Grafana."""
+    whole, containers = yaml.safe_load(file.read_text()), {}
+    for name, service in whole["services"].items():
+        if service.get("profiles") == ["observe"]:
+            continue
+        binds = [volume.split(":") for volume in service.get("volumes", []) if volume.startswith(".")]
+        files = {target: file.parent / source for source, target, _ in binds}
+        for kind in ["secrets", "configs"]:
+            for entry in service.get(kind, []):
+                source, target = (
+                    (entry, f"/run/secrets/{entry}") if isinstance(entry, str) else (entry["source"], entry["target"])
+                )
+                files[target] = file.parent / whole[kind][source]["file"]
+        environment = {key: run("sh", "-c", f'printf %s "{value}"') for key, value in service.get("environment", {}).items()}
+        for path in service.get("env_file", []):
+            environment |= dict(line.split("=", 1) for line in (file.parent / path).read_text().split())
+        command = service.get("command", [])
+        arguments = shlex.split(command) if isinstance(command, str) else command
+        grace = int(service.get("stop_grace_period", "10s")[:-1])
+        containers[name] = Container(name, stage_of(service["image"]), arguments, environment, files, [f"tasks.{name}"], grace)
+    return containers
+
+
+def pods_of(text, secrets):
+    objects, containers = [entry for entry in yaml.safe_load_all(text) if entry], {}
+    for entry in [entry for entry in objects if entry["kind"] in ["Deployment", "StatefulSet"]]:
+        labels, pod = entry["spec"]["template"]["metadata"]["labels"], entry["spec"]["template"]["spec"]
+        (container,) = pod["containers"]
+        folders = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+        items = [(volume["name"], item) for volume in pod["volumes"] for item in volume.get("secret", {}).get("items", [])]
+        files = {f"{folders[volume]}/{item['path']}": secrets / item["key"] for volume, item in items}
+        services = [
+            other for other in objects if other["kind"] == "Service" and other["spec"]["selector"].items() <= labels.items()
+        ]
+        # Only Services have host names.
+        name, aliases = "pod-" + entry["metadata"]["name"], [service["metadata"]["name"] for service in services]
+        containers[name] = Container(name, stage_of(container["image"]), container.get("args", []), {}, files, aliases)
+    return containers
+
+
+class Stacks(unittest.TestCase):
+    def prepare(self, servers):
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.deploy = self.folder / "deploy"
+        shutil.copytree(DEPLOY, self.deploy, ignore=shutil.ignore_patterns("secrets"))
+        run(self.deploy / "make-secrets", self.deploy / "secrets", servers)
+        return containers_of(self.deploy / "compose.yaml")
+
+    def start(self, network):
+        """Starts all containers at once, as Swarm does. Returns the command line of the container `tools`."""
+        network.start(*[name for name in network.containers if name != "tools"])
+        return functools.partial(network.cloudlysis, "tools")
+
+    def assert_no_violations(self, network):
+        for name in [name for name in network.starts if name.startswith("nats")]:
+            self.assertEqual([line for line in network.log(name).splitlines() if "Violation" in line], [])
+
+    def test_compose_ships_orders_and_is_restored_from_its_backup(self):
+        with self.network(self.prepare("nats:4222")) as network:
+            tools = self.start(network)
+            ship_an_order(tools, "o-1", *CLIENT, "acme")
+            ship_an_order(tools, "o-1", *CLIENT, "globex")
+            for name in NODES:
+                network.cloudlysis(name, "health", "--ready", "--wait", "60")
+                self.assertIn("Uid:\t65532\t", Path(f"/proc/{network.processes[name].pid}/status").read_text())
+            with self.assertRaisesRegex(Failed, "Permission denied"):
+                network.cloudlysis("runner", "man", "--to", "/app/pages")
+            with self.assertRaisesRegex(Failed, "exit code 5"):
+                network.cloudlysis("gateway", "query", "order_summary", "--tenant", "acme")
+
+            # These use the other permissions of the NATS users.
+            self.assertIn("order_shipped", tools("event", "ls", "--tenant", "acme"))
+            tools("view", "rebuild", "order_summary")
+            tools("audit", "effects")
+            tools("tenant", "erase", "globex", "--reason", "a test", "--yes")
+            self.assert_findings(tools, ["streams"])
+            self.assert_no_violations(network)
+
+            tools("backup", "--to=/backup/1", "--node=http://runner:8080", "--token-file=/run/secrets/admin-token")
+            network.stop(*NODES)
+            network.kill("nats")
+            for name in ["nats", "runner", "projection", "aggregate"]:
+                run("find", self.folder / name / "data", "-mindepth", "1", "-delete")
+            network.start("nats")
+            eventually(lambda: tools("restore", "--from=/backup/1", "--data=/data"))
+            # In the compose file, the two containers share this volume.
+            (self.folder / "tools/data/runner").rename(self.folder / "runner/data/runner")
+            network.start(*NODES)
+            ship_an_order(tools, "o-2", *CLIENT, "acme")
+            self.assertIn("completed", tools("saga", "why", "checkout", "o-1", "--tenant", "acme"))
+            self.assert_no_violations(network)
+
+    def test_the_swarm_stack_ships_orders_in_both_partitions_without_one_nats_server(self):
+        tools = self.prepare("nats-1:4222,nats-2:4222,nats-3:4222")["tools"]
+        with self.network({**containers_of(self.deploy / "stack.yaml"), "tools": tools}) as network:
+            tools = self.start(network)
+            ship_an_order(tools, "o-1", *CLIENT, "acme")
+            self.assert_findings(tools, [])
+            network.kill("nats-2")
+            ship_an_order(tools, "o-1", *CLIENT, "globex")
+            self.assert_findings(tools, ["streams"] * 3)
+            self.assert_no_violations(network)
+
+    def test_the_kubernetes_manifests_ship_an_order(self):
+        compose = self.prepare("nats-1:4222,nats-2:4222,nats-3:4222")
+        cluster = {name: server for name, server in containers_of(self.deploy / "stack.yaml").items() if server.stage == "nats"}
+        pods = pods_of((DEPLOY / "kubernetes/shop.yaml").read_text(), self.deploy / "secrets")
+        compose["tools"].environment["CLOUDLYSIS_NODE"] = "http://shop:8080"
+        with self.network({**cluster, **pods, "tools": compose["tools"]}) as network:
+            tools = self.start(network)
+            ship_an_order(tools, "o-1", *CLIENT, "acme")
+            self.assert_findings(tools, [])
+
+    def network(self, containers):
+        return Network(self.folder, containers.values())
+
+    def assert_findings(self, tools, checks):
+        def compare():
+            findings = json.loads(tools("doctor", "--json"))["findings"]
+            # The disk is that of the machine which runs the tests.
+            require([finding["check"] for finding in findings if finding["check"] != "disk"] == checks, findings)
+
+        eventually(compare)
