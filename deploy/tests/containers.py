@@ -96,7 +96,10 @@ class Network:
             for path, source in container.files.items():
                 (root / path[1:]).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy(source, root / path[1:])
-            (root / "etc").mkdir(exist_ok=True)
+            # Every engine adds these.
+            for folder in ["etc", "dev"]:
+                (root / folder).mkdir(exist_ok=True)
+            run("cp", "-a", "/dev/null", "/dev/random", "/dev/urandom", root / "dev")
             (root / "etc/hosts").write_text(hosts)
 
     def command(self, name, arguments):

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use cloudlysis_core::cx::Cx;
 use cloudlysis_core::halt::Halt;
 use cloudlysis_core::time::{Now, Wall};
-use cloudlysis_core::wire::header_block::HeaderBlock;
+use cloudlysis_core::wire::header_block::{self, HeaderBlock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -74,9 +74,7 @@ impl Expiry {
     }
 
     pub(super) fn of_row(row: &MessageRow<'_>) -> Option<Self> {
-        if row.headers.is_empty() {
-            return None;
-        }
+        header_block::text_in(row.headers, TTL)?;
         Self::of(&row.header_block(), row.stored_at)
     }
 }

@@ -132,6 +132,26 @@ impl JetStream {
     }
 }
 
+/// The ids in the duplicate window, and the id of the last message. It reads only that part of the stream.
+fn recover_ids(
+    config: &StreamConfig,
+    log: &Log,
+    txn: &dyn ReadTxn,
+) -> Result<(MessageIds, Option<Arc<str>>), Halt> {
+    let (mut ids, mut last_id, window_ns) = (MessageIds::default(), None, config.duplicate_window_ns);
+    let start = log.last_at().map(|at| Wall::from_ms(at.as_ms().saturating_sub(window_ns / 1_000_000)));
+    let Some(first) = start.and_then(|start| log.first_since(start)) else { return Ok((ids, None)) };
+    record::scan_rows(txn, &config.name, first, &mut |row| {
+        last_id = header_block::text_in(row.headers, headers::NATS_MSG_ID).map(Arc::from);
+        if let Some(id) = last_id.as_ref().filter(|_| window_ns > 0) {
+            ids.insert(Arc::clone(id), row.seq, row.stored_at);
+        }
+        ids.trim(row.stored_at, window_ns);
+        ControlFlow::Continue(())
+    })?;
+    Ok((ids, last_id))
+}
+
 fn recover_stream(row: StreamRow, limits: &Limits, txn: &dyn ReadTxn) -> Result<Stream, Halt> {
     let StreamRow { config, created_ns, last_seq, last_at, positions } = row;
     let rules = Rules::of(&config).map_err(|detail| Halt::Corrupt { table: Table::JsStream, detail })?;
@@ -139,18 +159,12 @@ fn recover_stream(row: StreamRow, limits: &Limits, txn: &dyn ReadTxn) -> Result<
     let corrupt = |detail| Halt::Corrupt { table: Table::JsStream, detail };
     let upstreams = upstream::upstreams(config.mirror.as_ref(), &config.sources).map_err(corrupt)?;
     let mut copies = BTreeMap::new();
-    let (mut ids, mut expiries) = (MessageIds::default(), Expiries::default());
-    let mut schedules = Schedules::default();
-    let mut last_msg_id = None;
+    let (mut expiries, mut schedules) = (Expiries::default(), Schedules::default());
     record::scan_rows(txn, &config.name, 0, &mut |row| {
         let subject = log.shared_subject(row.subject);
         log.append(row.seq, publish::meta(&subject, row.headers.len(), row.payload.len(), row.stored_at));
-        last_msg_id = header_block::text_in(row.headers, headers::NATS_MSG_ID).map(Arc::from);
         if !config.sources.is_empty() {
             record_position(&mut copies, &row.header_block(), row.seq);
-        }
-        if let Some(id) = last_msg_id.as_ref().filter(|_| config.duplicate_window_ns > 0) {
-            ids.insert(Arc::clone(id), row.seq, row.stored_at);
         }
         if header_block::text_in(row.headers, SCHEDULE).is_some() {
             schedules.index_message(&subject, row.seq, &row.header_block(), row.stored_at);
@@ -158,9 +172,9 @@ fn recover_stream(row: StreamRow, limits: &Limits, txn: &dyn ReadTxn) -> Result<
         if let Some(expiry) = Expiry::of_row(row) {
             expiries.insert(row.seq, expiry);
         }
-        ids.trim(row.stored_at, config.duplicate_window_ns);
         ControlFlow::Continue(())
     })?;
+    let (ids, mut last_msg_id) = recover_ids(&config, &log, txn)?;
     for (seq, due) in record::read_schedule_times(txn, &config.name)? {
         if let Some(meta) = log.get(seq) {
             schedules.set_due(meta.subject, seq, due);
