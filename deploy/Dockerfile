@@ -36,8 +36,9 @@ ENV PATH=/usr/local/bin CLOUDLYSIS_LOG_FORMAT=json \
     AGGREGATE_LISTEN=0.0.0.0:8080 AGGREGATE_DATA=/data AGGREGATE_DRAIN_DEADLINE_MS=7000 \
     PROJECTION_LISTEN=0.0.0.0:8080 PROJECTION_DATA=/data PROJECTION_DRAIN_DEADLINE_MS=7000 \
     RUNNER_LISTEN=0.0.0.0:8080 RUNNER_DATA=/data RUNNER_DRAIN_DEADLINE_MS=7000
-USER 65532:65532
+# In this order the folder belongs to root, so a node cannot change its manifests.
 WORKDIR /app
+USER 65532:65532
 EXPOSE 8080
 HEALTHCHECK --interval=10s --timeout=5s --start-period=2m CMD ["cloudlysis", "health"]
 ENTRYPOINT ["cloudlysis"]

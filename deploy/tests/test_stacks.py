@@ -109,7 +109,9 @@ class Stacks(unittest.TestCase):
             eventually(lambda: tools("restore", "--from=/backup/1", "--data=/data"))
             # In the compose file, the two containers share this volume.
             (self.folder / "tools/data/runner").rename(self.folder / "runner/data/runner")
-            network.start(*NODES)
+            network.start("runner")
+            network.cloudlysis("runner", "health", "--ready", "--wait", "60")
+            network.start(*[name for name in NODES if name != "runner"])
             ship_an_order(tools, "o-2", *CLIENT, "acme")
             self.assertIn("completed", tools("saga", "why", "checkout", "o-1", "--tenant", "acme"))
             self.assert_no_violations(network)
