@@ -354,7 +354,8 @@ impl ReloadContext {
         let swap = move || drop(current.send_replace(next));
         let nodes = (&self.peers[..], &self.partition);
         let report = peers::replace_all(nodes, (&app, &changed), Instant::now() + timeout, swap).await?;
-        tracing::info!(?changed, in_flight = report.left.in_flight, "reloaded");
+        let names: Vec<_> = changed.iter().map(|one| format!("{} {}", one.kind, one.name)).collect();
+        tracing::info!(changed = names.join(", "), in_flight = report.left.in_flight, "reloaded");
         let Report { clean, left } = report;
         let drained = Some(DrainResult { clean, in_flight: left.in_flight });
         Ok(ReloadReport { changed, elsewhere, drained })

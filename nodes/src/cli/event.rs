@@ -46,7 +46,7 @@ pub struct EventsArguments {
     /// Only events of aggregates of this type.
     #[arg(long, value_name = "TYPE")]
     pub aggregate: Option<String>,
-    /// Only events of the aggregate with this id.
+    /// Only events of the aggregate with this id. It needs --aggregate.
     #[arg(long, requires = "aggregate")]
     pub id: Option<String>,
 }

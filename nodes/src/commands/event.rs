@@ -56,7 +56,7 @@ async fn list(
     mut after: u64,
     mut limit: u64,
 ) -> Result<(), CommandError> {
-    let mut printer = Printer::new(node);
+    let (mut printer, wanted) = (Printer::new(node), limit);
     loop {
         let options = [("after", after), ("limit", limit.min(PAGE))];
         let page: EventsPage<Value> = parse(page(node, which, &options).await?)?;
@@ -68,7 +68,13 @@ async fn list(
                 progress(&format!("there are more events: use --after {next}"));
                 return Ok(());
             }
-            None => return Ok(()),
+            None => {
+                // It is no error, because the stream keeps the events of types that the application no longer has.
+                if let Some(kind) = which.aggregate.as_ref().filter(|_| limit == wanted && !node.json) {
+                    progress(&format!("no events: check the tenant, and the type `{}`", cell(kind)));
+                }
+                return Ok(());
+            }
         }
     }
 }
