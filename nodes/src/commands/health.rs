@@ -35,6 +35,11 @@ pub(super) async fn run(arguments: &HealthArguments) -> Result<(), CommandError>
                 break print(&format!("running, but not ready: {}", reasons.join("; ")));
             }
             Ok(Readiness { reasons, .. }) => format!("{node} is not ready: {}", reasons.join("; ")),
+            Err(error) if error.is_builder() => {
+                return Err(CommandError::Unhealthy(format!(
+                    "--node: invalid address `{node}`; use http://host:port"
+                )));
+            }
             Err(error) if error.is_decode() => format!("{node} answers, but it is not a node"),
             Err(error) => format!("{node} does not answer: {}", http::with_causes(&error.without_url())),
         };

@@ -119,6 +119,14 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     expect(&world, &restore, 2, "its checksum is wrong").await;
     std::fs::write(&archive, intact).expect("written");
     expect(&world, &restore[..5], 0, "restored  stream").await;
+    let other = world.data("other").display().to_string();
+    expect(&world, &["backup", "--to", &other, "--broker", &world.broker_url()], 2, "names no runner").await;
+    let listing = world.data("backup/backup.json");
+    let intact = std::fs::read_to_string(&listing).expect("a file");
+    std::fs::write(&listing, intact.replace("WORKFLOW_EVENTS", "OTHER")).expect("written");
+    expect(&world, &restore, 2, "it lacks the stream WORKFLOW_EVENTS").await;
+    std::fs::write(&listing, intact).expect("written");
+    std::fs::create_dir_all(world.data("data/projection")).expect("an empty folder is no store");
     expect(&world, &restore, 0, "kept      stream").await;
 
     let before = requests(&world).await;

@@ -5,7 +5,7 @@ use shop_services::Services;
 use std::error::Error;
 use std::path::PathBuf;
 
-/// Payments, shipping and mail for the example shop.
+/// Payments, shipping and mail for the example shop. `GET /ledger` lists what they have done.
 #[derive(Parser)]
 struct Arguments {
     /// The address to listen on. With port 0, the system chooses a free port. The address is printed on standard output.

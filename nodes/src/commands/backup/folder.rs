@@ -7,6 +7,7 @@
 //! ```
 
 use super::BackupError;
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::archive::Description;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -25,6 +26,9 @@ pub(super) struct Contents {
     pub(super) format: u32,
     pub(super) application: String,
     pub(super) started_at: String,
+    /// It may lack runners.
+    #[serde(default)]
+    pub(super) partial: bool,
     pub(super) stores: Vec<SavedStore>,
     pub(super) streams: Vec<SavedStream>,
 }
@@ -80,10 +84,20 @@ impl Folder {
         if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(BackupError::NotEmpty(path.to_owned()));
         }
+        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(at(path))?;
+        // Of two backups into one folder, the second one fails here, before it could remove files of the first.
         for part in [STORES, STREAMS] {
-            DirBuilder::new().recursive(true).mode(0o700).create(path.join(part)).map_err(at(path))?;
+            DirBuilder::new().mode(0o700).create(path.join(part)).map_err(at(path))?;
         }
         Ok(Self(path.to_owned()))
+    }
+
+    /// Removes what a failed backup has written, so that the command can be repeated.
+    pub(super) fn clear(&self) {
+        drop(fs::remove_file(self.0.join(CONTENTS)));
+        for part in [STORES, STREAMS] {
+            drop(fs::remove_dir_all(self.0.join(part)));
+        }
     }
 
     /// A name comes from a node or from a file, and must not lead out of the folder.
@@ -128,17 +142,25 @@ impl Folder {
         }
         let path = self.0.join(CONTENTS);
         let text = match fs::read(&path) {
+            Err(error) if error.kind() != io::ErrorKind::PermissionDenied && !self.0.is_dir() => {
+                return Err(BackupError::NoFolder(self.0.clone()));
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(BackupError::NoBackup(self.0.clone()));
             }
             text => text.map_err(at(&path))?,
         };
         let damaged = |detail| BackupError::Damaged { path: path.clone(), detail };
-        match serde_json::from_slice(&text) {
+        let contents: Contents = match serde_json::from_slice(&text) {
             Ok(Format { format }) if format != FORMAT => {
                 Err(damaged(format!("format {format} needs a later release")))
             }
             _ => serde_json::from_slice(&text).map_err(|error| damaged(error.to_string())),
+        }?;
+        let has = |name: &&str| contents.streams.iter().any(|stream| stream.file.name == *name);
+        match PlatformStream::ALL.map(PlatformStream::name).into_iter().find(|name| !has(name)) {
+            Some(name) => Err(damaged(format!("it lacks the stream {name}"))),
+            None => Ok(contents),
         }
     }
 

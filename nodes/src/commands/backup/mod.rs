@@ -34,9 +34,11 @@ pub enum BackupError {
     NotEmpty(PathBuf),
     #[error("--from: {} has no file backup.json: it is not a backup, or the backup was interrupted", .0.display())]
     NoBackup(PathBuf),
+    #[error("--from: {} is not a folder", .0.display())]
+    NoFolder(PathBuf),
     #[error("{} cannot be used: {detail}", path.display())]
     Damaged { path: PathBuf, detail: String },
-    #[error("{node}: {source}")]
+    #[error("{node}: {source}{}", hint(source))]
     Node { node: String, source: RequestError },
     #[error("--node {node}: {detail}")]
     Unsuitable { node: String, detail: String },
@@ -45,6 +47,10 @@ pub enum BackupError {
          without them"
     )]
     RunnersMissing(String),
+    #[error(
+        "--node names no runner; add its address, or use --partial to make a backup without sagas and effects"
+    )]
+    NoRunner,
     #[error("stream {stream}: {source}")]
     Stream { stream: String, source: ArchiveError },
     #[error("stream {0} does not exist on this NATS server; check --broker")]
@@ -53,11 +59,16 @@ pub enum BackupError {
     Store { store: String, source: CopyError },
     #[error("--store: the backup has no store `{store}`; it has: {all}")]
     NoStore { store: String, all: String },
-    #[error("{} exists already; a restore replaces nothing, so move it away first", .0.display())]
+    #[error("--data: the backup has no stores")]
+    NoStores,
+    #[error(
+        "{} exists already; a restore replaces nothing, so move it away first, or name the other stores with --store",
+        .0.display()
+    )]
     StoreExists(PathBuf),
     #[error(
-        "stream {0} exists, but lacks messages of the backup; a restore replaces nothing, so stop all nodes and delete the \
-         stream first"
+        "stream {0} exists, but lacks messages of the backup; a restore replaces nothing, so stop all nodes and delete all \
+         streams of the application first (`nats stream rm`)"
     )]
     StreamExists(String),
 }
@@ -68,10 +79,23 @@ impl BackupError {
             Self::Node { source, .. } => source.exit_code(),
             Self::Stream { source: ArchiveError::NoAnswer, .. } => 6,
             Self::File { .. } | Self::Stream { .. } | Self::Store { .. } => 1,
-            Self::Damaged { .. } | Self::Unsuitable { .. } | Self::RunnersMissing(_) => 2,
-            Self::NoBackup(_) | Self::NoStream(_) | Self::NoStore { .. } => 3,
+            Self::Damaged { .. } | Self::Unsuitable { .. } | Self::RunnersMissing(_) | Self::NoRunner => 2,
+            Self::NoBackup(_)
+            | Self::NoFolder(_)
+            | Self::NoStream(_)
+            | Self::NoStore { .. }
+            | Self::NoStores => 3,
             Self::NotEmpty(_) | Self::StoreExists(_) | Self::StreamExists(_) => 4,
         }
+    }
+}
+
+fn hint(error: &RequestError) -> &'static str {
+    let is_unauthenticated = matches!(error, RequestError::Refused { status: 401, .. });
+    if is_unauthenticated {
+        "; a backup needs the admin token, and addresses of nodes, not of a gateway"
+    } else {
+        ""
     }
 }
 
@@ -139,6 +163,10 @@ async fn check_runners(
     }
     let missing = Vec::from_iter(missing).join(", ");
     match (missing.is_empty(), is_partial) {
+        // There are no consumers between a restore and the start of the nodes.
+        (true, false) if sources.iter().all(|source| source.kind != "runner") => {
+            return Err(BackupError::NoRunner.into());
+        }
         (true, _) => {}
         (false, true) => progress(&format!("warning: the backup lacks the runners of {missing}")),
         (false, false) => return Err(BackupError::RunnersMissing(missing).into()),
@@ -180,28 +208,40 @@ pub(super) async fn run(arguments: BackupArguments) -> Result<(), CommandError> 
 
     let folder = Folder::create(&arguments.to)?;
     let started_at = Clock::default().now().wall.rfc3339();
-    let mut contents =
-        Contents { format: FORMAT, application, started_at, stores: Vec::new(), streams: Vec::new() };
+    let (stores, streams, partial) = (Vec::new(), Vec::new(), arguments.partial);
+    let contents = Contents { format: FORMAT, application, started_at, partial, stores, streams };
+    save(&broker, sources, &folder, contents, arguments.broker.json).await.inspect_err(|_| folder.clear())?;
+    progress(&format!("the backup in {} is complete", arguments.to.display()));
+    Ok(())
+}
+
+async fn save(
+    broker: &JetStreamClient,
+    mut sources: Vec<Source>,
+    folder: &Folder,
+    mut contents: Contents,
+    is_json: bool,
+) -> Result<(), BackupError> {
     // The less a runner does between its copy and the streams, the fewer effects need a decision after a restore.
     sources.sort_by_key(|source| source.kind == "runner");
     for source in sources {
-        let saved = save_store(&folder, source).await?;
-        report(arguments.broker.json, "saved", STORES, &saved.file);
+        let saved = save_store(folder, source).await?;
+        report(is_json, "saved", STORES, &saved.file);
         contents.stores.push(saved);
     }
     // The largest stream comes last of the three, so that all of them show nearly the same moment.
     for stream in PlatformStream::ALL.map(PlatformStream::name).into_iter().rev().chain(OPTIONAL_STREAMS) {
         if OPTIONAL_STREAMS.contains(&stream)
-            && archive::describe(&broker, stream).await.map_err(of_stream(stream))?.is_none()
+            && archive::describe(broker, stream).await.map_err(of_stream(stream))?.is_none()
         {
             continue;
         }
         let save = async |file: &mut std::fs::File| {
-            archive::save(&broker, stream, file).await.map_err(of_stream(stream))
+            archive::save(broker, stream, file).await.map_err(of_stream(stream))
         };
         let (file, description) = folder.write((STREAMS, stream), save).await?;
-        report(arguments.broker.json, "saved", STREAMS, &file);
+        report(is_json, "saved", STREAMS, &file);
         contents.streams.push(SavedStream { file, description });
     }
-    Ok(folder.finish(&contents)?)
+    folder.finish(&contents)
 }

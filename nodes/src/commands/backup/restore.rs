@@ -75,6 +75,12 @@ pub(in crate::commands) async fn run(arguments: RestoreArguments) -> Result<(), 
     let contents = folder.contents()?;
     progress(&format!("backup of `{}` from {}", contents.application, contents.started_at));
     let stores = if verify || data.is_some() { selected(&contents, &stores)? } else { Vec::new() };
+    if contents.partial {
+        progress("warning: the backup was made with --partial, so it may lack runners");
+    }
+    if data.is_some() && stores.is_empty() && !verify {
+        return Err(BackupError::NoStores.into());
+    }
     let streams = if verify || broker.is_some() { &contents.streams[..] } else { &[] };
     let open = |part, file| folder.open(part, file);
     let copies = stores.iter().map(|store| open(STORES, &store.file)).collect::<Result<Vec<_>, _>>()?;
@@ -85,7 +91,8 @@ pub(in crate::commands) async fn run(arguments: RestoreArguments) -> Result<(), 
         return Ok(());
     }
     let mut targets = data.iter().flat_map(|data| stores.iter().map(|store| data.join(&store.file.name)));
-    if let Some(target) = targets.find(|target| target.exists()) {
+    let is_empty = |folder: &Path| fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
+    if let Some(target) = targets.find(|target| target.exists() && !is_empty(target)) {
         return Err(BackupError::StoreExists(target).into());
     }
 
@@ -101,6 +108,8 @@ pub(in crate::commands) async fn run(arguments: RestoreArguments) -> Result<(), 
             }
             if !is_present {
                 archive::restore(&broker, name, &description, file).await.map_err(of_stream(name))?;
+            } else if replicas.is_some() {
+                progress(&format!("warning: --replicas does not change the existing stream {name}"));
             }
             report(json, if is_present { "kept" } else { "restored" }, STREAMS, &stream.file);
         }
@@ -109,10 +118,11 @@ pub(in crate::commands) async fn run(arguments: RestoreArguments) -> Result<(), 
     for (store, copy) in stores.iter().zip(copies) {
         restore_store(store, copy, &data, &contents.application)?;
         report(json, "restored", STORES, &store.file);
+        progress(&format!("start its node with --data {}", data.display()));
     }
     if stores.iter().any(|store| store.node == "runner") {
         progress(
-            "effects that may have been called since the backup will wait for your decision: start the nodes, then see \
+            "effects that may have been called since the backup will wait for your decision: start the runners first, then see \
              `cloudlysis effect ls --stage parked`",
         );
     }

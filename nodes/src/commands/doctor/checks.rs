@@ -265,7 +265,7 @@ fn clocks(facts: &Facts, out: &mut Findings) {
 
 fn nodes(facts: &Facts, out: &mut Findings) {
     for (address, reason) in &facts.silent {
-        let advice = "Start the node, or run this command where its address can be reached.";
+        let advice = "Start or restart the node, or run this command where its address can be reached.";
         out.add(Error, format!("node at {address}"), format!("it does not answer: {reason}"), advice);
     }
     // All nodes repeat the warnings about streams.
