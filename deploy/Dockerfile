@@ -25,8 +25,8 @@ LABEL org.opencontainers.image.title="Cloudlysis" \
       org.opencontainers.image.version="0.2.0" \
       org.opencontainers.image.revision="$COMMIT" \
       org.opencontainers.image.licenses="Apache-2.0"
-COPY --from=programs /out/ca-certificates.crt /etc/ssl/certs/
-COPY --from=programs /out/cloudlysis /usr/local/bin/
+COPY --from=programs --chmod=755 /out/ca-certificates.crt /etc/ssl/certs/
+COPY --from=programs --chmod=755 /out/cloudlysis /usr/local/bin/
 # A new volume gets the owner of this folder.
 COPY --from=programs --chown=65532:65532 /out/data /data
 COPY --from=programs --chown=65532:65532 /out/data /backup
@@ -45,10 +45,10 @@ ENTRYPOINT ["cloudlysis"]
 
 # An application is an image on top. Yours needs the same two lines.
 FROM cloudlysis AS shop
-COPY examples/shop /app
+COPY --chmod=755 examples/shop /app
 
 FROM scratch AS shop-services
-COPY --from=programs /out/shop-services /usr/local/bin/
+COPY --from=programs --chmod=755 /out/shop-services /usr/local/bin/
 COPY --from=programs --chown=65532:65532 /out/data /data
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/shop-services", "--listen", "0.0.0.0:7070", "--data", "/data/ledger.jsonl"]

@@ -5,7 +5,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'up{job="cloudlysis"}', values: 1x60 }
-      - { series: 'cloudlysis_partition_halted', values: 0x60 }
+      - { series: 'cloudlysis_partition_halted{node="runner"}', values: 0x60 }
       - { series: 'cloudlysis_nats_connected', values: 1x60 }
       - { series: 'cloudlysis_nats_reconnects_total', values: 3x60 }
       - { series: 'cloudlysis_gateway_requests_total{status="503"}', values: 0+1x60 }
@@ -38,6 +38,7 @@ tests:
       - { series: 'up{job="cloudlysis"}', values: 0x60 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="CloudlysisNodeDown", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertname="CloudlysisNoRunner", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
   - interval: 1m
     input_series:
       - { series: 'cloudlysis_partition_halted', values: 1x60 }

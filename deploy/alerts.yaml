@@ -9,6 +9,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer. Run `cloudlysis doctor`."
           dashboard: /d/cloudlysis?viewPanel=1
+      # A pod that cannot start is no target, so `up` does not show it. With several partitions, compare a count.
+      - alert: CloudlysisNoRunner
+        expr: absent(cloudlysis_partition_halted{node="runner"})
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "No runner has metrics. Run `cloudlysis doctor`."
+          dashboard: /d/cloudlysis?viewPanel=1
       - alert: CloudlysisPartitionHalted
         expr: cloudlysis_partition_halted == 1
         labels: { severity: critical }

@@ -8,9 +8,9 @@ x-hardened: &hardened
   restart: unless-stopped
   mem_limit: 2g
 
+# Compose does not build it, because builds of several services with one tag can conflict.
 x-image: &image
   image: ${APP_IMAGE:-cloudlysis-shop}
-  build: { context: .., dockerfile: deploy/Dockerfile, target: shop }
 
 x-variables: &variables
   CLOUDLYSIS_VARS__SERVICES: http://services:7070
@@ -29,7 +29,8 @@ services:
     image: nats:2.15.1-alpine@sha256:7ae34c25dfd6fe2e01c6483eabef20d796690fdcac6c4d94ca780a6cf9877fde
     command: [--config, /etc/nats/server.conf]
     stop_grace_period: 30s
-    healthcheck: { test: [CMD, wget, -q, --spider, "http://127.0.0.1:8222/healthz"], interval: 10s }
+    # After a crash, the server checks all its files before it answers.
+    healthcheck: { test: [CMD, wget, -q, --spider, "http://127.0.0.1:8222/healthz"], interval: 10s, start_period: 1h }
     volumes:
       - nats:/data
       - ./nats/server.conf:/etc/nats/server.conf:ro

@@ -19,7 +19,7 @@ x-node: &node
     AGGREGATE_DRAIN_DEADLINE_MS: 15000
     PROJECTION_DRAIN_DEADLINE_MS: 15000
     RUNNER_DRAIN_DEADLINE_MS: 15000
-    PROJECTION_PLACEMENT: &placement ${PLACEMENT:-acme=0,globex=1}
+    PROJECTION_PLACEMENT: &placement ${PLACEMENT:?the partition of each tenant}
     RUNNER_PLACEMENT: *placement
     AGGREGATE_ADMIN__TOKEN_FILE: &token /run/secrets/admin-token
     PROJECTION_ADMIN__TOKEN_FILE: *token
@@ -42,8 +42,12 @@ x-nats: &nats
   <<: *hardened
   image: nats:2.15.1-alpine@sha256:7ae34c25dfd6fe2e01c6483eabef20d796690fdcac6c4d94ca780a6cf9877fde
   command: [--config, /etc/nats/cluster.conf]
-  # The full check needs the other servers.
-  healthcheck: { test: [CMD, wget, -q, --spider, "http://127.0.0.1:8222/healthz?js-enabled-only=true"], interval: 5s }
+  healthcheck:
+    # The full check needs the other servers.
+    test: [CMD, wget, -q, --spider, "http://127.0.0.1:8222/healthz?js-enabled-only=true"]
+    interval: 5s
+    # After a crash, the server checks all its files before it answers. Swarm would kill it during that time.
+    start_period: 1h
   configs:
     - { source: cluster.conf, target: /etc/nats/cluster.conf }
     - { source: users.conf, target: /etc/nats/users.conf }
@@ -114,7 +118,8 @@ services:
     secrets: [gateway.toml, admin-token, grants.yaml]
     deploy:
       replicas: 2
-      update_config: { order: start-first, failure_action: rollback }
+      # After an automatic rollback, `docker service update` would report success.
+      update_config: { order: start-first, failure_action: pause }
       resources: { limits: { memory: 1G }, reservations: { memory: 128M } }
 
   services:

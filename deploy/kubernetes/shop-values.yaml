@@ -15,7 +15,7 @@ extraObjects:
           securityContext: { runAsNonRoot: true, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
           containers:
             - name: services
-              image: cloudlysis-shop-services:0.2.0
+              image: "{{ .Values.image.repository }}-services:{{ .Values.image.tag }}"
               securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
               volumeMounts: [{ name: data, mountPath: /data }]
           volumes: [{ name: data, emptyDir: {} }]

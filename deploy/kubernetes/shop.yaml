@@ -113,6 +113,8 @@ metadata:
   name: shop-aggregate
 spec:
   replicas: 2
+  # Callers find a new pod through DNS, which has caches. Until then they need an old one.
+  minReadySeconds: 40
   strategy: { rollingUpdate: { maxUnavailable: 0 } }
   selector:
     matchLabels:
@@ -182,6 +184,8 @@ metadata:
   name: shop-gateway
 spec:
   replicas: 2
+  # Callers find a new pod through DNS, which has caches. Until then they need an old one.
+  minReadySeconds: 40
   strategy: { rollingUpdate: { maxUnavailable: 0 } }
   selector:
     matchLabels:
@@ -256,7 +260,7 @@ spec:
         app.kubernetes.io/name: shop-services
     spec:
       containers:
-      - image: cloudlysis-shop-services:0.2.0
+      - image: 'cloudlysis-shop-services:0.2.0'
         name: services
         securityContext:
           allowPrivilegeEscalation: false

@@ -9,12 +9,14 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from project import ROOT, Failed, programs, require, run
 
+NAME_SERVER = "192.0.2.254"
 STORAGE = tempfile.TemporaryDirectory()
 BUILDAH = ["buildah", "--storage-driver=vfs", f"--root={STORAGE.name}/images", f"--runroot={STORAGE.name}/run"]
 
@@ -60,7 +62,7 @@ class Container:
 class Network:
     def __init__(self, folder, containers):
         self.folder, self.containers = folder, {container.name: container for container in containers}
-        self.processes, self.namespaces, self.starts = {}, [], {}
+        self.processes, self.namespaces, self.starts, self.name_server = {}, [], {}, None
 
     def __enter__(self):
         try:
@@ -79,8 +81,9 @@ class Network:
         return lambda *words: run("ip", "-n", self.namespace(name), *words)
 
     def connect(self):
-        switch, hosts = self.add_namespace("switch"), "127.0.0.1 localhost\n"
+        switch, hosts = self.add_namespace("switch"), {}
         switch("link", "add", "hub", "up", "type", "bridge")
+        switch("address", "add", f"{NAME_SERVER}/24", "dev", "hub")
         for number, container in enumerate(self.containers.values(), 1):
             ip = self.add_namespace(container.name)
             peer = ["peer", "name", "eth0", "netns", self.namespace(container.name)]
@@ -88,7 +91,11 @@ class Network:
             ip("address", "add", f"192.0.2.{number}/24", "dev", "eth0")
             ip("link", "set", "eth0", "up")
             ip("link", "set", "lo", "up")
-            hosts += "".join(f"192.0.2.{number} {name}\n" for name in [container.name, *container.aliases])
+            for name in [container.name, *container.aliases]:
+                hosts.setdefault(name, []).append(f"192.0.2.{number}")
+        names = [sys.executable, Path(__file__).with_name("names.py"), NAME_SERVER, json.dumps(hosts)]
+        self.name_server = subprocess.Popen(["ip", "netns", "exec", self.namespace("switch"), *names], stdout=subprocess.PIPE)
+        require(self.name_server.stdout.readline(), "the DNS server has not started")
         for container in self.containers.values():
             root = self.folder / container.name
             run("cp", "-al", image(container.stage)[0], root)
@@ -100,7 +107,8 @@ class Network:
             for folder in ["etc", "dev"]:
                 (root / folder).mkdir(exist_ok=True)
             run("cp", "-a", "/dev/null", "/dev/random", "/dev/urandom", root / "dev")
-            (root / "etc/hosts").write_text(hosts)
+            (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
+            (root / "etc/resolv.conf").write_text(f"nameserver {NAME_SERVER}\n")
 
     def command(self, name, arguments):
         container = self.containers[name]
@@ -150,6 +158,9 @@ class Network:
 
     def __exit__(self, kind, error, trace):
         self.kill(*list(self.processes))
+        if self.name_server:
+            self.name_server.kill()
+            self.name_server.communicate()
         for namespace in self.namespaces:
             run("ip", "netns", "delete", namespace)
         for name in self.starts if error else []:

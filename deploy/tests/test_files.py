@@ -12,7 +12,7 @@ import yaml
 
 from project import DEPLOY, ROOT, Failed, require, run
 
-IMAGES = {"APP_IMAGE": "shop", "SERVICES_IMAGE": "shop-services"}
+VARIABLES = {"APP_IMAGE": "shop", "SERVICES_IMAGE": "shop-services", "PLACEMENT": "acme=0"}
 # `docker stack deploy` accepts these keys, but does nothing with them.
 IGNORED_BY_SWARM = {"build", "container_name", "depends_on", "devices", "links", "network_mode", "restart", "security_opt"}
 
@@ -34,7 +34,7 @@ def compose(deploy):
 
 
 def stack(deploy):
-    run("docker", "stack", "config", "--compose-file", deploy / "stack.yaml", env=IMAGES)
+    run("docker", "stack", "config", "--compose-file", deploy / "stack.yaml", env=VARIABLES)
     for name, service in yaml.safe_load((deploy / "stack.yaml").read_text())["services"].items():
         require(not IGNORED_BY_SWARM & service.keys(), f"{name} has a key that Swarm ignores")
         if "volumes" in service:
@@ -46,7 +46,7 @@ def pinned(deploy):
     for image in re.findall(r"(?:image:|FROM) ([a-z/]+:\S+)", text):
         require("@sha256:" in image, f"{image} has no digest")
     version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-    for name in ["Dockerfile", "kubernetes/chart/Chart.yaml", "kubernetes/chart/values.yaml", "kubernetes/shop-values.yaml"]:
+    for name in ["Dockerfile", "kubernetes/chart/Chart.yaml", "kubernetes/chart/values.yaml"]:
         require(version in (deploy / name).read_text(), f"{name} lacks the version {version}")
 
 
@@ -120,6 +120,7 @@ CHECKS = {
         ("kubernetes/chart/templates/_node.tpl", "storageClassName", "storageClass"),
         ("kubernetes/chart/values.yaml", "partitions: 1", "partition: 1"),
         ("kubernetes/shop-values.yaml", "7070", "7071"),
+        ("kubernetes/shop-values.yaml", "extraObjects:", "runner: { settings: { consumer: { batch: 1 } } }\nextraObjects:"),
     ],
     alerts: [("alerts.yaml", "halted == 1", "halted == 2"), ("alerts.yaml", "keys > 0", "keys >= 0")],
     dashboards: [

@@ -14,6 +14,7 @@ from containers import Container, Network
 from project import DEPLOY, Failed, eventually, require, run, ship_an_order
 
 CLIENT = ["--token-file", "/run/secrets/client.key", "--tenant"]
+STACK = {"PLACEMENT": "acme=0,globex=1"}
 NODES = ["gateway", "runner", "projection", "aggregate"]
 
 
@@ -35,7 +36,9 @@ def containers_of(file):
                     (entry, f"/run/secrets/{entry}") if isinstance(entry, str) else (entry["source"], entry["target"])
                 )
                 files[target] = file.parent / whole[kind][source]["file"]
-        environment = {key: run("sh", "-c", f'printf %s "{value}"') for key, value in service.get("environment", {}).items()}
+        environment = {
+            key: run("sh", "-c", f'printf %s "{value}"', env=STACK) for key, value in service.get("environment", {}).items()
+        }
         for path in service.get("env_file", []):
             environment |= dict(line.split("=", 1) for line in (file.parent / path).read_text().split())
         command = service.get("command", [])

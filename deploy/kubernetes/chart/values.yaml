@@ -11,7 +11,7 @@ vars: {}
 
 # Each partition has one runner, and `projection.replicas` projection nodes.
 partitions: 1
-# With several partitions: `bucket`, or a list such as `acme=0,globex=1`.
+# With several partitions: `bucket`, or a list such as `acme=0,globex=1`. Set it in a file, because `--set` splits at commas.
 placement: all
 
 # `bootstrap` creates missing streams. Turn it off after the first installation.

@@ -107,6 +107,8 @@ metadata:
   name: {{ .root.Release.Name }}-{{ .name }}
 spec:
   replicas: {{ (get .root.Values .kind).replicas }}
+  # Callers find a new pod through DNS, which has caches. Until then they need an old one.
+  minReadySeconds: 40
   strategy: { rollingUpdate: { maxUnavailable: 0 } }
   selector:
     matchLabels: {{- include "cloudlysis.labels" . | nindent 6 }}
