@@ -141,6 +141,6 @@ async fn an_issuer_can_withdraw_all_its_keys() {
         std::future::ready(Loaded { keys, pause: PAUSE, age_max: AGE_MAX }).boxed()
     });
     assert!(set.with(Some("old")).await.is_ok());
-    tokio::time::sleep(AGE_MAX + PAUSE).await;
+    tokio::time::sleep(AGE_MAX * 2).await;
     assert!(set.with(Some("old")).await.is_err());
 }

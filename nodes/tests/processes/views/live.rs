@@ -93,8 +93,8 @@ pub(crate) async fn a_live_query_follows_its_filter_and_resumes(world: World) {
     assert_eq!(reader.next().await, ["refetch", "upsert mug {on_hand:4}"]);
     fleet.projection.kill();
     let resumed = request().header("accept", "text/event-stream").header("last-event-id", &reader.last_id);
-    let text = resumed.send().await.expect("an answer").text().await.expect("a text");
-    assert!(text.starts_with("event: problem\n"), "a browser gives up after an HTTP error: {text}");
+    let first = resumed.send().await.expect("an answer").chunk().await.expect("a body").unwrap_or_default();
+    assert!(first.starts_with(b"event: problem\n"), "a browser gives up after an HTTP error: {first:?}");
     fleet.projection.restart().await;
     assert_eq!(reader.next().await, ["refetch", "upsert mug {on_hand:4}"]);
 }
