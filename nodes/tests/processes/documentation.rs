@@ -9,9 +9,9 @@
 //! `cloudlysis dev` runs until the next one starts, as the pages say. Queries are repeated until their output matches, because
 //! views and sagas need a moment. Addresses on port 8080 are replaced by those of the test.
 
-use crate::world::{Node, SOON, World, eventually};
+use crate::world::{Node, SOON, World, eventually, note};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 /// The first command of the README, which starts the example with its services.
 const EXAMPLE: &str = "cargo run -- dev examples/shop --services";
@@ -111,9 +111,9 @@ impl Reader<'_> {
             .current_dir(&self.folder)
             .env("PATH", path)
             .env("CLOUDLYSIS_NODE", url)
-            .stderr(Stdio::inherit())
             .output()
             .expect("a shell");
+        note(&String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 }

@@ -139,8 +139,16 @@ pub(crate) async fn a_signal_reaches_the_runner_of_its_tenant(world: World) {
     assert_eq!((answer.status, answer.problem()), (404, "tenant_not_placed"), "{answer:?}");
 
     runners[1].kill();
-    let answer = shop.post_as("globex", &path("o-1", "stop"), String::new()).await.expect("an answer");
-    assert_eq!((answer.status, answer.problem()), (503, "busy"), "{answer:?}");
+    eventually("the gateway knows that the runner is gone", SOON, async || {
+        let answer = shop.post_as("globex", &path("o-1", "stop"), String::new()).await.expect("an answer");
+        match (answer.status, answer.problem()) {
+            (503, "busy") => Ok(()),
+            // The signal was written to a connection that seemed open.
+            (504, "outcome_unknown") => Err(format!("{answer:?}")),
+            _ => panic!("{answer:?}"),
+        }
+    })
+    .await;
     let answer = shop.post_as("acme", &path("o-1", "stop"), String::new()).await.expect("an answer");
     assert_eq!((answer.status, answer.problem()), (422, "already_finished"), "{answer:?}");
 }

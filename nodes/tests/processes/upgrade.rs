@@ -62,8 +62,7 @@ async fn a_running_system_is_upgraded_from_the_last_release_and_goes_back() {
     let workload = Workload::roll(ORDERS, &mut dice);
     let aggregate = start(&world, &old, "aggregate", &["--bootstrap"]).await;
     let projection = start(&world, &old, "projection", &[]).await;
-    let upstreams =
-        ["--aggregate", &aggregate.url(), "--projection", &projection.url(), "--set=shutdown_delay_ms=0"];
+    let upstreams = ["--aggregate", &aggregate.url(), "--projection", &projection.url()];
     let gateway = start(&world, &old, "gateway", &upstreams).await;
     let runner = start(&world, &old, "runner", &["--gateway", &gateway.url()]).await;
     let (shop, views, sagas) = (gateway.shop(), projection.shop(), runner.shop());
