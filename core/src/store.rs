@@ -113,6 +113,8 @@ tables! {
     JsSchedule = "js_schedule",
     /// Tenant, index, values and id of a view row → the length of the id.
     ViewIndex = "view_index",
+    /// Stream, run and part → the subjects and sizes of older messages (NATS server).
+    JsIndex = "js_index",
 }
 
 impl fmt::Display for Table {
@@ -142,6 +144,19 @@ pub trait ReadTxn {
     /// # Errors
     /// When the store cannot be read; the turn halts.
     fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreFault>;
+
+    /// Like [`scan`](Self::scan), but only the keys. A store that must read its values from disk should replace it.
+    ///
+    /// # Errors
+    /// As [`scan`](Self::scan).
+    fn scan_keys(
+        &self,
+        table: Table,
+        from: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StoreFault> {
+        self.scan(table, from, &mut |key, _| visit(key))
+    }
 
     /// The rows in a range, the last one first, until `visit` breaks. This default copies the whole range, so a store that
     /// answers queries must replace it.

@@ -26,6 +26,7 @@ const JETSTREAM: jetstream::Limits = jetstream::Limits {
     consumers_per_stream_max: 4,
     messages_per_stream_max: 1_000,
     message_ids_per_stream_max: 1_000,
+    run_messages: 3,
     message_bytes_max: 1 << 16,
     ack_pending_max: 1_000,
     waiting_max: 512,

@@ -16,6 +16,7 @@ const LIMITS: Limits = Limits {
     consumers_per_stream_max: 1 << 16,
     messages_per_stream_max: 1 << 20,
     message_ids_per_stream_max: 1 << 20,
+    run_messages: 1 << 16,
     message_bytes_max: 1 << 20,
     ack_pending_max: 1 << 16,
     waiting_max: 512,

@@ -245,6 +245,33 @@ impl<const C: usize> Packed<C> {
         start
     }
 
+    /// The table without its removed rows, for a file.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        if self.removed.is_some() {
+            return Self::new(&self.unpacked()).to_bytes();
+        }
+        let mut bytes = Vec::with_capacity(2 + size_of_val(&*self.words));
+        bytes.extend(self.len.to_le_bytes());
+        self.words.iter().for_each(|word| bytes.extend(word.to_le_bytes()));
+        bytes
+    }
+
+    /// Parses the result of [`to_bytes`](Self::to_bytes).
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (len, words) = bytes.split_first_chunk()?;
+        let (len, words) =
+            (u16::from_le_bytes(*len), words.as_chunks().0.iter().copied().map(u64::from_le_bytes));
+        let packed = Self { words: words.collect(), removed: None, len, remaining: len };
+        let is_valid = packed.len() <= ROWS_MAX
+            && !packed.words.is_empty()
+            && (0..C).all(|column| packed.width(column) <= WORD)
+            && (0..C).map(|column| packed.width(column) as u64).sum::<u64>() == packed.words[0] >> SUM_SHIFT
+            && packed.row_start(packed.len()).div_ceil(WORD) == packed.words.len();
+        is_valid.then_some(packed)
+    }
+
     /// The allocated memory in bytes, without the size of the struct itself.
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
@@ -287,6 +314,9 @@ mod tests {
             prop_assert!(packed.remaining_in(0..rows.len()).eq(remaining.iter().copied()));
             prop_assert!(packed.remaining_in(0..rows.len()).rev().eq(remaining.iter().rev().copied()));
             prop_assert_eq!((packed.remaining(), packed.should_repack()), (remaining.len(), remaining.len() * 2 <= rows.len()));
+            let bytes = packed.to_bytes();
+            prop_assert_eq!(Packed::from_bytes(&bytes).map(|read| read.unpacked()), Some(packed.unpacked()));
+            prop_assert!(Packed::<3>::from_bytes(&bytes[..bytes.len() - 1]).is_none());
             for (at, row) in rows.iter().enumerate() {
                 prop_assert_eq!(&packed.row(at), row);
                 for (column, number) in row.iter().enumerate() {

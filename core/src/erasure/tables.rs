@@ -91,6 +91,7 @@ pub(super) const fn removal(table: Table) -> Removal {
         | Table::JsStream
         | Table::JsMessage
         | Table::JsConsumer
+        | Table::JsIndex
         | Table::JsSchedule => Removal::NoTenantRows,
     }
 }
@@ -160,6 +161,7 @@ pub(super) const fn row_name(table: Table) -> Option<&'static str> {
         | Table::JsStream
         | Table::JsMessage
         | Table::JsConsumer
+        | Table::JsIndex
         | Table::JsSchedule => None,
     }
 }

@@ -16,6 +16,7 @@
 
 mod chunk;
 
+use super::checkpoint::{Fields, put_bytes, put_list, put_u32s};
 use chunk::{CHUNK, Chunk, Loose};
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -28,6 +29,16 @@ pub(super) struct LogPosition {
     pub(super) offset: u32,
     /// The length of the value.
     pub(super) bytes: u32,
+}
+
+impl LogPosition {
+    pub(super) fn write(self, out: &mut Vec<u8>) {
+        put_u32s(out, [self.segment, self.offset, self.bytes]);
+    }
+
+    pub(super) fn read(fields: &mut Fields<'_>) -> Option<Self> {
+        Some(Self { segment: fields.u32()?, offset: fields.u32()?, bytes: fields.u32()? })
+    }
 }
 
 const NUMBER_BYTES: usize = size_of::<u64>();
@@ -86,6 +97,30 @@ const fn slot(number: u64) -> usize {
 }
 
 impl Bulk {
+    /// Appends the index to a checkpoint.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        put_list(out, &self.runs, |out, (prefix, run)| {
+            put_bytes(out, prefix);
+            put_list(out, &run.chunks, |out, (number, chunk)| {
+                out.extend(number.to_le_bytes());
+                put_bytes(out, &chunk.to_bytes());
+            });
+        });
+        put_list(out, &self.irregular, |out, (key, place)| {
+            put_bytes(out, key);
+            place.write(out);
+        });
+    }
+
+    pub(super) fn read(fields: &mut Fields<'_>) -> Option<Self> {
+        let chunk = |fields: &mut Fields<'_>| Some((fields.u64()?, Chunk::from_bytes(fields.bytes()?)?));
+        let runs = fields.list(|fields| {
+            Some((fields.bytes()?.to_vec(), Run { chunks: fields.list(chunk)?, loose: None }))
+        })?;
+        let irregular = fields.list(|fields| Some((fields.bytes()?.to_vec(), LogPosition::read(fields)?)))?;
+        Some(Self { runs, irregular })
+    }
+
     pub(super) fn get(&self, key: &[u8]) -> Option<LogPosition> {
         let regular = split(key).and_then(|(prefix, number)| {
             self.runs.get(prefix)?.chunks.get(&(number / CHUNK))?.get(slot(number))

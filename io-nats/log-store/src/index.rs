@@ -5,13 +5,14 @@
 //! ([`bulk`](super::bulk)). All other tables are small and change often.
 
 use super::bulk::{Bulk, LogPosition};
+use super::checkpoint::{Fields, put_bytes, put_list};
 use cloudlysis_core::Table;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
 /// Returns whether the values of a table are only in the log.
 const fn is_bulk(table: Table) -> bool {
-    matches!(table, Table::JsMessage)
+    matches!(table, Table::JsMessage | Table::JsIndex)
 }
 
 /// A row that is stored whole.
@@ -55,6 +56,32 @@ impl Default for Index {
 }
 
 impl Index {
+    /// Appends the index to a checkpoint.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        for rows in &self.0 {
+            match rows {
+                Rows::Whole(rows) => put_list(out, rows, |out, (key, row)| {
+                    put_bytes(out, key);
+                    row.place.write(out);
+                    put_bytes(out, &row.value);
+                }),
+                Rows::Bulk(bulk) => bulk.write(out),
+            }
+        }
+    }
+
+    pub(super) fn read(fields: &mut Fields<'_>) -> Option<Self> {
+        let row = |fields: &mut Fields<'_>| {
+            let (key, place) = (fields.bytes()?.to_vec(), LogPosition::read(fields)?);
+            Some((key, Row { place, value: fields.bytes()?.to_vec() }))
+        };
+        let rows = |table: &Table| match is_bulk(*table) {
+            true => Bulk::read(fields).map(Rows::Bulk),
+            false => fields.list(row).map(Rows::Whole),
+        };
+        Table::ALL.iter().map(rows).collect::<Option<_>>().map(Self)
+    }
+
     fn rows(&self, table: Table) -> &Rows {
         &self.0[table as usize]
     }

@@ -13,6 +13,7 @@
 //! - If the log is damaged at a position that was already on disk, it is refused: such data is never dropped silently
 //!   (`evidence`). Sync marks prove what was on disk. A sync mark is the position up to which everything is on disk.
 //!   Every record header contains one, and if no record follows, the mark is written in a record of its own.
+//! - Recovery begins at the last checkpoint of the index. Older records are verified in the background (`checkpointer`).
 //! - Small tables are completely in memory. For a bulk table, only the positions of its rows are in memory, with about
 //!   two bytes per row (`index`, `bulk`).
 //! - Writes change the index immediately, and are undone when their transaction is dropped. So a transaction reads its
@@ -28,6 +29,8 @@
 
 mod bulk;
 mod cache;
+mod checkpoint;
+mod checkpointer;
 mod evidence;
 mod format;
 mod index;
@@ -49,6 +52,7 @@ pub use txn::LogTxn;
 
 use bulk::LogPosition;
 use cache::{Bytes, Cache};
+use checkpointer::{Checkpointer, Skipped};
 use cloudlysis_core::{Store, StoreFault};
 use cloudlysis_io_nats::store;
 use format::{Seal, StoreId};
@@ -79,6 +83,7 @@ pub struct LogStore {
     cache: RefCell<Cache>,
     syncer: Syncer,
     reclaim: Reclaim,
+    checkpointer: Checkpointer,
     /// The last written sync mark: everything before this position is on disk.
     last_mark: Position,
     /// The end of the last record that contains more than a sync mark.
@@ -123,7 +128,8 @@ impl LogStore {
     }
 
     fn start(recovered: Recovered, options: Options, lock: File, count: SyncCount) -> io::Result<Self> {
-        let Recovered { store_id, index, mut segments, first, synced, content_end, is_continued } = recovered;
+        let Recovered { store_id, index, mut segments, first, synced, content_end, is_continued, skipped } =
+            recovered;
         if is_continued {
             segments.open_tail()?;
         } else {
@@ -136,15 +142,18 @@ impl LogStore {
         let end = segments.end();
         let syncer = Syncer::start(options.sync, directory, unsynced, (synced, end), count)?;
         let Limits { written_bytes_max, read_bytes_max, .. } = options.limits;
+        let seal = Seal::new(&store_id);
+        let checkpointer = Checkpointer::start(segments.directory(), seal.clone(), skipped)?;
         Ok(Self {
             options,
             store_id,
-            seal: Seal::new(&store_id),
+            seal,
             segments,
             index,
             cache: RefCell::new(Cache::new(written_bytes_max, read_bytes_max)),
             syncer,
             reclaim: Reclaim::new(first),
+            checkpointer,
             last_mark: synced,
             content_end,
             is_poisoned: false,
@@ -162,11 +171,12 @@ impl LogStore {
     }
 
     /// Syncs all commits, writes a sync mark and closes the store. Dropping the store does the same, but only logs
-    /// errors.
+    /// errors, and waits until the older records are verified.
     ///
     /// # Errors
     /// If the disk fails: the end of the log may not survive a power cut.
     pub fn close(mut self) -> Result<(), StoreFault> {
+        self.checkpointer.stop();
         self.finish()
     }
 
@@ -216,6 +226,7 @@ impl LogStore {
         let end = self.segments.end();
         self.syncer.written(end.segment, &tail, end);
         self.reclaim.appended(record.len(), end);
+        self.checkpointer.appended += record.len() as u64;
         self.last_mark = synced;
         self.content_end = end;
         Ok(position)
@@ -273,7 +284,16 @@ fn create_empty(path: &Path) -> io::Result<Recovered> {
     File::open(path)?.sync_all()?;
     let end = segments.end();
     let index = Index::default();
-    Ok(Recovered { store_id, index, segments, first: 1, synced: end, content_end: end, is_continued: true })
+    Ok(Recovered {
+        store_id,
+        index,
+        segments,
+        first: 1,
+        synced: end,
+        content_end: end,
+        is_continued: true,
+        skipped: Skipped::default(),
+    })
 }
 
 impl Store for LogStore {

@@ -45,6 +45,8 @@ pub struct Limits {
     /// The space that is preallocated after the end of the log, in bytes; at most 1 GiB. Overwriting preallocated zeros
     /// does not change the file's metadata, so a sync does not need the journal of the file system. 0 disables it.
     pub preallocate_bytes: u32,
+    /// At least this many bytes are appended between two checkpoints. Recovery reads about as many.
+    pub checkpoint_bytes: u64,
 }
 
 impl Default for Limits {
@@ -54,6 +56,7 @@ impl Default for Limits {
             written_bytes_max: 8 << 20,
             read_bytes_max: 8 << 20,
             preallocate_bytes: 0,
+            checkpoint_bytes: 128 << 20,
         }
     }
 }

@@ -84,6 +84,10 @@ impl Reclaim {
         Self { first, retired: VecDeque::new(), scan: None, appended: 0 }
     }
 
+    pub(super) const fn first(&self) -> u32 {
+        self.first
+    }
+
     /// The oldest segment that is still needed, for the next header. Everything before `synced` is on disk.
     pub(super) fn announce(&mut self, synced: Position) -> u32 {
         let ready = |segment: &&Retired| segment.is_announced || segment.required_sync <= synced;
@@ -120,6 +124,7 @@ impl LogStore {
         }
         self.retire();
         self.remove(synced)?;
+        self.maintain_checkpoint(synced)?;
         let step_bytes = self.reclaim.appended * SCANNED_PER_APPENDED;
         if step_bytes >= STEP_BYTES_MIN.min(u64::from(self.options.limits.segment_bytes)) {
             self.reclaim.appended = 0;

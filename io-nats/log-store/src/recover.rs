@@ -1,4 +1,4 @@
-//! Recovery: reads the log from its oldest segment to the first damaged position.
+//! Recovery: reads the log from its checkpoint, or from its oldest segment, to the first damaged position.
 //!
 //! ```text
 //!  segment ─► record ─► … ─► end ─► next segment ─► … ─► end of the log
@@ -16,8 +16,10 @@
 //! is ignored, even if it looks valid. The cut is on disk before anything is appended, and the log continues in a new
 //! segment. The header of that segment contains the end of the previous one, in case the cut bytes reappear.
 //!
-//! Recovery reads the whole log once, in sequence. It needs memory for the index and the largest record.
+//! Recovery reads each record at most twice, in sequence. It needs memory for the index and the largest record.
 
+use super::checkpoint;
+use super::checkpointer::Skipped;
 use super::evidence::{self, Evidence};
 use super::format::{self, HeaderFault, Position, RECORD_HEADER_BYTES, Seal, SegmentHeader, StoreId};
 use super::index::Index;
@@ -45,7 +47,11 @@ pub(super) struct Recovered {
     pub(super) content_end: Position,
     /// Whether new records can be appended to the last segment.
     pub(super) is_continued: bool,
+    pub(super) skipped: Skipped,
 }
+
+/// The log, if there is one, and what was dropped from its end.
+type Outcome = (Option<Recovered>, Option<Dropped>);
 
 type Headers = BTreeMap<u32, Option<SegmentHeader>>;
 
@@ -54,17 +60,20 @@ fn io_error(path: PathBuf) -> impl FnOnce(io::Error) -> OpenError {
 }
 
 /// Recovers the log in a directory. Returns no log if there is none, or only one whose creation was interrupted.
-pub(super) fn recover(
-    directory: &Path,
-    repair: Repair,
-) -> Result<(Option<Recovered>, Option<Dropped>), OpenError> {
+pub(super) fn recover(directory: &Path, repair: Repair) -> Result<Outcome, OpenError> {
     let present = list(directory).map_err(io_error(directory.to_owned()))?;
     let headers = read_headers(directory, &present)?;
     let Some(store_id) = headers.values().flatten().map(|header| header.store_id).next() else {
         return recover_without_headers(directory, &present, repair).map(|dropped| (None, dropped));
     };
     let log = Log { directory, present, headers, store_id, seal: Seal::new(&store_id), repair };
-    log.recover()
+    if let Some(recovered) = log.recover_from_checkpoint()? {
+        return Ok(recovered);
+    }
+    let recovered = log.recover()?;
+    // The log may continue differently from what the checkpoint knows.
+    checkpoint::remove(directory).map_err(io_error(directory.to_owned()))?;
+    Ok(recovered)
 }
 
 fn list(directory: &Path) -> io::Result<Vec<u32>> {
@@ -131,12 +140,12 @@ struct Log<'d> {
 }
 
 /// The state of the replay.
-struct Replay {
-    index: Index,
-    segments: Segments,
-    first: u32,
-    synced: Position,
-    content_end: Position,
+pub(super) struct Replay {
+    pub(super) index: Index,
+    pub(super) segments: Segments,
+    pub(super) first: u32,
+    pub(super) synced: Position,
+    pub(super) content_end: Position,
 }
 
 impl Log<'_> {
@@ -148,7 +157,51 @@ impl Log<'_> {
         self.headers.get(&segment)?.as_ref().filter(|header| header.store_id == self.store_id)
     }
 
-    fn recover(&self) -> Result<(Option<Recovered>, Option<Dropped>), OpenError> {
+    /// Returns `None` if the whole log must be read: it then shows what is wrong.
+    fn recover_from_checkpoint(&self) -> Result<Option<Outcome>, OpenError> {
+        let found = (self.repair == Repair::Nothing).then(|| checkpoint::read(self.directory, self.store_id));
+        let Some((mut replay, checkpoint_bytes)) = found.flatten() else { return Ok(None) };
+        let (end, known_bytes) = (replay.segments.end(), replay.segments.bytes());
+        let start = self.present[0].max(replay.segments.first());
+        let unread = |segment: u32| {
+            let from = Position { segment, offset: self.header(segment)?.header_bytes };
+            let known_end = replay.segments.end_of(segment)?;
+            let file_bytes = std::fs::metadata(self.path(segment)).ok()?.len();
+            (file_bytes >= u64::from(known_end)).then_some((from, known_end))
+        };
+        let Some(records) = (start..=end.segment).map(unread).collect() else { return Ok(None) };
+        let damage = self.replay(&mut replay, self.present[self.present.len() - 1])?;
+        let replayed_bytes = replay.segments.bytes() - known_bytes;
+        // These segments were removed after the checkpoint.
+        while replay.segments.first() < start {
+            if !replay.segments.is_dead(replay.segments.first()) {
+                return Ok(None);
+            }
+            replay.segments.forget_first();
+        }
+        let (mut recovered, dropped) = match damage {
+            None => (Some(self.finish(replay, None)?), None),
+            Some(damage) => {
+                let evidence = self.evidence(damage)?;
+                if damage < end || evidence.first > damage.segment {
+                    return Ok(None);
+                }
+                self.check_damage(start, damage, evidence)?;
+                self.cut(replay, damage, evidence)?
+            }
+        };
+        if let Some(recovered) = &mut recovered {
+            recovered.skipped = Skipped { records, checkpoint_bytes, replayed_bytes };
+        }
+        Ok(Some((recovered, dropped)))
+    }
+
+    fn evidence(&self, damage: Position) -> Result<Evidence, OpenError> {
+        evidence::collect(self.directory, &self.present, &self.seal, damage)
+            .map_err(|(source, segment)| OpenError::Io { path: self.path(segment), source })
+    }
+
+    fn recover(&self) -> Result<Outcome, OpenError> {
         let (mut start, last) = (self.present[0], self.present[self.present.len() - 1]);
         loop {
             let mut replay = Replay {
@@ -161,8 +214,7 @@ impl Log<'_> {
             let Some(damage) = self.replay(&mut replay, last)? else {
                 return Ok((Some(self.finish(replay, None)?), None));
             };
-            let evidence = evidence::collect(self.directory, &self.present, &self.seal, damage)
-                .map_err(|(source, segment)| OpenError::Io { path: self.path(segment), source })?;
+            let evidence = self.evidence(damage)?;
             if evidence.first > damage.segment {
                 // The damaged segment was about to be removed, or reappeared after its removal.
                 start = evidence.first;
@@ -192,9 +244,9 @@ impl Log<'_> {
         Err(OpenError::Corrupt { file: self.path(damage.segment), at: damage, proof })
     }
 
-    /// Replays the log, and returns the first damaged position, if any.
+    /// Replays the log after what `replay` knows, and returns the first damaged position, if any.
     fn replay(&self, replay: &mut Replay, last: u32) -> Result<Option<Position>, OpenError> {
-        for segment in replay.segments.first()..=last {
+        for segment in replay.segments.first().max(replay.segments.last())..=last {
             let Some(header) = self.header(segment) else {
                 return Ok(Some(Position { segment, offset: 0 }));
             };
@@ -205,10 +257,12 @@ impl Log<'_> {
             let recorded_end = self.header(segment + 1).map(|next| next.previous_end);
             let end = recorded_end.map_or(file_end, |end| end.min(file_end));
             replay.first = replay.first.max(header.first);
-            let start = Position { segment, offset: header.header_bytes };
+            if replay.segments.end_of(segment).is_none() {
+                replay.segments.push(header.header_bytes);
+            }
+            let start = replay.segments.end();
             let reader = RecordReader::new(file, self.seal.clone(), start, end);
             let mut reader = reader.map_err(io_error(path.clone()))?;
-            replay.segments.push(start.offset);
             loop {
                 match reader.step().map_err(io_error(path.clone()))? {
                     Step::Record(record, position) => {
@@ -270,12 +324,7 @@ impl Log<'_> {
         Ok(())
     }
 
-    fn cut(
-        &self,
-        replay: Replay,
-        damage: Position,
-        evidence: Evidence,
-    ) -> Result<(Option<Recovered>, Option<Dropped>), OpenError> {
+    fn cut(&self, replay: Replay, damage: Position, evidence: Evidence) -> Result<Outcome, OpenError> {
         let keep_from = self.header(damage.segment).map_or(u32::MAX, |header| header.header_bytes);
         let files = set_aside::from(self.directory, &self.present, damage, keep_from)
             .map_err(io_error(self.directory.to_owned()))?;
@@ -304,6 +353,7 @@ impl Log<'_> {
         let has_current_tables = self.header(last).is_some_and(|header| header.tables == Table::ALL);
         let is_continued = cut.is_none() && has_current_tables;
         let store_id = self.store_id;
-        Ok(Recovered { store_id, index, segments, first, synced, content_end, is_continued })
+        let skipped = Skipped { replayed_bytes: segments.bytes(), ..Skipped::default() };
+        Ok(Recovered { store_id, index, segments, first, synced, content_end, is_continued, skipped })
     }
 }

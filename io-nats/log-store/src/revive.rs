@@ -44,6 +44,7 @@ impl LogStore {
 
     fn reopen(&mut self) -> Result<(), OpenError> {
         self.syncer.stop();
+        self.checkpointer.stop();
         let path = self.segments.directory().to_owned();
         let io_error = |source| OpenError::Io { path: path.clone(), source };
         self.rewrite_end().map_err(io_error)?;

@@ -4,6 +4,7 @@
 //! one is the tail, and all records are appended to it.
 
 use super::bulk::LogPosition;
+use super::checkpoint::{Fields, put_list, put_u32s};
 use super::format::{self, Position, StoreId, WRITE_BYTES};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -72,6 +73,25 @@ impl Segments {
             bytes: 0,
             live_bytes: 0,
         }
+    }
+
+    /// Appends the state to a checkpoint.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        put_u32s(out, [self.first]);
+        put_list(out, &self.list, |out, Segment { end, live_rows, live_bytes }| {
+            put_u32s(out, [*end]);
+            out.extend([*live_rows, *live_bytes].into_iter().flat_map(u64::to_le_bytes));
+        });
+    }
+
+    pub(super) fn read(directory: PathBuf, fields: &mut Fields<'_>) -> Option<Self> {
+        let mut segments = Self::new(directory, fields.u32()?);
+        segments.list = fields.list(|fields| {
+            Some(Segment { end: fields.u32()?, live_rows: fields.u64()?, live_bytes: fields.u64()? })
+        })?;
+        segments.bytes = segments.list.iter().map(|segment| u64::from(segment.end)).sum();
+        segments.live_bytes = segments.list.iter().map(|segment| segment.live_bytes).sum();
+        (!segments.is_empty()).then_some(segments)
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -252,13 +272,18 @@ impl Segments {
     /// Removes the oldest segment.
     pub(super) fn remove_first(&mut self) -> io::Result<()> {
         std::fs::remove_file(path(&self.directory, self.first))?;
+        self.forget_first();
+        Ok(())
+    }
+
+    /// The file of the oldest segment does not exist any more.
+    pub(super) fn forget_first(&mut self) {
         let first = self.first;
         self.handles.borrow_mut().retain(|(segment, _)| *segment != first);
         if let Some(removed) = self.list.pop_front() {
             self.bytes -= u64::from(removed.end);
             self.first += 1;
         }
-        Ok(())
     }
 
     /// A live row was added to a segment.

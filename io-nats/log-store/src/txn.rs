@@ -84,6 +84,16 @@ impl ReadTxn for LogTxn<'_> {
         });
         result
     }
+
+    fn scan_keys(
+        &self,
+        table: Table,
+        from: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StoreFault> {
+        self.store.index.visit(table, from, &mut |key, _| visit(key));
+        Ok(())
+    }
 }
 
 impl Txn for LogTxn<'_> {

@@ -105,6 +105,7 @@ impl Rows {
                 | Table::JsStream
                 | Table::JsMessage
                 | Table::JsConsumer
+                | Table::JsIndex
                 | Table::JsSchedule => {}
             }
         }

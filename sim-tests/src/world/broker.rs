@@ -125,6 +125,7 @@ impl World {
             | Input::FlowControlled { .. }
             | Input::DeliveriesDue
             | Input::CopiesDue
+            | Input::IndexDue
             | Input::ArchivesDue
             | Input::SnapshotAcked { .. }
             | Input::RestoreChunk { .. }
@@ -163,6 +164,7 @@ impl World {
             | Input::FlowControlled { .. }
             | Input::DeliveriesDue
             | Input::CopiesDue
+            | Input::IndexDue
             | Input::ArchivesDue
             | Input::SnapshotAcked { .. }
             | Input::RestoreChunk { .. }

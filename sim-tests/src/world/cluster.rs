@@ -91,6 +91,7 @@ pub(super) fn stream_of(input: &Input) -> Option<PlatformStream> {
         | Input::DeliveriesDue
         | Input::Stopping
         | Input::CopiesDue
+        | Input::IndexDue
         | Input::ArchivesDue
         | Input::SnapshotAcked { .. }
         | Input::RestoreChunk { .. }
@@ -235,6 +236,7 @@ impl World {
             | Input::DeliveriesDue
             | Input::Stopping
             | Input::CopiesDue
+            | Input::IndexDue
             | Input::ArchivesDue
             | Input::SnapshotAcked { .. }
             | Input::RestoreChunk { .. }

@@ -10,11 +10,12 @@ use super::counter::{self, Count};
 use super::directives::Directives;
 use super::error::{error, out_of_resources, sealed, store_failed, wrong_last_sequence};
 use super::expiry::{Ttl, parse_ttl};
-use super::log::Seqs;
-use super::publish::{Publish, meta};
+use super::log::{Filters, Meta};
+use super::publish::Publish;
 use super::schedules;
 use super::stream::Stream;
 use bytes::Bytes;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::{Now, Wall};
 use cloudlysis_core::wire::headers;
 use cloudlysis_core::wire::subject::Filter;
@@ -57,6 +58,7 @@ pub(super) enum Admission {
 }
 
 pub(super) fn admit(
+    txn: &dyn ReadTxn,
     stream: &Stream,
     publish: &Publish,
     directives: &Directives<'_>,
@@ -80,13 +82,13 @@ pub(super) fn admit(
             return Ok(duplicate);
         }
         check_expected_sequence(stream, directives)?;
-        check_expected_subject_sequence(stream, &publish.subject, directives)?;
-        plan.schedule = schedules::check(stream, &publish.subject, directives, now.wall)?;
+        check_expected_subject_sequence(txn, stream, &publish.subject, directives)?;
+        plan.schedule = schedules::check(txn, stream, &publish.subject, directives, now.wall)?;
         check_source(directives)?;
     } else {
-        check_expected_subject_sequence(stream, &publish.subject, directives)?;
+        check_expected_subject_sequence(txn, stream, &publish.subject, directives)?;
         check_expected_sequence(stream, directives)?;
-        plan.schedule = schedules::check(stream, &publish.subject, directives, now.wall)?;
+        plan.schedule = schedules::check(txn, stream, &publish.subject, directives, now.wall)?;
         check_source(directives)?;
         if let Some(duplicate) = duplicate() {
             return Ok(duplicate);
@@ -98,7 +100,7 @@ pub(super) fn admit(
     if !stream.is_wanted(&publish.subject) {
         return Ok(Admission::Skip(plan));
     }
-    check_capacity(stream, publish, plan.rollup, &Staged::default())?;
+    check_capacity(txn, stream, publish, plan.rollup, &Staged::default())?;
     Ok(Admission::Store(plan))
 }
 
@@ -136,6 +138,7 @@ impl Staged {
 /// Checks a message of an atomic batch, in the order in which a cluster checks it. The earlier messages of the batch
 /// count as stored.
 pub(super) fn admit_staged(
+    txn: &dyn ReadTxn,
     stream: &Stream,
     publish: &Publish,
     directives: &Directives<'_>,
@@ -175,8 +178,8 @@ pub(super) fn admit_staged(
     if directives.expected_last_on_subject.is_some() && before.has(expected_subject) {
         return Err(conflict());
     }
-    check_expected_subject_sequence(stream, &publish.subject, directives)?;
-    plan.schedule = schedules::check(stream, &publish.subject, directives, now.wall)?;
+    check_expected_subject_sequence(txn, stream, &publish.subject, directives)?;
+    plan.schedule = schedules::check(txn, stream, &publish.subject, directives, now.wall)?;
     check_source(directives)?;
     plan.rollup = plan.rollup_or(check_rollup(config, directives)?);
     check_memory(stream, directives, limits)?;
@@ -186,7 +189,7 @@ pub(super) fn admit_staged(
     if !stream.is_wanted(&publish.subject) {
         return Ok(Admission::Skip(plan));
     }
-    check_capacity(stream, publish, plan.rollup, before)?;
+    check_capacity(txn, stream, publish, plan.rollup, before)?;
     Ok(Admission::Store(plan))
 }
 
@@ -249,6 +252,7 @@ pub(super) fn check_expected_sequence(stream: &Stream, directives: &Directives<'
 }
 
 pub(super) fn check_expected_subject_sequence(
+    txn: &dyn ReadTxn,
     stream: &Stream,
     subject: &str,
     directives: &Directives<'_>,
@@ -260,8 +264,10 @@ pub(super) fn check_expected_subject_sequence(
         };
     };
     let last = match directives.expected_subject {
-        None => stream.log.on_subject(subject).and_then(Seqs::last),
-        Some(other) => Filter::parse(other).ok().and_then(|filter| stream.log.last_matching(&filter)),
+        None => stream.log.last_on(txn, subject),
+        Some(other) => Filter::parse(other)
+            .ok()
+            .and_then(|filter| stream.log.last_matching(txn, &Filters::new(vec![filter]))),
     };
     let actual = last.unwrap_or(0);
     if expected == actual { Ok(()) } else { Err(wrong_last_sequence(actual)) }
@@ -311,6 +317,7 @@ pub(super) fn check_sizes(config: &StreamConfig, publish: &Publish, limits: &Lim
 /// on its subject, it needs no free space, unless it is larger than the older one. A rollup message never exceeds the
 /// limit of its subject.
 pub(super) fn check_capacity(
+    txn: &dyn ReadTxn,
     stream: &Stream,
     publish: &Publish,
     rollup: Option<Rollup>,
@@ -320,11 +327,12 @@ pub(super) fn check_capacity(
     if config.discard == Discard::Old {
         return Ok(());
     }
-    let on_subject = log.on_subject(&publish.subject);
+    let on_subject = (config.max_msgs_per_subject >= 0).then(|| log.on_subject(txn, &publish.subject));
+    let stored = on_subject.as_ref().map_or(0, |seqs| seqs.len());
     let staged = before.subjects.get(&publish.subject).map_or(0, |(count, _)| *count);
-    let is_full = |stored: usize| reached(config.max_msgs_per_subject, stored as u64 + staged);
-    let replaced = on_subject.filter(|seqs| is_full(seqs.len())).and_then(|seqs| log.get(seqs.first()?));
-    if config.discard_new_per_subject && rollup.is_none() && is_full(on_subject.map_or(0, Seqs::len)) {
+    let is_full = reached(config.max_msgs_per_subject, stored as u64 + staged);
+    let replaced = on_subject.filter(|_| is_full).and_then(|seqs| log.get(seqs.iter().next()?));
+    if config.discard_new_per_subject && rollup.is_none() && is_full {
         return Err(store_failed("maximum messages per subject exceeded"));
     }
     if replaced.is_none() && reached(config.max_msgs, log.len() as u64 + before.messages) {
@@ -342,8 +350,7 @@ pub(super) fn check_capacity(
 /// The size that a message will have in the store, in bytes.
 fn stored_bytes(stream: &Stream, publish: &Publish) -> u64 {
     let Publish { subject, headers, payload, reply: _ } = publish;
-    let meta = meta(&subject.as_str().into(), headers.len(), payload.len(), Wall::default());
-    stream.log.bytes_of(meta.as_ref())
+    stream.log.bytes_of(Meta::new(subject, headers.len(), payload.len(), Wall::default()))
 }
 
 /// Whether the count has reached the limit. A negative limit means no limit.

@@ -216,11 +216,18 @@ impl JetStream {
         for publish in &mut staged {
             let stream = &self.streams[name];
             let headers = publish.headers.clone();
-            let admitted =
-                match admit_staged(stream, publish, &Directives::of(&headers), &earlier, now, &self.limits) {
-                    Ok(admitted) => admitted,
-                    Err(error) => return Ok(Err(error)),
-                };
+            let admitted = match admit_staged(
+                cx.txn(),
+                stream,
+                publish,
+                &Directives::of(&headers),
+                &earlier,
+                now,
+                &self.limits,
+            ) {
+                Ok(admitted) => admitted,
+                Err(error) => return Ok(Err(error)),
+            };
             if let Admission::Store(plan) = &admitted {
                 let last = earlier.count_on(&publish.subject).cloned();
                 match self.apply_increment(name, publish, plan.incr.as_ref(), last, cx.txn())? {

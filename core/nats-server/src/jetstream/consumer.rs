@@ -15,6 +15,7 @@ use super::push::Push;
 use super::record::{ConsumerRow, ConsumerState, PendingState};
 use super::stream::Stream;
 use super::{Limits, Timer, consumer_config, timestamp};
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::{Mono, Now, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,7 @@ pub(super) use purge::Purge;
 pub(super) use replay::Replay;
 
 mod describe;
+mod flush;
 mod purge;
 mod replay;
 mod settle;
@@ -141,10 +143,11 @@ impl Consumer {
         created_ns: u64,
         now: Now,
         stream: &Stream,
+        txn: &dyn ReadTxn,
         limits: &Limits,
     ) -> Self {
         let filters = parse_filters(&config);
-        let (next_seq, last_per_subject) = start::start(&config, &filters, stream);
+        let (next_seq, last_per_subject) = start::start(&config, &filters, stream, txn);
         let position = SequencePair { consumer_seq: 0, stream_seq: next_seq - 1 };
         let state = ConsumerState {
             delivered: position,
@@ -154,7 +157,7 @@ impl Consumer {
         };
         let name = name.to_owned();
         let mut consumer = Self::recovered(ConsumerRow { name, config, created_ns, state }, limits);
-        consumer.restore(now, &stream.log);
+        consumer.restore(now, &stream.log, txn);
         if consumer.is_paused() {
             consumer.notices.push(Notice::Paused { is_paused: true });
         }
@@ -198,7 +201,7 @@ impl Consumer {
     /// Goes back to the last flushed state, after recovery or when a [`Fault`](super::Fault) rolls the consumer back.
     /// Messages that are not in the stream any more count as settled. A position after the end of the stream is moved
     /// back to its end.
-    pub(super) fn restore(&mut self, now: Now, log: &Log) {
+    pub(super) fn restore(&mut self, now: Now, log: &Log, txn: &dyn ReadTxn) {
         let state = self.flushed.clone();
         self.next_seq = state.delivered.stream_seq + 1;
         self.next_delivery = state.delivered.consumer_seq + 1;
@@ -230,11 +233,11 @@ impl Consumer {
             ReplayPolicy::Original => Some(Replay::new(log.last_seq())),
         };
         self.pause(now);
-        self.reconcile(log);
+        self.reconcile(log, txn);
     }
 
     /// Adjusts the state to the messages that the stream really has.
-    pub(super) fn reconcile(&mut self, log: &Log) {
+    pub(super) fn reconcile(&mut self, log: &Log, txn: &dyn ReadTxn) {
         let before = (self.next_seq, self.floor);
         // If the configured start is in the future, the position stays there. Any other position after the end belongs
         // to lost messages.
@@ -253,33 +256,42 @@ impl Consumer {
         self.next_seq = self.next_seq.max(log.first_seq()).max(1);
         self.changed |= before != (self.next_seq, self.floor);
         self.scanned_to = 0;
-        self.recount(log);
+        self.recount(log, txn);
     }
 
     /// Moves the position past the end of the stream, for [`Fault::ConsumerAhead`](super::Fault::ConsumerAhead).
-    pub(super) fn run_ahead(&mut self, log: &Log, by: u64) {
+    pub(super) fn run_ahead(&mut self, log: &Log, txn: &dyn ReadTxn, by: u64) {
         self.next_seq = log.last_seq() + 1 + by;
         self.last_per_subject = None;
         self.scanned_to = 0;
         self.changed = true;
-        self.recount(log);
+        self.recount(log, txn);
     }
 
     /// Counts the messages that were never delivered. It scans the log.
-    pub(super) fn recount(&mut self, log: &Log) {
-        self.num_pending = self.count_undelivered(log);
+    pub(super) fn recount(&mut self, log: &Log, txn: &dyn ReadTxn) {
+        self.num_pending = self.count_undelivered(log, txn);
     }
 
     /// The correct value of [`num_pending`](Self::num_pending), counted from the log.
-    pub(super) fn count_undelivered(&self, log: &Log) -> u64 {
+    pub(super) fn count_undelivered(&self, log: &Log, txn: &dyn ReadTxn) -> u64 {
         match &self.last_per_subject {
-            Some(last) => last.seqs.len() as u64 + log.count_matching(&self.filters, last.chosen_from + 1),
-            None => log.count_matching(&self.filters, self.next_new()),
+            Some(last) => {
+                last.seqs.len() as u64 + log.count_matching(txn, &self.filters, last.chosen_from + 1)
+            }
+            None => log.count_matching(txn, &self.filters, self.next_new()),
         }
     }
 
     /// Applies a new configuration while the consumer runs.
-    pub(super) fn reconfigure(&mut self, now: Now, config: ConsumerConfig, log: &Log, limits: &Limits) {
+    pub(super) fn reconfigure(
+        &mut self,
+        now: Now,
+        config: ConsumerConfig,
+        log: &Log,
+        txn: &dyn ReadTxn,
+        limits: &Limits,
+    ) {
         if config.deliver_subject == self.config.deliver_subject {
             if let Some(push) = &mut self.push {
                 push.reconfigure(&config, limits);
@@ -305,9 +317,11 @@ impl Consumer {
             self.notices.push(Notice::Paused { is_paused: self.is_paused() });
         }
         if let Some(chosen) = &mut self.last_per_subject {
-            chosen.seqs.retain(|seq| log.get(*seq).is_some_and(|meta| self.filters.matches(meta.subject)));
+            chosen
+                .seqs
+                .retain(|seq| log.subject(txn, *seq).is_some_and(|subject| self.filters.matches(&subject)));
         }
-        self.recount(log);
+        self.recount(log, txn);
         if added_ns != 0 {
             self.shift_ack_waits(added_ns);
         }
@@ -316,7 +330,7 @@ impl Consumer {
 
     /// The message to deliver next. Messages that reached `max_deliver` leave the redelivery queue here. As on the
     /// original server, a NAK of the last allowed delivery takes effect only with the next pull request.
-    pub(super) fn next(&mut self, log: &Log) -> Next {
+    pub(super) fn next(&mut self, log: &Log, txn: &dyn ReadTxn) -> Next {
         while let Some((_, seq)) = self.queue.first_key_value() {
             let seq = *seq;
             let Some(deliveries) = self.reached_max_deliver(seq) else { return Next::Redelivery(seq) };
@@ -328,7 +342,7 @@ impl Consumer {
         if let Some(seq) = self.last_per_subject.as_ref().and_then(|chosen| chosen.seqs.first()) {
             return Next::New(*seq);
         }
-        let next = log.next_matching(&self.filters, self.next_new());
+        let next = log.next_matching(txn, &self.filters, self.next_new());
         self.scanned_to = next.unwrap_or(log.last_seq() + 1);
         next.map_or(Next::End, Next::New)
     }
@@ -440,35 +454,6 @@ impl Consumer {
         }
         let last_due = self.due.last().map_or(Mono::ZERO, |(at, _)| *at);
         Some(plus_ns(self.idle_since.max(last_due), self.config.inactive_threshold_ns))
-    }
-
-    /// Takes the current state as the flushed one. The caller writes it to the table.
-    pub(super) fn flush(&mut self, now: Now) {
-        self.flushed = self.state(now);
-        self.changed = false;
-        self.flush_due = None;
-    }
-
-    /// The current state, in the form of its row.
-    pub(super) fn state(&self, now: Now) -> ConsumerState {
-        let due = |wait| match wait {
-            Wait::Until(at) => {
-                let remaining_ns = at.as_ns().saturating_sub(now.mono.as_ns());
-                Wall::from_ms(now.wall.as_ms().saturating_add(remaining_ns.div_ceil(1_000_000)))
-            }
-            Wait::Queued(_) => now.wall,
-        };
-        let pending = self.pending.iter().map(|(seq, delivery)| {
-            let Pending { consumer_seq, deliveries, wait } = *delivery;
-            (*seq, PendingState { consumer_seq, deliveries, due: due(wait) })
-        });
-        ConsumerState {
-            delivered: self.delivered(),
-            ack_floor: self.floor,
-            pending: pending.collect(),
-            exhausted: self.exhausted.clone(),
-            last_per_subject: self.last_per_subject.clone().map(|chosen| (chosen.seqs, chosen.chosen_from)),
-        }
     }
 
     pub(super) const fn delivered(&self) -> SequencePair {

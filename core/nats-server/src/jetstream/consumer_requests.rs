@@ -11,6 +11,7 @@ use super::{
     Answer, ConsumerAction, ConsumerKey, Effect, Input, JetStream, consumer_config, retention, timestamp,
 };
 use cloudlysis_core::cx::Cx;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::Now;
 use std::sync::Arc;
 
@@ -68,7 +69,7 @@ impl JetStream {
             (None, ConsumerAction::Create | ConsumerAction::CreateOrUpdate) => {
                 self.check_consumer_count(&stream_name)?;
                 retention::check_new(stream, &name, &config)?;
-                self.insert_consumer(now, &stream_name, &name, config);
+                self.insert_consumer(now, &stream_name, &name, config, cx.txn());
                 self.advise_consumer_action(&stream_name, &name, Action::Create, cx);
                 self.publish_advisory(&stream_name, &name, cx);
             }
@@ -90,7 +91,7 @@ impl JetStream {
                 if let Some(stream) = self.streams.get_mut(&stream_name)
                     && let Some(consumer) = stream.consumers.get_mut(&name)
                 {
-                    consumer.reconfigure(now, config, &stream.log, &limits);
+                    consumer.reconfigure(now, config, &stream.log, cx.txn(), &limits);
                 }
                 self.publish_advisory(&stream_name, &name, cx);
                 if let Some(subject) = old_deliver_subject {
@@ -138,10 +139,17 @@ impl JetStream {
         Ok(())
     }
 
-    fn insert_consumer(&mut self, now: Now, stream_name: &Arc<str>, name: &Arc<str>, config: ConsumerConfig) {
+    fn insert_consumer(
+        &mut self,
+        now: Now,
+        stream_name: &Arc<str>,
+        name: &Arc<str>,
+        config: ConsumerConfig,
+        txn: &dyn ReadTxn,
+    ) {
         let (created_ns, limits) = (self.created_ns(now), self.limits);
         if let Some(stream) = self.streams.get_mut(stream_name) {
-            let consumer = Consumer::create(name, config, created_ns, now, stream, &limits);
+            let consumer = Consumer::create(name, config, created_ns, now, stream, txn, &limits);
             stream.consumers.insert(name.clone(), consumer);
         }
         let key = ConsumerKey { stream: stream_name.clone(), consumer: name.clone() };
@@ -168,7 +176,7 @@ impl JetStream {
         if let Some(stream) = self.streams.get_mut(&stream_name)
             && let Some(consumer) = stream.consumers.get_mut(&name)
         {
-            consumer.reconfigure(now, config, &stream.log, &limits);
+            consumer.reconfigure(now, config, &stream.log, cx.txn(), &limits);
         }
         self.publish_advisory(&stream_name, &name, cx);
         if let Some(stream) = self.streams.get(&stream_name) {
@@ -199,7 +207,7 @@ impl JetStream {
         if let Some(stream) = self.streams.get_mut(&stream_name)
             && let Some(consumer) = stream.consumers.get_mut(&name)
         {
-            consumer.reset(reset_seq, &stream.log);
+            consumer.reset(reset_seq, &stream.log, cx.txn());
         }
         self.remove_unneeded(now, &stream_name, 0, cx);
         self.mark_ready(&stream_name, &name);

@@ -6,7 +6,7 @@
 use super::api::{AckPolicy, PriorityPolicy};
 use super::consumer::{Next, Notice};
 use super::groups::{PIN_ID, Pin, Rule};
-use super::log::MetaRef;
+use super::log::Meta;
 use super::pull::{Served, status_sender};
 use super::{AckSubject, ConsumerKey, Delivery, Effect, Input, JetStream, keep};
 use bytes::Bytes;
@@ -51,7 +51,7 @@ impl JetStream {
                 is_done = false;
                 break;
             }
-            let (seq, deliveries, pending) = match consumer.next(&stream.log) {
+            let (seq, deliveries, pending) = match consumer.next(&stream.log, cx.txn()) {
                 Next::Redelivery(seq) => (seq, consumer.pending[&seq].deliveries + 1, consumer.num_pending),
                 Next::New(seq) => (seq, 1, consumer.num_pending - 1),
                 Next::Stalled => break,
@@ -76,7 +76,7 @@ impl JetStream {
             let reply_and_message =
                 ack.to_string().len() as u64 + message_bytes(meta, consumer.config.headers_only);
             // The size that `max_bytes` of a pull request and a rate limit count: subject, reply subject, headers, payload.
-            let bytes = meta.subject.len() as u64 + reply_and_message;
+            let bytes = u64::from(meta.subject_bytes) + reply_and_message;
             let (inbox, mut then) = match &mut consumer.push {
                 None => {
                     let rule = (policy != PriorityPolicy::None).then(|| Rule {
@@ -146,7 +146,7 @@ impl JetStream {
 }
 
 /// The size of a message on the wire, without its subject and reply subject.
-fn message_bytes(meta: MetaRef<'_>, headers_only: bool) -> u64 {
+fn message_bytes(meta: Meta, headers_only: bool) -> u64 {
     let headers = u64::from(meta.header_bytes);
     if !headers_only {
         return headers + u64::from(meta.payload_bytes);

@@ -15,6 +15,7 @@ use super::stream::Stream;
 use super::{Answer, Effect, Input, JetStream, StoredMessage, keep};
 use cloudlysis_core::cx::Cx;
 use cloudlysis_core::halt::Halt;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::wire::header_block::HeaderBlock;
 use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_core::wire::subject::Filter;
@@ -175,6 +176,7 @@ impl JetStream {
         get: &MessageGet,
         cx: &mut Cx<'_, Input, Effect>,
     ) -> Result<(), Halt> {
+        let txn = cx.txn();
         let mut send_answer = |answer| cx.emit(Effect::Reply { to: reply.to_owned(), answer });
         let Some(stream) =
             self.streams.get(name).filter(|stream| stream.config.allow_direct && !stream.is_closed)
@@ -183,8 +185,11 @@ impl JetStream {
             return Ok(());
         };
         let is_batch = get.batch > 0 || !get.multi_last.is_empty();
-        let found =
-            if get.multi_last.is_empty() { self.find(name, stream, get) } else { last_of_each(stream, get) };
+        let found = if get.multi_last.is_empty() {
+            self.find(txn, name, stream, get)
+        } else {
+            last_of_each(txn, stream, get)
+        };
         let found = match found {
             Ok(found) => found,
             Err(status) => {
@@ -215,10 +220,16 @@ impl JetStream {
     }
 
     /// Finds one message, or a batch that starts with it.
-    fn find(&self, name: &str, stream: &Stream, get: &MessageGet) -> Result<Found, DirectStatus> {
+    fn find(
+        &self,
+        txn: &dyn ReadTxn,
+        name: &str,
+        stream: &Stream,
+        get: &MessageGet,
+    ) -> Result<Found, DirectStatus> {
         let single = |seq| Found { seqs: vec![seq], total: 1, up_to_seq: None };
         if get.batch == 0 {
-            let found = self.find_message(name, &one_message(get)?);
+            let found = self.find_message(txn, name, &one_message(get)?);
             return found.map(|(_, seq)| single(seq)).map_err(|_| DirectStatus::NotFound);
         }
         let log = &stream.log;
@@ -232,19 +243,19 @@ impl JetStream {
         let filter = subject.map(|subject| Filter::parse(&subject)).transpose();
         let filters = filter.map_err(|_| DirectStatus::NotFound)?;
         let filters = filters.map_or_else(Filters::default, |filter| Filters::new(vec![filter]));
-        let mut next = from.and_then(|from| log.next_matching(&filters, from));
-        let total = next.map_or(0, |from| log.count_matching(&filters, from));
+        let mut next = from.and_then(|from| log.next_matching(txn, &filters, from));
+        let total = next.map_or(0, |from| log.count_matching(txn, &filters, from));
         let (mut seqs, max) = (Vec::new(), usize::try_from(get.batch).unwrap_or(BATCH_MAX).min(BATCH_MAX));
         while let Some(seq) = next.filter(|_| seqs.len() < max) {
             seqs.push(seq);
-            next = log.next_matching(&filters, seq + 1);
+            next = log.next_matching(txn, &filters, seq + 1);
         }
         if seqs.is_empty() { Err(DirectStatus::NotFound) } else { Ok(Found { seqs, total, up_to_seq: None }) }
     }
 }
 
 /// The last message of every subject, as of a sequence or a time.
-fn last_of_each(stream: &Stream, get: &MessageGet) -> Result<Found, DirectStatus> {
+fn last_of_each(txn: &dyn ReadTxn, stream: &Stream, get: &MessageGet) -> Result<Found, DirectStatus> {
     let log = &stream.log;
     let has_no_other_fields = get.last_by_subj.is_empty() && get.next_by_subj.is_empty();
     if !has_no_other_fields || (get.up_to_seq > 0 && get.up_to_time.is_some()) {
@@ -256,11 +267,14 @@ fn last_of_each(stream: &Stream, get: &MessageGet) -> Result<Found, DirectStatus
         None if get.up_to_seq > 0 => get.up_to_seq,
         None => log.last_seq(),
     };
-    let filters: Vec<Filter> =
-        get.multi_last.iter().filter_map(|subject| Filter::parse(subject).ok()).collect();
-    let matching = log.subjects().filter(|(subject, _)| filters.iter().any(|filter| filter.matches(subject)));
-    let last = matching.filter_map(|(_, seqs)| seqs.last_until(up_to_seq));
-    let mut seqs: Vec<u64> = last.filter(|seq| *seq >= get.seq).collect();
+    let filters: Filters = get.multi_last.iter().filter_map(|subject| Filter::parse(subject).ok()).collect();
+    if filters.is_everything() {
+        return Err(DirectStatus::NoResults);
+    }
+    let last = log.by_subject(txn, &filters, |last: &mut Option<u64>, seq| {
+        *last = (seq <= up_to_seq).then_some(seq).max(*last);
+    });
+    let mut seqs: Vec<u64> = last.into_values().flatten().filter(|seq| *seq >= get.seq).collect();
     if seqs.len() > BATCH_MAX {
         return Err(DirectStatus::TooManyResults);
     }

@@ -173,14 +173,14 @@ impl JetStream {
                     )
                     .is_marker();
                 if !is_marker {
-                    subjects.push(meta.subject.clone());
+                    subjects.extend(stream.log.subject(cx.txn(), *seq));
                 }
             }
         }
         self.remove_messages(now, name, &expired, cx);
         for subject in subjects {
             let is_gone =
-                self.streams.get(name).is_some_and(|stream| stream.log.on_subject(&subject).is_none());
+                self.streams.get(name).is_some_and(|stream| stream.log.last_on(cx.txn(), &subject).is_none());
             if is_gone {
                 self.mark_deleted(now, name, &subject, marker_ttl_ns, cx);
             }

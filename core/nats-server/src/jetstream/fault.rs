@@ -90,7 +90,7 @@ impl JetStream {
                 if let Some(stream) = self.streams.get_mut(&stream)
                     && let Some(consumer) = stream.consumers.get_mut(&consumer)
                 {
-                    consumer.restore(now, &stream.log);
+                    consumer.restore(now, &stream.log, cx.txn());
                 }
                 self.mark_ready(&stream, &consumer);
                 self.arm_consumer(now, &stream, &consumer);
@@ -103,7 +103,7 @@ impl JetStream {
                 if let Some(stream) = self.streams.get_mut(&stream)
                     && let Some(consumer) = stream.consumers.get_mut(&consumer)
                 {
-                    consumer.run_ahead(&stream.log, *by);
+                    consumer.run_ahead(&stream.log, cx.txn(), *by);
                 }
                 self.arm_consumer(now, &stream, &consumer);
             }
@@ -134,16 +134,17 @@ impl JetStream {
         };
         let lost: Vec<u64> = stream.log.range(last_seq + 1).map(|(seq, _)| seq).collect();
         for seq in lost {
-            stream.forget(seq);
+            stream.forget(cx.txn(), seq);
             stream.remove_message(seq, cx);
         }
         stream.log.move_last(last_seq, stream.log.last_at());
+        self.indexing.may_write_runs = true;
         stream.last_msg_id = None;
         stream.rewind_copies(last_seq, cx.txn())?;
         stream.ids.forget_after(last_seq);
         stream.stage(cx);
         for consumer in stream.consumers.values_mut() {
-            consumer.reconcile(&stream.log);
+            consumer.reconcile(&stream.log, cx.txn());
         }
         for consumer in stream.consumers.keys().cloned().collect::<Vec<_>>() {
             self.mark_ready(&name, &consumer);

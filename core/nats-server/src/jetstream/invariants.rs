@@ -6,6 +6,7 @@
 use super::JetStream;
 use super::alarm::Owner;
 use super::consumer::{Consumer, Wait};
+use super::log::Filters;
 use super::record;
 use super::stream::Stream;
 use cloudlysis_core::halt::Halt;
@@ -34,7 +35,7 @@ impl JetStream {
             if self.clock.is_some()
                 && let Some((consumer_name, consumer)) = pick(stream.consumers.iter(), progress)
             {
-                let counted = consumer.count_undelivered(&stream.log);
+                let counted = consumer.count_undelivered(&stream.log, txn);
                 invariant!(
                     consumer.num_pending == counted,
                     Brk2,
@@ -117,7 +118,10 @@ fn check_whole_log(name: &str, stream: &Stream, txn: &dyn ReadTxn, progress: u64
     let log = &stream.log;
     let bytes: u64 = log.iter().map(|(_, meta)| log.bytes_of(meta)).sum();
     invariant!(bytes == log.bytes(), Brk1, "stream {name} holds {bytes} bytes and counts {}", log.bytes());
-    let by_subject: usize = log.subjects().map(|(_, seqs)| seqs.len()).sum();
+    let subjects = log.by_subject(txn, &Filters::default(), |count: &mut usize, _| *count += 1);
+    let (found, counted) = (subjects.len() as u64, log.subject_count());
+    invariant!(found == counted, Brk1, "stream {name} holds {found} subjects and counts {counted}");
+    let by_subject: usize = subjects.values().sum();
     invariant!(by_subject == log.len(), Brk1, "stream {name}: {by_subject} of {} have a subject", log.len());
     if let Some(index) = usize::try_from(progress).ok().and_then(|progress| progress.checked_rem(log.len()))
         && let Some((seq, _)) = log.iter().nth(index)

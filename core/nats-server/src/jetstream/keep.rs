@@ -1,7 +1,7 @@
 //! Storage of streams. A file stream is stored in tables. A memory stream is stored in this machine and is lost when
 //! the process ends.
 //!
-//! All rows of streams, messages and consumers are written here.
+//! All rows of streams, messages and consumers are written here. The log writes the rows of its index.
 
 use super::api::{Storage, StreamConfig};
 use super::consumer::Consumer;
@@ -49,6 +49,7 @@ impl Stream {
                 cx.delete(Table::JsSchedule, &key);
             }
         }
+        self.log.delete_rows(cx);
         cx.delete(Table::JsStream, &record::stream_key(&self.config.name));
     }
 

@@ -1,26 +1,38 @@
 //! The index of a stream's messages. It knows which sequences are stored, their subjects and sizes, and the next
 //! message for a filter.
 //!
+//! ```text
+//!  append ─► recent: entries and subjects in memory ─► flush ─► older: entries in memory, subjects in runs on disk
+//! ```
+//!
 //! The bodies of messages stay in the table. Sequences never decrease: the last sequence is remembered after its
 //! message was removed.
 //!
-//! Memory: a message takes two or three bytes if its subjects come in a regular order, and about six bytes if nothing
-//! is regular. Most of them are in [`entries`], the others in the list of its subject in [`seqs`]. A subject takes
-//! about 100 bytes and its name.
+//! Memory: a recent message takes two to six bytes in [`entries`] and [`seqs`], and its subject about 100 bytes and its
+//! name. An older message takes one to five bytes, and at most three more for its subject: see [`runs`].
 
+mod bloom;
 mod entries;
+mod filters;
 mod gaps;
+mod run;
+mod runs;
+mod search;
 mod seqs;
 mod subjects;
 #[cfg(test)]
 mod tests;
+mod varint;
 
-use super::api::Storage;
+use super::api::{Storage, StreamConfig};
+use cloudlysis_core::cx::Cx;
+use cloudlysis_core::halt::Halt;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::Wall;
-use cloudlysis_core::wire::subject::Filter;
 use entries::{Entries, Entry};
-pub(super) use seqs::Seqs;
-use std::collections::BTreeSet;
+pub(super) use filters::Filters;
+use runs::{Removed, Runs};
+use seqs::Seqs;
 use std::sync::Arc;
 use subjects::Subjects;
 
@@ -30,142 +42,98 @@ const HEADERS_OVERHEAD: u64 = 4;
 /// What the memory store adds to the size of every message, in bytes.
 const MEMORY_OVERHEAD: u64 = 16;
 
-/// What the index knows about a message.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// What the index knows about a message without reading a table.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Meta {
-    pub subject: Arc<str>,
     pub stored_at: Wall,
-    /// Size of the header block, in bytes; 0 without headers.
+    pub subject_bytes: u32,
+    /// Size of the header block; 0 without headers.
     pub header_bytes: u32,
-    /// Size of the payload, in bytes.
     pub payload_bytes: u32,
 }
 
 impl Meta {
-    pub(super) const fn as_ref(&self) -> MetaRef<'_> {
-        let Self { subject, stored_at, header_bytes, payload_bytes } = self;
-        MetaRef { subject, stored_at: *stored_at, header_bytes: *header_bytes, payload_bytes: *payload_bytes }
-    }
-}
-
-/// A [`Meta`] whose subject is borrowed from the index.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct MetaRef<'l> {
-    pub(super) subject: &'l Arc<str>,
-    pub(super) stored_at: Wall,
-    pub(super) header_bytes: u32,
-    pub(super) payload_bytes: u32,
-}
-
-impl MetaRef<'_> {
-    pub(super) fn to_meta(self) -> Meta {
-        let Self { subject, stored_at, header_bytes, payload_bytes } = self;
-        Meta { subject: subject.clone(), stored_at, header_bytes, payload_bytes }
+    pub(super) fn new(subject: &str, header_len: usize, payload_len: usize, stored_at: Wall) -> Self {
+        let [subject_bytes, header_bytes, payload_bytes] = [subject.len(), header_len, payload_len]
+            .map(|len| u32::try_from(len).expect("a message is smaller than 4 GiB"));
+        Self { stored_at, subject_bytes, header_bytes, payload_bytes }
     }
 
-    /// The size of the message as the store counts it, in bytes.
-    fn stored_bytes(&self, storage: Storage) -> u64 {
-        let headers = u64::from(self.header_bytes);
-        let bytes = self.subject.len() as u64 + headers + u64::from(self.payload_bytes);
-        match storage {
-            Storage::File if headers == 0 => bytes + FILE_OVERHEAD,
-            Storage::File => bytes + FILE_OVERHEAD + HEADERS_OVERHEAD,
-            Storage::Memory => bytes + MEMORY_OVERHEAD,
-        }
+    const fn of_older(entry: Entry) -> Self {
+        let Entry { subject, header_bytes, payload_bytes, stored_at } = entry;
+        Self { stored_at, subject_bytes: subject, header_bytes, payload_bytes }
     }
-}
-
-/// A set of subjects, given by filters. Without filters it contains all subjects.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Filters {
-    filters: Vec<Filter>,
-    /// No filter has a wildcard, so the index by subject finds the next message without a scan.
-    literal: bool,
-}
-
-impl Filters {
-    pub(super) fn new(filters: Vec<Filter>) -> Self {
-        let literal = !filters.is_empty() && filters.iter().all(is_literal);
-        Self { filters, literal }
-    }
-
-    pub(super) fn is_everything(&self) -> bool {
-        self.filters.is_empty()
-    }
-
-    pub(super) fn matches(&self, subject: &str) -> bool {
-        self.filters.is_empty() || self.filters.iter().any(|filter| filter.matches(subject))
-    }
-
-    /// The last stored sequence that matches.
-    pub(super) fn last_in(&self, log: &Log) -> Option<u64> {
-        if self.filters.is_empty() {
-            return log.iter().next_back().map(|(seq, _)| seq);
-        }
-        self.filters.iter().filter_map(|filter| log.last_matching(filter)).max()
-    }
-
-    /// The first stored sequence that matches, for each filter.
-    pub(super) fn firsts_in<'l>(&'l self, log: &'l Log) -> impl Iterator<Item = u64> + 'l {
-        self.filters.iter().filter_map(|filter| log.next_matching(&Self::new(vec![filter.clone()]), 0))
-    }
-
-    /// Whether a subject can match both a filter of this set and one of the other filters.
-    pub(super) fn overlap(&self, others: &[Filter]) -> bool {
-        let any = |other: &Filter| self.filters.iter().any(|filter| filter.overlaps(other));
-        if self.filters.is_empty() { !others.is_empty() } else { others.iter().any(any) }
-    }
-
-    /// Whether one filter of this set covers everything that the narrower filter matches.
-    pub(super) fn cover(&self, narrower: &Filter) -> bool {
-        self.filters.is_empty() || self.filters.iter().any(|filter| filter.covers(narrower))
-    }
-
-    /// Whether the wider filter covers all filters of this set.
-    pub(super) fn within(&self, wider: &Filter) -> bool {
-        !self.filters.is_empty() && self.filters.iter().all(|filter| wider.covers(filter))
-    }
-}
-
-pub(super) fn is_literal(filter: &Filter) -> bool {
-    !filter.as_str().split('.').any(|token| token == "*" || token == ">")
 }
 
 /// Rebuilt on recovery. If the last message was removed, the stream's row still has the last sequence and its time.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Log {
     storage: Storage,
-    entries: Entries,
+    older: Runs,
+    /// The subject of an entry is its number in `subjects`.
+    recent: Entries,
     subjects: Subjects,
     bytes: u64,
     last_seq: u64,
     last_at: Option<Wall>,
 }
 
-/// Two logs are equal if they have the same messages. The internal numbers of their subjects may differ.
+/// Two logs are equal if they have the same messages, as far as their memory shows it.
 impl PartialEq for Log {
     fn eq(&self, other: &Self) -> bool {
-        let rest = |log: &Self| (log.storage, log.len(), log.bytes, log.last_seq, log.last_at);
-        rest(self) == rest(other) && self.iter().eq(other.iter())
+        let rest = |log: &Self| (log.storage, log.subject_count(), log.bytes, log.last_seq, log.last_at);
+        rest(self) == rest(other) && self.iter().eq(other.iter()) && self.recent().eq(other.recent())
     }
 }
 
 impl Log {
-    pub(super) fn new(storage: Storage) -> Self {
-        Self { storage, ..Self::default() }
+    pub(super) fn new(config: &StreamConfig, created_ns: u64) -> Self {
+        Self {
+            storage: config.storage,
+            older: Runs::new(&config.name, created_ns),
+            recent: Entries::default(),
+            subjects: Subjects::default(),
+            bytes: 0,
+            last_seq: 0,
+            last_at: None,
+        }
+    }
+
+    /// Reads the runs of a new log. The caller must append the messages after its last sequence.
+    pub(super) fn recover_runs(&mut self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        self.older.recover(txn)?;
+        self.bytes = self.iter().map(|(_, meta)| self.bytes_of(meta)).sum();
+        let last = self.iter().next_back();
+        self.move_last(last.map_or(0, |(seq, _)| seq), None);
+        Ok(())
+    }
+
+    /// The first read of a table that has failed. All results since then can be wrong.
+    pub(super) fn check_reads(&self) -> Result<(), Halt> {
+        self.older.failure().cloned().map_or(Ok(()), Err)
     }
 
     /// The size of a message in this store, in bytes.
-    pub(super) fn bytes_of(&self, meta: MetaRef<'_>) -> u64 {
-        meta.stored_bytes(self.storage)
+    pub(super) fn bytes_of(&self, meta: Meta) -> u64 {
+        let headers = u64::from(meta.header_bytes);
+        let bytes = u64::from(meta.subject_bytes) + headers + u64::from(meta.payload_bytes);
+        match self.storage {
+            Storage::File if headers == 0 => bytes + FILE_OVERHEAD,
+            Storage::File => bytes + FILE_OVERHEAD + HEADERS_OVERHEAD,
+            Storage::Memory => bytes + MEMORY_OVERHEAD,
+        }
     }
 
     pub(super) const fn len(&self) -> usize {
-        self.entries.len()
+        self.older.entries.len() + self.recent.len()
     }
 
     pub(super) const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(super) const fn subject_count(&self) -> u64 {
+        self.older.subjects + self.subjects.not_in_runs()
     }
 
     pub(super) const fn last_seq(&self) -> u64 {
@@ -178,73 +146,52 @@ impl Log {
 
     /// The first stored sequence. In an empty log it is one more than the last sequence, and 0 before the first message.
     pub(super) fn first_seq(&self) -> u64 {
-        match self.entries.first() {
+        match self.first() {
             Some((seq, _)) => seq,
             None if self.last_seq == 0 => 0,
             None => self.last_seq + 1,
         }
     }
 
-    fn meta(&self, entry: Entry) -> MetaRef<'_> {
-        MetaRef {
-            subject: self.subjects.name(entry.subject),
-            stored_at: entry.stored_at,
-            header_bytes: entry.header_bytes,
-            payload_bytes: entry.payload_bytes,
-        }
+    fn recent_meta(&self, entry: Entry) -> Meta {
+        Meta { subject_bytes: self.subjects.name(entry.subject).len() as u32, ..Meta::of_older(entry) }
     }
 
-    pub(super) fn first(&self) -> Option<(u64, MetaRef<'_>)> {
-        self.entries.first().map(|(seq, entry)| (seq, self.meta(entry)))
+    pub(super) fn first(&self) -> Option<(u64, Meta)> {
+        self.iter().next()
     }
 
-    pub(super) fn get(&self, seq: u64) -> Option<MetaRef<'_>> {
-        self.entries.get(seq).map(|entry| self.meta(entry))
+    pub(super) fn get(&self, seq: u64) -> Option<Meta> {
+        let recent = self.recent.get(seq).map(|entry| self.recent_meta(entry));
+        recent.or_else(|| self.older.entries.get(seq).map(Meta::of_older))
     }
 
     pub(super) fn contains(&self, seq: u64) -> bool {
-        self.entries.get(seq).is_some()
+        self.recent.get(seq).is_some() || self.older.entries.get(seq).is_some()
     }
 
-    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = (u64, MetaRef<'_>)> {
-        self.entries.iter().map(|(seq, entry)| (seq, self.meta(entry)))
+    pub(super) fn subject(&self, txn: &dyn ReadTxn, seq: u64) -> Option<Arc<str>> {
+        let recent = self.recent.get(seq).map(|entry| Arc::clone(self.subjects.name(entry.subject)));
+        recent.or_else(|| self.older.entries.get(seq).map(|_| self.older.subject(txn, seq)))
     }
 
-    pub(super) fn range(&self, from: u64) -> impl DoubleEndedIterator<Item = (u64, MetaRef<'_>)> {
-        self.entries.range(from).map(|(seq, entry)| (seq, self.meta(entry)))
+    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = (u64, Meta)> {
+        self.range(0)
     }
 
-    /// In the order of their names.
-    pub(super) fn subjects(&self) -> impl Iterator<Item = (&Arc<str>, &Seqs)> {
-        self.subjects.iter()
+    pub(super) fn range(&self, from: u64) -> impl DoubleEndedIterator<Item = (u64, Meta)> {
+        let older = self.older.entries.range(from).map(|(seq, entry)| (seq, Meta::of_older(entry)));
+        older.chain(self.recent.range(from).map(|(seq, entry)| (seq, self.recent_meta(entry))))
     }
 
-    /// The sequences of the messages on exactly this subject.
-    pub(super) fn on_subject(&self, subject: &str) -> Option<&Seqs> {
-        self.subjects.get(subject)
+    /// The subjects of the messages that are in no run.
+    pub(super) fn recent(&self) -> impl Iterator<Item = (u64, &Arc<str>)> {
+        self.recent.range(0).map(|(seq, entry)| (seq, self.subjects.name(entry.subject)))
     }
 
     /// The copy of the subject that the index shares between messages.
     pub(super) fn shared_subject(&self, subject: &str) -> Arc<str> {
-        self.subjects.shared(subject).map_or_else(|| subject.into(), Arc::clone)
-    }
-
-    pub(super) fn last_matching(&self, filter: &Filter) -> Option<u64> {
-        if is_literal(filter) {
-            return self.on_subject(filter.as_str())?.last();
-        }
-        let matching = self.subjects().filter(|(subject, _)| filter.matches(subject));
-        matching.filter_map(|(_, seqs)| seqs.last()).max()
-    }
-
-    /// The first sequence at or after `from` that matches. With wildcards it scans messages that do not match, so
-    /// callers remember how far they have scanned: then every message is scanned once.
-    pub(super) fn next_matching(&self, filters: &Filters, from: u64) -> Option<u64> {
-        if filters.literal {
-            let next = |filter: &Filter| self.on_subject(filter.as_str())?.next(from);
-            return filters.filters.iter().filter_map(next).min();
-        }
-        self.range(from).find(|(_, meta)| filters.matches(meta.subject)).map(|(seq, _)| seq)
+        self.subjects.get(subject).map_or_else(|| subject.into(), |shared| Arc::clone(&shared.name))
     }
 
     /// The first sequence that was stored at this time or later. It scans the whole log, because clocks can step back
@@ -253,44 +200,88 @@ impl Log {
         self.iter().find(|(_, meta)| meta.stored_at >= start).map(|(seq, _)| seq)
     }
 
-    /// The number of matching messages at or after `from`. It scans the log, so it is only used for creation and recovery.
-    pub(super) fn count_matching(&self, filters: &Filters, from: u64) -> u64 {
-        self.range(from).filter(|(_, meta)| filters.matches(meta.subject)).count() as u64
-    }
-
-    /// The last sequence of every matching subject, in ascending order.
-    pub(super) fn last_per_subject(&self, filters: &Filters) -> BTreeSet<u64> {
-        let matching = self.subjects().filter(|(subject, _)| filters.matches(subject));
-        matching.filter_map(|(_, seqs)| seqs.last()).collect()
-    }
-
-    /// Appends a message.
-    pub(super) fn append(&mut self, seq: u64, meta: Meta) {
+    pub(super) fn append(&mut self, txn: &dyn ReadTxn, seq: u64, subject: &Arc<str>, meta: Meta) {
         debug_assert!(seq > self.last_seq, "{seq} is not behind {}", self.last_seq);
-        self.bytes += self.bytes_of(meta.as_ref());
+        self.bytes += self.bytes_of(meta);
         self.last_seq = seq;
         self.last_at = Some(meta.stored_at);
-        let Meta { subject, stored_at, header_bytes, payload_bytes } = meta;
-        let subject = self.subjects.push(subject, seq);
-        self.entries.push(seq, Entry { subject, header_bytes, payload_bytes, stored_at });
+        let Meta { stored_at, header_bytes, payload_bytes, subject_bytes: _ } = meta;
+        let subject = self.subjects.push(subject, seq, || self.older.last_on(txn, subject).is_some());
+        self.recent.push(seq, Entry { subject, header_bytes, payload_bytes, stored_at });
     }
 
-    pub(super) fn remove(&mut self, seq: u64) -> Option<Meta> {
-        let entry = self.entries.remove(seq)?;
-        let meta = Meta {
-            subject: self.subjects.remove(entry.subject, seq),
-            stored_at: entry.stored_at,
-            header_bytes: entry.header_bytes,
-            payload_bytes: entry.payload_bytes,
-        };
-        self.bytes -= self.bytes_of(meta.as_ref());
-        Some(meta)
+    /// Returns the subject of the removed message.
+    pub(super) fn remove(&mut self, txn: &dyn ReadTxn, seq: u64) -> Option<Arc<str>> {
+        if let Some(entry) = self.recent.remove(seq) {
+            self.bytes -= self.bytes_of(self.recent_meta(entry));
+            return Some(self.subjects.remove(entry.subject, seq));
+        }
+        let Removed { entry, subject, was_last } = self.older.remove(txn, seq)?;
+        self.bytes -= self.bytes_of(Meta::of_older(entry));
+        if was_last {
+            self.subjects.set_in_runs(&subject, false);
+        }
+        Some(subject)
     }
 
     /// Changes the last sequence without storing a message: the next message gets the sequence after it. `last_at` is
     /// the time of that sequence if its message is no longer stored.
     pub(super) fn move_last(&mut self, last_seq: u64, last_at: Option<Wall>) {
+        if last_seq < self.last_seq {
+            self.older.mark_stale(last_seq + 1);
+        }
         self.last_seq = last_seq;
         self.last_at = self.get(last_seq).map_or(last_at, |meta| Some(meta.stored_at));
+    }
+
+    /// The next turns remove the subjects of all removed messages from the runs.
+    pub(super) fn request_compaction(&mut self) {
+        self.older.mark_stale(0);
+    }
+
+    pub(super) fn has_runs(&self) -> bool {
+        !self.older.from(0).is_empty()
+    }
+
+    /// Whether [`maintain`](Self::maintain) has work.
+    pub(super) fn needs_maintenance(&self, run_messages: usize) -> bool {
+        self.older.is_changed.get() || self.recent.len() >= run_messages
+    }
+
+    /// Stores the effects of removals. With `may_write_run`, it also writes a stale run again, or else flushes recent
+    /// messages. Nothing else may use the log in the same step.
+    pub(super) fn maintain(
+        &mut self,
+        run_messages: usize,
+        may_write_run: bool,
+        cx: &mut Cx<'_, impl Sized, impl Sized>,
+    ) {
+        let has_written = self.older.is_changed.get() && self.older.compact(may_write_run, cx);
+        if may_write_run && !has_written && self.recent.len() >= run_messages {
+            self.flush(run_messages, cx);
+        }
+    }
+
+    fn flush(&mut self, count: usize, cx: &mut Cx<'_, impl Sized, impl Sized>) {
+        let mut entries: Vec<_> = self.recent.range(0).take(count).collect();
+        let mut numbered = Vec::with_capacity(count);
+        for (seq, entry) in &mut entries {
+            numbered.push((entry.subject, *seq));
+            entry.subject = self.recent_meta(*entry).subject_bytes;
+            self.recent.remove(*seq);
+        }
+        numbered.sort_unstable();
+        let mut subjects = Vec::new();
+        for group in numbered.chunk_by(|one, other| one.0 == other.0) {
+            let name = Arc::clone(self.subjects.name(group[0].0));
+            self.older.subjects += u64::from(self.subjects.set_in_runs(&name, true));
+            group.iter().for_each(|(number, seq)| drop(self.subjects.remove(*number, *seq)));
+            subjects.push((name, group.iter().map(|(_, seq)| *seq).collect()));
+        }
+        self.older.add(&entries, subjects, cx);
+    }
+
+    pub(super) fn delete_rows(&self, cx: &mut Cx<'_, impl Sized, impl Sized>) {
+        self.older.delete_all(cx);
     }
 }

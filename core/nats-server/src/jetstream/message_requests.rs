@@ -8,11 +8,17 @@ use super::requests::ApiResult;
 use super::stream::Stream;
 use super::{Answer, Effect, Input, JetStream};
 use cloudlysis_core::cx::Cx;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::Now;
 use cloudlysis_core::wire::subject::Filter;
 
 impl JetStream {
-    pub(super) fn find_message(&self, stream: &str, by: &MessageBy) -> Result<(&Stream, u64), ApiError> {
+    pub(super) fn find_message(
+        &self,
+        txn: &dyn ReadTxn,
+        stream: &str,
+        by: &MessageBy,
+    ) -> Result<(&Stream, u64), ApiError> {
         let (_, stream) = self.stream_of(stream)?;
         let log = &stream.log;
         // An invalid subject is treated as a subject without messages.
@@ -24,11 +30,11 @@ impl JetStream {
             MessageBy::LastBySubject(subject) if subject == ">" => {
                 Some(log.last_seq()).filter(|seq| log.contains(*seq))
             }
-            MessageBy::LastBySubject(subject) => log.last_matching(&filter(subject)?),
-            MessageBy::NextBySubject { subject, seq } => log.next_matching(&filters(subject)?, *seq),
+            MessageBy::LastBySubject(subject) => log.last_matching(txn, &filters(subject)?),
+            MessageBy::NextBySubject { subject, seq } => log.next_matching(txn, &filters(subject)?, *seq),
             MessageBy::NextByTime { subject, start } => {
                 let filters = subject.as_deref().map(filters).transpose()?.unwrap_or_default();
-                log.first_since(*start).and_then(|from| log.next_matching(&filters, from))
+                log.first_since(*start).and_then(|from| log.next_matching(txn, &filters, from))
             }
         };
         found.map(|seq| (stream, seq)).ok_or_else(no_message_found)

@@ -19,7 +19,8 @@
 //! |---|---|
 //! | messages; configurations, creation times, last sequences | durable with the turn that sends the answer; a memory stream is lost with all its data |
 //! | a consumer's position, pending deliveries and counts | durable as of the last flush, which is `flush_gap_ms` late: a crash rolls back acks and delivery counts, exactly as on the original server |
-//! | indexes by subject, message ids within the duplicate window | rebuilt from the stored messages on recovery: the id of a removed message is forgotten |
+//! | the index of older messages | durable with the turn that changes it: see `log` |
+//! | the index of recent messages, message ids within the duplicate window | rebuilt from the stored messages on recovery: the id of a removed message is forgotten |
 //! | waiting pulls, heartbeats, the redelivery queue, open batches | lost on purpose; clients send their requests again |
 //!
 //! - INV-BRK-1: an acknowledged message is stored exactly once until something is allowed to remove it. Sequences never
@@ -66,8 +67,10 @@ mod error;
 mod expiry;
 mod fault;
 mod groups;
+mod indexing;
 mod invariants;
 mod keep;
+mod limits;
 mod listing;
 mod log;
 mod message_requests;
@@ -104,6 +107,7 @@ pub use direct::{DirectMessage, DirectPlace, DirectStatus};
 pub use effect::{Delivery, Effect, StoredMessage};
 pub use expiry::Expiry as MessageExpiry;
 pub use fault::Fault;
+pub use limits::Limits;
 pub use listing::API_LEVEL;
 pub use log::Meta as MessageMeta;
 pub use outage_state::OutageState;
@@ -127,41 +131,11 @@ use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::{Mono, Now};
 pub use cloudlysis_core::wire::jetstream as api;
 pub use cloudlysis_core::wire::jetstream::{AckSubject, MessageBy};
+use indexing::Indexing;
 use nuid::Nuid;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use stream::Stream;
-
-/// Limits of the whole server. Streams and consumers can have lower limits of their own.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits {
-    /// Maximum number of streams.
-    pub streams_max: usize,
-    /// Maximum number of replicas of a stream.
-    pub replicas_max: u8,
-    /// Maximum number of consumers of a stream.
-    pub consumers_per_stream_max: usize,
-    /// Maximum number of messages in a stream. When it is reached, publishes are refused with "insufficient resources".
-    pub messages_per_stream_max: usize,
-    /// Maximum number of message ids that are remembered for a stream. When it is reached, publishes with an id are
-    /// refused with "insufficient resources".
-    pub message_ids_per_stream_max: usize,
-    /// Maximum size of a message, headers and payload together, in bytes.
-    pub message_bytes_max: usize,
-    /// Maximum number of pending deliveries of a consumer, also when its `max_ack_pending` is unlimited.
-    pub ack_pending_max: usize,
-    /// Maximum number of pull requests that wait at one consumer, whatever its configuration says.
-    pub waiting_max: usize,
-    /// Maximum batch of a pull request. It is the default of a consumer's `max_batch`, and its upper limit.
-    pub request_batch_max: Option<u64>,
-    /// Maximum number of deliveries in one step. The others follow in the next turn.
-    pub deliveries_per_step_max: usize,
-    /// Maximum number of messages that expire in one step. The others follow in the next turn.
-    pub expiries_per_step_max: usize,
-    /// A consumer's state is written this long after it changed, in milliseconds. A crash can roll back this much. The
-    /// original server waits at least 100 ms between two writes.
-    pub flush_gap_ms: u64,
-}
 
 /// Inputs of the machine.
 #[derive(Clone, PartialEq, Debug)]
@@ -244,6 +218,8 @@ pub enum Input {
     DeliveriesDue,
     /// Streams have messages to copy from other streams. The machine sends this to itself, for the same reason.
     CopiesDue,
+    /// Streams must write their index. The machine sends this to itself, for the same reason.
+    IndexDue,
     /// The process stops in an orderly way: consumer states are written at once, and waiting pull requests end with a
     /// status.
     Stopping,
@@ -267,6 +243,8 @@ pub enum Timer {
     Delivery,
     /// There were more copies than fit in one step.
     Copying,
+    /// A stream must write a run of its index.
+    Indexing,
     /// A snapshot or a restore needs more than one step, or its client is silent.
     Archiving,
     /// The ack wait of a delivery ends.
@@ -331,6 +309,7 @@ pub struct JetStream {
     downstreams: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// Streams that may have messages to copy. Not durable.
     copies_due: BTreeSet<Arc<str>>,
+    indexing: Indexing,
     /// Open snapshots and restores. Not durable.
     archives: Archives,
 }
@@ -347,7 +326,45 @@ impl Machine for JetStream {
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Effect>) -> Result<(), Halt> {
-        self.wake(now);
+        self.wake(now, cx.txn())?;
+        let is_index = matches!(input, Input::IndexDue);
+        self.indexing.may_write_runs |= matches!(input, Input::Tick(Tick));
+        self.dispatch(now, input, cx)?;
+        if !is_index {
+            self.indexing.queue(cx);
+        }
+        self.check_reads()
+    }
+
+    fn deadline(&self) -> Option<(Mono, Timer)> {
+        let Some(clock) = self.clock else { return Some((Mono::ZERO, Timer::Waking)) };
+        if !self.ready.is_empty() {
+            return Some((clock.mono, Timer::Delivery));
+        }
+        if !self.copies_due.is_empty() {
+            return Some((clock.mono, Timer::Copying));
+        }
+        if self.archives.is_due() {
+            return Some((clock.mono, Timer::Archiving));
+        }
+        if !self.indexing.due.is_empty() {
+            return Some((clock.mono, Timer::Indexing));
+        }
+        self.alarms.first()
+    }
+
+    fn durable(&self) -> DurableState {
+        self.durable_state()
+    }
+
+    fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        let checked = self.check_invariants(txn);
+        self.check_reads().and(checked)
+    }
+}
+
+impl JetStream {
+    fn dispatch(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Effect>) -> Result<(), Halt> {
         match input {
             Input::Published(publish) => self.on_published(now, publish, cx)?,
             Input::Requested { reply, request } => self.on_requested(now, reply, request, cx)?,
@@ -371,6 +388,10 @@ impl Machine for JetStream {
                 self.on_restore_chunk(now, &restore, reply, payload, cx);
             }
             Input::ArchivesDue => return self.on_archives_due(now, cx),
+            Input::IndexDue => {
+                self.on_index_due(cx);
+                return Ok(());
+            }
             Input::CopiesDue => {
                 self.on_copies_due(now, cx)?;
                 if !self.ready.is_empty() {
@@ -391,46 +412,23 @@ impl Machine for JetStream {
         Ok(())
     }
 
-    fn deadline(&self) -> Option<(Mono, Timer)> {
-        let Some(clock) = self.clock else { return Some((Mono::ZERO, Timer::Waking)) };
-        if !self.ready.is_empty() {
-            return Some((clock.mono, Timer::Delivery));
-        }
-        if !self.copies_due.is_empty() {
-            return Some((clock.mono, Timer::Copying));
-        }
-        if self.archives.is_due() {
-            return Some((clock.mono, Timer::Archiving));
-        }
-        self.alarms.first()
-    }
-
-    fn durable(&self) -> DurableState {
-        self.durable_state()
-    }
-
-    fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
-        self.check_invariants(txn)
-    }
-}
-
-impl JetStream {
     /// Keeps the clocks. With the first input after recovery, everything that needs clocks starts to run.
-    fn wake(&mut self, now: Now) {
+    fn wake(&mut self, now: Now, txn: &dyn ReadTxn) -> Result<(), Halt> {
         if self.clock.replace(now).is_some() {
-            return;
+            return Ok(());
         }
         self.nuid.wake(now.wall);
         for stream in self.streams.values_mut() {
             stream.ids.trim(now.wall, stream.config.duplicate_window_ns);
             for consumer in stream.consumers.values_mut() {
-                consumer.restore(now, &stream.log);
+                consumer.restore(now, &stream.log, txn);
             }
         }
         for name in self.streams.keys().cloned().collect::<Vec<_>>() {
             self.arm_stream_and_consumers(now, &name);
         }
         self.rebuild_downstreams();
+        self.check_reads()
     }
 
     /// Marks a consumer as ready to be served in the next step, if it has somewhere to deliver.
@@ -446,8 +444,13 @@ impl JetStream {
         }
     }
 
+    /// After each change of a stream: sets its alarm, and notes whether its index must be written.
     fn arm_stream(&mut self, now: Now, name: &Arc<str>) {
-        let due = self.streams.get(name).and_then(|stream| stream.next_due(now));
+        let stream = self.streams.get(name);
+        if stream.is_some_and(|stream| stream.is_index_due(&self.limits)) {
+            self.indexing.due.insert(name.clone());
+        }
+        let due = stream.and_then(|stream| stream.next_due(now));
         self.alarms.set(Owner::Stream(name.clone()), due);
     }
 

@@ -12,7 +12,7 @@ use super::counter::{self, Count};
 use super::directives::Directives;
 use super::error::error;
 use super::expiry::{Expiry, Ttl};
-use super::log::{Meta, Seqs};
+use super::log::{Filters, Meta};
 use super::{Answer, Effect, Input, JetStream, StoredMessage, keep, no_responders};
 use bytes::Bytes;
 use cloudlysis_core::cx::Cx;
@@ -74,7 +74,7 @@ impl JetStream {
         let stream_name = name.to_string();
         let published =
             |seq, duplicate, val| Answer::Published { stream: stream_name.clone(), seq, duplicate, val };
-        let answer = match admit(stream, &publish, &directives, now, &self.limits) {
+        let answer = match admit(cx.txn(), stream, &publish, &directives, now, &self.limits) {
             Ok(Admission::Store(plan)) => {
                 plan.schedule.complete(&mut publish);
                 match self.apply_increment(&name, &mut publish, plan.incr.as_ref(), None, cx.txn())? {
@@ -117,7 +117,7 @@ impl JetStream {
         let last = if staged.is_some() {
             staged
         } else {
-            let last = stream.log.on_subject(&publish.subject).and_then(Seqs::last);
+            let last = stream.log.last_on(txn, &publish.subject);
             let last = last.map(|seq| keep::read_message(&stream.config, &stream.bodies, txn, seq));
             last.transpose()?.map(|last| last.payload)
         };
@@ -155,7 +155,7 @@ impl JetStream {
         seq: u64,
         cx: &mut Cx<'_, Input, Effect>,
     ) {
-        let Some(subject) = self.streams[name].log.get(seq).map(|meta| meta.subject.clone()) else { return };
+        let Some(subject) = self.streams[name].log.subject(cx.txn(), seq) else { return };
         self.enforce_limits(now, name, Some(&subject), cx);
         self.roll_up(now, name, rollup, &subject, seq, cx);
     }
@@ -177,14 +177,8 @@ impl JetStream {
                 let filter = Filter::parse(subject).ok();
                 let older = match &filter {
                     // A message on a subject with wildcards replaces all messages that match this subject.
-                    Some(filter) if filter.has_wildcards() => log
-                        .iter()
-                        .filter(|(_, meta)| filter.matches(meta.subject))
-                        .map(|(stored_seq, _)| stored_seq)
-                        .collect(),
-                    Some(_) | None => {
-                        log.on_subject(subject).map_or_else(Vec::new, |seqs| seqs.iter().collect())
-                    }
+                    Some(filter) => log.matching(cx.txn(), &Filters::new(vec![filter.clone()])),
+                    None => log.on_subject(cx.txn(), subject).iter().collect(),
                 };
                 (older, filter)
             }
@@ -208,10 +202,11 @@ impl JetStream {
         let seq = seq.unwrap_or(stream.log.last_seq() + 1);
         let subject = stream.log.shared_subject(&subject);
         let message = StoredMessage { seq, subject: subject.clone(), headers, payload, stored_at };
-        if let Some(republished) = stream.republished(&message) {
+        if let Some(republished) = stream.republished(cx.txn(), &message) {
             cx.emit(republished);
         }
-        stream.log.append(seq, meta(&subject, message.headers.len(), message.payload.len(), stored_at));
+        let meta = Meta::new(&subject, message.headers.len(), message.payload.len(), stored_at);
+        stream.log.append(cx.txn(), seq, &subject, meta);
         stream.remember_id(msg_id, seq, stored_at);
         if let Some(expiry) = expiry {
             stream.expiries.insert(seq, expiry);
@@ -263,15 +258,5 @@ impl<'h> Arrival<'h> {
         let Publish { subject, headers, payload, reply: _ } = publish;
         let expiry = ttl.map(|ttl| ttl.from(now.wall, directives.is_marker()));
         Self { subject, headers, payload, msg_id: directives.msg_id, expiry, seq: None, stored_at: now.wall }
-    }
-}
-
-pub(super) fn meta(subject: &Arc<str>, header_len: usize, payload_len: usize, stored_at: Wall) -> Meta {
-    let bytes = |len: usize| u32::try_from(len).expect("a message is smaller than 4 GiB");
-    Meta {
-        subject: subject.clone(),
-        stored_at,
-        header_bytes: bytes(header_len),
-        payload_bytes: bytes(payload_len),
     }
 }

@@ -5,6 +5,7 @@
 //! js_consumer  <stream>:<consumer>            JSON of [`ConsumerRow`]
 //! js_message   <stream>:<sequence, 8 bytes>   stored at │ subject │ headers │ payload
 //! js_schedule  <stream>:<sequence, 8 bytes>   when the schedule in this message is due next, in milliseconds, 8 bytes
+//! js_index     <stream>:<run, 6 bytes><part, 2 bytes>   see `log::run`; run 0 has the number of subjects in all runs
 //! ```
 //!
 //! Names are escaped as [`token`]s, which contain no `:`. Sequences are big-endian. So a scan with a prefix that ends
@@ -82,7 +83,7 @@ pub(super) fn stream_key(stream: &str) -> Vec<u8> {
     token::escape(stream).into_bytes()
 }
 
-fn prefix(stream: &str) -> Vec<u8> {
+pub(super) fn prefix(stream: &str) -> Vec<u8> {
     let mut key = stream_key(stream);
     key.push(b':');
     key
@@ -183,6 +184,10 @@ impl<'r> MessageRow<'r> {
             stored_at: self.stored_at,
         }
     }
+}
+
+pub(super) fn subject_in(row: &[u8]) -> Option<&str> {
+    MessageRow::read(0, row).map(|row| row.subject)
 }
 
 /// Reads a message that is in the index.

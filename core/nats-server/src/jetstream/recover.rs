@@ -10,6 +10,7 @@ use super::consumer::Consumer;
 use super::dedupe::MessageIds;
 use super::directives::SCHEDULE;
 use super::expiry::{Expiries, Expiry};
+use super::indexing::Indexing;
 use super::keep::Bodies;
 use super::log::{Log, Meta};
 use super::nuid::Nuid;
@@ -18,7 +19,7 @@ use super::rules::Rules;
 use super::schedules::{Scheduled, Schedules};
 use super::stream::Stream;
 use super::upstream::{self, Position, record_position};
-use super::{ConsumerKey, JetStream, Limits, alarm, publish};
+use super::{ConsumerKey, JetStream, Limits, alarm};
 use cloudlysis_core::halt::Halt;
 use cloudlysis_core::store::{ReadTxn, Table};
 use cloudlysis_core::time::Wall;
@@ -45,6 +46,9 @@ pub struct DurableStream {
     pub last_at: Option<Wall>,
     /// The stored messages, by sequence.
     pub messages: BTreeMap<u64, Meta>,
+    /// The subjects of the messages that are in no run.
+    pub recent: BTreeMap<u64, Arc<str>>,
+    pub subject_count: u64,
     /// The messages with a TTL of their own.
     pub expiries: BTreeMap<u64, Expiry>,
     /// The messages that are schedules, by subject.
@@ -80,6 +84,7 @@ impl JetStream {
             api: AccountApi::default(),
             downstreams: BTreeMap::new(),
             copies_due: BTreeSet::new(),
+            indexing: Indexing::default(),
             archives: Archives::default(),
         };
         for row in record::read_streams(txn)? {
@@ -97,6 +102,9 @@ impl JetStream {
             let Some(push) = &consumer.push else { continue };
             let key = ConsumerKey { stream: name.clone(), consumer: consumer_name.clone() };
             self.deliver_subjects.entry(push.subject.clone()).or_default().insert(key);
+        }
+        if stream.log.has_runs() {
+            self.indexing.with_runs.insert(name.clone());
         }
         self.streams.insert(name, stream);
     }
@@ -116,7 +124,9 @@ impl JetStream {
                 created_ns: stream.created_ns,
                 last_seq: stream.log.last_seq(),
                 last_at: stream.log.last_at(),
-                messages: stream.log.iter().map(|(seq, meta)| (seq, meta.to_meta())).collect(),
+                messages: stream.log.iter().collect(),
+                recent: stream.log.recent().map(|(seq, subject)| (seq, subject.clone())).collect(),
+                subject_count: stream.log.subject_count(),
                 expiries: stream.expiries.iter().collect(),
                 schedules: stream
                     .schedules
@@ -155,14 +165,20 @@ fn recover_ids(
 fn recover_stream(row: StreamRow, limits: &Limits, txn: &dyn ReadTxn) -> Result<Stream, Halt> {
     let StreamRow { config, created_ns, last_seq, last_at, positions } = row;
     let rules = Rules::of(&config).map_err(|detail| Halt::Corrupt { table: Table::JsStream, detail })?;
-    let mut log = Log::new(config.storage);
+    let mut log = Log::new(&config, created_ns);
+    log.recover_runs(txn)?;
     let corrupt = |detail| Halt::Corrupt { table: Table::JsStream, detail };
     let upstreams = upstream::upstreams(config.mirror.as_ref(), &config.sources).map_err(corrupt)?;
     let mut copies = BTreeMap::new();
     let (mut expiries, mut schedules) = (Expiries::default(), Schedules::default());
-    record::scan_rows(txn, &config.name, 0, &mut |row| {
+    record::scan_rows(txn, &config.name, log.last_seq() + 1, &mut |row| {
         let subject = log.shared_subject(row.subject);
-        log.append(row.seq, publish::meta(&subject, row.headers.len(), row.payload.len(), row.stored_at));
+        log.append(
+            txn,
+            row.seq,
+            &subject,
+            Meta::new(&subject, row.headers.len(), row.payload.len(), row.stored_at),
+        );
         if !config.sources.is_empty() {
             record_position(&mut copies, &row.header_block(), row.seq);
         }
@@ -176,10 +192,11 @@ fn recover_stream(row: StreamRow, limits: &Limits, txn: &dyn ReadTxn) -> Result<
     })?;
     let (ids, mut last_msg_id) = recover_ids(&config, &log, txn)?;
     for (seq, due) in record::read_schedule_times(txn, &config.name)? {
-        if let Some(meta) = log.get(seq) {
-            schedules.set_due(meta.subject, seq, due);
+        if let Some(subject) = log.subject(txn, seq) {
+            schedules.set_due(&subject, seq, due);
         }
     }
+    log.check_reads()?;
     if log.last_seq() <= last_seq {
         log.move_last(last_seq, last_at);
     }

@@ -3,10 +3,11 @@
 
 use super::api::Discard;
 use super::consumer::{Consumer, Purge};
-use super::log::Seqs;
+use super::log::Filters;
 use super::stream::Stream;
 use super::{Effect, Input, JetStream};
 use cloudlysis_core::cx::Cx;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::Now;
 use std::sync::Arc;
 
@@ -74,11 +75,11 @@ impl JetStream {
         let Some(stream) = self.streams.get_mut(name) else { return 0 };
         let mut removed = 0;
         for seq in seqs {
-            let Some(meta) = stream.forget(*seq) else { continue };
+            let Some(subject) = stream.forget(cx.txn(), *seq) else { continue };
             removed += 1;
             stream.remove_message(*seq, cx);
             for consumer in stream.consumers.values_mut() {
-                update_consumer(consumer, *seq, &meta.subject, now);
+                update_consumer(consumer, *seq, &subject, now);
             }
         }
         if removed == 0 {
@@ -106,7 +107,7 @@ impl JetStream {
     ) {
         let Some(stream) = self.streams.get_mut(name) else { return };
         for consumer in stream.consumers.values_mut() {
-            consumer.on_purged(purge, &stream.log, now);
+            consumer.on_purged(purge, &stream.log, cx.txn(), now);
         }
         self.publish_all_advisories(name, cx);
         self.arm_stream_and_consumers(now, name);
@@ -122,7 +123,7 @@ impl JetStream {
         cx: &mut Cx<'_, Input, Effect>,
     ) {
         let Some(stream) = self.streams.get(name) else { return };
-        let over = over_subject_limit(stream, subject);
+        let over = over_subject_limit(cx.txn(), stream, subject);
         self.remove_messages(now, name, &over, cx);
         let Some(stream) = self.streams.get(name) else { return };
         let over = over_stream_limits(stream);
@@ -132,13 +133,17 @@ impl JetStream {
 }
 
 /// The oldest messages of each subject that has more messages than allowed.
-fn over_subject_limit(stream: &Stream, subject: Option<&Arc<str>>) -> Vec<u64> {
+fn over_subject_limit(txn: &dyn ReadTxn, stream: &Stream, subject: Option<&Arc<str>>) -> Vec<u64> {
     let Ok(max) = usize::try_from(stream.config.max_msgs_per_subject) else { return Vec::new() };
-    let over = |seqs: &Seqs| seqs.iter().take(seqs.len().saturating_sub(max)).collect::<Vec<_>>();
-    match subject {
-        Some(subject) => stream.log.on_subject(subject).map_or_else(Vec::new, over),
-        None => stream.log.subjects().flat_map(|(_, seqs)| over(seqs)).collect(),
+    if let Some(subject) = subject {
+        let seqs = stream.log.on_subject(txn, subject);
+        return seqs.iter().take(seqs.len().saturating_sub(max)).collect();
     }
+    let over = |mut seqs: Vec<u64>| {
+        seqs.truncate(seqs.len().saturating_sub(max));
+        seqs
+    };
+    stream.log.by_subject(txn, &Filters::default(), Vec::push).into_values().flat_map(over).collect()
 }
 
 /// The oldest messages that exceed the stream's limits for messages and bytes. There are none if the stream refuses new

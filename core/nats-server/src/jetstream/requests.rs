@@ -257,7 +257,7 @@ impl JetStream {
             Request::StreamCreate { config, pedantic } => self.create_stream(now, *config, pedantic, cx),
             Request::StreamUpdate { config, pedantic } => self.update_stream(now, *config, pedantic, cx),
             Request::StreamInfo { stream, subjects_filter, offset, deleted_details } => {
-                self.describe_stream(&stream, subjects_filter.as_deref(), offset, deleted_details)
+                self.describe_stream(cx.txn(), &stream, subjects_filter.as_deref(), offset, deleted_details)
             }
             Request::StreamDelete { stream } => self.delete_stream(&stream, cx),
             Request::StreamPurge { stream, filter, seq, keep } => {
@@ -269,7 +269,7 @@ impl JetStream {
                 Ok(self.stream_names_page(subject.as_deref(), offset))
             }
             Request::StreamList { subject, offset } => Ok(self.stream_list_page(subject.as_deref(), offset)),
-            Request::MessageGet { stream, by } => match self.find_message(&stream, &by) {
+            Request::MessageGet { stream, by } => match self.find_message(cx.txn(), &stream, &by) {
                 Ok((stream, seq)) => {
                     let message = keep::read_message(&stream.config, &stream.bodies, cx.txn(), seq)?;
                     Ok(Answer::Message(Box::new(message)))

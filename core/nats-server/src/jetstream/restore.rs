@@ -284,7 +284,7 @@ impl JetStream {
         }
         retention::check_new(stream, &name, &row.config).map_err(add_error)?;
         let mut consumer = Consumer::recovered(row, &limits);
-        consumer.restore(now, &stream.log);
+        consumer.restore(now, &stream.log, cx.txn());
         consumer.flush(now);
         stream.consumers.insert(name.clone(), consumer);
         stream.store_consumer(&name, cx);

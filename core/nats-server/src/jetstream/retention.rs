@@ -12,9 +12,11 @@
 use super::api::{AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, Retention};
 use super::consumer::Consumer;
 use super::error::error;
+use super::log::Filters;
 use super::stream::Stream;
 use super::{Effect, Input, JetStream, consumer_config};
 use cloudlysis_core::cx::Cx;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::Now;
 use std::sync::Arc;
 
@@ -37,9 +39,13 @@ impl Stream {
     }
 
     /// The messages at or after `from` that no consumer needs.
-    fn unneeded(&self, from: u64) -> Vec<u64> {
-        let unneeded = self.log.range(from).filter(|(seq, meta)| !self.is_needed(*seq, meta.subject));
-        unneeded.map(|(seq, _)| seq).collect()
+    fn unneeded(&self, txn: &dyn ReadTxn, from: u64) -> Vec<u64> {
+        let mut unneeded = Vec::new();
+        self.log.visit(txn, &Filters::default(), from, &mut |subject, seq| {
+            unneeded.extend((!self.is_needed(seq, subject)).then_some(seq));
+        });
+        unneeded.sort_unstable();
+        unneeded
     }
 
     fn is_needed(&self, seq: u64, subject: &str) -> bool {
@@ -62,7 +68,10 @@ impl JetStream {
             Retention::Workqueue => settled,
             Retention::Interest => {
                 let is_unneeded = |seq: &u64| {
-                    stream.log.get(*seq).is_some_and(|meta| !stream.is_needed(*seq, meta.subject))
+                    stream
+                        .log
+                        .subject(cx.txn(), *seq)
+                        .is_some_and(|subject| !stream.is_needed(*seq, &subject))
                 };
                 settled.into_iter().filter(is_unneeded).collect()
             }
@@ -79,8 +88,9 @@ impl JetStream {
         cx: &mut Cx<'_, Input, Effect>,
     ) {
         let Some(stream) = self.streams.get(name) else { return };
-        let is_wanted = |seq: u64| stream.log.get(seq).is_some_and(|meta| stream.is_wanted(meta.subject));
-        let mut settled = stream.unneeded(0);
+        let is_wanted =
+            |seq: u64| stream.log.subject(cx.txn(), seq).is_some_and(|subject| stream.is_wanted(&subject));
+        let mut settled = stream.unneeded(cx.txn(), 0);
         settled.retain(|seq| stream.consumers.is_empty() || is_wanted(*seq));
         self.remove_messages(now, name, &settled, cx);
     }
@@ -95,7 +105,7 @@ impl JetStream {
     ) {
         let Some(stream) = self.streams.get(name) else { return };
         if stream.config.retention == Retention::Interest {
-            let unneeded = stream.unneeded(from);
+            let unneeded = stream.unneeded(cx.txn(), from);
             self.remove_messages(now, name, &unneeded, cx);
         }
     }

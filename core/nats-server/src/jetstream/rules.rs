@@ -1,11 +1,11 @@
 //! The subjects, the subject transform and the republishing of a stream's configuration, parsed once.
 
 use super::api::StreamConfig;
-use super::log::Seqs;
 use super::stream::Stream;
 use super::transform::Transform;
 use super::{Effect, StoredMessage};
 use bytes::Bytes;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::wire::subject::Filter;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -57,10 +57,10 @@ impl Rules {
 
 impl Stream {
     /// The republished copy of a message that is about to be stored.
-    pub(super) fn republished(&self, message: &StoredMessage) -> Option<Effect> {
+    pub(super) fn republished(&self, txn: &dyn ReadTxn, message: &StoredMessage) -> Option<Effect> {
         let Republish { to, headers_only } = self.rules.republish.as_ref()?;
         let subject = to.apply(&message.subject)?.into_owned();
-        let last = self.log.on_subject(&message.subject).and_then(Seqs::last);
+        let last = self.log.last_on(txn, &message.subject);
         let (seq, last) = (message.seq.to_string(), last.unwrap_or(0).to_string());
         let (at, size) = (message.stored_at.rfc3339(), message.payload.len().to_string());
         let mut added = vec![

@@ -25,13 +25,13 @@ use super::consumer::Purge;
 use super::directives::{Directives, ROLLUP, SCHEDULE, SCHEDULE_NEXT, SCHEDULE_ZONE, SCHEDULER, TTL};
 use super::error::error;
 use super::expiry::parse_ttl;
-use super::log::Seqs;
 use super::publish::{Arrival, Publish};
 use super::schedule::{Invalid, Schedule};
 use super::stream::Stream;
 use super::{Effect, Input, JetStream, StoredMessage, Timer, keep};
 use cloudlysis_core::cx::Cx;
 use cloudlysis_core::halt::Halt;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::{Now, Wall};
 use cloudlysis_core::wire::header_block::HeaderBlock;
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
@@ -150,6 +150,7 @@ fn disabled() -> ApiError {
 
 /// Checks the schedule headers of a message.
 pub(super) fn check(
+    txn: &dyn ReadTxn,
     stream: &Stream,
     subject: &str,
     directives: &Directives<'_>,
@@ -165,7 +166,7 @@ pub(super) fn check(
     if schedule.is_some() {
         check_schedule(stream, subject, directives)?;
     }
-    let cancels = check_scheduler(stream, subject, directives)?;
+    let cancels = check_scheduler(txn, stream, subject, directives)?;
     Ok(ScheduleRequest { is_schedule: schedule.is_some(), cancels })
 }
 
@@ -200,6 +201,7 @@ fn check_schedule(stream: &Stream, subject: &str, directives: &Directives<'_>) -
 }
 
 fn check_scheduler(
+    txn: &dyn ReadTxn,
     stream: &Stream,
     subject: &str,
     directives: &Directives<'_>,
@@ -215,7 +217,7 @@ fn check_scheduler(
     if !stream.config.allow_msg_schedules {
         return Err(disabled());
     }
-    let has_messages = stream.log.on_subject(scheduler).is_some();
+    let has_messages = stream.log.last_on(txn, scheduler).is_some();
     if has_messages && !stream.schedules.by_subject.contains_key(scheduler) {
         return invalid();
     }
@@ -310,8 +312,7 @@ impl JetStream {
             self.end_schedule(name, subject, seq, cx);
             return Ok(());
         };
-        let source =
-            directives.schedule_source.and_then(|source| stream.log.on_subject(source)).and_then(Seqs::last);
+        let source = directives.schedule_source.and_then(|source| stream.log.last_on(cx.txn(), source));
         let template = match source {
             Some(source) if source > readable => return Ok(()),
             Some(source) => keep::read_message(&stream.config, &stream.bodies, cx.txn(), source)?,
@@ -356,7 +357,7 @@ impl JetStream {
             return Ok(());
         }
         check_memory(stream, &directives, &self.limits)?;
-        check_capacity(stream, &publish, rollup, &super::admit::Staged::default())?;
+        check_capacity(cx.txn(), stream, &publish, rollup, &super::admit::Staged::default())?;
         let seq = self.store(name, Arrival::published(publish, &directives, ttl, now), cx);
         self.remove_displaced(now, name, rollup, seq, cx);
         Ok(())
@@ -404,7 +405,7 @@ impl JetStream {
     /// Purges a schedule.
     fn cancel_schedule(&mut self, now: Now, name: &Arc<str>, subject: &str, cx: &mut Cx<'_, Input, Effect>) {
         let Some(stream) = self.streams.get(name) else { return };
-        let seqs = stream.log.on_subject(subject).map_or_else(Vec::new, |seqs| seqs.iter().collect());
+        let seqs: Vec<u64> = stream.log.on_subject(cx.txn(), subject).iter().collect();
         self.purge_messages(now, name, &seqs, cx);
         let filter = Filter::parse(subject).ok();
         self.skip_purged(

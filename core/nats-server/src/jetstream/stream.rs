@@ -7,10 +7,11 @@ use super::consumer::Consumer;
 use super::dedupe::MessageIds;
 use super::expiry::Expiries;
 use super::keep::Bodies;
-use super::log::{Log, Meta};
+use super::log::Log;
 use super::rules::Rules;
 use super::schedules::Schedules;
 use super::upstream::Upstream;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::{Mono, Now, Wall};
 use cloudlysis_core::wire::subject::Filter;
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ pub(super) struct Stream {
     pub(super) is_closed: bool,
     /// The name and this time together identify the stream. Durable.
     pub(super) created_ns: u64,
-    /// Rebuilt from the rows of its messages.
+    /// Rebuilt from its runs and from the rows of later messages.
     pub(super) log: Log,
     /// Not durable.
     pub(super) bodies: Bodies,
@@ -50,12 +51,12 @@ impl Stream {
         self.rules.subjects.iter().any(|filter| subjects.iter().any(|other| filter.overlaps(other)))
     }
 
-    /// Removes a message from the indexes, if it is stored.
-    pub(super) fn forget(&mut self, seq: u64) -> Option<Meta> {
+    /// Removes a message from the indexes, if it is stored. Returns its subject.
+    pub(super) fn forget(&mut self, txn: &dyn ReadTxn, seq: u64) -> Option<Arc<str>> {
         self.expiries.remove(seq);
-        let meta = self.log.remove(seq)?;
-        self.schedules.forget(&meta.subject, seq);
-        Some(meta)
+        let subject = self.log.remove(txn, seq)?;
+        self.schedules.forget(&subject, seq);
+        Some(subject)
     }
 
     /// Remembers the message id of a sequence, if it has one.
@@ -93,7 +94,7 @@ impl Stream {
                 last_seq,
                 first_ts: time(self.log.first().map(|(_, meta)| meta.stored_at)),
                 last_ts: time(self.log.last_at()),
-                num_subjects: self.log.subjects().count() as u64,
+                num_subjects: self.log.subject_count(),
                 num_deleted,
                 deleted: Vec::new(),
                 subjects: BTreeMap::new(),

@@ -8,13 +8,14 @@ use super::error::{bad_request, error, sealed, stream_config as invalid};
 use super::expiry::Expiries;
 use super::keep::Bodies;
 use super::listing::page;
-use super::log::Log;
+use super::log::{Filters, Log};
 use super::requests::ApiResult;
 use super::rules::Rules;
 use super::schedules::Schedules;
 use super::stream::Stream;
 use super::{Answer, Effect, Input, JetStream, stream_config, upstream};
 use cloudlysis_core::cx::Cx;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::Now;
 use cloudlysis_core::wire::subject::Filter;
 use std::collections::BTreeMap;
@@ -59,14 +60,15 @@ impl JetStream {
         }
         let rules = self.free_rules(&config)?;
         let upstreams = upstream::upstreams(config.mirror.as_ref(), &config.sources).map_err(invalid)?;
-        let mut log = Log::new(config.storage);
+        let created_ns = self.created_ns(now);
+        let mut log = Log::new(&config, created_ns);
         if let Some(last_seq) = config.first_seq.checked_sub(1) {
             log.move_last(last_seq, None);
         }
         let stream = Stream {
             rules,
             is_closed: false,
-            created_ns: self.created_ns(now),
+            created_ns,
             log,
             bodies: Bodies::new(),
             batches: BTreeMap::new(),
@@ -170,6 +172,7 @@ impl JetStream {
 
     pub(super) fn describe_stream(
         &self,
+        txn: &dyn ReadTxn,
         stream: &str,
         subjects: Option<&str>,
         offset: u64,
@@ -180,9 +183,8 @@ impl JetStream {
         let mut info = self.info(stream);
         let mut paging = Paging::default();
         if let Some(filter) = subjects {
-            let matching = stream.log.subjects().filter(|(subject, _)| filter.matches(subject));
-            let counts = matching.map(|(subject, seqs)| (subject.to_string(), seqs.len() as u64));
-            let page = page(counts, offset, SUBJECTS_PER_PAGE);
+            let counts = stream.log.by_subject(txn, &Filters::new(vec![filter]), |count, _| *count += 1);
+            let page = page(counts.into_iter(), offset, SUBJECTS_PER_PAGE);
             if page.paging.total > 0 {
                 paging = Paging { offset, ..page.paging };
             }
@@ -207,6 +209,7 @@ impl JetStream {
         self.advise(Event::Stream { stream: name.to_string(), action: Action::Delete }, cx);
         self.alarms.set(super::Owner::Stream(name), None);
         self.copies_due.remove(stream_name);
+        self.indexing.with_runs.remove(stream_name);
         self.rebuild_downstreams();
         Ok(Answer::StreamDeleted)
     }
@@ -233,11 +236,7 @@ impl JetStream {
         }
         let filter = filter.filter(|filter| !matches!(*filter, "" | ">")).map(Filter::parse).transpose();
         let filter = filter.map_err(|_| bad_request())?;
-        let matching = stream
-            .log
-            .iter()
-            .filter(|(_, meta)| filter.as_ref().is_none_or(|filter| filter.matches(meta.subject)));
-        let mut purged: Vec<u64> = matching.map(|(seq, _)| seq).collect();
+        let mut purged = stream.log.matching(cx.txn(), &filter.iter().cloned().collect());
         match (seq, keep) {
             (Some(seq), _) => purged.truncate(purged.partition_point(|purged_seq| *purged_seq < seq)),
             (None, Some(keep)) => {
@@ -246,6 +245,12 @@ impl JetStream {
             (None, None) => {}
         }
         let messages = self.purge_messages(now, &name, &purged, cx);
+        // The erasure of a tenant ends with such a purge, and subjects can be personal data.
+        if let Some(stream) =
+            self.streams.get_mut(&name).filter(|_| filter.as_ref().is_some_and(Filter::has_wildcards))
+        {
+            stream.log.request_compaction();
+        }
         // As on the original server, the sequences below the purge sequence are never assigned, even if they are in the
         // future.
         if let (Some(seq), None) = (seq, &filter)

@@ -137,7 +137,8 @@ impl Upstream {
         StreamSourceInfo {
             name: self.source.name.clone(),
             external: None,
-            lag: origin.map_or(0, |origin| origin.log.count_matching(&self.filters, self.next(log, origin))),
+            lag: origin
+                .map_or(0, |origin| origin.log.count_matching_at_most(&self.filters, self.next(log, origin))),
             seq: self.position.seq,
             active_ns: elapsed.map_or(-1, |ns| i64::try_from(ns).unwrap_or(i64::MAX)),
             error: origin.is_none().then(stream_not_found),
@@ -301,7 +302,7 @@ impl JetStream {
             }
             let upstream = &stream.upstreams[index];
             let next = upstream.next(&stream.log, origin);
-            let found = origin.log.next_matching(&upstream.filters, next);
+            let found = origin.log.next_matching(cx.txn(), &upstream.filters, next);
             let end = (origin.created_ns, origin.log.last_seq());
             let origin_name = origin_name.clone();
             let Some(seq) = found else {
@@ -371,7 +372,7 @@ impl JetStream {
         let copy_headers = headers.clone();
         let directives = Directives::of(&copy_headers);
         let publish = Publish { subject, reply: None, headers, payload: message.payload };
-        let result = check_copy(stream, &publish, &directives, is_mirror, now);
+        let result = check_copy(cx.txn(), stream, &publish, &directives, is_mirror, now);
         let stored_at = if is_mirror { message.stored_at } else { now.wall };
         match result {
             Copied::NoCapacity => return Copied::NoCapacity,
@@ -408,6 +409,7 @@ impl JetStream {
 }
 
 fn check_copy(
+    txn: &dyn ReadTxn,
     stream: &Stream,
     publish: &Publish,
     directives: &Directives<'_>,
@@ -420,7 +422,7 @@ fn check_copy(
         return Copied::Dropped;
     }
     let rollup = check_rollup(&stream.config, directives).ok().flatten();
-    if check_capacity(stream, publish, rollup, &Staged::default()).is_err() {
+    if check_capacity(txn, stream, publish, rollup, &Staged::default()).is_err() {
         return Copied::NoCapacity;
     }
     Copied::Stored { rollup }

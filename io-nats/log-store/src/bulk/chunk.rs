@@ -30,6 +30,17 @@ pub(super) enum Chunk {
 }
 
 impl Chunk {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        match self {
+            Self::Packed(packed) => packed.to_bytes(),
+            Self::Loose(loose) => loose.pack().to_bytes(),
+        }
+    }
+
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Packed::from_bytes(bytes).map(Self::Packed)
+    }
+
     pub(super) fn get(&self, slot: usize) -> Option<LogPosition> {
         match self {
             Self::Packed(packed) => find(packed, slot).map(|row| parsed(packed.row(row)).1),

@@ -16,6 +16,7 @@ const LIMITS: cloudlysis_nats_core::jetstream::Limits = cloudlysis_nats_core::je
     consumers_per_stream_max: 10,
     messages_per_stream_max: 10_000,
     message_ids_per_stream_max: 10_000,
+    run_messages: 4,
     message_bytes_max: 1 << 20,
     ack_pending_max: 1_000,
     waiting_max: 64,

@@ -1,5 +1,6 @@
 //! Tests of the store: a comparison with a model, power cuts, damage and disk usage.
 
+mod checkpoints;
 mod engine;
 mod faults;
 mod model;
@@ -19,8 +20,13 @@ use std::time::Duration;
 /// A small table and the bulk table.
 const TABLES: [Table; 2] = [Table::JsConsumer, Table::JsMessage];
 /// Small segments and caches, so that rare events happen often.
-const SMALL: Limits =
-    Limits { segment_bytes: 2048, written_bytes_max: 4096, read_bytes_max: 16384, preallocate_bytes: 600 };
+const SMALL: Limits = Limits {
+    segment_bytes: 2048,
+    written_bytes_max: 4096,
+    read_bytes_max: 16384,
+    preallocate_bytes: 600,
+    checkpoint_bytes: u64::MAX,
+};
 
 type Rows = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 

@@ -58,6 +58,7 @@ const JETSTREAM_LIMITS: jetstream::Limits = jetstream::Limits {
     consumers_per_stream_max: 10_000,
     messages_per_stream_max: 1 << 32,
     message_ids_per_stream_max: 1 << 24,
+    run_messages: 1 << 16,
     message_bytes_max: 64 << 20,
     ack_pending_max: 1 << 20,
     waiting_max: 1 << 16,

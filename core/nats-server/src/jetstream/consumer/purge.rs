@@ -16,6 +16,7 @@
 
 use super::{Consumer, plus_ns};
 use crate::jetstream::log::{Filters, Log};
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::Now;
 use cloudlysis_core::wire::subject::Filter;
 
@@ -33,7 +34,13 @@ pub(in crate::jetstream) struct Purge<'a> {
 
 impl Consumer {
     /// Handles a purge. Each purged message must already be [subtracted](Self::subtract_pending) from the count.
-    pub(in crate::jetstream) fn on_purged(&mut self, purge: &Purge<'_>, log: &Log, now: Now) {
+    pub(in crate::jetstream) fn on_purged(
+        &mut self,
+        purge: &Purge<'_>,
+        log: &Log,
+        txn: &dyn ReadTxn,
+        now: Now,
+    ) {
         if let ([seq], true) = (purge.seqs, purge.needs_advisory && self.needs_advisory(purge.filter)) {
             self.note_removal(*seq);
         }
@@ -42,7 +49,7 @@ impl Consumer {
             None => self.move_past(log.first_seq(), log, now),
             Some(filter) if self.filters.within(filter) => {
                 let purged = Filters::new(vec![filter.clone()]);
-                self.move_past(log.next_matching(&purged, 0).unwrap_or(log.last_seq() + 1), log, now);
+                self.move_past(log.next_matching(txn, &purged, 0).unwrap_or(log.last_seq() + 1), log, now);
             }
             Some(filter) if self.filters.cover(filter) => self.move_to(log.first_seq(), now),
             // The consumer does not want these subjects, but it may have delivered such messages before its filters

@@ -7,6 +7,7 @@
 use super::{Consumer, Notice, Pending, Wait, plus_ns};
 use crate::jetstream::api::{AckPolicy, SequencePair};
 use crate::jetstream::log::Log;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::{Mono, Now};
 
 /// Maximum number of exhausted messages that are remembered and counted. The lowest sequences are forgotten first.
@@ -265,7 +266,7 @@ impl Consumer {
     }
 
     /// Restarts at a sequence, with nothing pending.
-    pub(in crate::jetstream) fn reset(&mut self, seq: u64, log: &Log) {
+    pub(in crate::jetstream) fn reset(&mut self, seq: u64, log: &Log, txn: &dyn ReadTxn) {
         self.pending.clear();
         self.due.clear();
         self.queue.clear();
@@ -276,6 +277,6 @@ impl Consumer {
         (self.delivered_at, self.acked_at) = (None, None);
         self.scanned_to = 0;
         self.changed = true;
-        self.recount(log);
+        self.recount(log, txn);
     }
 }

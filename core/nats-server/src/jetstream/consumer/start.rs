@@ -6,13 +6,16 @@ use crate::jetstream::error::error;
 use crate::jetstream::log::{Filters, Log};
 use crate::jetstream::stream::Stream;
 use crate::jetstream::timestamp;
+use cloudlysis_core::store::ReadTxn;
 use cloudlysis_core::time::Wall;
+use std::collections::BTreeSet;
 
 /// The first sequence to deliver. For `LastPerSubject`, also the sequences to deliver, one for each subject.
 pub(super) fn start(
     config: &ConsumerConfig,
     filters: &Filters,
     stream: &Stream,
+    txn: &dyn ReadTxn,
 ) -> (u64, Option<LastPerSubject>) {
     let log = &stream.log;
     let (first, last) = (log.first_seq().max(1), log.last_seq());
@@ -21,12 +24,13 @@ pub(super) fn start(
         DeliverPolicy::All => from(first),
         DeliverPolicy::New => from(last + 1),
         DeliverPolicy::ByStartSequence => from(config.opt_start_seq.unwrap_or(1)),
-        DeliverPolicy::ByStartTime => from(start_at_time(filters, log, start_time(config))),
-        DeliverPolicy::Last => from(filters.last_in(log).unwrap_or(first)),
+        DeliverPolicy::ByStartTime => from(start_at_time(filters, log, txn, start_time(config))),
+        DeliverPolicy::Last => from(log.last_matching(txn, filters).unwrap_or(first)),
         // With one message for each subject, every message is the last one on its subject.
         DeliverPolicy::LastPerSubject if stream.config.max_msgs_per_subject == 1 => from(first),
         DeliverPolicy::LastPerSubject => {
-            let seqs = log.last_per_subject(filters);
+            let last_of_each = log.by_subject(txn, filters, |last: &mut u64, seq| *last = seq);
+            let seqs: BTreeSet<u64> = last_of_each.into_values().collect();
             match seqs.first() {
                 Some(seq) => (*seq, Some(LastPerSubject { chosen_from: last, seqs })),
                 // As on the original server, the position points to the last message, although it does not match.
@@ -38,10 +42,11 @@ pub(super) fn start(
 
 /// The first message that was stored at this time or later. As on the original server, the position may then move to
 /// the first message of one of the filters, if that message comes later and is not the last one of the stream.
-fn start_at_time(filters: &Filters, log: &Log, at: Wall) -> u64 {
+fn start_at_time(filters: &Filters, log: &Log, txn: &dyn ReadTxn, at: Wall) -> u64 {
     let last = log.last_seq();
     let seq = first_stored_at(log, at);
-    let first_match = filters.firsts_in(log).filter(|first| *first >= seq).min();
+    let firsts = filters.each().filter_map(|filter| log.next_matching(txn, &filter, 0));
+    let first_match = firsts.filter(|first| *first >= seq).min();
     first_match.filter(|first_match| *first_match < last).unwrap_or(seq)
 }
 

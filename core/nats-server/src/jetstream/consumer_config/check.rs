@@ -6,7 +6,6 @@ use super::super::api::{
     AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, PriorityPolicy, Retention, StreamConfig,
 };
 use super::super::error::error;
-use super::super::log::is_literal;
 use super::super::stream_config::{DESCRIPTION_BYTES_MAX, METADATA_BYTES_MAX};
 use super::super::{duration, timestamp};
 use super::filters;
@@ -82,7 +81,7 @@ fn check_push(config: &ConsumerConfig, subject: &str, stream: &StreamConfig) -> 
     if subject.split('.').any(|token| token == "*" || token == ">") {
         return Err(error(400, 10_079, "consumer deliver subject has wildcards"));
     }
-    let Some(parsed) = parsed.filter(is_literal) else {
+    let Some(parsed) = parsed.filter(|filter| !filter.has_wildcards()) else {
         return Err(error(400, 10_112, "invalid push consumer deliver subject"));
     };
     let captures =

@@ -18,7 +18,7 @@ const OPEN_MAX: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Entry {
-    /// The number of its subject: see [`Subjects`](super::subjects::Subjects).
+    /// The number of its subject in [`Subjects`](super::subjects::Subjects). In a run, the length of its subject.
     pub(super) subject: u32,
     pub(super) header_bytes: u32,
     pub(super) payload_bytes: u32,
@@ -82,15 +82,6 @@ impl Entries {
         find(chunk, seq).map(|row| parsed(0, chunk.row(row)).1)
     }
 
-    pub(super) fn first(&self) -> Option<(u64, Entry)> {
-        self.iter().next()
-    }
-
-    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = (u64, Entry)> {
-        let packed = self.chunks.iter().flat_map(|(chunk_index, chunk)| entries(*chunk_index, chunk, 0));
-        packed.chain(self.open.iter().copied())
-    }
-
     pub(super) fn range(&self, from: u64) -> impl DoubleEndedIterator<Item = (u64, Entry)> {
         let chunk_index = from / CHUNK;
         let first_chunk = self.chunks.get(&chunk_index).into_iter();
@@ -106,7 +97,7 @@ impl Entries {
 
     /// Appends an entry.
     pub(super) fn push(&mut self, seq: u64, entry: Entry) {
-        debug_assert!(self.iter().next_back().is_none_or(|(last, _)| last < seq));
+        debug_assert!(self.range(0).next_back().is_none_or(|(last, _)| last < seq));
         let is_next_chunk = self.open.first().is_some_and(|(first, _)| first / CHUNK != seq / CHUNK);
         if is_next_chunk || self.open.len() == OPEN_MAX {
             self.pack();
@@ -115,12 +106,24 @@ impl Entries {
         self.len += 1;
     }
 
+    /// Adds entries in ascending order, and packs them at once. There must be no open ones.
+    pub(super) fn insert(&mut self, entries: &[(u64, Entry)]) {
+        debug_assert!(self.open.is_empty());
+        for group in entries.chunk_by(|(one, _), (other, _)| one / CHUNK == other / CHUNK) {
+            self.open.extend_from_slice(group);
+            self.pack();
+        }
+        self.open = Vec::new();
+        self.len += entries.len();
+    }
+
     /// Moves the open entries into their chunk.
     fn pack(&mut self) {
         let Some((first, _)) = self.open.first() else { return };
         let chunk_index = first / CHUNK;
         let mut rows = self.chunks.get(&chunk_index).map_or_else(Vec::new, Chunk::unpacked);
         rows.extend(self.open.drain(..).map(|(seq, entry)| row(seq, entry)));
+        rows.sort_by_key(|row| row[SLOT]);
         self.chunks.insert(chunk_index, Chunk::new(&rows));
     }
 

@@ -2,11 +2,12 @@
 //! and the gaps between neighbours.
 //!
 //! ```text
-//!  last: 8 bytes │ count: 2 bytes │ first │ gap │ gap … varints: seven bits a byte, lowest first; the eighth bit: more
-//!  follow
+//!  last: 8 bytes │ count: 2 bytes │ first │ gap │ gap … as varints
 //! ```
 //!
 //! Limits: [`GAPS_MAX`] sequences. A lookup reads the list from its beginning.
+
+use super::varint::{encoded, take};
 
 /// Maximum number of sequences.
 pub(super) const GAPS_MAX: usize = 256;
@@ -18,30 +19,6 @@ const GROWTH_BYTES: usize = 16;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Gaps(Vec<u8>);
-
-/// Reads a gap from the front.
-fn take(bytes: &mut &[u8]) -> Option<u64> {
-    let (mut gap, mut shift) = (0, 0);
-    loop {
-        let (byte, rest) = bytes.split_first()?;
-        *bytes = rest;
-        gap |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(gap);
-        }
-        shift += 7;
-    }
-}
-
-/// The gap as a varint.
-fn encoded(mut gap: u64) -> impl Iterator<Item = u8> {
-    let mut is_over = false;
-    std::iter::from_fn(move || {
-        let byte = (gap & 0x7f) as u8;
-        gap >>= 7;
-        (!std::mem::replace(&mut is_over, gap == 0)).then_some(if gap == 0 { byte } else { byte | 0x80 })
-    })
-}
 
 impl Gaps {
     pub(super) fn len(&self) -> usize {

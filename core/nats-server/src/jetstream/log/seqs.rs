@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 type Block = Packed<1>;
 
 #[derive(Clone, Debug)]
-pub(in crate::jetstream) struct Seqs(Packing);
+pub(super) struct Seqs(Packing);
 
 #[derive(Clone, Debug)]
 enum Packing {
@@ -46,7 +46,7 @@ impl Seqs {
         Self(Packing::One(seq))
     }
 
-    pub(in crate::jetstream) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         match &self.0 {
             Packing::One(_) => 1,
             Packing::Few(few) => few.len(),
@@ -54,11 +54,15 @@ impl Seqs {
         }
     }
 
-    pub(in crate::jetstream) fn first(&self) -> Option<u64> {
-        self.iter().next()
+    /// `None` without sequences.
+    pub(super) fn of(ascending: &[u64]) -> Option<Self> {
+        let (first, rest) = ascending.split_first()?;
+        let mut seqs = Self::one(*first);
+        rest.iter().for_each(|seq| seqs.push(*seq));
+        Some(seqs)
     }
 
-    pub(in crate::jetstream) fn last(&self) -> Option<u64> {
+    pub(super) fn last(&self) -> Option<u64> {
         match &self.0 {
             Packing::One(seq) => Some(*seq),
             Packing::Few(few) => few.last(),
@@ -68,7 +72,7 @@ impl Seqs {
         }
     }
 
-    pub(in crate::jetstream) fn iter(&self) -> impl Iterator<Item = u64> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = u64> {
         let (one, few, many) = match &self.0 {
             Packing::One(seq) => (Some(*seq), None, None),
             Packing::Few(few) => (None, Some(few), None),
@@ -79,7 +83,7 @@ impl Seqs {
     }
 
     /// The first sequence that is not below `from`.
-    pub(in crate::jetstream) fn next(&self, from: u64) -> Option<u64> {
+    pub(super) fn next(&self, from: u64) -> Option<u64> {
         match &self.0 {
             Packing::One(seq) => Some(*seq).filter(|seq| *seq >= from),
             Packing::Few(few) => few.next(from),
@@ -88,20 +92,6 @@ impl Seqs {
                 let mut packed = blocks_from.flat_map(|block| seqs(block, block.first_from(0, from)));
                 packed.next().or_else(|| blocks.open.next(from))
             }
-        }
-    }
-
-    /// The last sequence that is not above `seq`.
-    pub(in crate::jetstream) fn last_until(&self, seq: u64) -> Option<u64> {
-        let last_in = |gaps: &Gaps| gaps.iter().take_while(|stored_seq| *stored_seq <= seq).last();
-        match &self.0 {
-            Packing::One(stored_seq) => Some(*stored_seq).filter(|stored_seq| *stored_seq <= seq),
-            Packing::Few(gaps) => last_in(gaps),
-            Packing::Many(blocks) => last_in(&blocks.open).or_else(|| {
-                let until = blocks.packed.len().min(blocks.block_of(seq) + 1);
-                let blocks_before = blocks.packed.range(..until).rev();
-                blocks_before.flat_map(|block| seqs(block, 0).rev()).find(|stored_seq| *stored_seq <= seq)
-            }),
         }
     }
 

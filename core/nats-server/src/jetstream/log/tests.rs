@@ -1,7 +1,17 @@
-//! Compares the packed index with simple maps that have the same content.
+//! Compares the index with simple maps that have the same content.
 
 use super::*;
+use crate::jetstream::{StoredMessage, record};
+use cloudlysis_core::cx::{Machine, Tick};
+use cloudlysis_core::driver::{Checks, Driver};
+use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::store::memory::MemoryStore;
+use cloudlysis_core::store::{Store, Table};
+use cloudlysis_core::time::{Mono, Now};
+use cloudlysis_core::wire::subject::Filter;
 use std::collections::BTreeMap;
+
+type Model = BTreeMap<u64, (Arc<str>, Meta)>;
 
 /// Pseudo-random numbers.
 struct Random(u64);
@@ -13,126 +23,171 @@ impl Random {
     }
 }
 
-fn meta(subject: &str, random: &mut Random) -> Meta {
-    Meta {
-        subject: subject.into(),
-        stored_at: Wall::from_ms(random.below(1 << 31) << 20),
-        header_bytes: random.below(1 << 17) as u32,
-        payload_bytes: random.below(1 << 31) as u32,
+enum Step {
+    Append(u64, Arc<str>, Meta),
+    Remove(u64),
+    /// With this number of messages in a run.
+    Maintain(usize),
+}
+
+impl From<Tick> for Step {
+    fn from(_: Tick) -> Self {
+        Self::Maintain(usize::MAX)
     }
 }
 
-fn assert_same(log: &Log, model: &BTreeMap<u64, Meta>, froms: impl Iterator<Item = u64>) {
-    let expected = || model.iter().map(|(seq, meta)| (*seq, meta.as_ref()));
-    assert!(log.iter().eq(expected()));
-    assert!(log.iter().rev().eq(expected().rev()));
-    assert_eq!(log.len(), model.len());
-    assert_eq!(log.bytes(), expected().map(|(_, meta)| log.bytes_of(meta)).sum::<u64>());
-    assert_eq!(log.first(), expected().next());
-    let mut subjects: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-    for (seq, meta) in model {
-        subjects.entry(&meta.subject).or_default().push(*seq);
+/// A log with the rows of its messages.
+struct Indexed(Log);
+
+impl Machine for Indexed {
+    type Config = ();
+    type Input = Step;
+    type Effect = ();
+    type Timer = ();
+    type Durable = ();
+
+    fn recover((): (), _: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+        let mut log = Log::new(&StreamConfig::new("S", &[]), 7);
+        log.recover_runs(txn).map(|()| Self(log))
     }
-    assert!(log.subjects().map(|(name, _)| &**name).eq(subjects.keys().copied()));
+
+    fn handle(&mut self, _: Now, step: Step, cx: &mut Cx<'_, Step, ()>) -> Result<(), Halt> {
+        match step {
+            Step::Append(seq, subject, meta) => {
+                self.0.append(cx.txn(), seq, &subject, meta);
+                let (headers, payload, stored_at) = Default::default();
+                let message = StoredMessage { seq, subject, headers, payload, stored_at };
+                cx.put(Table::JsMessage, &record::message_key("S", seq), &record::encode_message(&message));
+            }
+            Step::Remove(seq) => {
+                assert!(self.0.remove(cx.txn(), seq).is_some() && self.0.remove(cx.txn(), seq).is_none());
+                cx.delete(Table::JsMessage, &record::message_key("S", seq));
+            }
+            Step::Maintain(run_messages) => self.0.maintain(run_messages, true, cx),
+        }
+        self.0.check_reads()
+    }
+
+    fn deadline(&self) -> Option<(Mono, ())> {
+        None
+    }
+
+    fn durable(&self) {}
+
+    fn check(&self, _: &dyn ReadTxn) -> Result<(), Halt> {
+        Ok(())
+    }
+}
+
+fn recover(store: &mut MemoryStore) -> Driver<Indexed> {
+    Driver::recover((), store, Checks::EveryTurn, InjectedFaults::NONE).expect("recovers")
+}
+
+fn assert_same(log: &Log, store: &mut MemoryStore, model: &Model, froms: &[u64]) {
+    let txn = &store.begin().expect("begins");
+    let expected = |from| model.range(from..).map(|(seq, (_, meta))| (*seq, *meta));
+    assert_eq!(log.len(), model.len());
+    assert_eq!(log.bytes(), expected(0).map(|(_, meta)| log.bytes_of(meta)).sum::<u64>());
+    let mut subjects: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    model.iter().for_each(|(seq, (subject, _))| subjects.entry(subject.to_string()).or_default().push(*seq));
+    assert_eq!(log.subject_count(), subjects.len() as u64);
     for (name, seqs) in &subjects {
-        let indexed = log.on_subject(name).expect("it has messages");
-        assert!(indexed.iter().eq(seqs.iter().copied()));
-        assert_eq!((indexed.len(), indexed.first()), (seqs.len(), seqs.first().copied()));
-        assert_eq!(indexed.last(), seqs.last().copied());
+        assert!(log.on_subject(txn, name).iter().eq(seqs.iter().copied()));
+        assert_eq!(log.last_on(txn, name), seqs.last().copied());
     }
     for from in froms {
-        assert_eq!(log.get(from), model.get(&from).map(Meta::as_ref));
-        let expected = model.range(from..).map(|(seq, meta)| (*seq, meta.as_ref()));
-        assert!(log.range(from).eq(expected.clone()));
-        assert!(log.range(from).rev().eq(expected.rev()));
-        for (name, seqs) in &subjects {
-            let next = seqs.iter().copied().find(|seq| *seq >= from);
-            assert_eq!(log.on_subject(name).and_then(|indexed| indexed.next(from)), next);
-            let until = seqs.iter().copied().rev().find(|seq| *seq <= from);
-            assert_eq!(log.on_subject(name).and_then(|indexed| indexed.last_until(from)), until);
+        assert_eq!(
+            log.get(*from).zip(log.subject(txn, *from)),
+            model.get(from).map(|(name, meta)| (*meta, name.clone()))
+        );
+        assert!(log.range(*from).eq(expected(*from)) && log.range(*from).rev().eq(expected(*from).rev()));
+    }
+    for filters in
+        [&[][..], &["s.1.0"], &["s.0.0", "s.4.1", "s.0.0"], &["s.*.1"], &["s.3.>", "s.1.1"], &["x.>"]]
+    {
+        let filters: Filters = filters.iter().map(|text| Filter::parse(text).expect("a filter")).collect();
+        let matching = model.iter().filter(|(_, (subject, _))| filters.matches(subject));
+        let seqs: Vec<u64> = matching.map(|(seq, _)| *seq).collect();
+        assert_eq!(
+            (&log.matching(txn, &filters), log.last_matching(txn, &filters)),
+            (&seqs, seqs.last().copied())
+        );
+        for from in froms {
+            let later = &seqs[seqs.partition_point(|seq| seq < from)..];
+            assert_eq!(log.next_matching(txn, &filters, *from), later.first().copied());
+            assert_eq!(log.count_matching(txn, &filters, *from), later.len() as u64);
         }
     }
+    assert_eq!(log.check_reads(), Ok(()));
 }
 
 #[test]
 fn the_index_has_the_same_content_as_simple_maps() {
     let mut random = Random(7);
-    for round in 0..40_u64 {
-        let (mut log, mut model) = (Log::new(Storage::File), BTreeMap::new());
-        let subjects = [1, 2, 5, 300][(round % 4) as usize];
+    for round in 0..36 {
+        let (subjects, run_messages) = ([1, 2, 5, 300][round % 4], [usize::MAX, 20, 300][round % 3]);
+        let (mut store, mut model, mut last_seq) = (MemoryStore::default(), Model::new(), 0);
+        let mut driver = recover(&mut store);
         for _ in 0..60 {
-            for _ in 0..random.below(60) {
-                let gap = if random.below(20) == 0 { random.below(1000) } else { 0 };
-                let seq = log.last_seq() + 1 + gap;
-                let meta = meta(&format!("s.{}", random.below(subjects)), &mut random);
-                log.append(seq, meta.clone());
-                model.insert(seq, meta);
+            let mut steps = Vec::new();
+            for _ in 0..random.below(80) {
+                last_seq += 1 + if random.below(20) == 0 { random.below(1000) } else { 0 };
+                let subject: Arc<str> = format!("s.{}.{}", random.below(subjects), random.below(2)).into();
+                let [headers, payload] = [17, 31].map(|bits| random.below(1 << bits) as usize);
+                let meta = Meta::new(&subject, headers, payload, Wall::from_ms(random.below(1 << 31) << 20));
+                model.insert(last_seq, (subject.clone(), meta));
+                steps.push(Step::Append(last_seq, subject, meta));
             }
-            for _ in 0..random.below(70) {
+            for _ in 0..random.below(60) {
                 let Some(last) = model.keys().next_back().copied() else { break };
                 // Removes from the front, from the end, or from anywhere.
                 let from = [0, last, random.below(last + 1)][random.below(3) as usize];
                 let seq = model.range(from..).next().map_or(from, |(seq, _)| *seq);
-                assert_eq!(log.remove(seq), model.remove(&seq));
-                assert_eq!(log.remove(seq), None);
+                steps.extend(model.remove(&seq).map(|_| Step::Remove(seq)));
             }
+            steps.extend([Step::Maintain(run_messages), Step::Maintain(run_messages)]);
+            drop(driver.turn(&mut store, Now::default(), steps).expect("a turn"));
         }
-        let end = log.last_seq() + 300;
-        let froms: Vec<u64> = (0..30).map(|_| random.below(end)).chain([0, end]).collect();
-        assert_same(&log, &model, froms.into_iter());
-        assert!(log.clone() == log);
-        for seq in model.keys().copied().collect::<Vec<_>>() {
-            log.remove(seq);
-        }
-        assert_same(&log, &BTreeMap::new(), std::iter::once(0));
-        assert_eq!(log.entries.heap_bytes() + log.subjects.heap_bytes(), 0);
+        let mut froms: Vec<u64> =
+            (0..12).map(|_| random.below(last_seq + 300)).chain([0, last_seq + 1]).collect();
+        froms.extend(model.keys().step_by(90));
+        let log = &driver.machine().0;
+        assert_same(log, &mut store, &model, &froms);
+        assert_eq!(log.has_runs(), run_messages < usize::MAX);
+
+        let mut older = model.clone();
+        log.recent().for_each(|(seq, _)| drop(older.remove(&seq)));
+        assert_same(&recover(&mut store).machine().0, &mut store, &older, &froms);
+
+        let steps = model.keys().copied().map(Step::Remove).chain([Step::Maintain(run_messages)]);
+        drop(driver.turn(&mut store, Now::default(), steps.collect::<Vec<_>>()).expect("a turn"));
+        assert_same(&driver.machine().0, &mut store, &Model::new(), &[0]);
+        assert_eq!(heap_bytes(&driver.machine().0), 0);
     }
 }
 
-#[test]
-fn logs_with_the_same_messages_are_equal() {
-    let (mut log, mut other) = (Log::new(Storage::File), Log::new(Storage::File));
-    let mut random = Random(1);
-    let (first, second) = (meta("a", &mut random), meta("b", &mut random));
-    for target in [&mut log, &mut other] {
-        target.append(1, second.clone());
-        target.append(2, first.clone());
-    }
-    assert!(log == other);
-    other.remove(1);
-    assert!(log != other);
-    log.remove(1);
-    other.append(3, second.clone());
-    log.append(3, second);
-    assert!(log == other);
+fn heap_bytes(log: &Log) -> usize {
+    log.older.heap_bytes() + log.recent.heap_bytes() + log.subjects.heap_bytes()
 }
 
 #[test]
-fn a_million_messages_take_a_few_bytes_each() {
-    let bytes = |log: &Log| log.entries.heap_bytes() + log.subjects.heap_bytes();
+fn an_older_message_takes_a_few_bytes_with_any_number_of_subjects() {
     let mut random = Random(3);
-    // Three cases: subjects in a fixed order and a steady clock; random subjects; many subjects with a few messages each.
-    for (subjects, is_regular, each_max) in [(64, true, 3), (1_000, false, 8), (100_000, false, 10)] {
-        let subject_bytes = subjects as usize * 100;
-        let mut log = Log::new(Storage::File);
-        let names: Vec<Arc<str>> =
-            (0..subjects).map(|number| format!("orders.{number}.placed").into()).collect();
-        for seq in 1..=1_000_000_u64 {
-            let (number, noise) =
-                if is_regular { (seq % subjects, 0) } else { (random.below(subjects), random.below(1 << 9)) };
-            let (subject, stored_at) =
-                (names[number as usize].clone(), Wall::from_ms(seq * 7 / 100 + noise / 32));
-            let (header_bytes, payload_bytes) = (40 + noise as u32 / 8, 300 + noise as u32);
-            log.append(seq, Meta { subject, stored_at, header_bytes, payload_bytes });
+    for (subjects, each_max) in [(64, 4), (1 << 30, 7)] {
+        let mut store = MemoryStore::default();
+        let mut driver = recover(&mut store);
+        for run in 0..3 {
+            let steps = (1..=20_000).map(|number| {
+                let (seq, noise) = (run * 20_000 + number, random.below(1 << 9));
+                let subject: Arc<str> = format!("orders.{}.placed", random.below(subjects)).into();
+                let at = Wall::from_ms(seq * 7 / 100 + noise / 32);
+                let meta = Meta::new(&subject, 40 + noise as usize / 8, 300 + noise as usize, at);
+                Step::Append(seq, subject, meta)
+            });
+            let steps: Vec<_> = steps.chain([Step::Maintain(20_000)]).collect();
+            drop(driver.turn(&mut store, Now::default(), steps).expect("a turn"));
         }
-        assert!(bytes(&log) <= each_max * log.len() + subject_bytes, "{subjects} subjects: {}", bytes(&log));
-        for seq in (1..=1_000_000).filter(|seq| seq % 10 != 0) {
-            log.remove(seq);
-        }
-        assert!(
-            bytes(&log) <= 4 * each_max * log.len() + subject_bytes,
-            "{subjects} subjects, a tenth left: {}",
-            bytes(&log)
-        );
+        let log = &driver.machine().0;
+        assert!(heap_bytes(log) <= each_max * log.len(), "{subjects} subjects: {}", heap_bytes(log));
     }
 }

@@ -7,9 +7,10 @@ use crate::jetstream::archives::Budget;
 use crate::jetstream::directives::TTL;
 use crate::jetstream::error::error;
 use crate::jetstream::expiry::{Expiry, Ttl, parse_ttl};
+use crate::jetstream::log::Meta;
 use crate::jetstream::record::{ConsumerRow, ConsumerState};
 use crate::jetstream::upstream::record_position;
-use crate::jetstream::{Effect, Input, JetStream, StoredMessage, consumer_config, publish, stream_config};
+use crate::jetstream::{Effect, Input, JetStream, StoredMessage, consumer_config, stream_config};
 use bytes::Bytes;
 use cloudlysis_core::cx::Cx;
 use cloudlysis_core::time::{Now, Wall};
@@ -217,7 +218,12 @@ impl JetStream {
             record_position(&mut restore.copies, &headers, seq);
         }
         let (name, subject) = (target.name.clone(), stream.log.shared_subject(&head.name));
-        stream.log.append(seq, publish::meta(&subject, header_bytes, head.payload_bytes, stored_at));
+        stream.log.append(
+            cx.txn(),
+            seq,
+            &subject,
+            Meta::new(&subject, header_bytes, head.payload_bytes, stored_at),
+        );
         if let Some(expiry) = Expiry::of(&headers, stored_at) {
             stream.expiries.insert(seq, expiry);
         }
@@ -229,6 +235,8 @@ impl JetStream {
         // A stream that refuses new messages at its limits keeps all restored messages.
         if restore.config.discard == Discard::Old {
             self.enforce_limits(now, &name, Some(&subject), cx);
+        } else {
+            self.arm_stream(now, &name);
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ mod direct;
 mod faults;
 mod features;
 mod groups;
+mod index;
 mod memory;
 mod model;
 mod operations;
@@ -48,6 +49,7 @@ pub(super) const LIMITS: Limits = Limits {
     consumers_per_stream_max: 32,
     messages_per_stream_max: 1_000_000,
     message_ids_per_stream_max: 1_000_000,
+    run_messages: 3,
     message_bytes_max: 1 << 20,
     ack_pending_max: 10_000,
     waiting_max: 512,

@@ -15,8 +15,13 @@ fn last(bench: &mut Bench, subject: &str) -> String {
 }
 
 fn count(bench: &Bench, subject: &str) -> usize {
-    let machine = bench.broker.machine();
-    machine.durable().streams["S"].messages.values().filter(|meta| &*meta.subject == subject).count()
+    let mut count = 0;
+    let mut visit = |message: crate::jetstream::StoredMessage| {
+        count += usize::from(&*message.subject == subject);
+        std::ops::ControlFlow::Continue(())
+    };
+    JetStream::log(&bench.store, "S", 0, &mut visit).expect("readable");
+    count
 }
 
 fn with_stream() -> Bench {
