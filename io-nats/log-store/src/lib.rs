@@ -176,8 +176,13 @@ impl LogStore {
     /// # Errors
     /// If the disk fails: the end of the log may not survive a power cut.
     pub fn close(mut self) -> Result<(), StoreFault> {
-        self.checkpointer.stop();
+        self.stop_verification();
         self.finish()
+    }
+
+    /// Ends the verification of the older records. The next start repeats it.
+    pub fn stop_verification(&mut self) {
+        self.checkpointer.stop();
     }
 
     fn finish(&mut self) -> Result<(), StoreFault> {

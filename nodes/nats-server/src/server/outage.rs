@@ -23,11 +23,18 @@ pub(super) trait Revive: Store {
     /// # Errors
     /// If the disk still fails.
     fn revive(&mut self) -> Result<(), StoreFault>;
+
+    /// Ends work in the background, so that it does not delay an orderly stop.
+    fn stop_threads(&mut self) {}
 }
 
 impl Revive for LogStore {
     fn revive(&mut self) -> Result<(), StoreFault> {
         Self::revive(self)
+    }
+
+    fn stop_threads(&mut self) {
+        self.stop_verification();
     }
 }
 

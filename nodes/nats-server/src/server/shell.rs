@@ -297,6 +297,7 @@ impl<S: Revive> Shell<S> {
                 Err(halt) => return Err(halt),
             }
         }
+        self.store.stop_threads();
         for outbox in self.outboxes.values() {
             outbox.close();
         }

@@ -122,7 +122,7 @@ impl Simulation {
             let is_late = options.deadline.is_some_and(|deadline| Instant::now() >= deadline);
             lock().seeds.next().filter(|seed| !is_late || *seed == options.seeds.start)
         };
-        let work = || {
+        let work = |start: World| {
             while let Some(seed) = next_seed() {
                 let mut world = start.clone();
                 let result = self.run_seed(&mut world, seed, options.profile);
@@ -137,7 +137,9 @@ impl Simulation {
         };
         thread::scope(|scope| {
             for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-                scope.spawn(work);
+                // A world cannot be shared between threads.
+                let start = start.clone();
+                scope.spawn(move || work(start));
             }
         });
         let Progress { totals, failed, .. } = progress.into_inner().unwrap_or_else(PoisonError::into_inner);

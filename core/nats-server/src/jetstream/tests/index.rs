@@ -76,7 +76,7 @@ fn a_turn_writes_one_run_and_lookups_cause_a_compaction() {
     };
     bench.turn((0..30).map(publish).collect());
     bench.turn(vec![publish(9); 5]);
-    assert_eq!(bench.broker.machine().durable().streams["S"].recent.len(), 25);
+    assert_eq!(bench.broker.machine().durable().streams["S"].recent.len(), 15);
     bench.advance(1);
 
     // Less than half of each run is removed, and each publish on `s.a` must skip those messages.

@@ -23,7 +23,7 @@ const JETSTREAM: jetstream::Limits = jetstream::Limits {
     consumers_per_stream_max: 32,
     messages_per_stream_max: 1_000_000,
     message_ids_per_stream_max: 1_000_000,
-    run_messages: 2,
+    run_messages: 1 << 16,
     message_bytes_max: 1 << 20,
     ack_pending_max: 10_000,
     waiting_max: 512,
