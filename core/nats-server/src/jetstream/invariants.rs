@@ -13,6 +13,9 @@ use cloudlysis_core::halt::Halt;
 use cloudlysis_core::invariant;
 use cloudlysis_core::store::{ReadTxn, Table};
 
+/// Every recovery runs the checks, and counting needs all subjects in memory.
+const MESSAGES_COUNTED_MAX: usize = 1 << 17;
+
 impl JetStream {
     pub(super) fn check_invariants(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
         let progress: u64 = self.streams.values().map(|stream| stream.log.last_seq()).sum();
@@ -118,11 +121,18 @@ fn check_whole_log(name: &str, stream: &Stream, txn: &dyn ReadTxn, progress: u64
     let log = &stream.log;
     let bytes: u64 = log.iter().map(|(_, meta)| log.bytes_of(meta)).sum();
     invariant!(bytes == log.bytes(), Brk1, "stream {name} holds {bytes} bytes and counts {}", log.bytes());
-    let subjects = log.by_subject(txn, &Filters::default(), |count: &mut usize, _| *count += 1);
-    let (found, counted) = (subjects.len() as u64, log.subject_count());
-    invariant!(found == counted, Brk1, "stream {name} holds {found} subjects and counts {counted}");
-    let by_subject: usize = subjects.values().sum();
-    invariant!(by_subject == log.len(), Brk1, "stream {name}: {by_subject} of {} have a subject", log.len());
+    if log.len() <= MESSAGES_COUNTED_MAX {
+        let subjects = log.by_subject(txn, &Filters::default(), |count: &mut usize, _| *count += 1);
+        let (found, counted) = (subjects.len() as u64, log.subject_count());
+        invariant!(found == counted, Brk1, "stream {name} holds {found} subjects and counts {counted}");
+        let by_subject: usize = subjects.values().sum();
+        invariant!(
+            by_subject == log.len(),
+            Brk1,
+            "stream {name}: {by_subject} of {} have a subject",
+            log.len()
+        );
+    }
     if let Some(index) = usize::try_from(progress).ok().and_then(|progress| progress.checked_rem(log.len()))
         && let Some((seq, _)) = log.iter().nth(index)
     {
