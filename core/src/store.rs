@@ -62,7 +62,7 @@ tables! {
     SagaDefinition = "saga_definition",
     /// Hash → how many running saga instances were started with that definition.
     SagaPinned = "saga_pinned",
-    /// Saga instance and cause → marks that the cause was applied.
+    /// Open saga instance and cause → marks that the cause was applied. Lists use it as the index of open instances.
     SagaCause = "saga_cause",
     /// Saga instance and position → an input that waits because the instance is paused.
     SagaHeld = "saga_held",

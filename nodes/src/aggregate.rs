@@ -1,6 +1,6 @@
 //! The aggregate node: performs the effects of its machine, and accepts commands over gRPC.
 
-mod load;
+pub(crate) mod load;
 pub mod share;
 pub mod unknown;
 

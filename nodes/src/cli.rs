@@ -12,6 +12,7 @@ mod dev;
 mod dlq;
 mod effect;
 mod event;
+mod graph;
 mod installation;
 mod new;
 mod query;
@@ -41,6 +42,7 @@ pub use dev::{BrokerArguments, DevArguments, DispatchArgument};
 pub use dlq::{Dlq, DlqNode, KeyArguments, SelectionArguments};
 pub use effect::{Effect, Outcome, RetriedEffects, Stage as EffectStage};
 pub use event::{Event, EventsArguments};
+pub use graph::{GraphArguments, GraphFormat};
 pub use installation::{BackupArguments, DoctorArguments, HealthArguments, NodeList, RestoreArguments};
 pub use new::{NewArguments, SchemaArguments, SchemaKind, Template};
 pub use query::QueryArguments;
@@ -56,7 +58,9 @@ pub use validate::ValidateArguments;
 pub use view::{View, ViewChange, ViewSwitch};
 
 use crate::telemetry::LogFormat;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand};
+use cloudlysis_core::saga::queries::StatusFilter;
 use cloudlysis_io_nats::address::Address;
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -104,6 +108,8 @@ pub enum Command {
     ///
     /// A running gateway serves the same document at /v1/openapi.json.
     Openapi(ApplicationArguments),
+    /// Print a diagram of an application's aggregates, events, views, sagas, effects and schedules.
+    Graph(GraphArguments),
     /// Print a JSON Schema of manifests, for editors.
     Schema(SchemaArguments),
     /// Explain what a caller may do.
@@ -136,7 +142,7 @@ pub enum Command {
     /// List, rebuild, compare and promote the versions of views.
     #[command(subcommand)]
     View(View),
-    /// Repair aggregates with missing events.
+    /// Show the state of an aggregate, or accept that events are missing.
     #[command(subcommand)]
     Aggregate(Aggregate),
     /// Place tenants in partitions, or erase them.
@@ -145,7 +151,7 @@ pub enum Command {
     /// Inspect, replay and discard dead letters.
     #[command(subcommand)]
     Dlq(Dlq),
-    /// Drain a running node, or reload its manifests.
+    /// List running nodes, drain one, or reload its manifests.
     #[command(subcommand)]
     Node(NodeVerb),
     /// Check which effects were carried out, and what lost events caused.
@@ -251,6 +257,9 @@ pub struct SagaInstance {
     pub correlation: String,
 }
 
+const STATUSES: [&str; 7] =
+    ["running", "compensating", "paused", "finished", "completed", "compensated", "killed"];
+
 #[derive(Debug, Subcommand)]
 pub enum Saga {
     /// List instances.
@@ -268,6 +277,15 @@ pub enum Saga {
         /// If the step was a compensation, it counts as done by hand. `saga show` prints the operator's reason.
         #[arg(long)]
         by_hand: bool,
+        /// List only instances with this status. Finished ones are sorted by their end, newest first.
+        #[arg(long, value_parser = PossibleValuesParser::new(STATUSES).try_map(|name| serde_json::from_value::<StatusFilter>(name.into())))]
+        status: Option<StatusFilter>,
+        /// List only instances with this id, of all sagas.
+        #[arg(long)]
+        id: Option<String>,
+        /// List only instances with this `x-correlation-id`, trace id, or id of a work item.
+        #[arg(long, value_name = "ID")]
+        related_id: Option<String>,
     },
     /// Show the state, work items and timers of an instance.
     Show {
@@ -275,6 +293,9 @@ pub enum Saga {
         node: NodeArguments,
         #[command(flatten)]
         instance: SagaInstance,
+        /// Show what has happened to the instance, and when.
+        #[arg(long)]
+        history: bool,
     },
     /// Show what an instance waits for.
     Why {
@@ -421,6 +442,11 @@ pub struct ReasonArgument {
 
 #[derive(Debug, Subcommand)]
 pub enum NodeVerb {
+    /// List a gateway and the nodes behind it.
+    Ls {
+        #[command(flatten)]
+        node: NodeArguments,
+    },
     /// Drain a node.
     ///
     /// The node accepts no new work, finishes the work in flight and reports what remains. The process runs until SIGTERM.

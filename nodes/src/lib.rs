@@ -9,6 +9,7 @@
 //! | [`aggregate`], [`projection`], [`runner`] | the node types: each performs the effects of its machine |
 //! | [`gateway`] | the API for clients and operators; it checks their rights, and calls the other nodes over gRPC |
 //! | [`openapi`] | the description of an application's HTTP API |
+//! | `graph` | the diagram of an application |
 //! | [`server`], [`problem`] | the listener of a node, and its error responses |
 //! | [`upstream`] | connections to other nodes |
 //! | [`settings`] | the configuration of a node |
@@ -36,6 +37,7 @@ pub mod cli;
 pub mod commands;
 pub mod erasure;
 pub mod gateway;
+mod graph;
 mod host;
 pub mod introspection;
 pub mod loopback;

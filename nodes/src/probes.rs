@@ -19,18 +19,23 @@
 
 use crate::gateway::Gateway;
 use crate::partition::Status;
+use crate::shutdown::stopped;
 use crate::stream_usage::{self, StreamUsage};
-use crate::telemetry;
+use crate::telemetry::samples::{self, Sample, Samples};
+use crate::telemetry::{self, exposition};
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::connect::Connection;
+use futures_util::future::select;
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 use tokio::sync::watch;
 
@@ -39,6 +44,8 @@ use tokio::sync::watch;
 pub struct Probes {
     inner: Arc<Inner>,
     gateway: Option<Arc<Gateway>>,
+    name: Arc<str>,
+    samples: Arc<Mutex<Samples>>,
 }
 
 /// What a gateway adds to `/ready`.
@@ -121,7 +128,38 @@ impl Probes {
         Self {
             inner: Arc::new(Inner { started, broker, partitions, streams, draining, metrics, info }),
             gateway: None,
+            name: Arc::default(),
+            samples: Arc::default(),
         }
+    }
+
+    /// Gives the process its name for operators, and samples its metrics until it shuts down.
+    pub(crate) fn for_operators(self, name: &str) -> Self {
+        let (probes, mut draining) = (self.clone(), self.draining());
+        let sample = async move {
+            loop {
+                let started = tokio::time::Instant::now();
+                tokio::time::sleep(samples::INTERVAL).await;
+                let (now, metrics) = (Clock::default().now().wall, exposition::all(&probes.metrics_text()));
+                probes.samples.lock().unwrap_or_else(PoisonError::into_inner).add(
+                    now,
+                    started.elapsed(),
+                    metrics,
+                );
+            }
+        };
+        tokio::spawn(async move {
+            select(pin!(sample), pin!(stopped(&mut draining))).await;
+        });
+        Self { name: name.into(), ..self }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn samples(&self) -> Vec<Sample> {
+        self.samples.lock().unwrap_or_else(PoisonError::into_inner).kept.iter().cloned().collect()
     }
 
     pub(crate) fn with_gateway(self, gateway: &Arc<Gateway>) -> Self {
@@ -171,6 +209,10 @@ impl Probes {
     }
 
     pub(crate) fn metrics(&self) -> Response {
+        ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], self.metrics_text()).into_response()
+    }
+
+    pub(crate) fn metrics_text(&self) -> String {
         let inner = &self.inner;
         if let Some(broker) = &inner.broker {
             telemetry::broker(broker.is_connected(), broker.reconnects());
@@ -178,18 +220,28 @@ impl Probes {
         for (name, status) in &inner.partitions {
             telemetry::partition_status(name, &status.borrow(), *inner.draining.borrow());
         }
-        let text = inner.metrics.render();
-        ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
+        inner.metrics.render()
     }
 
-    pub(crate) fn info(&self) -> Response {
-        Json((self.inner.info)()).into_response()
+    pub(crate) fn info(&self) -> Value {
+        (self.inner.info)()
+    }
+
+    /// The body of `/ready`.
+    pub(crate) fn readiness(&self) -> Value {
+        let (mut body, reasons) = (self.inner.state(), self.not_ready());
+        body["ready"] = reasons.is_empty().into();
+        body["reasons"] = reasons.into();
+        body["catching_up"] = self.catching_up().into();
+        let of_streams = self.inner.streams.borrow().warnings.clone();
+        body["warnings"] = [self.findings().warnings, crate::watched::warnings(), of_streams].concat().into();
+        body
     }
 
     pub fn router(&self) -> Router {
         Router::new()
             .route("/metrics", get(async |State(probes): State<Self>| probes.metrics()))
-            .route("/info", get(async |State(probes): State<Self>| probes.info()))
+            .route("/info", get(async |State(probes): State<Self>| Json(probes.info())))
             .with_state(self.clone())
             .merge(self.health_router())
     }
@@ -225,20 +277,8 @@ async fn health(State(probes): State<Probes>) -> (StatusCode, Json<Value>) {
 }
 
 async fn ready(State(probes): State<Probes>) -> (StatusCode, Json<Value>) {
-    let reasons = probes.not_ready();
-    let status = if reasons.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let mut body = probes.inner.state();
-    body["ready"] = reasons.is_empty().into();
-    body["reasons"] = reasons.into();
-    body["catching_up"] = probes.catching_up().into();
-    body["warnings"] = [
-        probes.findings().warnings,
-        crate::watched::warnings(),
-        probes.inner.streams.borrow().warnings.clone(),
-    ]
-    .concat()
-    .into();
-    (status, Json(body))
+    let body = probes.readiness();
+    (if body["ready"] == true { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, Json(body))
 }
 
 #[cfg(test)]

@@ -31,6 +31,8 @@ struct Details {
     version: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     errors: Vec<FieldError>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    nodes: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -56,6 +58,7 @@ impl Problem {
             correlation_id: None,
             version: None,
             errors: Vec::new(),
+            nodes: Vec::new(),
         }))
     }
 
@@ -83,6 +86,13 @@ impl Problem {
     #[must_use]
     pub fn with_errors(mut self, errors: impl Iterator<Item = (String, String)>) -> Self {
         self.0.errors = errors.map(|(field, message)| FieldError { field, message }).collect();
+        self
+    }
+
+    /// Adds the names of the nodes among which the caller must choose.
+    #[must_use]
+    pub fn with_nodes(mut self, nodes: Vec<String>) -> Self {
+        self.0.nodes = nodes;
         self
     }
 

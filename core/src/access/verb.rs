@@ -79,7 +79,9 @@ verbs! {
     ViewRollback = "view.rollback", "manage", Installation;
     ViewDrop = "view.drop", "manage", Installation;
     EventShow = "event.show", "inspect", TenantOrAll;
+    AggregateShow = "aggregate.show", "inspect", Tenant;
     AcceptGap = "aggregate.accept-gap", "repair", Tenant;
+    NodeList = "node.list", "read", Installation;
     NodeInfo = "node.info", "read", Installation;
     NodeMetrics = "node.metrics", "read", Installation;
     NodeDrain = "node.drain", "manage", Installation;

@@ -56,6 +56,7 @@ mod append;
 mod bind;
 mod command;
 mod gap;
+mod inspect;
 mod known;
 mod limits;
 mod load;
@@ -66,6 +67,7 @@ mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use inspect::Inspection;
 pub use known::known_events;
 pub use limits::{CONFLICTS_PER_ATTEMPT, Config, Limits};
 pub use record::{AfterGaps, CommandRow, EvolveError, Record};

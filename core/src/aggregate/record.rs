@@ -179,8 +179,18 @@ impl Record {
     pub fn evolve(
         &mut self,
         definition: &AggregateDef,
-        (message, event): (&EventMessage, &Event),
+        event: (&EventMessage, &Event),
         config: &Config,
+    ) -> Result<(), EvolveError> {
+        self.evolve_with(definition, event, config.gas_max, config.faults)
+    }
+
+    pub(super) fn evolve_with(
+        &mut self,
+        definition: &AggregateDef,
+        (message, event): (&EventMessage, &Event),
+        gas_max: u64,
+        faults: InjectedFaults,
     ) -> Result<(), EvolveError> {
         if event.kind.as_str() == COMMAND_REFUSED {
             self.version += 1;
@@ -189,11 +199,11 @@ impl Record {
         let (kind, program) =
             definition.event(&event.kind).ok_or_else(|| EvolveError::UnknownEvent(event.kind.clone()))?;
         let version = self.version + 1;
-        let mut gas = Gas::new(config.gas_max);
+        let mut gas = Gas::new(gas_max);
         let failed = |error| EvolveError::Program { event: event.kind.clone(), error };
         let mut input = message.program_input(kind, &event.payload, version);
         if let Some(upcast) = definition.upcasts.get(kind)
-            && !config.faults.has(InjectedFault::AggregateSkipUpcast)
+            && !faults.has(InjectedFault::AggregateSkipUpcast)
         {
             input = upcast.apply(input, &mut gas).map_err(failed)?;
         }

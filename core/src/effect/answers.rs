@@ -78,7 +78,7 @@ impl Effects {
         let Some(definition) = self.config.definitions.get(&entry.row.effect).cloned() else {
             return Ok(None);
         };
-        entry.row.record_last(describe_failure(&outcome, why, &definition));
+        entry.row.record_last(Some(now.wall), describe_failure(&outcome, why, &definition));
         let retry_after_ms = self.retry_after_ms(&outcome);
         if let Some(upstream) = upstream {
             self.update_circuit(now, (upstream, token), &outcome, retry_after_ms, &definition, cx);

@@ -109,7 +109,7 @@ impl Effects {
             return false;
         }
         row.phase = Phase::Open;
-        row.record_last(Some("the process ended during the call".to_owned()));
+        row.record_last(None, Some("the process ended during the call".to_owned()));
         row.ambiguous += u32::from(!self.config.faults.has(InjectedFault::EffectForgetInterrupted));
         true
     }

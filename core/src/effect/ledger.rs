@@ -14,6 +14,8 @@ use serde_json::Value;
 
 /// The longest stored description of how an attempt ended, in bytes.
 const LAST_BYTES_MAX: usize = 256;
+/// How many unsuccessful attempts a row keeps: the first one, and the last ones.
+const FAILURES_KEPT: usize = 6;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct LedgerRow {
@@ -34,6 +36,9 @@ pub struct LedgerRow {
     /// How its last attempt ended, as text for operators; absent if it succeeded. At most 256 bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<String>,
+    /// Its unsuccessful attempts, oldest first. No decision reads them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<FailedAttempt>,
     /// The last operator action on this effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub intervention: Option<Intervention>,
@@ -43,6 +48,16 @@ pub struct LedgerRow {
     /// What is needed to call the service. Removed when the effect is settled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub call: Option<Call>,
+}
+
+/// An attempt that did not succeed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FailedAttempt {
+    /// Starts at 1.
+    pub attempt: u32,
+    /// When it ended; `None` if the process ended during the call.
+    pub at: Option<Wall>,
+    pub error: String,
 }
 
 /// The result of an effect.
@@ -145,6 +160,7 @@ impl LedgerRow {
             called_at: None,
             in_doubt: false,
             last: None,
+            failures: Vec::new(),
             intervention: None,
             answer: None,
             call: Some(call),
@@ -162,6 +178,7 @@ impl LedgerRow {
             called_at: None,
             in_doubt: false,
             last: None,
+            failures: Vec::new(),
             intervention: None,
             answer: None,
             call: None,
@@ -207,23 +224,46 @@ impl LedgerRow {
     }
 
     /// Stores how an unsuccessful attempt ended; `None` after a success.
-    pub(super) fn record_last(&mut self, last: Option<String>) {
+    pub(super) fn record_last(&mut self, at: Option<Wall>, last: Option<String>) {
         self.last = last.map(|mut last| {
             last.truncate(last.floor_char_boundary(LAST_BYTES_MAX));
             last
         });
+        let Some(error) = self.last.clone() else { return };
+        if self.failures.len() >= FAILURES_KEPT {
+            self.failures.remove(1);
+        }
+        self.failures.push(FailedAttempt { attempt: self.attempts, at, error });
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
         crate::json::encode(self)
     }
 
-    /// # Errors
     /// Decodes a row.
     ///
+    /// # Errors
     /// [`Halt::Corrupt`] when the bytes are not a ledger row.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
         serde_json::from_slice(row)
             .map_err(|error| Halt::Corrupt { table: Table::Effect, detail: error.to_string() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_keeps_its_first_and_its_last_failures() {
+        let mut row =
+            LedgerRow::settled("pay".parse().expect("a name"), Wall::from_ms(0), EffectOutcome::Failed);
+        for attempt in 1..=20 {
+            row.attempts = attempt;
+            row.record_last(Some(Wall::from_ms(attempt.into())), (attempt < 20).then(|| "é".repeat(999)));
+        }
+        let attempts: Vec<u32> = row.failures.iter().map(|failure| failure.attempt).collect();
+        assert_eq!((attempts, &row.last), (vec![1, 15, 16, 17, 18, 19], &None));
+        assert!(row.encode().len() < 2_048);
     }
 }

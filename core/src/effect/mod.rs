@@ -70,7 +70,7 @@ mod upstreams;
 pub use circuit::{CircuitLimits, CircuitState};
 pub use doubt::LedgerAnswer;
 pub(crate) use doubt::restore_row;
-pub use ledger::{Answer, Call, Intervention, LedgerRow, OperatorAction, Phase};
+pub use ledger::{Answer, Call, FailedAttempt, Intervention, LedgerRow, OperatorAction, Phase};
 
 use crate::attempts::Attempts;
 use crate::cx::Cx;

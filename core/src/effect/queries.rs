@@ -91,6 +91,37 @@ pub fn list(txn: &dyn ReadTxn, which: &EffectFilter, from: &[u8], limit: usize) 
     broken.map_or(Ok(page), Err)
 }
 
+/// Like [`list`], but backwards. An id begins with the start time of its saga instance, so the newest effects of a tenant come
+/// first. Effects that need attention keep their order.
+///
+/// # Errors
+/// When a row cannot be read.
+pub fn list_newest(
+    txn: &dyn ReadTxn,
+    which: &EffectFilter,
+    before: &[u8],
+    limit: usize,
+) -> Result<Page, Halt> {
+    if which.stage == Some(Stage::NeedsAttention) {
+        return list(txn, which, before, limit);
+    }
+    let start = which.tenant.as_ref().map_or_else(|| vec![0], keys::effect_prefix);
+    let last = if which.tenant.is_some() { [&start[..], &[u8::MAX]].concat() } else { vec![u8::MAX] };
+    let end = if before.is_empty() { &last[..] } else { before.clamp(&start[..], &last[..]) };
+    let (mut page, mut scanned, mut result) = (Page { effects: Vec::new(), next: None }, 0, Ok(()));
+    txn.scan_backwards(Table::Effect, &start[..]..end, &mut |key, row| {
+        scanned += 1;
+        result = read(key, row).map(|listed| page.effects.extend(which.matches(&listed).then_some(listed)));
+        page.next = (page.effects.len() == limit || scanned == SCANNED_MAX).then(|| key.to_vec());
+        if result.is_err() || page.next.is_some() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    })?;
+    result.map(|()| page)
+}
+
 /// Effects that need attention have an index, so no other rows are read.
 fn list_needing_attention(
     txn: &dyn ReadTxn,

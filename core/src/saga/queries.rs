@@ -1,7 +1,10 @@
-//! Queries for operators: which saga instances exist, and what each one waits for.
+//! Queries for operators: which saga instances exist ([`list()`]), and what each one waits for.
 //!
-//! Reads committed rows only, so it can run while the machine runs. The size of every page is limited. The next page
-//! starts at the key that the page returns.
+//! Reads committed rows only, so it can run while the machine runs.
+
+mod list;
+
+pub use list::{InstanceFilter, Listed, Page, SCANNED_MAX, StatusFilter, list};
 
 use super::buffer::Incoming;
 use super::instance::{Instance, Status, Work, WorkState};
@@ -12,48 +15,11 @@ use crate::effect::{self, LedgerRow, Phase};
 use crate::halt::Halt;
 use crate::manifest::{SagaDef, Trigger};
 use crate::outbox::lane_of_instance;
-use crate::store::{OfTenant, ReadTxn, Table};
+use crate::store::{ReadTxn, Table};
 use crate::time::Wall;
 use crate::wire::id::{CommandId, EntityId, Name, TenantId};
 use crate::wire::keys;
 use serde::{Deserialize, Serialize};
-use std::borrow::Cow;
-use std::ops::ControlFlow;
-
-/// Maximum number of rows that a query reads for one page.
-pub const SCANNED_MAX: usize = 10_000;
-
-/// A filter for instances.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct InstanceFilter {
-    /// Only instances of this tenant.
-    pub tenant: Option<TenantId>,
-    /// Only instances of this saga.
-    pub saga: Option<Name>,
-    /// Only instances that are not finished.
-    pub open: bool,
-    /// Only instances of which an operator discarded the end of a work item, or marked a step as done by hand.
-    pub by_hand: bool,
-}
-
-/// One instance in a list.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Listed {
-    pub tenant_id: TenantId,
-    pub saga: Name,
-    pub correlation: EntityId,
-    pub status: Cow<'static, str>,
-    pub paused: bool,
-}
-
-/// A page of a list.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Page {
-    /// The instances that match, ordered by key.
-    pub instances: Vec<Listed>,
-    /// The key at which the next page starts; `None` after the last page.
-    pub next: Option<Vec<u8>>,
-}
 
 /// Something an instance waits for.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -155,37 +121,6 @@ impl Status {
             Self::Killed => "killed",
         }
     }
-}
-
-/// Lists instances. The page starts at the key `from`.
-///
-/// # Errors
-/// When a table cannot be read.
-pub fn list(txn: &dyn ReadTxn, which: &InstanceFilter, from: &[u8], limit: usize) -> Result<Page, Halt> {
-    let mut page = Page { instances: Vec::new(), next: None };
-    let mut scanned = 0;
-    let mut broken = None;
-    OfTenant(txn, which.tenant.as_ref()).scan(Table::Saga, from, &mut |key, row| {
-        if page.instances.len() == limit || scanned == SCANNED_MAX {
-            page.next = Some(key.to_vec());
-            return ControlFlow::Break(());
-        }
-        scanned += 1;
-        let parts = keys::parse_saga(key).zip(Instance::decode(row).ok());
-        let Some(((tenant, saga, correlation), instance)) = parts else {
-            broken = Some(Halt::Corrupt { table: Table::Saga, detail: "not an instance".to_owned() });
-            return ControlFlow::Break(());
-        };
-        let matches = which.saga.as_ref().is_none_or(|wanted| *wanted == saga)
-            && !(which.open && instance.status.is_final())
-            && (!which.by_hand || instance.works.iter().any(|work| work.by_hand.is_some()));
-        if matches {
-            let (status, paused) = (instance.status.as_str().into(), instance.paused.is_some());
-            page.instances.push(Listed { tenant_id: tenant, saga, correlation, status, paused });
-        }
-        ControlFlow::Continue(())
-    })?;
-    broken.map_or(Ok(page), Err)
 }
 
 /// # Errors

@@ -305,6 +305,13 @@ pub fn saga_cause_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId)
     key
 }
 
+/// The key of the saga instance that has this [`saga_cause_prefix`].
+#[must_use]
+pub fn saga_of_cause_prefix(prefix: &[u8]) -> Vec<u8> {
+    let parts = prefix.strip_prefix(b"dedupe").and_then(|parts| parts.strip_suffix(b":"));
+    [b"saga", parts.unwrap_or_default()].concat()
+}
+
 /// The common prefix of all inputs that wait because a saga instance is paused.
 #[must_use]
 pub fn saga_waiting_input_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
@@ -419,6 +426,12 @@ pub fn parse_recurring(key: &[u8]) -> Option<(Name, TenantId)> {
 #[must_use]
 pub fn effect(tenant: &TenantId, command: &CommandId) -> Vec<u8> {
     compose("dedupe", &[tenant.as_str(), "effect", command.as_str()])
+}
+
+/// The common prefix of the ledger rows of a tenant.
+#[must_use]
+pub fn effect_prefix(tenant: &TenantId) -> Vec<u8> {
+    [&compose("dedupe", &[tenant.as_str()])[..], b":"].concat()
 }
 
 /// Reads the key of an effect command back.

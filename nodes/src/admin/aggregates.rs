@@ -1,21 +1,88 @@
 //! Operations on the aggregates of an aggregate node.
 
-use super::fault::{Fault, Kind};
-use crate::aggregate::Commands;
-use cloudlysis_core::aggregate::{AggregateKey, Reply};
+use super::fault::{Fault, Kind, tenant_hint};
+use super::messages::aggregates::ShownAggregate;
+use super::rows;
+use crate::aggregate::{Commands, load};
+use cloudlysis_core::Outcome;
+use cloudlysis_core::aggregate::{AggregateKey, Inspection, Reply};
+use cloudlysis_core::manifest::App;
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Command, GAP_ACCEPTED};
 use cloudlysis_core::wire::id::CommandId;
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::store::Snapshots;
 use serde_json::Value;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// How a history is read that the node has no row for.
+const MESSAGES_AT_ONCE: usize = 256;
+const READ_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub struct Aggregates {
     pub commands: Commands,
+    pub app: watch::Receiver<Arc<App>>,
+    pub snapshots: Snapshots,
+    pub broker: JetStreamClient,
+    pub gas_max: u64,
 }
 
 impl Aggregates {
+    /// The current state of an aggregate. Another node may have appended events, so the stream is read too.
+    ///
+    /// # Errors
+    /// When the aggregate does not exist, or the broker does not answer.
+    pub async fn show(&self, key: AggregateKey) -> Result<ShownAggregate, Fault> {
+        let Some(definition) = self.app.borrow().aggregates.get(&key.kind).cloned() else {
+            let detail = format!("the application has no aggregate type `{}`", key.kind);
+            return Err(Fault::new(Kind::NotFound, "unknown_aggregate", detail));
+        };
+        let mut inspection =
+            rows::read(&self.snapshots, |txn| Inspection::start(&key, &definition, self.gas_max, txn))?;
+        let (started, mut is_complete) = (Instant::now(), false);
+        while !is_complete && inspection.error.is_none() {
+            let tail =
+                load::tail(&self.broker, &inspection.subject, inspection.next_seq(), MESSAGES_AT_ONCE).await;
+            let Outcome::Done(tail) = tail else {
+                return Err(Fault::new(
+                    Kind::Unavailable,
+                    "broker_away",
+                    "the broker did not answer; retry the request",
+                ));
+            };
+            tail.messages.iter().for_each(|message| inspection.apply(message));
+            is_complete = tail.complete;
+            if !is_complete && started.elapsed() > READ_WITHIN {
+                inspection.error.get_or_insert_with(|| {
+                    "the history is too long to read now; this is an earlier state".into()
+                });
+            }
+        }
+        let (AggregateKey { tenant, kind, id }, Inspection { record, error, .. }) = (key, inspection);
+        let has_gap = record.behind.is_some();
+        let problem = record.behind.map(|after_gaps| after_gaps.to_string()).or(error);
+        if record.version == 0 && problem.is_none() {
+            let detail = format!("{kind} `{id}` has no events {}", tenant_hint(&tenant));
+            return Err(Fault::new(Kind::NotFound, "aggregate_not_found", detail));
+        }
+        let (version, stream_seq, state) = (record.version, record.last_seq, record.state);
+        Ok(ShownAggregate {
+            tenant_id: tenant,
+            aggregate: kind,
+            id,
+            version,
+            stream_seq,
+            state,
+            problem,
+            has_gap,
+        })
+    }
+
     /// Accepts that events of an aggregate are missing. Returns false if no events are missing.
     ///
     /// # Errors

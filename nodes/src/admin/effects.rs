@@ -100,10 +100,16 @@ impl Effects {
 
     /// # Errors
     /// When the rows cannot be read.
-    pub fn list(&self, filter: &EffectFilter, page: &PageRequest) -> Result<Page<ListItem>, Fault> {
+    pub fn list(
+        &self,
+        filter: &EffectFilter,
+        newest_first: bool,
+        page: &PageRequest,
+    ) -> Result<Page<ListItem>, Fault> {
         let limit = page.effective_limit(PAGE);
+        let list = if newest_first { queries::list_newest } else { queries::list };
         let (items, next) = rows::read(&self.snapshots, |txn| {
-            let queries::Page { effects, next } = queries::list(txn, filter, page.after.as_bytes(), limit)?;
+            let queries::Page { effects, next } = list(txn, filter, page.after.as_bytes(), limit)?;
             let list_item = |listed: ListedEffect| {
                 let ListedEffect { tenant, command_id, row } = &listed;
                 let abandoned = match row.phase.stage() {

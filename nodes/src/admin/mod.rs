@@ -8,7 +8,9 @@
 //! | module | contents |
 //! |---|---|
 //! | [`sagas`], [`schedules`], [`effects`] | list, show and change the sagas, schedules and effects of a runner |
-//! | [`aggregates`] | accept gaps in the events of aggregates |
+//! | [`timeline`] | what has happened to a saga instance, and when |
+//! | [`aggregates`] | show the state of an aggregate, and accept gaps in its events |
+//! | [`nodes`] | the state of the process, and its figures of the last hour |
 //! | [`views`] | list, compare and change the versions of views |
 //! | [`events`] | show the events of aggregates |
 //! | [`restart`], [`replay`] | restart saga instances, replay events |
@@ -34,6 +36,7 @@ pub mod grpc;
 pub mod history;
 pub mod http;
 pub mod messages;
+pub mod nodes;
 pub mod operator;
 pub mod redrive;
 pub mod reload;
@@ -44,6 +47,7 @@ pub mod sagas;
 pub mod schedules;
 pub mod signals;
 mod streams;
+pub mod timeline;
 pub mod views;
 
 use dlq::DeadLetterReader;

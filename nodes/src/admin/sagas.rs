@@ -5,6 +5,7 @@
 
 use super::fault::{Fault, Kind, tenant_hint};
 use super::fields;
+use super::messages::sagas::InstancesQuery;
 use super::operator::OperatorClient;
 use super::rows::{self, PAGE, PageRequest};
 use super::streams;
@@ -89,6 +90,17 @@ fn find_blocked_key(
     match inbound {
         Some(key) => Ok(Some(key)),
         None => DeadLetters::find(txn, &DeadLetterKey::lane(&lane_of_instance(tenant, saga, correlation))),
+    }
+}
+
+impl InstancesQuery {
+    /// The filter and the page that this query asks for.
+    pub(super) fn parse(self, tenant: Option<TenantId>) -> Result<(InstanceFilter, PageRequest), Fault> {
+        let Self { saga, open, by_hand, status, id, related_id, reacted_since, after, limit } = self;
+        let saga = saga.map(|name| fields::name("saga", &name)).transpose()?;
+        let id = id.map(|id| fields::parsed("id", EntityId::parse(&id))).transpose()?;
+        let filter = InstanceFilter { tenant, saga, id, open, status, by_hand, related_id, reacted_since };
+        Ok((filter, PageRequest { after, limit }))
     }
 }
 

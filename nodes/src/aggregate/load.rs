@@ -17,7 +17,7 @@ use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::history::History;
 
-pub(super) async fn tail(
+pub(crate) async fn tail(
     broker: &JetStreamClient,
     subject: &str,
     from_seq: u64,

@@ -5,6 +5,16 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub enum Aggregate {
+    /// Show the version and the state of an aggregate.
+    Show {
+        #[command(flatten)]
+        node: NodeArguments,
+        /// Type of the aggregate.
+        #[arg(value_name = "TYPE")]
+        kind: String,
+        /// Id of the aggregate.
+        id: String,
+    },
     /// Accept that events of an aggregate are lost.
     ///
     /// Commands of the aggregate are accepted again. Its state is computed from the remaining events.

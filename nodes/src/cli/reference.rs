@@ -17,9 +17,13 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 56] = [
+const JSON: [(&str, &str); 58] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
+    (
+        "aggregate show",
+        "`aggregate`, `id`, `tenant_id`, `version`, `stream_seq`, `state`, `problem`, `has_gap`",
+    ),
     ("audit effects", "`counts` (effect → verdict → number), `doubtful` (effects), `stream`"),
     (
         "audit lost",
@@ -64,13 +68,17 @@ const JSON: [(&str, &str); 56] = [
         "on each line `effect`, `stage`, `outcome`, `changed`, `warning`; with `--parked` one object: `retried`, `refused`, `warned`, `left_out`",
     ),
     ("effect settle", "`effect`, `stage`, `outcome`, `changed`, `warning`"),
-    ("effect show", "as a line of `effect ls`, and `payload`, `correlation_id`"),
+    ("effect show", "as a line of `effect ls`, and `payload`, `correlation_id`, `failures`"),
     (
         "event ls, tail",
         "on each line `seq`, `stored_at`, `tenant_id`, `aggregate`, `id`, `kind`, and as `kind` says: `events`: `version`, `command_id`, `events`; `refused`: `version`, `command_id`, `code`, `message`; `gaps_accepted`: `version`, `gaps`, `reason`; `unreadable`: `error`",
     ),
     ("event show", "as a line of `event ls`, and `subject`, `headers`, `payload_bytes`, `payload`"),
     ("node drain", "`clean`, `in_flight`, `waiting`, `nodes`"),
+    (
+        "node ls",
+        "on each line `name`, `ready`, `reasons`, `warnings`, `catching_up`, `uptime_s`, `info`, `gauges`",
+    ),
     ("node reload", "`changed`, `elsewhere` (each with `kind`, `name`, `change`), `in_flight`"),
     (
         "query",
@@ -81,7 +89,10 @@ const JSON: [(&str, &str); 56] = [
         "saga export",
         "on each line `saga`, `correlation`, `tenant_id`, `truncated`, `blocked`, `entries`; also without `--json`",
     ),
-    ("saga ls", "on each line `saga`, `correlation`, `tenant_id`, `status`, `paused`, `quarantined`"),
+    (
+        "saga ls",
+        "on each line `saga`, `correlation`, `tenant_id`, `status`, `paused`, `quarantined`, `started_at`, `ended_at`",
+    ),
     (
         "saga replay",
         "`messages`, `begun`, `reacted`, `known`, `ended`, `held_back`, `forgotten`, `nobody`, `unreadable`",
@@ -91,7 +102,10 @@ const JSON: [(&str, &str); 56] = [
         "saga pause, resume, cancel, kill, migrate",
         "`status`, `paused`, `changed`, `released`; `kill` also `still_open`; `migrate --dry-run`: `changes`, `obstacle`, `complete`, `comparison`, `different_state`",
     ),
-    ("saga show", "the instance with its state; also without `--json`"),
+    (
+        "saga show",
+        "the instance with its state; also without `--json`. With `--history`: `truncated`, `steps` (each with `at`, `kind`, `name`, `detail`, `failed`, `work_id`, `event`, `requests`, `timers`, `status`)",
+    ),
     ("saga signal", "`signal_id`, `stream_seq`, `duplicate`; also without `--json`"),
     ("saga why", "`status`, `paused`, `intervention`, `quarantined`, `waits_for`, `still_open`"),
     (

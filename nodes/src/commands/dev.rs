@@ -13,7 +13,7 @@ use crate::application;
 use crate::application::watch::Watch;
 use crate::authentication::read_grants;
 use crate::cli::DevArguments;
-use crate::gateway::{Gateway, Upstreams};
+use crate::gateway::{Gateway, Upstreams, console};
 use crate::host::Host;
 use crate::placement::PartitionTenants;
 use crate::probes::{self, Probes};
@@ -80,6 +80,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
     let listener = GatewayListener::bind(&gateway_settings, Some(guard.clone())).await?;
     // Before anything is started.
     gateway_settings.file(Key::AccessFile).map(|path| read_grants(path, Some(&app.roles))).transpose()?;
+    let (starting, listener) = listener.answer_while_starting(&gateway_settings)?;
     let dev_services = if arguments.services { &app.dev_services[..] } else { &[] };
     let services = tokio::select! {
         services = Services::start(dev_services) => services?,
@@ -142,10 +143,11 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
             settings,
             Host::new(&gateway_settings, Some(&arguments.data)),
         ),
-    });
+    })
+    .for_operators("dev");
     let [aggregate, projection, runner] = &nodes;
     // The runner is drained first, because it needs the others.
-    let admin = node::admin_router(&common, &[runner, projection, aggregate], stopping_edge.clone());
+    let admin = node::admin_router(&common, &[runner, projection, aggregate], &probes, stopping_edge.clone());
     let router = nodes.iter().fold(admin, |router, node| router.merge(node.services.clone()));
     let upstreams = Upstreams::local(Upstream::local(Local { commands, queries: Some(queries), router }));
     let reloader = runner.reloader();
@@ -159,8 +161,12 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
         .then(|| audit_stream(&gateway_settings, common.broker.clone()));
     let gateway = Gateway::start(&gateway_settings, guard, upstreams, Arc::new(current_app), stream)?;
     let (probes, gateway_url) = (probes.with_gateway(&gateway), listener.url());
+    drop(starting);
     let edge_server = listener.serve(&gateway, &probes, &gateway_settings, stopping_edge);
     print(&format!("  gateway   {gateway_url}"));
+    if console::is_served(&gateway_settings) {
+        print(&format!("  console   {gateway_url}/console/"));
+    }
     print(&format!("  loaded    {}", contents(&app)));
     let use_saved_manifests = saved::follow(watch, reloader);
     tokio::select! {

@@ -106,7 +106,7 @@ async fn list(
     let path = ["admin", "runner", "effects", "ledger"];
     let query = |after| {
         let effect = effect.map(str::to_owned);
-        EffectsQuery { effect, stage, after, limit: Some(PAGE) }
+        EffectsQuery { effect, stage, newest_first: false, after, limit: Some(PAGE) }
     };
     let mut is_empty = true;
     for_each::<EffectsPage<Answer<ListedEffect>>, _>(node, &path, query, |effect| {

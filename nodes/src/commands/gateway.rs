@@ -1,8 +1,9 @@
 //! Starts a gateway, alone (`cloudlysis serve gateway`) or beside other nodes, and connects a runner to one.
 
+use super::starting::Starting;
 use super::{CommandError, print};
 use crate::cli::NodeFlags;
-use crate::gateway::{AuditStream, Gateway, Upstreams, routes};
+use crate::gateway::{AuditStream, Gateway, Upstreams, console, routes};
 use crate::host::Host;
 use crate::probes::{self, Probes};
 use crate::server::{self, ListenerAccess};
@@ -50,6 +51,13 @@ impl GatewayListener {
 
     pub(super) fn url(&self) -> String {
         format!("{}://{}", tls::scheme(self.tls.as_ref()), self.address)
+    }
+
+    /// Serves the console, and answers other requests with 503, until the first result is dropped.
+    pub(super) fn answer_while_starting(self, settings: &Settings) -> Result<(Starting, Self), CommandError> {
+        let (routes, at) = (console::router(settings), (self.address, &self.access, self.tls.clone()));
+        let (starting, listener) = Starting::serve(self.listener, at, routes, "the node is starting")?;
+        Ok((starting, Self { listener, ..self }))
     }
 
     pub(super) fn serve(
@@ -143,6 +151,7 @@ pub(super) async fn serve(
         Host::new(settings, None),
     );
     let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info })
+        .for_operators("gateway")
         .with_gateway(&gateway);
     let mut signals = Signals::listen().map_err(|source| CommandError::System { what: "signals", source })?;
     let (url, server) = (listener.url(), listener.serve(&gateway, &probes, settings, stopping));

@@ -17,6 +17,7 @@ mod embedded;
 mod erase;
 mod event;
 mod gateway;
+mod graph;
 mod health;
 mod info;
 mod installation;
@@ -302,6 +303,7 @@ pub async fn run(cli: Cli) -> ExitCode {
         Command::Test(arguments) => test::run(&arguments).await,
         Command::Simulate(arguments) => simulate::run(&arguments).map_err(CommandError::from),
         Command::Openapi(arguments) => openapi::run(&arguments),
+        Command::Graph(arguments) => graph::run(&arguments),
         Command::Schema(arguments) => {
             schema::run(&arguments);
             Ok(())
@@ -362,6 +364,7 @@ fn service_name(command: &Command) -> Option<String> {
         | Command::Simulate(_)
         | Command::Openapi(_)
         | Command::New(_)
+        | Command::Graph(_)
         | Command::Schema(_)
         | Command::Saga(_)
         | Command::Schedule(_)

@@ -18,7 +18,7 @@ use crate::aggregate::{Commands, unknown};
 use crate::erasure::{ErasureParts, Erasures};
 use crate::partition::{self, INPUTS_MAX, Partition, Parts, Reload, Status};
 use crate::placement::PartitionTenants;
-use crate::probes::Info;
+use crate::probes::{Info, Probes};
 use crate::projection::{ProjectionEdge, Queries, Shared, lag};
 use crate::proto::admin::runner_admin_server;
 use crate::proto::command::command_service_server::{self, CommandServiceServer};
@@ -100,12 +100,19 @@ struct Admin {
 }
 
 /// The routes for operators of a process: those of each node, the events, and the drain of all nodes, in this order.
-pub(super) fn admin_router(common: &Common, nodes: &[&Node], stopping: watch::Receiver<bool>) -> Router {
+pub(super) fn admin_router(
+    common: &Common,
+    nodes: &[&Node],
+    probes: &Probes,
+    stopping: watch::Receiver<bool>,
+) -> Router {
     let partitions = nodes.iter().map(|node| node.drainable.clone()).collect();
     let process = Process { partitions, deadline: common.settings.time(Key::DrainDeadlineMs) };
     let shared =
         http::drain(process.clone()).merge(http::events(Events::new(common.broker.clone(), stopping)));
-    let routes = nodes.iter().fold(shared, |router, node| router.merge(node.admin.http.clone()));
+    let routes = nodes.iter().fold(shared.merge(http::nodes(probes.clone())), |router, node| {
+        router.merge(node.admin.http.clone())
+    });
     let runner = nodes.iter().find_map(|node| node.admin.runner.as_ref());
     let (sagas, effects) =
         runner.map_or((false, false), |runner| (runner.sagas.is_some(), runner.effects.is_some()));
@@ -230,6 +237,14 @@ pub(super) fn aggregate_and_commands(
         move || json!({ "store": store_id, "aggregates": names(app.borrow().aggregates.keys()) })
     });
     let (seed, settings) = (seed(&store), common.settings.clone());
+    let (broker, gas_max) = (common.broker.clone(), settings.number(Key::GasMax));
+    let aggregates = Aggregates {
+        commands: commands.clone(),
+        app: app.clone(),
+        snapshots: store.snapshots(),
+        broker,
+        gas_max,
+    };
     let erasures = Erasures::of(&store, &common.erased);
     let erased = erasures.erased();
     let config = move || {
@@ -239,7 +254,7 @@ pub(super) fn aggregate_and_commands(
             definitions,
             erased: erased.borrow().clone(),
             limits: settings.aggregate_limits(),
-            gas_max: settings.number(Key::GasMax),
+            gas_max,
             seed,
             faults: InjectedFaults::NONE,
         }
@@ -250,7 +265,7 @@ pub(super) fn aggregate_and_commands(
         partition::start::<aggregate::Aggregate, _>(parts, (sender, receiver), edge).map_err(thread_error)?;
     erasures.follow(follower(common, "aggregate", None, &partition.reloads));
     let services = server::grpc(Routes::new(CommandServiceServer::new(commands.clone())));
-    let admin = Admin { http: http::aggregates(Aggregates { commands: commands.clone() }), runner: None };
+    let admin = Admin { http: http::aggregates(aggregates), runner: None };
     let peer = Some(Peer { kind: "aggregate", current, partition: partition.reloads.clone() });
     let node =
         finish(&common.settings, partition, (services, &[command_service_server::SERVICE_NAME]), admin, info);

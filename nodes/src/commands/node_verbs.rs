@@ -1,11 +1,13 @@
-//! `cloudlysis node`: drains or reloads a running node through its `/admin`.
+//! `cloudlysis node`: lists, drains or reloads running nodes through `/admin`.
 
 use super::CommandError;
 use super::answer::Answer;
-use super::request::{RequestError, post_with};
+use super::output::Table;
+use super::request::{RequestError, get, post_with};
 use crate::admin::messages::process::{
     Change, DeadlineBody, Difference, DrainReport, ReloadReport, Remaining,
 };
+use crate::admin::nodes::{NodeStatus, Nodes};
 use crate::cli::{NodeArguments, NodeVerb};
 use std::time::Duration;
 
@@ -14,9 +16,28 @@ const SLACK: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(command: NodeVerb) -> Result<(), CommandError> {
     match command {
+        NodeVerb::Ls { node } => list(&node).await,
         NodeVerb::Drain { node, deadline_ms } => drain(&node, deadline_ms).await,
         NodeVerb::Reload { node, deadline_ms } => reload(&node, deadline_ms).await,
     }
+}
+
+async fn list(node: &NodeArguments) -> Result<(), CommandError> {
+    let answer: Answer<Nodes<Answer<NodeStatus>>> = get(node, &["admin", "nodes"], &()).await?;
+    let columns = |name: &str, version: &str, state: &str| format!("{name:<24} {version:<10} {state}");
+    let mut table = Table::new(columns("NAME", "VERSION", "STATE"));
+    for status in answer.read()?.nodes {
+        status.print_row(
+            node,
+            &mut table,
+            |NodeStatus { name, ready, reasons, warnings, catching_up, info, .. }| {
+                let state = vec![if ready { "ready" } else { "not ready" }.to_owned()];
+                let state = [state, reasons, warnings, catching_up].concat().join("; ");
+                columns(&name, info["version"].as_str().unwrap_or("-"), &state)
+            },
+        )?;
+    }
+    Ok(())
 }
 
 async fn post<T>(

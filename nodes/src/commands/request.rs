@@ -295,12 +295,18 @@ mod tests {
     #[test]
     fn a_node_reads_the_query_that_was_sent() {
         let (saga, after) = (Some("a b&c".to_owned()), "k/ü".to_owned());
-        let instances = InstancesQuery { saga, open: true, by_hand: false, after, limit: None };
+        let instances = InstancesQuery { saga, open: true, after, ..InstancesQuery::default() };
         let sent = query_string(&instances);
         assert_eq!(sent, "saga=a+b%26c&open=true&after=k%2F%C3%BC", "earlier releases refuse `by_hand`");
         assert_eq!(parsed::<InstancesQuery>(&sent), instances);
         let stage = Some(Stage::NeedsAttention);
-        let effects = EffectsQuery { effect: None, stage, after: String::new(), limit: Some(PAGE) };
+        let effects = EffectsQuery {
+            effect: None,
+            stage,
+            newest_first: false,
+            after: String::new(),
+            limit: Some(PAGE),
+        };
         assert_eq!(parsed::<EffectsQuery>(&query_string(&effects)), effects);
         assert_eq!(query_string(&()), "");
     }

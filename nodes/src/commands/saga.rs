@@ -18,8 +18,15 @@ use serde_json::{Value, json};
 
 pub(super) async fn run(command: Saga) -> Result<(), CommandError> {
     match command {
-        Saga::Ls { node, saga, open, by_hand } => list(&node, saga.as_deref(), open, by_hand).await,
-        Saga::Show { node, instance } => {
+        Saga::Ls { node, saga, open, by_hand, status, id, related_id } => {
+            list(
+                &node,
+                InstancesQuery { saga, open, by_hand, status, id, related_id, ..InstancesQuery::default() },
+            )
+            .await
+        }
+        Saga::Show { node, instance, history: true } => saga_history::timeline(&node, &instance).await,
+        Saga::Show { node, instance, history: false } => {
             let instance = show(&node, &instance).await?;
             print(&format!("{instance:#}"));
             Ok(())
@@ -137,31 +144,23 @@ fn state(status: &str, is_paused: bool, is_quarantined: bool) -> String {
     format!("{status}{paused}{quarantined}")
 }
 
-async fn list(
-    node: &NodeArguments,
-    saga: Option<&str>,
-    open: bool,
-    by_hand: bool,
-) -> Result<(), CommandError> {
+async fn list(node: &NodeArguments, filter: InstancesQuery) -> Result<(), CommandError> {
     let columns =
         |tenant: &str, saga: &str, id: &str, state: &str| format!("{tenant:<16} {saga:<20} {id:<32} {state}");
     let mut table = Table::new(columns("TENANT", "SAGA", "INSTANCE", "STATUS"));
     let row = |ListItem { listed, quarantined }| {
-        let Listed { tenant_id, saga, correlation, status, paused } = listed;
+        let Listed { tenant_id, saga, correlation, status, paused, .. } = listed;
         let state = state(&status, paused, quarantined);
         columns(tenant(&tenant_id), saga.as_str(), &cell(correlation.as_str()), &state)
     };
-    let query = |after| {
-        let saga = saga.map(str::to_owned);
-        InstancesQuery { saga, open, by_hand, after, limit: Some(PAGE) }
-    };
+    let query = |after| InstancesQuery { after, limit: Some(PAGE), ..filter.clone() };
     let mut is_empty = true;
     for_each::<InstancesPage<Answer<ListItem>>, _>(node, &["admin", "runner", "sagas"], query, |instance| {
         is_empty = false;
         instance.print_row(node, &mut table, row)
     })
     .await?;
-    if let Some(saga) = saga.filter(|_| is_empty) {
+    if let Some(saga) = filter.saga.as_ref().filter(|_| is_empty) {
         request::check_exists(node, Kind::Saga, saga).await?;
     }
     Ok(())

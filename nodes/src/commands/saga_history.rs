@@ -1,13 +1,29 @@
-//! `cloudlysis saga export` and `saga migrate --dry-run`: the commands that read the history of an instance.
+//! `cloudlysis saga show --history`, `saga export` and `saga migrate --dry-run`: the commands that read the history of an instance.
 
 use super::answer::Answer;
 use super::request::{self, Kind, PAGE, RequestError, get};
 use super::saga::path;
 use super::{CommandError, print, progress};
-use crate::admin::messages::sagas::{InstancesPage, InstancesQuery, MigrationPreview};
+use crate::admin::messages::sagas::{InstancesPage, InstancesQuery, MigrationPreview, Timeline};
+use crate::admin::timeline::Step;
 use crate::cli::{NodeArguments, SagaInstance};
 use cloudlysis_core::saga::history::SagaHistory;
 use cloudlysis_testing::simulation::describe_difference;
+
+pub(super) async fn timeline(node: &NodeArguments, instance: &SagaInstance) -> Result<(), CommandError> {
+    let timeline: Answer<Timeline> = get(node, &[path(instance), vec!["timeline"]].concat(), &()).await?;
+    let line = |Step { at, kind, name, detail, requests, timers, status, .. }| {
+        let mut parts = vec![detail.map_or_else(|| name.clone(), |detail| format!("{name}: {detail:?}"))];
+        parts.extend(requests.iter().map(|request| format!("requests {}", request.requested.work.name)));
+        parts.extend(timers.iter().map(|(name, due)| format!("sets timer {name} for {}", due.rfc3339())));
+        parts.extend(status.map(|status| format!("is {status}")));
+        format!("{}  {kind:<12}  {}", at.rfc3339(), parts.join("; "))
+    };
+    Ok(timeline.print(node, |Timeline { truncated, steps }| {
+        let note = truncated.then(|| "further steps were not recorded".to_owned());
+        steps.into_iter().map(line).chain(note).collect::<Vec<_>>().join("\n")
+    })?)
+}
 
 pub(super) async fn export(
     node: &NodeArguments,
@@ -21,10 +37,9 @@ pub(super) async fn export(
     while let Some(after) = next {
         let query = InstancesQuery {
             saga: Some(saga.clone()),
-            open: false,
-            by_hand: false,
             after,
             limit: Some(PAGE),
+            ..InstancesQuery::default()
         };
         let page: Answer<InstancesPage> = get(node, &["admin", "runner", "sagas"], &query).await?;
         let page = page.read()?;

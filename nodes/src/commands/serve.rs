@@ -151,8 +151,9 @@ async fn serve_partition(
             common.settings.to_json(),
             Host::new(&common.settings, Some(&directory)),
         ),
-    });
-    let admin = guard.around(node::admin_router(&common, &[&node], stopping.clone()).merge(backup));
+    })
+    .for_operators(&common.settings.store_name());
+    let admin = guard.around(node::admin_router(&common, &[&node], &probes, stopping.clone()).merge(backup));
     let services = services(&common.settings, address, &guard, node.services.clone());
     let introspection = introspection::router(&probes, node.grpc_services);
     let router = admin.merge(services).merge(probes.router()).merge(introspection);

@@ -13,6 +13,7 @@ use crate::problem::Problem;
 use crate::server::{self, ListenerAccess};
 use crate::tls::ServerTls;
 use crate::upstream::not_processed;
+use axum::Router;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
@@ -44,13 +45,10 @@ impl Starting {
     pub(super) fn answer(
         name: &'static str,
         listener: TcpListener,
-        (address, openness, tls): (SocketAddr, &ListenerAccess, Option<ServerTls>),
+        at: (SocketAddr, &ListenerAccess, Option<ServerTls>),
         broker: &Connection,
         metrics: &PrometheusHandle,
     ) -> Result<(Self, TcpListener), CommandError> {
-        let listener = listener.into_std().map_err(listener_error)?;
-        let copy = listener.try_clone().and_then(TcpListener::from_std).map_err(listener_error)?;
-        let (stop, stopping) = watch::channel(false);
         let probes = Probes::new(probes::Parts {
             broker: Some(broker.clone()),
             partitions: vec![(name, watch::channel(Status::starting()).1)],
@@ -58,8 +56,21 @@ impl Starting {
             metrics: metrics.clone(),
             info: Arc::new(move || json!({ "node": name, "starting": true })),
         });
-        let refuse = async |request: Request| {
-            let detail = "the node is starting: /ready shows what it waits for";
+        tracing::info!(address = %at.0, "listening: waiting for the broker");
+        Self::serve(listener, at, probes.router(), "the node is starting: /ready shows what it waits for")
+    }
+
+    /// Like [`answer`](Self::answer), with any routes. `detail` is the answer to all other requests.
+    pub(super) fn serve(
+        listener: TcpListener,
+        (address, openness, tls): (SocketAddr, &ListenerAccess, Option<ServerTls>),
+        routes: Router,
+        detail: &'static str,
+    ) -> Result<(Self, TcpListener), CommandError> {
+        let listener = listener.into_std().map_err(listener_error)?;
+        let copy = listener.try_clone().and_then(TcpListener::from_std).map_err(listener_error)?;
+        let (stop, stopping) = watch::channel(false);
+        let refuse = async move |request: Request| {
             let content_type = request.headers().get(header::CONTENT_TYPE);
             if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
                 return not_processed(detail).into_http();
@@ -67,8 +78,7 @@ impl Starting {
             let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "starting", detail);
             problem.retryable(RETRY_AFTER_MS).into_response()
         };
-        let router = probes.router().fallback(refuse);
-        tracing::info!(%address, "listening: waiting for the broker");
+        let router = routes.fallback(refuse);
         // The server ends when `_stop` is dropped.
         drop(server::serve(copy, tls, openness.check_origin(address, router), stopping));
         Ok((Self { _stop: stop }, TcpListener::from_std(listener).map_err(listener_error)?))

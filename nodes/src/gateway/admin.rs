@@ -136,12 +136,13 @@ pub(super) async fn locate(
         )),
         [(_, node)] if kind != NodeFor::Any => Ok(node.clone()),
         _ => {
-            let mut names: Vec<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
+            let mut names: Vec<String> = found.iter().map(|(name, _)| name.clone()).collect();
             names.sort_unstable();
             Err(bad_request(
                 "node_required",
                 format!("choose a node with `{NODE_HEADER}` or --target: {}", names.join(", ")),
-            ))
+            )
+            .with_nodes(names))
         }
     }
 }

@@ -13,6 +13,8 @@
 //! | `report` | the same; the rules only write the audit log | the rules |
 //! | `enforce` | the rules | the rules |
 
+mod caller;
+
 use super::audit::{Audit, AuditStream, Decision, Record};
 use super::context::RequestContext;
 use super::description::CurrentDescription;
@@ -33,6 +35,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_core::access::{Action, AdminVerb, Allowed, Denied, Rights, RowRule, RowRules, Scope, decide};
+use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::TenantId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,6 +73,7 @@ pub(crate) struct Gateway {
     upstream_findings: watch::Receiver<Findings>,
     command_deadline: Duration,
     query_deadline: Duration,
+    is_console_read_only: bool,
 }
 
 /// What is known of a request before it is parsed.
@@ -121,7 +125,13 @@ impl Gateway {
             upstream_findings,
             command_deadline: settings.time(Key::CommandDeadlineMs),
             query_deadline: settings.time(Key::QueryDeadlineMs),
+            is_console_read_only: settings.text(Key::Console) == "read-only",
         }))
+    }
+
+    /// Whether all nodes are in this process.
+    fn is_development(&self) -> bool {
+        self.nodes.aggregate.name().is_none()
     }
 
     /// What `/ready` says about the nodes, the issuers and the grants file.
@@ -337,7 +347,15 @@ impl Incoming {
             Action::Admin(AdminVerb::NodeDrain | AdminVerb::NodeReload) => {
                 (Some(Class::Operators), DRAIN_DEADLINE, true)
             }
-            Action::Admin(_) => (Some(Class::Operators), ADMIN_DEADLINE, true),
+            Action::Admin(verb) => {
+                // An open console would fill the terminal of `dev` with lines that name no caller.
+                let is_quiet = gateway.is_development() && self.caller().is_none();
+                (
+                    Some(Class::Operators),
+                    ADMIN_DEADLINE,
+                    !(is_quiet && ["read", "inspect"].contains(&verb.group())),
+                )
+            }
         };
         Span::current().record("tenant_id", tenant.as_ref().map(TenantId::as_str));
         let slot = class.map(|class| gateway.limits.admit(class, tenant.as_ref())).transpose();
@@ -403,6 +421,10 @@ pub(super) struct Permit<'i> {
 impl Permit<'_> {
     pub(super) fn nodes(&self) -> &Nodes {
         &self.incoming.gateway.nodes
+    }
+
+    pub(super) fn app(&self) -> Arc<App> {
+        (self.incoming.gateway.app)()
     }
 
     pub(super) fn description(&self) -> &CurrentDescription {

@@ -9,7 +9,8 @@
 //! |---|---|
 //! | [`routes`], `grpc` | all HTTP routes and gRPC methods |
 //! | `edge` | the checks of every request. A handler reaches the nodes only with the `Permit` for an action |
-//! | `commands`, `signals`, `queries`, `admin`, `description` | the handlers |
+//! | `commands`, `signals`, `queries`, `admin`, `nodes`, `description` | the handlers |
+//! | `console` | the files of the web console |
 //! | `partitions` | finds the node that has a tenant |
 //! | `limits`, `audit`, `readiness` | rates and requests in flight; the audit log; probes of the nodes |
 //!
@@ -18,6 +19,7 @@
 mod admin;
 mod audit;
 mod commands;
+pub(crate) mod console;
 pub(crate) mod context;
 mod description;
 mod edge;
@@ -25,6 +27,7 @@ mod grpc;
 mod input;
 pub(crate) mod limits;
 mod live;
+mod nodes;
 mod partitions;
 mod precondition;
 mod queries;

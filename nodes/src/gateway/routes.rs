@@ -1,21 +1,24 @@
 //! The HTTP routes of a gateway. The router is built from [`ROUTES`], and every route passes the checks of `edge`.
 //!
-//! Open to everyone are only `/health` and `/ready` with their aliases, gRPC health checks and reflection, and CORS preflights.
+//! Open to everyone are only `/health` and `/ready` with their aliases, the files of the console, gRPC health checks and
+//! reflection, and CORS preflights. `/v1/me` needs credentials, but no right.
 //! `/admin/…` is the same as `/v1/admin/…`, so the command line can use a gateway like a node.
 
 use super::admin::NodeFor::{self, Aggregate, Any, Effects, Projection, Runner, Sagas};
 use super::edge::{Gateway, Ids, Incoming, RouteInfo, is_for_operators};
-use super::{GRPC_SERVICES, admin, commands, description, grpc, queries, signals};
+use super::{GRPC_SERVICES, admin, commands, console, description, grpc, nodes, queries, signals};
+use crate::admin::nodes::{NodeSamples, NodeStatus};
+use crate::graph::{Diagram, Graph};
 use crate::introspection;
 use crate::probes::Probes;
 use crate::problem::Problem;
 use crate::settings::{Key, Settings};
 use crate::telemetry::traces;
-use axum::Router;
 use axum::extract::Request;
 use axum::http::{HeaderName, Method, StatusCode};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on, post};
+use axum::{Json, Router};
 use cloudlysis_core::access::{Action, AdminVerb as Verb};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +38,10 @@ enum Handler {
     Row,
     Page,
     Openapi,
+    Graph,
+    Caller,
+    Nodes,
+    Samples,
     Metrics,
     Info,
     Admin(Verb, NodeFor),
@@ -58,10 +65,15 @@ pub const ROUTES: &[Route] = &[
     route(POST, "/v1/query/{view}", Handler::Page),
     route(GET, "/v1/query/{view}/{id}", Handler::Row),
     route(GET, "/v1/openapi.json", Handler::Openapi),
+    route(GET, "/v1/graph", Handler::Graph),
+    route(GET, "/v1/me", Handler::Caller),
+    route(GET, "/v1/admin/nodes", Handler::Nodes),
+    route(GET, "/v1/admin/nodes/samples", Handler::Samples),
     route(GET, "/metrics", Handler::Metrics),
     route(GET, "/info", Handler::Info),
     admin(POST, "/v1/admin/drain", Verb::NodeDrain, Any),
     admin(POST, "/v1/admin/reload", Verb::NodeReload, Runner),
+    admin(GET, "/v1/admin/aggregate/{type}/{id}", Verb::AggregateShow, Aggregate),
     admin(POST, "/v1/admin/aggregate/{type}/{id}/accept-gap", Verb::AcceptGap, Aggregate),
     admin(GET, "/v1/admin/events", Verb::EventShow, Aggregate),
     admin(GET, "/v1/admin/events/{seq}", Verb::EventShow, Aggregate),
@@ -70,6 +82,7 @@ pub const ROUTES: &[Route] = &[
     admin(POST, "/v1/admin/runner/replays/{saga}", Verb::SagaReplay, Sagas),
     admin(GET, "/v1/admin/runner/sagas/{saga}/{id}", Verb::SagaShow, Sagas),
     admin(GET, "/v1/admin/runner/sagas/{saga}/{id}/history", Verb::SagaExport, Sagas),
+    admin(GET, "/v1/admin/runner/sagas/{saga}/{id}/timeline", Verb::SagaExport, Sagas),
     admin(GET, "/v1/admin/runner/sagas/{saga}/{id}/migration", Verb::SagaExport, Sagas),
     admin(POST, "/v1/admin/runner/sagas/{saga}/{id}/signals/{signal}", Verb::SagaSignal, Sagas),
     admin(POST, "/v1/admin/runner/sagas/{saga}/{id}/pause", Verb::SagaPause, Sagas),
@@ -137,7 +150,10 @@ impl Route {
             Handler::Command => ("command", false),
             Handler::Signal => ("signal", false),
             Handler::Row | Handler::Page => ("query", false),
-            Handler::Openapi | Handler::Metrics | Handler::Info => ("admin", false),
+            Handler::Openapi | Handler::Graph | Handler::Caller | Handler::Metrics | Handler::Info => {
+                ("admin", false)
+            }
+            Handler::Nodes | Handler::Samples => ("admin", true),
             Handler::Admin(verb, _) => ("admin", is_for_operators(verb)),
         };
         RouteInfo { name: self.path, kind, is_for_operators }
@@ -157,8 +173,18 @@ impl Route {
             Handler::Row => Box::pin(queries::one(&incoming, request.into_parts().0)).await,
             Handler::Page => Box::pin(queries::list(&incoming, request, &probes)).await,
             Handler::Openapi => Ok(description::show(&permit(Verb::Openapi)?, request.headers())),
+            Handler::Graph => {
+                Ok(Json(Diagram::of(&Graph::of(&permit(Verb::Openapi)?.app()))).into_response())
+            }
+            Handler::Caller => incoming.describe_caller(&request.into_parts().0),
+            Handler::Nodes => {
+                Ok(Box::pin(nodes::list::<NodeStatus>(&permit(Verb::NodeList)?, &probes)).await)
+            }
+            Handler::Samples => {
+                Ok(Box::pin(nodes::list::<NodeSamples>(&permit(Verb::NodeList)?, &probes)).await)
+            }
             Handler::Metrics => permit(Verb::NodeMetrics).map(|_| probes.metrics()),
-            Handler::Info => permit(Verb::NodeInfo).map(|_| probes.info()),
+            Handler::Info => permit(Verb::NodeInfo).map(|_| Json(probes.info()).into_response()),
             Handler::Admin(verb, node) => Box::pin(admin::forward(&incoming, verb, node, request)).await,
         }
     }
@@ -173,6 +199,7 @@ pub(crate) fn router(gateway: &Arc<Gateway>, probes: &Probes, settings: &Setting
     let mut router = probes
         .health_router()
         .merge(introspection::router(probes, &GRPC_SERVICES))
+        .merge(console::router(settings))
         .merge(grpc::router(gateway));
     for route in ROUTES {
         let (gateway, probes) = (Arc::clone(gateway), probes.clone());

@@ -163,6 +163,7 @@ keys! {
     UpstreamConnectionsMax = "upstream.connections_max", CALLERS, number((1, 10_000)), "1024", "The limit of connections to other nodes. Each address needs one.";
     UpstreamIdleMs = "upstream.idle_ms", CALLERS, number(WAIT_MS), "60000", "A connection to another node is closed if it is not used for this time.";
     GatewayKeyFile = "gateway_key_file", RUNNER, Kind::File, "", "The file with the runner's API key or token for the gateway.";
+    Console = "console", GATEWAY, Kind::Choice(&["on", "read-only", "off"]), "on", "Serves the console at `/console`. With `read-only`, it shows no button that changes something.";
     CorsOrigins = "cors.origins", GATEWAY, Kind::Origins, "", "The websites whose scripts may call the gateway.";
     CommandsPerSecond = "limits.commands_per_second", GATEWAY, number((0, 10_000_000)), "0", "The commands and signals of one tenant that this gateway accepts in a second. 0 means no limit.";
     QueriesPerSecond = "limits.queries_per_second", GATEWAY, number((0, 10_000_000)), "0", "The queries of one tenant that this gateway accepts in a second. 0 means no limit.";

@@ -6,11 +6,13 @@
 
 pub(crate) mod attention;
 pub mod catalogue;
+pub mod exposition;
 pub(crate) mod gateway;
 mod lines;
 pub(crate) mod message_spans;
 #[cfg_attr(not(feature = "otlp"), path = "otlp_absent.rs")]
 mod otlp;
+pub mod samples;
 pub(crate) mod trace_headers;
 pub mod traces;
 pub(crate) mod views;

@@ -43,6 +43,7 @@
 //! | [`restored_streams`] | streams that were restored from a backup |
 //! | [`backup`] | backups of running nodes, and restores |
 //! | [`upgrade`] | a rolling upgrade from the last release, and back |
+//! | [`console`] | timelines, states of aggregates, and the list of nodes |
 //! | [`doctor`] | `cloudlysis doctor` and `cloudlysis health` |
 //! | [`openapi`] | a client that is generated from `/v1/openapi.json` |
 //! | [`documentation`] | the tutorial, the README and the API page, executed as written |
@@ -64,6 +65,7 @@ mod broker_outage;
 mod client_verbs;
 mod clients;
 mod cluster;
+mod console;
 mod crashes;
 mod credentials;
 mod dead_letters;
@@ -190,6 +192,8 @@ macro_rules! on_both_brokers {
 
 on_both_brokers!(
     backup::a_restore_of_separate_runners_charges_nobody_twice,
+    console::a_timeline_has_the_attempts_and_the_operators_of_an_instance,
+    console::a_gateway_lists_its_nodes_and_shows_current_aggregates,
     doctor::doctor_finds_the_nodes_behind_a_gateway_and_their_problems,
     orders::an_order_is_placed_and_shipped,
     orders::an_order_cancelled_while_its_card_is_charged_is_refunded,

@@ -43,7 +43,10 @@ fn collect(folder: &Path, out: &mut Vec<File>) {
         let path = entry.expect("an entry").path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         // In a worktree `.git` is a file that contains an absolute path.
-        if matches!(name.as_str(), "target" | ".git" | ".cloudlysis" | "corpus" | "artifacts") {
+        if matches!(
+            name.as_str(),
+            "target" | ".git" | ".cloudlysis" | "corpus" | "artifacts" | "node_modules" | "test-results"
+        ) {
             continue;
         }
         if path.is_dir() {

@@ -84,7 +84,7 @@ fn convert() -> Vec<Field> {
 }
 
 fn item_if() -> Field {
-    field("if", "always", "a condition: without it, the item is not in the list", expression())
+    field("if", "always", "if this condition is false, the item is left out", expression())
 }
 
 fn item_for() -> Field {
@@ -206,7 +206,7 @@ fn work() -> Value {
             field("payload", "none", "what comes with it, as any JSON", value()),
         ],
     );
-    let item = "what `event.item` is in the outcome and in the compensation of a repeated step";
+    let item = "the value that the outcome and the compensation of a repeated step read as `event.item`";
     let item = field("item", "the value of the variable in `for`", item, value());
     let fields = vec![work_name(), command_field(command), effect_field(effect), item_if(), item_for(), item];
     with_one_of(object("work item", fields), &["command", "effect"])

@@ -49,7 +49,7 @@ pub(super) fn list(
         wire::EffectStage::Settled => Some(Stage::Settled),
     };
     let filter = EffectFilter { tenant: tenant(tenant_id)?, effect, stage };
-    let found = effects.list(&filter, &page(after, limit))?;
+    let found = effects.list(&filter, false, &page(after, limit))?;
     let listed = |ListItem { listed, abandoned }| {
         let abandoned = abandoned.map(str::to_owned);
         wire::Effect { payload: None, abandoned, ..wire_effect(listed) }
@@ -76,6 +76,7 @@ fn wire_effect(ListedEffect { tenant, command_id, row }: ListedEffect) -> wire::
         in_doubt,
         last,
         intervention,
+        failures: _,
         answer: _,
         call,
     } = row;

@@ -117,6 +117,13 @@ impl RunnerAdmin for Admin {
         response(self.sagas().and_then(|sagas| sagas::export(sagas, request.into_inner())))
     }
 
+    async fn show_saga_timeline(
+        &self,
+        request: Request<wire::ShowSagaRequest>,
+    ) -> Answer<wire::ShowSagaTimelineResponse> {
+        response(self.sagas().and_then(|sagas| sagas::timeline(sagas, request.into_inner())))
+    }
+
     async fn preview_saga_migration(
         &self,
         request: Request<wire::ShowSagaRequest>,

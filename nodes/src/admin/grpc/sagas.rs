@@ -6,15 +6,18 @@ use super::{page, tenant, wire};
 use crate::admin::fault::Fault;
 use crate::admin::fields;
 use crate::admin::history::MigrationPreview;
+use crate::admin::messages::PageRequest;
+use crate::admin::messages::sagas::InstancesQuery;
 use crate::admin::replay::{ReplayReport, ReplayRequest};
 use crate::admin::restart::RestartRequest;
 use crate::admin::sagas::{InstanceDetails, Key, ListItem, Sagas};
 use crate::admin::signals::{Signal, StoredSignal};
+use crate::admin::timeline::{Request as RequestedWork, Step, Timeline};
 use crate::gateway::context;
 use cloudlysis_core::Wall;
 use cloudlysis_core::dead_letters::Cause;
 use cloudlysis_core::operator::Reason;
-use cloudlysis_core::saga::queries::{EffectWaited, InstanceFilter, Listed, Remedy, WaitsFor};
+use cloudlysis_core::saga::queries::{EffectWaited, Listed, Remedy, WaitsFor};
 use cloudlysis_core::saga::{
     InstanceAfterCommand, Intervened, Intervention, Paused, PendingTimer, Replayed, Verb, Work, WorkState,
 };
@@ -36,22 +39,29 @@ fn wire_key(Key { tenant, saga, correlation }: &Key) -> wire::SagaKey {
 }
 
 pub(super) fn list(sagas: &Sagas, request: wire::ListSagasRequest) -> Result<wire::ListSagasResponse, Fault> {
-    let wire::ListSagasRequest { tenant_id, saga, open, by_hand, after, limit } = request;
-    let saga = Some(saga).filter(|name| !name.is_empty());
-    let saga = saga.map(|name| fields::name("saga", &name)).transpose()?;
-    let found = sagas
-        .list(&InstanceFilter { tenant: tenant(tenant_id)?, saga, open, by_hand }, &page(after, limit))?;
-    let listed =
-        |ListItem { listed: Listed { tenant_id, saga, correlation, status, paused }, quarantined }| {
-            wire::ListedSaga {
-                tenant_id: tenant_id.to_string(),
-                saga: saga.to_string(),
-                correlation: correlation.to_string(),
-                status: status.into_owned(),
-                paused,
-                quarantined,
-            }
-        };
+    let wire::ListSagasRequest { tenant_id, saga, open, by_hand, after, limit, status, id, related_id } =
+        request;
+    let status =
+        status.map(|status| fields::parsed("status", serde_json::from_value(status.into()))).transpose()?;
+    let (saga, PageRequest { after, limit }) =
+        (Some(saga).filter(|name| !name.is_empty()), page(after, limit));
+    let query =
+        InstancesQuery { saga, open, by_hand, status, id, related_id, reacted_since: None, after, limit };
+    let (filter, page) = query.parse(tenant(tenant_id)?)?;
+    let found = sagas.list(&filter, &page)?;
+    let listed = |ListItem { listed, quarantined }| {
+        let Listed { tenant_id, saga, correlation, status, paused, started_at, ended_at } = listed;
+        wire::ListedSaga {
+            tenant_id: tenant_id.to_string(),
+            saga: saga.to_string(),
+            correlation: correlation.to_string(),
+            status: status.into_owned(),
+            paused,
+            quarantined,
+            started_at_ms: started_at.map(Wall::as_ms),
+            ended_at_ms: ended_at.map(Wall::as_ms),
+        }
+    };
     let instances = found.items.into_iter().map(listed).collect();
     Ok(wire::ListSagasResponse { instances, next: found.next.unwrap_or_default() })
 }
@@ -235,4 +245,32 @@ pub(super) async fn preview_migration(
         sagas.preview_migration(&key(request.key)?).await?;
     let differences = comparison.differences.iter().map(|difference| json!(difference).to_string()).collect();
     Ok(wire::PreviewSagaMigrationResponse { changes, obstacle, complete, differences, different_state })
+}
+
+pub(super) fn timeline(
+    sagas: &Sagas,
+    request: wire::ShowSagaRequest,
+) -> Result<wire::ShowSagaTimelineResponse, Fault> {
+    let Timeline { truncated, steps } = sagas.timeline(&key(request.key)?)?;
+    let work = |RequestedWork { id, requested }| wire::timeline_step::Request {
+        name: requested.work.name.to_string(),
+        work_id: id.map(|id| id.to_string()),
+        undoes: requested.undoes.map(|name| name.to_string()),
+        target: json!(requested.work.target).to_string().into_bytes(),
+    };
+    let step = |Step { at, kind, name, detail, failed, work_id, event, requests, timers, status }| {
+        wire::TimelineStep {
+            at_ms: at.as_ms(),
+            kind: kind.into_owned(),
+            name,
+            detail,
+            failed,
+            work_id: work_id.map(|id| id.to_string()),
+            event: event.map(|event| event.to_string().into_bytes()),
+            requests: requests.into_iter().map(work).collect(),
+            timers_due_ms: timers.into_iter().map(|(name, due)| (name.to_string(), due.as_ms())).collect(),
+            status: status.map(Into::into),
+        }
+    };
+    Ok(wire::ShowSagaTimelineResponse { truncated, steps: steps.into_iter().map(step).collect() })
 }

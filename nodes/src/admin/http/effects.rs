@@ -50,13 +50,13 @@ async fn list(
     page: Result<Query<EffectsQuery>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Sorted<EffectsPage>, Fault> {
-    let EffectsQuery { effect, stage, after, limit } = query(page)?;
+    let EffectsQuery { effect, stage, newest_first, after, limit } = query(page)?;
     let effect = effect.map(|name| fields::name("effect", &name)).transpose()?;
     let filter = EffectFilter { tenant: tenant(&headers)?, effect, stage };
-    let page = effects.list(&filter, &PageRequest { after, limit })?;
+    let page = effects.list(&filter, newest_first, &PageRequest { after, limit })?;
     let listed = |ListItem { listed, abandoned }| {
         let abandoned = abandoned.map(Cow::Borrowed);
-        ListedEffect { effect: answer(listed).effect, abandoned }
+        ListedEffect { effect: EffectState { failures: Vec::new(), ..answer(listed).effect }, abandoned }
     };
     Ok(Sorted(EffectsPage { effects: page.items.into_iter().map(listed).collect(), next: page.next }))
 }
@@ -91,6 +91,7 @@ fn answer(queries::ListedEffect { tenant, command_id, row }: queries::ListedEffe
         in_doubt: row.in_doubt,
         since: Rfc3339(row.since),
         last: row.last,
+        failures: row.failures,
         saga,
         intervention,
     };

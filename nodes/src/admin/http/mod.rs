@@ -6,6 +6,8 @@
 //! ```text
 //! POST /admin/drain    {"deadline_ms"?}     drain the process; the answer comes when the drain has ended, with what remains
 //! POST /admin/reload   {"deadline_ms"?}     reload the manifests of the runner; the answer lists the changes
+//! GET  /admin/nodes                         the state of the process; at a gateway, of all nodes
+//! GET  /admin/nodes/samples                 their throughput, latency and lag in the last hour
 //! GET  /admin/backup                        a copy of the store; not JSON, and not through a gateway
 //!
 //! Dead letters of a node; NODE is projection or runner
@@ -28,6 +30,7 @@
 //! POST /admin/projection/views/VIEW/drop             {"version"}
 //!
 //! Aggregates
+//! GET  /admin/aggregate/TYPE/ID                      its version and its state
 //! POST /admin/aggregate/TYPE/ID/accept-gap           continue an aggregate without its missing events: {"reason"}
 //!
 //! Events, on every node that is connected to the broker
@@ -38,7 +41,7 @@
 //! Effects
 //! GET  /admin/runner/effects?after=                  audit of the ledger: carried out once, perhaps twice, never, or open
 //! GET  /admin/runner/effects/unknown                 commands in the stream that the ledger does not contain
-//! GET  /admin/runner/effects/ledger?effect=&stage=&after=&limit=
+//! GET  /admin/runner/effects/ledger?effect=&stage=&newest_first=&after=&limit=
 //!                                                    effects; the stage is open, parked (needs attention) or settled
 //! GET  /admin/runner/effects/ledger/ID               one effect
 //! POST /admin/runner/effects/ledger/ID/retry         {"reason", "may_repeat"?}
@@ -52,10 +55,11 @@
 //!                                                    trigger and backfill need an Idempotency-Key header
 //!
 //! Saga instances
-//! GET  /admin/runner/sagas?saga=&open=&by_hand=&after=&limit=
+//! GET  /admin/runner/sagas?saga=&open=&status=&by_hand=&id=&related_id=&reacted_since=&after=&limit=
 //! GET  /admin/runner/lost?from_seq=&after=&limit=    instances that are affected if all events from a sequence on are lost
 //! GET  /admin/runner/sagas/SAGA/ID                   one instance, and what it waits for
 //! GET  /admin/runner/sagas/SAGA/ID/history           what it has received and decided
+//! GET  /admin/runner/sagas/SAGA/ID/timeline          the same for people, with the failed attempts of its effects
 //! GET  /admin/runner/sagas/SAGA/ID/migration         what a migration would mean
 //! POST /admin/runner/sagas/SAGA/ID/signals/SIGNAL    store a signal: {"payload"?}; safe to retry with an Idempotency-Key
 //! POST /admin/runner/sagas/SAGA/ID/restart           restart a finished instance: {"reason", "restarts"?, "dry_run"?}
@@ -74,6 +78,7 @@ mod dlq;
 mod drain;
 mod effects;
 mod events;
+mod nodes;
 mod redrive;
 mod reload;
 mod sagas;
@@ -85,6 +90,7 @@ pub use backup::router as backup;
 pub use dlq::router as dead_letters;
 pub use drain::router as drain;
 pub use events::router as events;
+pub use nodes::router as nodes;
 pub use redrive::router as redrive;
 pub use views::router as views;
 

@@ -7,6 +7,7 @@ use crate::admin::messages::PageRequest;
 use crate::admin::messages::sagas::{
     ChangedInstance, Definition, InstancesPage, InstancesQuery, LostQuery, MigrationPreview, OperationBody,
     ReplayBody, ReplayReport, RestartBody, RestartedInstance, ShownInstance, SignalBody, StoredSignal,
+    Timeline,
 };
 use crate::admin::replay::ReplayRequest;
 use crate::admin::restart::RestartRequest;
@@ -21,7 +22,6 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use cloudlysis_core::saga::history::SagaHistory;
 use cloudlysis_core::saga::lost::Affected;
-use cloudlysis_core::saga::queries::InstanceFilter;
 use cloudlysis_core::saga::{InstanceAfterCommand, Verb};
 
 pub(super) fn router(sagas: Sagas) -> Router {
@@ -32,6 +32,7 @@ pub(super) fn router(sagas: Sagas) -> Router {
         .route("/admin/runner/sagas/{saga}/{id}/signals/{signal}", post(signal))
         .route("/admin/runner/sagas/{saga}/{id}/restart", post(restart))
         .route("/admin/runner/sagas/{saga}/{id}/history", get(history))
+        .route("/admin/runner/sagas/{saga}/{id}/timeline", get(timeline))
         .route("/admin/runner/sagas/{saga}/{id}/migration", get(migration))
         .route("/admin/runner/replays/{saga}", post(replay))
         .route("/admin/runner/sagas/{saga}/{id}/{verb}", post(operate))
@@ -43,10 +44,8 @@ async fn list(
     page: Result<Query<InstancesQuery>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Sorted<InstancesPage>, Fault> {
-    let InstancesQuery { saga, open, by_hand, after, limit } = query(page)?;
-    let saga = saga.map(|name| fields::name("saga", &name)).transpose()?;
-    let filter = InstanceFilter { tenant: tenant(&headers)?, saga, open, by_hand };
-    let page = sagas.list(&filter, &PageRequest { after, limit })?;
+    let (filter, page) = query(page)?.parse(tenant(&headers)?)?;
+    let page = sagas.list(&filter, &page)?;
     Ok(Sorted(InstancesPage { instances: page.items, next: page.next }))
 }
 
@@ -77,6 +76,7 @@ async fn show(
         paused: instance.paused,
         intervention: instance.intervention,
         restarts: instance.restarts,
+        started_at: instance.began_at,
         ended_at: instance.ended_at,
         definition: Definition { reacts_by: instance.definition, today },
         state: instance.state,
@@ -97,6 +97,15 @@ async fn history(
 ) -> Result<Json<SagaHistory>, Fault> {
     let (saga, id) = path(params)?;
     Ok(Json(sagas.history(&Key::parse(tenant_or_default(&headers)?, &saga, &id)?)?))
+}
+
+async fn timeline(
+    State(sagas): State<Sagas>,
+    params: Result<Path<(String, String)>, PathRejection>,
+    headers: HeaderMap,
+) -> Result<Json<Timeline>, Fault> {
+    let (saga, id) = path(params)?;
+    Ok(Json(sagas.timeline(&Key::parse(tenant_or_default(&headers)?, &saga, &id)?)?))
 }
 
 async fn migration(

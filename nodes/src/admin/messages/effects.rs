@@ -3,8 +3,8 @@
 pub use crate::admin::effects::{AuditPage, UnknownCommands};
 
 use super::{Rfc3339, page};
-use cloudlysis_core::effect::OperatorAction;
 use cloudlysis_core::effect::queries::Stage;
+use cloudlysis_core::effect::{FailedAttempt, OperatorAction};
 use cloudlysis_core::wire::envelope::{EffectOutcome, SagaRef};
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,9 @@ pub struct EffectsQuery {
     pub effect: Option<String>,
     #[serde(default)]
     pub stage: Option<Stage>,
+    /// The newest effects of each tenant come first.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub newest_first: bool,
     #[serde(default)]
     pub after: String,
     #[serde(default)]
@@ -59,6 +62,9 @@ pub struct EffectState {
     pub since: Rfc3339,
     /// How the last attempt ended; absent if it succeeded.
     pub last: Option<String>,
+    /// The first and the last attempts that did not succeed. Only for one effect, not in lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<FailedAttempt>,
     /// The work item that waits for the result.
     pub saga: Option<SagaRef>,
     /// The last operation of an operator.

@@ -4,11 +4,12 @@ pub use crate::admin::history::MigrationPreview;
 pub use crate::admin::replay::ReplayReport;
 pub use crate::admin::sagas::ListItem;
 pub use crate::admin::signals::StoredSignal;
+pub use crate::admin::timeline::Timeline;
 
 use super::page;
 use cloudlysis_core::Wall;
 use cloudlysis_core::dead_letters::BlockedKey;
-use cloudlysis_core::saga::queries::WaitsFor;
+use cloudlysis_core::saga::queries::{StatusFilter, WaitsFor};
 use cloudlysis_core::saga::{Intervention, Paused, PendingTimer, Work};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,7 @@ use serde_json::value::RawValue;
 use std::borrow::Cow;
 
 /// Which instances are listed.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InstancesQuery {
     #[serde(default)]
@@ -26,6 +27,14 @@ pub struct InstancesQuery {
     pub open: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_hand: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub status: Option<StatusFilter>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub related_id: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reacted_since: Option<u64>,
     #[serde(default)]
     pub after: String,
     #[serde(default)]
@@ -59,7 +68,9 @@ pub struct ShownInstance {
     /// Present if an operator cancelled or killed it.
     pub intervention: Option<Intervention>,
     pub restarts: u32,
-    /// In milliseconds since 1970.
+    /// The time of its first message, if that is known. Times are in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Wall>,
     pub ended_at: Option<Wall>,
     pub definition: Definition,
     /// The data of its programs.

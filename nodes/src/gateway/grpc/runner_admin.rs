@@ -99,6 +99,7 @@ methods! {
     ListSagas(ListSagasRequest) => SagaList, Sagas, in_field;
     ShowSaga(ShowSagaRequest) => SagaShow, Sagas, in_key;
     ExportSaga(ShowSagaRequest) => SagaExport, Sagas, in_key;
+    ShowSagaTimeline(ShowSagaRequest) => SagaExport, Sagas, in_key;
     PreviewSagaMigration(ShowSagaRequest) => SagaExport, Sagas, in_key;
     SignalSaga(SignalSagaRequest) => SagaSignal, Sagas, in_key;
     PauseSaga(ChangeSagaRequest) => SagaPause, Sagas, in_key;

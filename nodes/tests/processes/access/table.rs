@@ -22,7 +22,8 @@ view.rebuild     !rebuild
 view.promote     !promote
 view.rollback    !rollback
 view.drop        !drop
-openapi          openapi.json
+openapi          openapi.json /graph
+node.list        /nodes /samples
 node.info        /info
 node.metrics     /metrics
 node.drain       Drain !drain
@@ -30,7 +31,7 @@ node.reload      Reload !reload
 event.show       events events/{seq}
 saga.list        ListSagas sagas
 saga.show        ShowSaga {saga}/{id}
-saga.export      ExportSaga PreviewSagaMigration history migration
+saga.export      ExportSaga ShowSagaTimeline PreviewSagaMigration timeline history migration
 saga.signal      SignalSaga !{signal}
 saga.pause       PauseSaga !{id}/pause
 saga.resume      ResumeSaga !{id}/resume
@@ -58,9 +59,11 @@ dlq.select       SelectDeadLetters Unselect !selections !unselect
 dlq.replay       ReplaySelection !replay
 dlq.discard      DiscardSelection SkipDeadLetter !discard !skip
 dlq.edit         EditDeadLetter !edit
+aggregate.show   {type}/{id}
 aggregate.accept-gap !accept-gap";
 
-const FOR_ALL_TENANTS: [&str; 10] = [
+const FOR_ALL_TENANTS: [&str; 11] = [
+    "node.list",
     "view.list",
     "view.rebuild",
     "view.promote",
@@ -172,7 +175,8 @@ async fn http(caller: &Caller, method: &str, pattern: &str, tenant: &str) -> u16
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_and_method_needs_its_right_for_its_tenant() {
     let mut endpoints = Vec::new();
-    for route in ROUTES {
+    // `/v1/me` needs no right. It is compared with the table below.
+    for route in ROUTES.iter().filter(|route| route.path != "/v1/me") {
         let matches = |end: &str| {
             end.starts_with('!') == (route.method == "POST")
                 && route.path.ends_with(end.trim_start_matches('!'))
@@ -240,6 +244,20 @@ async fn every_route_and_method_needs_its_right_for_its_tenant() {
                     "{name} for {tenant}: {method} {path}"
                 );
             }
+        }
+    }
+    assert_eq!(send(nobody.request("GET", "/v1/me")).await.status, 401);
+    for (name, _, tenants, right) in callers.iter().filter(|(_, _, _, right)| right.contains('.')) {
+        for tenant in ["acme", "globex"] {
+            let me = send(nobody.with(&key(name)).request("GET", "/v1/me").header("x-tenant-id", tenant))
+                .await
+                .body;
+            let is_allowed = *tenants == "all" || (tenant == "acme" && !FOR_ALL_TENANTS.contains(right));
+            assert_eq!(
+                me["verbs"],
+                serde_json::json!(Vec::from_iter(is_allowed.then_some(right))),
+                "{name} for {tenant}"
+            );
         }
     }
     let internal = send(nobody.request("POST", "/node.admin.v1.NodeAdmin/Operate")).await;

@@ -1,0 +1,332 @@
+//! Lists of saga instances. The filter selects the table that is read, so that a list does not read all instances.
+//!
+//! | filter | reads | order |
+//! |---|---|---|
+//! | an id | one row for each tenant and saga | by tenant and saga |
+//! | open instances | `saga_cause`: exactly the open instances have rows there | by tenant, saga and id |
+//! | finished instances | `ended` | the last one that finished comes first |
+//! | others | `saga` | by tenant, saga and id |
+//!
+//! A cursor never contains the key of another tenant (INV-TEN-1). Limit: a page reads about [`SCANNED_MAX`] rows.
+
+use crate::halt::Halt;
+use crate::saga::instance::{Instance, Status};
+use crate::store::{OfTenant, ReadTxn, Table, try_scan};
+use crate::time::Wall;
+use crate::wire::id::{EntityId, Name, TenantId};
+use crate::wire::keys::{self, FinishedKind};
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::ops::ControlFlow;
+
+/// Maximum number of rows that a query reads for one page.
+pub const SCANNED_MAX: usize = 10_000;
+
+/// A filter for instances. An instance must match all its fields.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct InstanceFilter {
+    pub tenant: Option<TenantId>,
+    pub saga: Option<Name>,
+    pub id: Option<EntityId>,
+    /// Only instances that are not finished.
+    pub open: bool,
+    pub status: Option<StatusFilter>,
+    /// Only instances of which an operator discarded the end of a work item, or marked a step as done by hand.
+    pub by_hand: bool,
+    /// The correlation id or the trace id of the instance, or the id of one of its last work items.
+    pub related_id: Option<String>,
+    /// Only instances that reacted to an event with this sequence, or to a later one.
+    pub reacted_since: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StatusFilter {
+    Running,
+    Compensating,
+    Paused,
+    /// Completed, compensated or killed.
+    Finished,
+    Completed,
+    Compensated,
+    Killed,
+}
+
+impl StatusFilter {
+    const fn is_final(self) -> bool {
+        match self {
+            Self::Running | Self::Compensating | Self::Paused => false,
+            Self::Finished | Self::Completed | Self::Compensated | Self::Killed => true,
+        }
+    }
+
+    fn matches(self, instance: &Instance) -> bool {
+        match self {
+            Self::Running => instance.status == Status::Running,
+            Self::Compensating => matches!(instance.status, Status::Compensating { .. }),
+            Self::Paused => instance.paused.is_some(),
+            Self::Finished => instance.status.is_final(),
+            Self::Completed => instance.status == Status::Completed,
+            Self::Compensated => instance.status == Status::Compensated,
+            Self::Killed => instance.status == Status::Killed,
+        }
+    }
+}
+
+impl InstanceFilter {
+    fn matches(&self, instance: &Instance) -> bool {
+        let context = &instance.context;
+        let is_related = |id: &str| {
+            context.correlation_id == id
+                || context.traceparent.as_ref().is_some_and(|parent| parent.trace_id() == id)
+                || instance.works.iter().any(|work| work.id.as_str() == id)
+        };
+        !(self.open && instance.status.is_final())
+            && self.status.is_none_or(|status| status.matches(instance))
+            && (!self.by_hand || instance.works.iter().any(|work| work.by_hand.is_some()))
+            && self.related_id.as_deref().is_none_or(is_related)
+            && instance.reacted_to >= self.reacted_since
+    }
+}
+
+/// One instance in a list.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Listed {
+    pub tenant_id: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+    pub status: Cow<'static, str>,
+    pub paused: bool,
+    /// The time of its first message, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Wall>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Wall>,
+}
+
+/// A page of a list.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Page {
+    pub instances: Vec<Listed>,
+    /// The cursor of the next page; `None` after the last page. It is valid only with the same filter.
+    pub next: Option<Vec<u8>>,
+}
+
+/// Lists instances. `from` is the cursor; it is empty for the first page.
+///
+/// # Errors
+/// When a table cannot be read.
+pub fn list(txn: &dyn ReadTxn, which: &InstanceFilter, from: &[u8], limit: usize) -> Result<Page, Halt> {
+    let mut reader = PageReader { txn, which, limit, scanned: 0, instances: Vec::new() };
+    let next = match (&which.id, which.status.map(StatusFilter::is_final)) {
+        (Some(id), _) => reader.jump(Table::Saga, from, |prefix| [prefix, id.token().as_bytes()].concat()),
+        (None, Some(true)) => reader.finished(from),
+        (None, None) if !which.open => reader.all(from),
+        (None, Some(false) | None) => reader.jump(Table::SagaCause, from, keys::saga_of_cause_prefix),
+    }?;
+    Ok(Page { instances: reader.instances, next })
+}
+
+fn corrupt(table: Table) -> Halt {
+    Halt::Corrupt { table, detail: "not an instance".to_owned() }
+}
+
+/// Collects a page. The methods that read a table return the cursor of the next page.
+struct PageReader<'a> {
+    txn: &'a dyn ReadTxn,
+    which: &'a InstanceFilter,
+    limit: usize,
+    scanned: usize,
+    instances: Vec<Listed>,
+}
+
+impl PageReader<'_> {
+    const fn is_full(&self) -> bool {
+        self.instances.len() >= self.limit || self.scanned >= SCANNED_MAX
+    }
+
+    /// Adds the instance with this key, if it exists and matches.
+    fn add(&mut self, key: &[u8]) -> Result<(), Halt> {
+        self.scanned += 1;
+        let (tenant_id, saga, correlation) = keys::parse_saga(key).ok_or_else(|| corrupt(Table::Saga))?;
+        if self.which.tenant.as_ref().is_some_and(|wanted| *wanted != tenant_id)
+            || self.which.saga.as_ref().is_some_and(|wanted| *wanted != saga)
+        {
+            return Ok(());
+        }
+        let instance = self.txn.get(Table::Saga, key)?.map(Instance::decode).transpose()?;
+        self.instances.extend(instance.filter(|instance| self.which.matches(instance)).map(|instance| {
+            Listed {
+                tenant_id,
+                saga,
+                correlation,
+                status: instance.status.as_str().into(),
+                paused: instance.paused.is_some(),
+                started_at: instance.began_at,
+                ended_at: instance.ended_at,
+            }
+        }));
+        Ok(())
+    }
+
+    fn all(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
+        let mut next = None;
+        try_scan(&OfTenant(self.txn, self.which.tenant.as_ref()), Table::Saga, from, &mut |key, _| {
+            if self.is_full() {
+                next = Some(key.to_vec());
+                return Ok(ControlFlow::Break(()));
+            }
+            self.add(key).map(ControlFlow::Continue)
+        })?;
+        Ok(next)
+    }
+
+    /// Visits each prefix of the keys once: a key without its last part. `instance` turns it into the key of an instance.
+    fn jump(
+        &mut self,
+        table: Table,
+        from: &[u8],
+        instance: impl Fn(&[u8]) -> Vec<u8>,
+    ) -> Result<Option<Vec<u8>>, Halt> {
+        let (rows, mut from) = (OfTenant(self.txn, self.which.tenant.as_ref()), from.to_vec());
+        loop {
+            let mut first = None;
+            rows.scan_keys(table, &from, &mut |key| {
+                first = Some(key.to_vec());
+                ControlFlow::Break(())
+            })?;
+            let Some(mut prefix) = first else { return Ok(None) };
+            prefix.truncate(prefix.iter().rposition(|byte| *byte == b':').ok_or_else(|| corrupt(table))? + 1);
+            if self.is_full() {
+                return Ok(Some(prefix));
+            }
+            self.add(&instance(&prefix))?;
+            from = [&prefix[..], &[u8::MAX]].concat();
+        }
+    }
+
+    /// The cursor is `TIME:KEY` of the last row of the page. If the page ends because it has read too many rows, it ends
+    /// between two milliseconds, and the key is empty.
+    fn finished(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
+        let cursor = std::str::from_utf8(from).ok().and_then(|text| text.split_once(':'));
+        let (at, row) = cursor.and_then(|(at, row)| Some((at.parse().ok()?, row))).unwrap_or((u64::MAX, ""));
+        let start = [FinishedKind::Instance.byte()];
+        let end = keys::finished(FinishedKind::Instance, Wall::from_ms(at), row.as_bytes());
+        let (mut result, mut last_at, mut last_row) = (Ok(None), at, Vec::new());
+        let txn = self.txn;
+        txn.scan_backwards(Table::Ended, &start[..]..&end[..], &mut |index, _| {
+            result = match keys::parse_finished(index) {
+                None => Err(corrupt(Table::Ended)),
+                Some(_) if self.instances.len() >= self.limit => Ok(Some(std::mem::take(&mut last_row))),
+                Some((_, at, _)) if self.is_full() && at.as_ms() != last_at => Ok(Some(Vec::new())),
+                Some((_, at, row)) => {
+                    last_at = at.as_ms();
+                    row.clone_into(&mut last_row);
+                    self.add(row).map(|()| None)
+                }
+            };
+            if matches!(result, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        Ok(result?.map(|row| [format!("{last_at}:").into_bytes(), row].concat()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::memory::MemoryStore;
+    use proptest::prelude::*;
+    use serde_json::json;
+    use std::collections::BTreeMap;
+
+    /// Tenant, saga and id, and the time at which the instance completed.
+    type Instances = BTreeMap<(String, String, String), Option<u64>>;
+
+    fn store(instances: &Instances) -> MemoryStore {
+        let mut store = MemoryStore::default();
+        for ((tenant, saga, id), ended_at) in instances {
+            let (tenant, saga, id) =
+                (tenant.parse().expect("an id"), saga.parse().expect("a name"), id.parse().expect("an id"));
+            let key = keys::saga(&tenant, &saga, &id);
+            let row = json!({
+                "definition": "d", "status": if ended_at.is_some() { "completed" } else { "running" },
+                "ended_at": ended_at, "state": null, "works": [], "context": { "correlation_id": format!("c{id}") },
+            });
+            let index = match ended_at {
+                Some(at) => {
+                    vec![(Table::Ended, keys::finished(FinishedKind::Instance, Wall::from_ms(*at), &key))]
+                }
+                None => ["a", "b"]
+                    .map(|cause| (Table::SagaCause, keys::saga_cause(&tenant, &saga, &id, cause)))
+                    .into(),
+            };
+            store.rows.extend(index.into_iter().map(|key| (key, Vec::new())));
+            store.rows.insert((Table::Saga, key), row.to_string().into_bytes());
+        }
+        store
+    }
+
+    fn all_pages(store: &MemoryStore, which: &InstanceFilter, limit: usize) -> (Vec<Listed>, Vec<String>) {
+        let (mut all, mut cursors) = (Vec::new(), vec![String::new()]);
+        loop {
+            let page = list(store, which, cursors[cursors.len() - 1].as_bytes(), limit).expect("a page");
+            assert!(page.instances.len() <= limit);
+            all.extend(page.instances);
+            let Some(next) = page.next else { return (all, cursors) };
+            cursors.push(String::from_utf8(next).expect("text"));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn the_pages_have_every_matching_instance_once(
+            instances in prop::collection::btree_map(("(|a|a-1|b)", "s|s1", "[1:.]{1,2}"), prop::option::of(1..4_u64), 0..30),
+            tenant in prop::option::of("(|a)"),
+            id in prop::option::of("[1:.]"),
+            related in prop::option::weighted(0.2, "[1:.]"),
+            is_finished in prop::option::of(any::<bool>()),
+            limit in 1..5_usize,
+        ) {
+            let which = InstanceFilter {
+                tenant: tenant.as_ref().map(|tenant| tenant.parse().expect("an id")),
+                id: id.as_ref().map(|id| id.parse().expect("an id")),
+                related_id: related.as_ref().map(|id| format!("c{id}")),
+                open: is_finished == Some(false),
+                status: (is_finished == Some(true)).then_some(StatusFilter::Finished),
+                ..InstanceFilter::default()
+            };
+            let (listed, _) = all_pages(&store(&instances), &which, limit);
+            if is_finished == Some(true) && id.is_none() {
+                prop_assert!(listed.is_sorted_by(|a, b| a.ended_at >= b.ended_at));
+            }
+            let key = |listed: &Listed| {
+                (listed.tenant_id.as_str().to_owned(), listed.saga.to_string(), listed.correlation.to_string())
+            };
+            let mut found: Vec<_> = listed.iter().map(key).collect();
+            found.sort();
+            let expected = instances.into_iter().filter(|((its_tenant, _, its_id), ended_at)| {
+                tenant.as_ref().is_none_or(|tenant| tenant == its_tenant)
+                    && id.iter().chain(&related).all(|id| id == its_id)
+                    && is_finished.is_none_or(|is_finished| is_finished == ended_at.is_some())
+            });
+            prop_assert_eq!(found, expected.map(|(key, _)| key).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn finished_instances_neither_slow_a_list_of_open_ones_nor_appear_in_a_cursor_of_another_tenant() {
+        let key = |tenant: &str, id: String| (tenant.to_owned(), "s".to_owned(), id);
+        let others =
+            (0..SCANNED_MAX as u64 + 9).map(|nth| (key("other", nth.to_string()), Some(2 + nth / 7)));
+        let own = [(key("z", "old".into()), Some(1)), (key("z", "open".into()), None)];
+        let store = store(&others.chain(own).collect());
+        let (open, cursors) =
+            all_pages(&store, &InstanceFilter { open: true, ..InstanceFilter::default() }, 10);
+        assert_eq!((open.len(), cursors.len()), (1, 1));
+        let (tenant, status) = ("z".parse().ok(), Some(StatusFilter::Finished));
+        let (finished, cursors) =
+            all_pages(&store, &InstanceFilter { tenant, status, ..InstanceFilter::default() }, 10);
+        assert_eq!((finished.len(), cursors.len()), (1, 2));
+        assert!(cursors[1].ends_with(':'), "{cursors:?}");
+    }
+}

@@ -1,0 +1,106 @@
+// Every button does what it says, and the command line that it shows is valid.
+
+import { expect } from "@playwright/test";
+import { act, go, link, row, test } from "./fixtures";
+
+const APPROVAL = `
+saga: approval
+correlate: { stock.stock_added: event.aggregate_id }
+starts_on: [stock.stock_added]
+on_event:
+  stock.stock_added: { state: { qty: = event.payload.qty } }
+  signal.approve: { set: { by: = event.payload.by }, complete: true }
+`;
+const YEARLY = `
+schedule: yearly
+cron: "0 6 1 1 *"
+tenants: [acme]
+command: { aggregate: stock, id: salt, name: add, payload: { qty: 1 } }
+`;
+
+test("each button works, and names a command that exists", async ({ page, system }) => {
+  await system.shop();
+  system.write("sagas/approval.yaml", APPROVAL);
+  system.write("schedules/yearly.yaml", YEARLY);
+  await system.dev("--no-watch");
+  const lines: string[] = [];
+  const press = async (
+    ...[within, ...rest]: Parameters<typeof act> extends [unknown, ...infer Rest] ? Rest : never
+  ) => {
+    lines.push(await act(page, within, ...rest));
+  };
+  const open = (saga: string, id: string) =>
+    page.goto(`${system.url}/console/#/saga?tenant=acme&saga=${saga}&id=${id}`);
+  const why = page.getByRole("region", { name: "What it waits for" });
+
+  await system.command("acme", "stock.add", "tea", { qty: 10 });
+  await open("approval", "tea");
+  await expect(why).toContainText("It waits for one of these messages");
+  await press(page, "saga pause", "is paused");
+  await expect(why).toContainText("An operator paused it");
+  await press(why, "saga resume", "is running");
+  await press(page, "saga kill", "is killed");
+  await press(page, "saga restart", "is running");
+  await press(page, "saga cancel", "is compensated");
+  await press(page, "saga restart", "is running");
+
+  system.edit("sagas/approval.yaml", "by: =", "approved_by: =");
+  await go(page, "Nodes");
+  await press(page, "node reload", "saga approval changed");
+  await open("approval", "tea");
+  await press(page, "saga migrate", "is running");
+  await press(why, "saga signal", "is stored", { Payload: '{"name": "anna"}' });
+  await link(why, "dead letter").click();
+  await page.getByText("JSON", { exact: true }).click();
+  const body = (await page.locator("pre").innerText()).replace('"name": "anna"', '"by": "anna"');
+  await press(page, "dlq edit", "is replaced", { Body: body });
+  await press(page, "dlq replay", "has started");
+  await link(page, "approval tea").click();
+  await link(page, "State").click();
+  await expect(page.locator("pre")).toContainText('"approved_by": "anna"');
+
+  system.payments = "changed";
+  for (const id of ["o-1", "o-2"]) {
+    await system.place("acme", id);
+    await system.until("acme", `admin/runner/sagas/checkout/${id}`, '"kind":"operator"');
+  }
+  await open("checkout", "o-1");
+  await press(why, "dlq skip", "no longer blocked");
+  await expect(why).toContainText("It is stuck");
+  for (const [verb, result] of Object.entries({ unselect: "still blocked: 1 key", discard: "1 discarded" })) {
+    await go(page, "Dead letters");
+    await press(page, "dlq select", "Selected: 1 key");
+    await press(page, `dlq ${verb}`, "has accepted");
+    await expect(page.getByRole("main")).toContainText(result);
+  }
+
+  system.payments = "down";
+  await system.place("acme", "o-3");
+  await open("checkout", "o-3");
+  await press(why, "effect settle", "counts as failed", { Outcome: "failed" });
+  await expect(why).toContainText("its steps were compensated");
+
+  await go(page, "Schedules");
+  await press(page, "schedule pause", "is paused");
+  await press(page, "schedule resume", "is active");
+  await press(page, "schedule trigger", "has fired");
+  await press(page, "schedule backfill", "has started", {
+    From: "2020-01-01T00:00:00Z",
+    Until: "2020-12-31T00:00:00Z",
+  });
+  await system.until("acme", "query/stock_level/salt", '"on_hand":2');
+
+  system.edit("projections/open_orders.yaml", "paid: false }", "paid: false, note: new }");
+  await go(page, "Nodes");
+  await press(page, "node reload", "projection open_orders changed");
+  await go(page, "Views");
+  await press(row(page, "retired"), "view rollback", "Version 1 answers");
+  await press(row(page, "ready"), "view promote", "Version 2 answers");
+  await press(row(page, "retired"), "view drop", "Version 1 is being deleted");
+  await press(row(page, "stock_level"), "view rebuild", "Version 2 is being built");
+  await go(page, "Nodes");
+  await press(page, "node drain", "Drained");
+
+  // With `--help`, the program parses the arguments before it and does nothing.
+  for (const line of lines) expect(system.shell(`${line} --help`), line).toMatchObject({ status: 0 });
+});

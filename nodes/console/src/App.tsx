@@ -1,0 +1,229 @@
+// The frame around all pages: navigation, search, the choice of the tenant, and the preferences.
+
+import type { FunctionComponent } from "preact";
+import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
+import { ApiError } from "./api/http";
+import { ActionDialog } from "./components/Action";
+import { ErrorNotice, Heading, Loaded, Notice, submitted, type PageProps } from "./components/layout";
+import { SignIn } from "./components/SignIn";
+import { tenantName } from "./format";
+import { Shortcuts } from "./keyboard";
+import { AggregatePage, EventsPage } from "./pages/Aggregates";
+import { ApplicationPage } from "./pages/Application";
+import { CausesPage, SendPage } from "./pages/Commands";
+import { BlockedKeyPage, DeadLettersPage, GroupPage } from "./pages/DeadLetters";
+import { EffectPage, EffectsPage } from "./pages/Effects";
+import { NodesPage } from "./pages/Nodes";
+import { OverviewPage } from "./pages/Overview";
+import { SagaPage } from "./pages/Saga";
+import { SagasPage } from "./pages/Sagas";
+import { SchedulesPage } from "./pages/Schedules";
+import { SearchPage } from "./pages/Search";
+import { SelectionPage } from "./pages/Selection";
+import { ViewPage, ViewsPage } from "./pages/Views";
+import { useResource } from "./resource";
+import { href, navigate, useRoute, type Route } from "./route";
+import { loadSession, seenTenants, SessionContext, useSession, type Session } from "./session";
+import { refresh, theme, timeZone, token, useStore, type Store } from "./store";
+
+const SESSION_EVERY_MS = 15_000;
+
+interface Section {
+  /** Without a label it is not in the navigation. */
+  label?: string;
+  isShown: (session: Session) => boolean;
+  /** The first one is the list; the others show one thing of it. */
+  pages: Record<string, FunctionComponent<PageProps>>;
+}
+
+const needs = (verb: string) => (session: Session) => session.may(verb);
+
+const SECTIONS: Section[] = [
+  { label: "Overview", isShown: () => true, pages: { "": OverviewPage } },
+  { label: "Sagas", isShown: needs("saga.list"), pages: { sagas: SagasPage, saga: SagaPage } },
+  { label: "Effects", isShown: needs("effect.list"), pages: { effects: EffectsPage, effect: EffectPage } },
+  { label: "Schedules", isShown: needs("schedule.list"), pages: { schedules: SchedulesPage } },
+  {
+    label: "Views",
+    isShown: ({ me, may }) => may("view.list") || me.views.length > 0,
+    pages: { views: ViewsPage, view: ViewPage },
+  },
+  {
+    label: "Events",
+    isShown: needs("event.show"),
+    pages: { events: EventsPage, aggregate: AggregatePage, causes: CausesPage },
+  },
+  {
+    label: "Dead letters",
+    isShown: needs("dlq.list"),
+    pages: { "dead-letters": DeadLettersPage, group: GroupPage, key: BlockedKeyPage, selection: SelectionPage },
+  },
+  { label: "Nodes", isShown: needs("node.list"), pages: { nodes: NodesPage } },
+  { label: "Application", isShown: needs("openapi"), pages: { application: ApplicationPage } },
+  {
+    label: "Send a command",
+    isShown: ({ me }) => me.development && !me.read_only && me.commands.length > 0,
+    pages: { send: SendPage },
+  },
+  { isShown: () => false, pages: { search: SearchPage } },
+];
+
+const sectionOf = (page: string) => SECTIONS.find(({ pages }) => Object.hasOwn(pages, page));
+const listOf = (section?: Section) => Object.keys(section?.pages ?? {})[0] ?? "";
+
+function Preference({ label, store, options }: { label: string; store: Store<string>; options: string[][] }) {
+  return (
+    <label>
+      {label}
+      <select value={useStore(store)} onChange={(event) => store.set(event.currentTarget.value)}>
+        {options.map(([value, text]) => (
+          <option key={value} value={value}>
+            {text ?? value}
+          </option>
+        ))}
+      </select>
+    </label>
+  );
+}
+
+function TenantChoice({ route }: { route: Route }) {
+  const { me, tenant } = useSession();
+  const choose = (text = "") => {
+    const [list, chosen] = [listOf(sectionOf(route.page)), text.trim()];
+    // One thing belongs to one tenant. So its page changes to the list.
+    const stays = route.page === list || route.page === "view";
+    const tenant = chosen === "" ? undefined : chosen === "_" ? "" : chosen;
+    navigate(stays ? route.page : list, { ...(stays && route.parameters), tenant });
+  };
+  const current = tenant === undefined ? "" : tenantName(tenant);
+  return (
+    <form onSubmit={(event) => choose(submitted(event).tenant)}>
+      <label>
+        Tenant
+        <input
+          key={current}
+          name="tenant"
+          list="tenants"
+          size={12}
+          defaultValue={current}
+          placeholder={me.tenants ? "" : "all"}
+          autocomplete="off"
+          onChange={(event) => choose(event.currentTarget.value)}
+        />
+      </label>
+      <datalist id="tenants">
+        {(me.tenants ?? [...new Set(["", ...seenTenants])]).slice(0, 1_000).map((tenant) => (
+          <option key={tenant} value={tenantName(tenant)} />
+        ))}
+      </datalist>
+    </form>
+  );
+}
+
+function Header({ route }: { route: Route }) {
+  const session = useSession();
+  const { me } = session;
+  return (
+    <>
+      <header>
+        <a class="application" href={href("")}>
+          {me.application}
+        </a>
+        <span class="tag">{me.development ? "dev" : "cluster"}</span>
+        {me.read_only && <span class="tag">read-only</span>}
+        <form role="search" onSubmit={(event) => navigate("search", { q: submitted(event).q })}>
+          <input
+            id="search"
+            name="q"
+            type="search"
+            required
+            aria-label="Search for any id"
+            placeholder="Search for any id"
+          />
+        </form>
+        <TenantChoice route={route} />
+        {me.caller && <bdi class="quiet">{me.caller}</bdi>}
+        {token.value && <button onClick={() => token.set("")}>Sign out</button>}
+      </header>
+      <nav class="sections" aria-label="Sections">
+        {SECTIONS.filter((section) => section.isShown(session)).map((section) => (
+          <a
+            key={section.label}
+            href={href(listOf(section))}
+            aria-current={section === sectionOf(route.page) ? "page" : undefined}
+          >
+            {section.label}
+          </a>
+        ))}
+      </nav>
+    </>
+  );
+}
+
+function Page({ route }: { route: Route }) {
+  const { me, tenant } = useSession();
+  const [error] = useErrorBoundary() as [Error | undefined, unknown];
+  if (error) return <ErrorNotice error={new Error(`This page cannot be shown: ${error.message}`)} />;
+  if (me.tenants && tenant !== undefined && !me.tenants.includes(tenant)) {
+    return <Notice tone="warning">You have no grant for the tenant {tenantName(tenant)}. Choose another one.</Notice>;
+  }
+  const Shown = sectionOf(route.page)?.pages[route.page];
+  return Shown ? <Shown parameters={route.parameters} /> : <Heading title="There is no such page" />;
+}
+
+export function App() {
+  const [route, chosenTheme, currentToken] = [useRoute(), useStore(theme), useStore(token)];
+  const { tenant } = route.parameters;
+  const session = useResource([tenant, currentToken], () => loadSession(tenant), SESSION_EVERY_MS);
+  const main = useRef<HTMLElement>(null);
+  useLayoutEffect(() => {
+    document.documentElement.dataset.theme = chosenTheme;
+  }, [chosenTheme]);
+  const place = JSON.stringify([route.page, tenant, route.parameters.id, route.parameters.q, route.parameters.seq]);
+  const firstPlace = useRef(place);
+  useEffect(() => {
+    if (place === firstPlace.current) return;
+    firstPlace.current = "";
+    // After a link, the keyboard and screen readers continue on the new page.
+    main.current?.focus({ preventScroll: true });
+    scrollTo(0, 0);
+  }, [place]);
+  const status = session.error instanceof ApiError ? session.error.status : undefined;
+  const current = status === 401 ? undefined : session.data;
+  return (
+    <SessionContext.Provider value={current}>
+      <button class="skip" onClick={() => main.current?.focus()}>
+        Skip to the content
+      </button>
+      {current && <Header route={route} />}
+      <main ref={main} tabIndex={-1} class={current ? "" : "alone"}>
+        {current ? (
+          <Page key={place + currentToken} route={route} />
+        ) : status === 401 ? (
+          <>
+            <h1>Sign in to Cloudlysis</h1>
+            {currentToken && session.error && <ErrorNotice error={session.error} />}
+            <SignIn />
+          </>
+        ) : (
+          <Loaded of={session}>{() => null}</Loaded>
+        )}
+        {!current && status === 400 && <a href="#/">Go to the overview</a>}
+      </main>
+      <footer>
+        <Preference
+          label="Times"
+          store={timeZone}
+          options={[
+            ["local", `local (${new Intl.DateTimeFormat().resolvedOptions().timeZone})`],
+            ["utc", "UTC"],
+          ]}
+        />
+        <Preference label="Theme" store={theme} options={[["system"], ["light"], ["dark"]]} />
+        <Preference label="Refresh" store={refresh} options={[["on"], ["off"]]} />
+        <Shortcuts />
+      </footer>
+      <ActionDialog />
+    </SessionContext.Provider>
+  );
+}

@@ -1,0 +1,110 @@
+// What an operator can do with a saga instance.
+
+import { get, post } from "../api/http";
+import { withPayload } from "../api/json";
+import { SAGAS, type Instance } from "../api/types";
+import { REASON, type Action } from "../components/Action";
+import { count } from "../format";
+
+interface Changed {
+  status: string;
+  paused: boolean;
+  changed: boolean;
+  asks?: string[];
+}
+
+interface Migration {
+  obstacle: string | null;
+  complete: boolean;
+  comparison: { differences: unknown[] };
+  different_state: string[];
+}
+
+function describeMigration({ obstacle, complete, comparison, different_state }: Migration): string {
+  if (obstacle) return `The migration would be refused: ${obstacle}`;
+  const differences = comparison.differences.length;
+  return [
+    differences > 0
+      ? `The current manifest would have decided differently in ${count(differences, "step")}. \`saga migrate --dry-run\` lists them.`
+      : "The current manifest would have decided the same so far.",
+    complete ? "" : "Only a part of the history was compared.",
+    different_state.length > 0 ? `It expects other values in ${different_state.join(", ")}.` : "",
+  ].join(" ");
+}
+
+export function sagaActions({ tenant_id, saga, correlation, restarts }: Instance) {
+  const [path, target, name] = [[...SAGAS, saga, correlation], { tenant: tenant_id }, `${saga} ${correlation}`];
+  const send = (verb: string, body: object) => post<Changed>([...path, verb], body, target);
+  const change = (verb: string, label: string, description: string, body: Record<string, number> = {}): Action => {
+    const hasReason = verb !== "resume";
+    return {
+      label,
+      description,
+      target,
+      rights: [`saga.${verb}`],
+      fields: hasReason ? [REASON] : [],
+      command: (value) => ({
+        verb: `saga ${verb}`,
+        arguments: [saga, correlation],
+        options: { ...body, reason: hasReason && value("reason") },
+      }),
+      run: async (value) => {
+        const { status, paused, changed } = await send(verb, hasReason ? { ...body, reason: value("reason") } : body);
+        return `${name} is ${paused ? "paused" : status}.${changed ? "" : " Nothing has changed."}`;
+      },
+    };
+  };
+  return {
+    pause: change(
+      "pause",
+      "Pause",
+      `Messages for ${name} are held until you resume it. Requested work is still carried out.`,
+    ),
+    resume: change("resume", "Resume", `${name} continues, first with the messages that were held.`),
+    cancel: {
+      ...change("cancel", "Cancel", `${name} compensates its steps, the last one first. This cannot be undone.`),
+      isDestructive: true,
+    },
+    kill: {
+      ...change(
+        "kill",
+        "Kill",
+        `${name} ends at once, and nothing is compensated. Requested work is still carried out.`,
+      ),
+      isDestructive: true,
+    },
+    migrate: (mayPreview: boolean): Action => ({
+      ...change("migrate", "Migrate", `${name} uses the current manifest from now on. It keeps its state.`),
+      preview: mayPreview ? () => get<Migration>([...path, "migration"], target).then(describeMigration) : undefined,
+    }),
+    restart: {
+      ...change(
+        "restart",
+        "Restart",
+        `${name} starts again with its first event, and repeats all its commands and effects.`,
+        { restarts },
+      ),
+      isDestructive: true,
+      preview: async () => {
+        const { asks = [] } = await send("restart", { restarts, reason: "dry run", dry_run: true });
+        return `It would first request: ${asks.join(", ") || "nothing"}.`;
+      },
+    },
+    signal: (signal: string): Action => ({
+      label: `Send ${signal}`,
+      description: `${name} receives the signal \`${signal}\`.`,
+      target,
+      rights: ["saga.signal"],
+      fields: [{ name: "payload", label: "Payload (JSON, optional)", kind: "json" }],
+      command: (value) => ({
+        verb: "saga signal",
+        arguments: [saga, correlation, signal],
+        options: { payload: value("payload") || undefined },
+      }),
+      run: async (value, idempotencyKey) => {
+        await post([...path, "signals", signal], withPayload({}, value("payload")), { ...target, idempotencyKey });
+        return "The signal is stored. The timeline shows when the instance has reacted.";
+      },
+    }),
+  };
+}

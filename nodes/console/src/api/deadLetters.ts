@@ -1,0 +1,77 @@
+// Dead letters are on runners and on projection nodes. These functions ask both kinds.
+
+import { ApiError, get, onEachNode, unless, type Target } from "./http";
+import { loadPage } from "./pages";
+import type { BlockedKey, DeadLetter, Group } from "./types";
+
+export const OWNERS = ["runner", "projection"];
+
+/** Where a dead letter or a selection is stored. `of` is one of `OWNERS`. */
+export interface Place extends Target {
+  of: string;
+}
+
+export function dlq(of: string, ...rest: string[]): string[] {
+  return ["admin", of, "dlq", ...rest];
+}
+
+export interface PlacedGroup extends Group {
+  of: string;
+  node?: string;
+  /** The counts are lower bounds. */
+  isPartial: boolean;
+}
+
+/** The groups of a node count all tenants. For one tenant, its first 1,000 keys are grouped here. */
+export async function loadGroups(tenant: string | undefined, mayGroup: boolean): Promise<PlacedGroup[]> {
+  const query = { limit: 1_000 };
+  const ofOwner = async (of: string): Promise<PlacedGroup[]> => {
+    if (tenant === undefined && mayGroup) {
+      const { items } = await loadPage<Group>(dlq(of, "groups"), "groups", { query });
+      return items.map((group) => ({ ...group, of, isPartial: false }));
+    }
+    const { items, next } = await loadPage<BlockedKey>(dlq(of), "keys", { tenant, query });
+    const groups = new Map<string, PlacedGroup>();
+    for (const { group, node, cause, messages, since } of items) {
+      const first = { group, node, of, kind: cause.kind, example: cause.detail, keys: 0, messages: 0, since };
+      const sum = groups.get(`${node} ${group}`) ?? { ...first, isPartial: next.length > 0 };
+      const added = { keys: sum.keys + 1, messages: sum.messages + messages, since: Math.min(sum.since, since) };
+      groups.set(`${node} ${group}`, { ...sum, ...added });
+    }
+    return [...groups.values()];
+  };
+  return (await Promise.all(OWNERS.map(ofOwner))).flat().sort((a, b) => b.keys - a.keys);
+}
+
+export interface Messages {
+  place: Place;
+  key: BlockedKey;
+  messages: DeadLetter[];
+  next: number | null;
+}
+
+/** The messages of a key, from the node that has it. */
+export async function findKey(key: string, { of, node, tenant }: Partial<Place>, from = 0): Promise<Messages> {
+  for (const owner of of === undefined ? OWNERS : [of]) {
+    const ask = async (node?: string) => {
+      const answer = await unless([404], get<Messages>(dlq(owner, "messages"), { tenant, node, query: { key, from } }));
+      return answer && { ...answer, place: { of: owner, node, tenant } };
+    };
+    const found = node === undefined ? (await onEachNode(ask)).find(Boolean) : await ask(node);
+    if (found) return found;
+  }
+  throw new ApiError(404, "not_blocked", "This key is not blocked. Its messages may have been replayed or discarded.");
+}
+
+/** The saga instance or the aggregate that a key belongs to. */
+export function subjectOf(key: string): { page: "saga" | "aggregate"; name: string; id: string } | undefined {
+  const instance = /^deadletter:(?:saga|outbox:s):[^:]+:([^:]+):([^:]+)$/.exec(key);
+  const [, name, token] = instance ?? /:tenant\.[^.]+\.aggregate\.([^.]+)\.([^.]+)$/.exec(key) ?? [];
+  if (name === undefined || token === undefined) return undefined;
+  try {
+    return { page: instance ? "saga" : "aggregate", name, id: decodeURIComponent(token.replaceAll("=", "%")) };
+  } catch {
+    // Other clients of the broker can publish to any subject.
+    return undefined;
+  }
+}

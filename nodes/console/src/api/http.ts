@@ -1,0 +1,106 @@
+// Requests to the gateway that has served the console. There are no others.
+
+import { queryString, type Parameters } from "../route";
+import { token } from "../store";
+import { parseJson } from "./json";
+
+/** An error response, or no response: then the status is 0. */
+export class ApiError extends Error {
+  constructor(
+    readonly status: number,
+    readonly code: string,
+    detail: string,
+    /** The nodes among which a request must choose. */
+    readonly nodes: string[] = [],
+  ) {
+    super(detail);
+  }
+}
+
+export interface Target {
+  /** `undefined` means all tenants; the empty text is the default tenant. */
+  tenant?: string;
+  /** The name of a node behind the gateway. */
+  node?: string;
+}
+
+export interface Options extends Target {
+  query?: Parameters;
+  idempotencyKey?: string;
+}
+
+const READ_WITHIN_MS = 30_000;
+const CHANGE_WITHIN_MS = 120_000;
+
+/** The relative address of a path under `/v1`. Browsers and proxies change `.`, `..` and `%2F`, so these go into the query. */
+export function address(path: string[], query: Parameters = {}): string {
+  const id = path.find((part) => part === "." || part === ".." || part.includes("/"));
+  const parts = path.map((part) => (part === id ? "" : encodeURIComponent(part)));
+  return `../v1/${parts.join("/")}${queryString(id === undefined ? query : { ...query, id })}`;
+}
+
+async function send<T>(path: string[], options: Options, body?: string): Promise<T> {
+  const headers = Object.entries({
+    authorization: token.value ? `Bearer ${token.value}` : undefined,
+    "content-type": body && "application/json",
+    "idempotency-key": options.idempotencyKey,
+    "x-node": options.node,
+    "x-tenant-id": options.tenant,
+  }).filter((header): header is [string, string] => header[1] !== undefined);
+  if (/[^\w-]/.test(options.tenant ?? "")) {
+    throw new ApiError(400, "invalid_tenant_id", "The id of a tenant contains only letters, digits, - and _.");
+  }
+  const [method, timeout] = body === undefined ? ["GET", READ_WITHIN_MS] : ["POST", CHANGE_WITHIN_MS];
+  let response, text;
+  try {
+    const signal = AbortSignal.timeout(timeout);
+    response = await fetch(address(path, options.query), { method, headers, body, signal, cache: "no-store" });
+    text = await response.text();
+  } catch {
+    const outcome = body === undefined ? "" : " The change may have been carried out.";
+    throw new ApiError(0, "no_answer", `The gateway does not answer.${outcome}`);
+  }
+  let answer;
+  try {
+    answer = parseJson(text);
+  } catch {
+    throw new ApiError(response.status, "not_json", `The answer has status ${response.status}, and is not JSON.`);
+  }
+  if (response.ok) return answer as T;
+  const { code, detail, nodes } = (answer ?? {}) as { code?: string; detail?: string; nodes?: string[] };
+  throw new ApiError(response.status, code ?? "", detail ?? `The answer has status ${response.status}.`, nodes);
+}
+
+export function get<T>(path: string[], options: Options = {}): Promise<T> {
+  return send(path, options);
+}
+
+/** A text is sent as it is, an object as JSON. */
+export function post<T>(path: string[], body: object | string, options: Options = {}): Promise<T> {
+  return send(path, options, typeof body === "string" ? body : JSON.stringify(body));
+}
+
+/** `undefined` if the request fails with one of these statuses. */
+export async function unless<T>(statuses: number[], request: Promise<T>): Promise<T | undefined> {
+  try {
+    return await request;
+  } catch (error) {
+    if (error instanceof ApiError && statuses.includes(error.status)) return undefined;
+    throw error;
+  }
+}
+
+/** Sends a request to the one node that can serve it, or else to each of them. */
+export async function onEachNode<T>(request: (node?: string) => Promise<T>): Promise<T[]> {
+  try {
+    return [await request()];
+  } catch (error) {
+    if (error instanceof ApiError && error.code === "node_required") return Promise.all(error.nodes.map(request));
+    throw error;
+  }
+}
+
+/** `crypto.randomUUID` does not exist on pages without TLS. */
+export function newKey(): string {
+  return Array.from(crypto.getRandomValues(new Uint8Array(12)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+}

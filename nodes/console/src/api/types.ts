@@ -1,0 +1,271 @@
+// The answers of the gateway, as far as the console reads them. Times are milliseconds since 1970, or RFC 3339.
+
+export const SAGAS = ["admin", "runner", "sagas"];
+export const EFFECTS = ["admin", "runner", "effects", "ledger"];
+export const SCHEDULES = ["admin", "runner", "schedules"];
+export const VIEWS = ["admin", "projection", "views"];
+export const EVENTS = ["admin", "events"];
+export const NODES = ["admin", "nodes"];
+
+export interface Caller {
+  application: string;
+  development: boolean;
+  read_only: boolean;
+  accepts_token: boolean;
+  caller: string | null;
+  /** `null` means all. */
+  tenants: string[] | null;
+  verbs: string[];
+  commands: string[];
+  views: string[];
+}
+
+export type PartKind = "aggregate" | "command" | "event" | "view" | "saga" | "schedule" | "effect";
+
+export interface Box {
+  kind: PartKind;
+  name: string;
+  aggregate?: string;
+  x: number;
+  y: number;
+  width: number;
+  height: number;
+}
+
+export interface Graph {
+  width: number;
+  height: number;
+  boxes: Box[];
+  edges: { from: number; to: number; path: string }[];
+}
+
+export interface InstanceKey {
+  tenant_id: string;
+  saga: string;
+  correlation: string;
+}
+
+export interface ListedInstance extends InstanceKey {
+  status: string;
+  paused: boolean;
+  quarantined: boolean;
+  started_at?: number;
+  ended_at?: number;
+}
+
+export interface Cause {
+  kind: string;
+  detail: string;
+}
+
+export type Stage = "open" | "parked" | "settled";
+
+export interface AwaitedEffect {
+  effect: string;
+  stage: Stage;
+  attempts: number;
+  ambiguous: number;
+  reason?: string | null;
+  last?: string | null;
+}
+
+export type WaitsFor =
+  | { kind: "resume"; reason: string; since: number; held: number }
+  | { kind: "operator"; key: string; position: number; cause: Cause; can: { command: string; outcome: string }[] }
+  | { kind: "cancel"; name: string; why: string }
+  | { kind: "work"; name: string; command_id: string; compensates: boolean; effect?: AwaitedEffect }
+  | { kind: "timer"; name: string; due: number }
+  | { kind: "event"; aggregate: string; event: string }
+  | { kind: "signal"; signal: string }
+  | { kind: "schedule"; schedule: string };
+
+export interface Work {
+  id: string;
+  name: string;
+  compensates: boolean;
+  state: string;
+  by_hand?: string;
+}
+
+export interface Instance extends InstanceKey {
+  status: string;
+  paused: object | null;
+  intervention: { verb: string; at: number; reason: string } | null;
+  restarts: number;
+  started_at?: number;
+  ended_at: number | null;
+  definition: { reacts_by: string; today: string | null };
+  state: unknown;
+  works: Work[];
+  earlier_works: number;
+  correlation_id: string;
+  waits_for: WaitsFor[];
+  still_open: WaitsFor[];
+  quarantined: BlockedKey | null;
+}
+
+export interface WorkRequest {
+  id: string | null;
+  name: string;
+  undoes?: string;
+  command?: { aggregate: string; id: string; name: string; payload: unknown };
+  effect?: { name: string; payload: unknown };
+}
+
+export interface Step {
+  at: number;
+  kind: string;
+  name: string;
+  detail: string | null;
+  failed: boolean;
+  work_id: string | null;
+  event: { aggregate_type?: string; aggregate_id?: string; version?: number; payload: unknown } | null;
+  requests: WorkRequest[];
+  timers: Record<string, number>;
+  status: string | null;
+}
+
+export interface Timeline {
+  truncated: boolean;
+  steps: Step[];
+}
+
+export interface Effect extends AwaitedEffect {
+  tenant_id: string;
+  command_id: string;
+  outcome: string | null;
+  in_doubt: boolean;
+  since: string;
+  saga: { saga: string; correlation: string; work: string } | null;
+  intervention: { verb: string; at: string; reason: string } | null;
+  abandoned?: string | null;
+  failures?: { attempt: number; at: number | null; error: string }[];
+  payload?: unknown;
+}
+
+export interface Schedule {
+  schedule: string;
+  tenant_id: string;
+  when: string | null;
+  overlap: string | null;
+  next_at: string | null;
+  fired: { due_at: string; at: string } | null;
+  running: { kind: "instance"; saga: string; correlation: string } | { kind: "work"; id: string } | null;
+  paused: { since: string; reason: string } | null;
+  backfill: { next_at: string; to: string } | null;
+  asked: { at: string; reason: string; what: string }[];
+  counts: Record<string, number>;
+  error: string | null;
+}
+
+export interface ViewVersion {
+  view: string;
+  version: number;
+  state: string;
+  bound: boolean;
+  checkpoint: number;
+  lag_messages: number | null;
+  lag_ms: number | null;
+  percent: number | null;
+  remaining_ms: number | null;
+  blocked: number;
+  indexes: Record<string, string>;
+  note: string | null;
+}
+
+export interface Row {
+  id: string;
+  row: unknown;
+}
+
+export type EventRecord = {
+  seq: number;
+  stored_at: string;
+  tenant_id: string | null;
+  aggregate: string | null;
+  id: string | null;
+} & (
+  | { kind: "events"; version: number; command_id: string | null; events: { event_type: string; payload: unknown }[] }
+  | { kind: "refused"; version: number; command_id: string | null; code: string; message: string }
+  | { kind: "gaps_accepted"; version: number; reason: string }
+  | { kind: "unreadable"; error: string }
+);
+
+export interface Aggregate {
+  version: number;
+  state: unknown;
+  problem: string | null;
+  has_gap: boolean;
+}
+
+export interface BlockedKey {
+  key: string;
+  tenant_id: string | null;
+  messages: number;
+  since: number;
+  cause: Cause;
+  group: string;
+  selection?: string;
+}
+
+export interface Group {
+  group: string;
+  kind: string;
+  example: string;
+  keys: number;
+  messages: number;
+  since: number;
+}
+
+export interface DeadLetter {
+  position: number;
+  subject: string;
+  parked_at: number;
+  cause?: Cause;
+  edited?: { reason: string };
+  payload: unknown;
+}
+
+export interface Selection {
+  selection: string;
+  tenant_id?: string;
+  reason: string;
+  selected_at: number;
+  state: "waiting" | "replaying" | "discarding" | "ended";
+  keys: number;
+  left: number;
+  released: number;
+  failed: number;
+  given_back: number;
+  applied: number;
+  superseded: number;
+  discarded: number;
+  by_hand: number;
+}
+
+export interface Gauge {
+  name: string;
+  labels: Partial<Record<string, string>>;
+  value: number;
+}
+
+export interface NodeStatus {
+  name: string;
+  ready: boolean;
+  reasons: string[];
+  warnings: string[];
+  catching_up: string[];
+  uptime_s: number | null;
+  info: {
+    version: string;
+    nodes: Record<string, { partition?: number; mode?: string }>;
+    settings: { settings?: { name: string; value: unknown; origin: string; renamed_to?: string }[] };
+  } | null;
+  gauges: Gauge[];
+}
+
+export interface NodeSamples {
+  name: string;
+  samples: { at: number; values: Record<string, number> }[];
+  error: string | null;
+}

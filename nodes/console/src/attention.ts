@@ -1,0 +1,138 @@
+// What needs an operator. Each check needs one right, and fails on its own.
+
+import { loadGroups } from "./api/deadLetters";
+import { get } from "./api/http";
+import { loadAll, loadPage } from "./api/pages";
+import { EFFECTS, NODES, SAGAS, SCHEDULES, VIEWS } from "./api/types";
+import type { Effect, ListedInstance, NodeStatus, Schedule, ViewVersion } from "./api/types";
+import { count, formatDuration, tenantName } from "./format";
+import type { Parameters } from "./route";
+import type { Session } from "./session";
+
+const LAG_MS = 10_000;
+const LATE_MS = 60_000;
+const FULL = 0.8;
+
+export interface Finding {
+  tone: "bad" | "warning";
+  title: string;
+  detail?: string;
+  link: [string, Parameters?];
+}
+
+export function nodeFindings({ name, ready, reasons, warnings, catching_up, gauges }: NodeStatus): Finding[] {
+  const findings: Finding[] = [];
+  const add = (tone: Finding["tone"], title: string, detail: string, link: Finding["link"] = ["nodes"]) =>
+    findings.push({ tone, title, detail, link });
+  if (!ready) add("bad", `${name} is not ready`, reasons.join("; "));
+  if (warnings.length + catching_up.length > 0)
+    add("warning", `${name} has a warning`, [...warnings, ...catching_up].join("; "));
+  for (const { name: metric, labels, value } of gauges) {
+    if (metric === "effect_circuit_state" && value > 0) {
+      add(
+        "bad",
+        `The service ${labels.upstream} is failing`,
+        `Its circuit breaker on ${name} is open, so its effects wait.`,
+        ["effects", { stage: "open" }],
+      );
+    }
+    const size = gauges.find((gauge) => gauge.name === "storage_map_size_bytes" && gauge.labels.node === labels.node);
+    if (metric === "storage_map_used_bytes" && size?.value && value / size.value > FULL) {
+      add(
+        "warning",
+        `The store of ${name} is ${Math.round((100 * value) / size.value)} % full`,
+        "A full store stops its partition.",
+      );
+    }
+  }
+  return findings;
+}
+
+export function viewFinding({ view, version, state, bound, lag_ms, note }: ViewVersion): Finding | undefined {
+  const finding = (tone: Finding["tone"], problem: string): Finding => ({
+    tone,
+    title: `Version ${version} of the view ${view} ${problem}`,
+    detail: note ?? undefined,
+    link: ["view", { view }],
+  });
+  if (state === "failed") return finding("bad", "has failed");
+  if (state === "ready") return finding("warning", "waits for its promotion");
+  if (state !== "serving") return undefined;
+  if (!bound) return finding("bad", "receives no events");
+  return lag_ms !== null && lag_ms > LAG_MS ? finding("warning", `is ${formatDuration(lag_ms)} behind`) : undefined;
+}
+
+export function scheduleState({ paused, next_at }: Schedule, now: number): "paused" | "late" | "active" {
+  if (paused) return "paused";
+  return next_at !== null && now - Date.parse(next_at) > LATE_MS ? "late" : "active";
+}
+
+function scheduleFinding(row: Schedule): Finding | undefined {
+  const { schedule, tenant_id, paused, error } = row;
+  const state = scheduleState(row, Date.now());
+  if (state === "active" && error === null) return undefined;
+  return {
+    tone: "warning",
+    title: `The schedule ${schedule} of ${tenantName(tenant_id)} ${state === "active" ? "had an error" : `is ${state}`}`,
+    detail: paused?.reason ?? error ?? undefined,
+    link: ["schedules", { tenant: tenant_id }],
+  };
+}
+
+const atLeast = (isPartial: boolean) => (isPartial ? "at least " : "");
+
+/** What is checked, the right for it, and the check. */
+export const CHECKS: [string, string, (session: Session) => Promise<(Finding | undefined)[]>][] = [
+  ["nodes", "node.list", async () => (await get<{ nodes: NodeStatus[] }>(NODES)).nodes.flatMap(nodeFindings)],
+  [
+    "dead letters",
+    "dlq.list",
+    async ({ tenant, may }) =>
+      (await loadGroups(tenant, may("dlq.groups"))).map(({ group, of, node, keys, kind, example, isPartial }) => ({
+        tone: "bad",
+        title: `Dead letters block ${atLeast(isPartial)}${count(keys, "key")}: ${kind}`,
+        detail: example,
+        link: ["group", { id: group, of, node }],
+      })),
+  ],
+  [
+    "effects",
+    "effect.list",
+    async ({ tenant }) => {
+      const { items, next } = await loadPage<Effect>(EFFECTS, "effects", {
+        tenant,
+        query: { stage: "parked", limit: 1_000 },
+      });
+      return [...new Set(items.map(({ effect }) => effect))].map((effect) => {
+        const same = items.filter((item) => item.effect === effect);
+        return {
+          tone: "bad",
+          title: `${effect} needs manual action: ${atLeast(next.length > 0)}${count(same.length, "effect")}`,
+          detail: [same[0]?.reason, same[0]?.last].filter(Boolean).join("; "),
+          link: ["effects", { effect, stage: "parked" }],
+        };
+      });
+    },
+  ],
+  [
+    "paused sagas",
+    "saga.list",
+    async ({ tenant }) => {
+      const { items, next } = await loadPage<ListedInstance>(SAGAS, "instances", {
+        tenant,
+        query: { status: "paused" },
+      });
+      const title = `Paused: ${atLeast(next.length > 0)}${count(items.length, "saga instance")}`;
+      return items.length > 0 ? [{ tone: "warning", title, link: ["sagas", { status: "paused" }] }] : [];
+    },
+  ],
+  ["views", "view.list", async () => (await loadAll<ViewVersion>(VIEWS, "versions")).map(viewFinding)],
+  [
+    "schedules",
+    "schedule.list",
+    async ({ tenant }) =>
+      (await loadPage<Schedule>(SCHEDULES, "schedules", { tenant, query: { limit: 1_000 } })).items.map(
+        scheduleFinding,
+      ),
+  ],
+];

@@ -1,0 +1,102 @@
+// Tables, and lists in pages. A list has one page in memory, so its length does not matter.
+
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import type { Options } from "../api/http";
+import { loadPage, type Cursor, type OnNode } from "../api/pages";
+import { useResource } from "../resource";
+import { Loaded } from "./layout";
+
+/** A title, and the content of a cell. `false` leaves the column out. */
+export type Column<T> = [string, (item: T) => ComponentChildren] | false;
+
+interface TableProps<T> {
+  label: string;
+  columns: Column<T>[];
+  /** Identifies a row, so that the focus stays on it when the list changes. */
+  identify: (item: T) => string | number;
+  empty: string;
+}
+
+export function Table<T>({ label, columns, identify, empty, items }: TableProps<T> & { items: T[] }) {
+  if (items.length === 0) return <p class="empty">{empty}</p>;
+  const shown = columns.filter((column) => column !== false);
+  return (
+    <div class="table" role="region" aria-label={label} tabIndex={0}>
+      <table>
+        <thead>
+          <tr>
+            {shown.map(([title]) => (
+              <th key={title}>{title}</th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {items.map((item) => (
+            <tr key={identify(item)} data-row>
+              {shown.map(([title, cell]) => (
+                <td key={title} data-title={title}>
+                  <div>{cell(item)}</div>
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  );
+}
+
+interface ListProps<T> extends Omit<TableProps<OnNode<T>>, "columns"> {
+  path: string[];
+  field: string;
+  options: Options;
+  columns: Column<OnNode<T>>[] | ((items: T[]) => Column<OnNode<T>>[]);
+  /** Sorts the rows of one page, which can come from several nodes. */
+  compare?: (a: T, b: T) => number;
+}
+
+export function List<T>(props: ListProps<T>) {
+  // Another filter begins on its first page.
+  return <Pages key={JSON.stringify([props.path, props.options])} {...props} />;
+}
+
+function Pages<T>({ path, field, options, columns, compare, empty, ...table }: ListProps<T>) {
+  const [cursors, setCursors] = useState<Cursor[]>([]);
+  const page = useResource([cursors.at(-1)], () => loadPage<T>(path, field, options, cursors.at(-1)));
+  const next = page.data?.next ?? [];
+  // The buttons are not disabled, because a disabled button loses the focus.
+  const button = (label: string, to: Cursor[], isPossible: boolean) => (
+    <button aria-disabled={!isPossible} onClick={() => isPossible && setCursors(to)}>
+      {label}
+    </button>
+  );
+  return (
+    <>
+      {(cursors.length > 0 || next.length > 0) && (
+        <nav class="pages" aria-label={`Pages of ${table.label}`}>
+          {button("First", [], cursors.length > 0)}
+          {button("Previous", cursors.slice(0, -1), cursors.length > 0)}
+          <span>Page {cursors.length + 1}</span>
+          {button("Next", [...cursors, next], next.length > 0)}
+        </nav>
+      )}
+      <Loaded of={page}>
+        {({ items }) => (
+          <Table
+            {...table}
+            items={compare ? items.toSorted(compare) : items}
+            columns={typeof columns === "function" ? columns(items) : columns}
+            empty={
+              next.length > 0
+                ? "Nothing was found so far. The next page continues the search."
+                : cursors.length > 0
+                  ? "There are no more."
+                  : empty
+            }
+          />
+        )}
+      </Loaded>
+    </>
+  );
+}

@@ -1,0 +1,99 @@
+// The parts that every page is made of: its heading, notices, loaded content and filters.
+
+import type { ComponentChildren } from "preact";
+import { useEffect } from "preact/hooks";
+import { ApiError } from "../api/http";
+import { commandLine, tenantName, type CommandLine } from "../format";
+import type { Resource } from "../resource";
+import { setParameters, type Route } from "../route";
+import { useSession } from "../session";
+import { Message, Sign, type Tone } from "./values";
+
+export type PageProps = { parameters: Route["parameters"] };
+
+/** `children` are states and buttons. `command` shows the same data on the command line. */
+export function Heading(props: { title: string; command?: CommandLine; children?: ComponentChildren }) {
+  const { title, command, children } = props;
+  const { me, tenant } = useSession();
+  useEffect(() => {
+    document.title = `${title} · ${me.application} · Cloudlysis`;
+  }, [title, me.application]);
+  const options = { tenant: tenant === undefined ? undefined : tenantName(tenant), ...command?.options };
+  return (
+    <div class="heading">
+      <h1>
+        <bdi>{title}</bdi>
+      </h1>
+      {children}
+      {command && <code class="same">{commandLine({ ...command, options })}</code>}
+    </div>
+  );
+}
+
+export function Notice({ tone, children }: { tone: Tone; children: ComponentChildren }) {
+  return (
+    <div class={`notice ${tone}`}>
+      <Sign tone={tone} />
+      <div>{children}</div>
+    </div>
+  );
+}
+
+export function ErrorNotice({ error, children }: { error: Error; children?: ComponentChildren }) {
+  return (
+    <div role="alert">
+      <Notice tone={error instanceof ApiError && error.status === 404 ? "neutral" : "bad"}>
+        <p>
+          <Message text={error.message} />
+        </p>
+        {children}
+      </Notice>
+    </div>
+  );
+}
+
+/** Shows a resource. After an error, earlier data stays and is marked, unless it is gone or no longer allowed. */
+export function Loaded<T>({ of, children }: { of: Resource<T>; children: (data: T) => ComponentChildren }) {
+  const isGone = of.error instanceof ApiError && [401, 403, 404].includes(of.error.status);
+  const data = isGone ? undefined : of.data;
+  return (
+    <>
+      {of.error && <ErrorNotice error={of.error}>{data !== undefined && <p>The data below is old.</p>}</ErrorNotice>}
+      {data !== undefined && children(data)}
+      {data === undefined && !of.error && (
+        <p class="quiet" aria-busy="true">
+          Loading…
+        </p>
+      )}
+    </>
+  );
+}
+
+/** A choice that is a parameter of the route. `options` are pairs of value and label. */
+export function Choice(props: { label: string; name: string; value?: string; options: [string, string][] }) {
+  const { label, name, value = "", options } = props;
+  const isKnown = options.some(([known]) => known === value);
+  return (
+    <label>
+      {label}
+      <select value={value} onChange={(event) => setParameters({ [name]: event.currentTarget.value || undefined })}>
+        {[...options, ...(isKnown ? [] : [[value, value]])].map(([value, label]) => (
+          <option key={value} value={value}>
+            {label}
+          </option>
+        ))}
+      </select>
+    </label>
+  );
+}
+
+export function allOr(names: string[]): [string, string][] {
+  return [["", "all"], ...names.map((name): [string, string] => [name, name])];
+}
+
+/** The fields of a form that was submitted. */
+export function submitted(event: Event): Record<string, string> {
+  event.preventDefault();
+  const fields = [...new FormData(event.currentTarget as HTMLFormElement)];
+  return Object.fromEntries(fields.filter((field): field is [string, string] => typeof field[1] === "string"));
+}

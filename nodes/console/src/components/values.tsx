@@ -1,0 +1,114 @@
+// Single values: times, states, payloads, and links to the things that they name.
+
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import type { InstanceKey } from "../api/types";
+import { formatDuration, formatTime, tenantName } from "../format";
+import { href } from "../route";
+import { seenTenants } from "../session";
+import { timeZone, useStore } from "../store";
+
+export function Time({ at }: { at: number | string | null | undefined }) {
+  const isUtc = useStore(timeZone) === "utc";
+  if (at == null) return <>–</>;
+  const age = Date.now() - new Date(at).getTime();
+  const relative = age < 0 ? `in ${formatDuration(-age)}` : `${formatDuration(age)} ago`;
+  return <time title={`${formatTime(at, true)} UTC, ${relative}`}>{formatTime(at, isUtc)}</time>;
+}
+
+export type Tone = "good" | "bad" | "warning" | "busy" | "neutral";
+
+/** Each tone has its own sign, so that no state depends on its colour. */
+const SIGNS: Record<Tone, string> = { good: "✓", bad: "✕", warning: "▲", busy: "●", neutral: "○" };
+
+const STATES: [Tone, string[]][] = [
+  ["good", ["completed", "succeeded", "done", "serving", "ready", "active"]],
+  ["bad", ["blocked", "failed", "needs action", "not ready", "killed", "not done", "halted"]],
+  ["warning", ["paused", "compensating", "in doubt", "retrying", "late", "draining", "drained"]],
+  ["busy", ["running", "open", "in flight", "building", "replaying", "discarding"]],
+];
+
+export function Sign({ tone }: { tone: Tone }) {
+  return (
+    <span class={`sign ${tone}`} aria-hidden="true">
+      {SIGNS[tone]}
+    </span>
+  );
+}
+
+export function Status({ is }: { is: string }) {
+  const word = is.replaceAll("_", " ");
+  const tone = STATES.find(([, words]) => words.includes(word))?.[0] ?? "neutral";
+  return (
+    <span class={`status ${tone}`}>
+      <Sign tone={tone} /> {word}
+    </span>
+  );
+}
+
+export function Tenant({ id }: { id: string | null | undefined }) {
+  if (id == null) return <>–</>;
+  seenTenants.add(id);
+  return <>{id === "" ? "_ (default)" : tenantName(id)}</>;
+}
+
+/** A text of users. It cannot change the direction of the text around it. */
+export function Id({ children }: { children: ComponentChildren }) {
+  return <bdi class="id">{children}</bdi>;
+}
+
+export function Json({ value }: { value: unknown }) {
+  return <pre tabIndex={0}>{JSON.stringify(value, null, 2)}</pre>;
+}
+
+/** A payload that is rendered only when it is opened. */
+export function Payload({ label = "Payload", value }: { label?: string; value: unknown }) {
+  const [isOpen, setOpen] = useState(false);
+  return (
+    <details onToggle={(event) => setOpen(event.currentTarget.open)}>
+      <summary>{label}</summary>
+      {isOpen && <Json value={value} />}
+    </details>
+  );
+}
+
+/** A message of a node. It marks names with backticks. */
+export function Message({ text }: { text: string }) {
+  const parts = text.split("`");
+  const isPaired = parts.length % 2 === 1;
+  return <bdi>{isPaired ? parts.map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part)) : text}</bdi>;
+}
+
+export function Facts({ of }: { of: Record<string, ComponentChildren> }) {
+  const present = Object.entries(of).filter(([, value]) => value != null && value !== false);
+  return (
+    <dl class="facts">
+      {present.map(([name, value]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+export function instanceHref({ tenant_id, saga, correlation }: InstanceKey): string {
+  return href("saga", { tenant: tenant_id, saga, id: correlation });
+}
+
+export function InstanceLink(key: InstanceKey) {
+  return (
+    <a href={instanceHref(key)}>
+      {key.saga} <Id>{key.correlation}</Id>
+    </a>
+  );
+}
+
+export function AggregateLink({ tenant, type, id }: { tenant: string; type: string; id: string }) {
+  return (
+    <a href={href("aggregate", { tenant, type, id })}>
+      {type} <Id>{id}</Id>
+    </a>
+  );
+}

@@ -1,0 +1,64 @@
+// Times, numbers and command lines as text.
+
+/** `2026-12-24 18:00:00`, in the time zone of the browser or in UTC. */
+export function formatTime(at: number | string, isUtc: boolean): string {
+  const date = new Date(at);
+  const shifted = new Date(date.getTime() - (isUtc ? 0 : date.getTimezoneOffset() * 60_000));
+  return Number.isNaN(shifted.getTime()) ? String(at) : shifted.toISOString().slice(0, -5).replace("T", " ");
+}
+
+export function formatDuration(ms: number): string {
+  const [name, size] = (
+    [
+      ["d", 86_400_000],
+      ["h", 3_600_000],
+      ["min", 60_000],
+      ["s", 1_000],
+    ] as const
+  ).find(([, size]) => ms >= size) ?? ["ms", 1];
+  const value = Math.max(ms, 0) / size;
+  return `${Number(value.toFixed(value < 10 ? 1 : 0))} ${name}`;
+}
+
+export function formatNumber(value: number): string {
+  return value.toLocaleString("en-US", { maximumFractionDigits: value < 10 ? 2 : value < 100 ? 1 : 0 });
+}
+
+export function formatBytes(bytes: number): string {
+  const power = Math.min(Math.max(Math.floor(Math.log2(bytes) / 10), 0), 4);
+  return `${formatNumber(bytes / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/** `1 key`, `2 keys`. */
+export function count(number: number, noun: string): string {
+  return `${formatNumber(number)} ${noun}${number === 1 ? "" : "s"}`;
+}
+
+export function tenantName(tenant: string): string {
+  return tenant === "" ? "_" : tenant;
+}
+
+export interface CommandLine {
+  /** Such as `saga pause`. */
+  verb: string;
+  arguments?: (string | number | undefined)[];
+  /** `true` is a switch. Options that are `false` or have no value are left out. */
+  options?: Record<string, string | number | boolean | undefined>;
+}
+
+function quote(word: string): string {
+  return /^[\w@%+:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+}
+
+/** A line for a POSIX shell. Any text stays one argument, and none becomes an option. */
+export function commandLine({ verb, arguments: given = [], options = {} }: CommandLine): string {
+  const words = given.filter((word) => word !== undefined).map(String);
+  const flags = Object.entries(options).flatMap(([name, value]) => {
+    if (value === undefined || value === false) return [];
+    if (value === true) return [`--${name}`];
+    return [`--${name}${String(value).startsWith("-") ? "=" : " "}${quote(String(value))}`];
+  });
+  const hasDash = words.some((word) => word.startsWith("-"));
+  const rest = hasDash ? [...flags, "--", ...words.map(quote)] : [...words.map(quote), ...flags];
+  return ["cloudlysis", verb, ...rest].join(" ");
+}

@@ -1,0 +1,79 @@
+// Tests of the functions that need no browser.
+
+import { execFileSync } from "node:child_process";
+import { expect, test } from "vitest";
+import { subjectOf } from "./api/deadLetters";
+import { address } from "./api/http";
+import { withPayload } from "./api/json";
+import { commandLine, formatDuration, formatTime } from "./format";
+import { parseRoute, queryString } from "./route";
+import { axisEnd, mergeSamples } from "./samples";
+
+/** Seeded texts of the characters that mean something in an address or in a shell. */
+function texts(): string[] {
+  const characters = [..."a-./?#&=%+ '\"$`\\!*~;ü😀\n"];
+  let seed = 1;
+  const next = (below: number) => (seed = (seed * 48_271) % 2_147_483_647) % below;
+  return Array.from({ length: 300 }, () =>
+    Array.from({ length: 1 + next(6) }, () => characters[next(characters.length)]).join(""),
+  );
+}
+
+test("any id survives the route", () => {
+  for (const id of texts()) {
+    const { hash } = new URL(`http://localhost/#/saga${queryString({ id, tenant: "", none: undefined })}`);
+    expect(parseRoute(hash)).toEqual({ page: "saga", parameters: { id, tenant: "" } });
+  }
+});
+
+test("any id reaches the gateway, also behind a path", () => {
+  for (const id of [".", "..", ...texts()]) {
+    const url = new URL(address(["sagas", id, "kill"]), "http://localhost/a/console/");
+    const [, part = ""] = /^\/a\/v1\/sagas\/([^/]*)\/kill$/.exec(url.pathname) ?? [];
+    expect(decodeURIComponent(part) || url.searchParams.get("id")).toBe(id);
+  }
+});
+
+test("a shell reads any text as one argument", () => {
+  const lines = texts().map((text) =>
+    commandLine({ verb: "kill", arguments: [text], options: { reason: text, no: false } }),
+  );
+  const script = `cloudlysis() { printf '%s\\0' "$@"; }\n${lines.join("\n")}`;
+  const expected = texts().flatMap((text) =>
+    text.startsWith("-") ? ["kill", `--reason=${text}`, "--", text] : ["kill", text, "--reason", text],
+  );
+  expect(execFileSync("sh", ["-c", script], { encoding: "utf8" }).split("\0")).toEqual([...expected, ""]);
+});
+
+test("a payload is sent as it was written, and cannot add fields", () => {
+  expect(withPayload({ command: "add" }, "9007199254740993")).toBe('{"command":"add","payload":9007199254740993}');
+  expect([withPayload({}, "[]"), withPayload({}, " ")]).toEqual(['{"payload":[]}', "{}"]);
+  expect(() => withPayload({}, '1, "command": "other"')).toThrow("The payload is not JSON");
+});
+
+test("a blocked key names its instance or its aggregate", () => {
+  expect(subjectOf("deadletter:saga:acme:checkout:o=20=C3=BC")).toEqual({ page: "saga", name: "checkout", id: "o ü" });
+  expect(subjectOf("deadletter:source:c:tenant._.aggregate.order.=2E")).toEqual({
+    page: "aggregate",
+    name: "order",
+    id: ".",
+  });
+  expect(subjectOf("deadletter:source:c:tenant._.aggregate.order.=")).toBeUndefined();
+});
+
+test("rates of nodes are added, the slowest latency counts, and an incomplete point is left out", () => {
+  const node = (...samples: [number, number][]) => ({
+    name: "",
+    error: null,
+    samples: samples.map(([at, value]) => ({ at, values: { sagas: value, effect_ms: value } })),
+  });
+  expect(mergeSamples([node([10_000, 1], [20_000, 9]), node([10_000, 2]), node()])).toEqual([
+    { at: 10_000, values: { sagas: 3, effect_ms: 2 } },
+  ]);
+  expect([0, 1.1, 5, 51].map(axisEnd)).toEqual([1, 2, 5, 100]);
+});
+
+test("times and durations are short", () => {
+  expect(formatTime(86_400_999, true)).toBe("1970-01-02 00:00:00");
+  expect([-5, 999, 1_250, 7_200_000].map(formatDuration)).toEqual(["0 ms", "999 ms", "1.3 s", "2 h"]);
+});

@@ -1,0 +1,186 @@
+// Sends a command, and shows what the events of a command have caused.
+
+import { useState } from "preact/hooks";
+import { ApiError, get, newKey, post, unless } from "../api/http";
+import { withPayload } from "../api/json";
+import { loadAll } from "../api/pages";
+import { EVENTS, SAGAS, VIEWS, type EventRecord, type Timeline, type ViewVersion } from "../api/types";
+import { BOXES_MAX, findConsequences } from "../causes";
+import { Diagram } from "../components/Diagram";
+import { ErrorNotice, Heading, Loaded, Notice, type PageProps } from "../components/layout";
+import { InstanceLink } from "../components/values";
+import { commandLine, tenantName } from "../format";
+import { useResource } from "../resource";
+import { href, navigate } from "../route";
+import { useSession, type Session } from "../session";
+import { InstanceStatus } from "./Sagas";
+import { findInstances } from "./Search";
+
+const INSTANCES_MAX = 20;
+const EVENTS_MAX = 1_000;
+const [BOX_WIDTH, BOX_HEIGHT, COLUMN, ROW, MARGIN] = [204, 42, 254, 58, 10];
+
+/** The last payload of each command, so that it need not be typed again. */
+const payloads = new Map<string, string>();
+
+export function SendPage({ parameters }: PageProps) {
+  const { me, tenant = "" } = useSession();
+  const [name, setName] = useState(parameters.command ?? me.commands[0] ?? "");
+  const [id, setId] = useState(parameters.id ?? "");
+  const [payload, setPayload] = useState(payloads.get(name) ?? "{}");
+  const [idempotencyKey, setKey] = useState(newKey);
+  const [error, setError] = useState<Error>();
+  const [type = "", command = ""] = name.split(".");
+  const send = async (event: Event) => {
+    event.preventDefault();
+    payloads.set(name, payload);
+    try {
+      const { stream_seq } = await post<{ stream_seq: number }>(
+        ["commands", type, id],
+        withPayload({ command }, payload),
+        { tenant, idempotencyKey },
+      );
+      navigate("causes", { tenant, seq: stream_seq });
+    } catch (error) {
+      // Without a definite answer the key stays, so that the command is carried out once.
+      if (error instanceof ApiError && error.status >= 400 && error.status < 500) setKey(newKey());
+      setError(error as Error);
+    }
+  };
+  const choose = (name: string) => {
+    setName(name);
+    setPayload(payloads.get(name) ?? payload);
+  };
+  if (!me.development || me.read_only) return <Heading title="Commands can be sent only in cloudlysis dev" />;
+  return (
+    <>
+      <Heading title="Send a command" />
+      <form class="send" onSubmit={(event) => void send(event)}>
+        <p class="quiet">It is sent for {tenant ? `the tenant ${tenant}` : "the default tenant"}.</p>
+        <label>
+          Command
+          <select value={name} onChange={(event) => choose(event.currentTarget.value)}>
+            {me.commands.map((name) => (
+              <option key={name}>{name}</option>
+            ))}
+          </select>
+        </label>
+        <label>
+          Id of the aggregate
+          <input required value={id} onInput={(event) => setId(event.currentTarget.value)} />
+        </label>
+        <label>
+          Payload (JSON)
+          <textarea
+            rows={7}
+            spellcheck={false}
+            value={payload}
+            onInput={(event) => setPayload(event.currentTarget.value)}
+          />
+        </label>
+        <code class="command">
+          {commandLine({
+            verb: "command",
+            arguments: [type, id, command],
+            options: { payload: payload || undefined, tenant: tenantName(tenant) },
+          })}
+        </code>
+        {error && (
+          <ErrorNotice error={error}>
+            {error instanceof ApiError && error.status > 0 && <code>{error.code}</code>}
+          </ErrorNotice>
+        )}
+        <div class="actions">
+          <button class="primary">
+            Send <code>command</code>
+          </button>
+        </div>
+      </form>
+    </>
+  );
+}
+
+async function load({ tenant = "", may, graph }: Session, seq: number) {
+  const queries = may("saga.list") && may("saga.export") ? [{ open: true }, { status: "finished" }] : [];
+  const [first, later, versions, ...lists] = await Promise.all([
+    get<EventRecord>([...EVENTS, String(seq)], { tenant }),
+    get<{ events: EventRecord[] }>(EVENTS, { tenant, query: { after: seq, limit: EVENTS_MAX } }),
+    may("view.list") ? loadAll<ViewVersion>(VIEWS, "versions") : [],
+    ...queries.map((query) => findInstances(tenant, { ...query, reacted_since: seq, limit: 1_000 })),
+  ]);
+  // Instances that have the id of the aggregate, or started nearest to the event, are the most likely ones.
+  const distance = ({ correlation, started_at = 0 }: (typeof lists)[number][number]) =>
+    correlation === first.id ? 0 : 1 + Math.abs(started_at - Date.parse(first.stored_at));
+  const candidates = lists.flat().sort((a, b) => distance(a) - distance(b));
+  const instances = await Promise.all(
+    candidates.slice(0, INSTANCES_MAX).map(async (key) => {
+      const timeline = await unless(
+        [404],
+        get<Timeline>([...SAGAS, key.saga, key.correlation, "timeline"], { tenant }),
+      );
+      return { key, steps: timeline?.steps ?? [] };
+    }),
+  );
+  const found = findConsequences(first, { events: later.events, instances, versions, graph });
+  const isShown = ({ saga, correlation }: (typeof candidates)[number]) =>
+    found.boxes.some(({ link: [, to] }) => to.saga === saga && to.id === correlation);
+  const isPartial = queries.length === 0 || candidates.length > INSTANCES_MAX || found.boxes.length === BOXES_MAX;
+  return { ...found, isPartial, instances: candidates.slice(0, INSTANCES_MAX).filter(isShown) };
+}
+
+function arrow(from: { x: number; y: number }, to: { x: number; y: number }): string {
+  // Arrows leave a box below its middle, and arrive above it.
+  const [y, toY] = [from.y + BOX_HEIGHT * 0.7, to.y + BOX_HEIGHT * (from.y === to.y ? 0.7 : 0.3)];
+  const [x, toX] = [from.x + (from.x <= to.x ? BOX_WIDTH : 0), to.x + (from.x >= to.x ? BOX_WIDTH : 0)];
+  const bend = from.x === to.x ? x + 30 : (x + toX) / 2;
+  return `M${x} ${y}C${bend} ${y} ${bend} ${toY} ${toX} ${toY}`;
+}
+
+export function CausesPage({ parameters: { seq = "" } }: PageProps) {
+  const session = useSession();
+  const found = useResource([seq], () => load(session, Number(seq)), 1_000);
+  return (
+    <>
+      <Heading title={`What message ${seq} caused`} command={{ verb: "event show", arguments: [seq] }} />
+      <Loaded of={found}>
+        {({ boxes, edges, isPartial, instances }) => {
+          const firstColumn = Math.min(...boxes.map(({ column }) => column));
+          const placed = boxes.map((box) => ({
+            ...box,
+            x: MARGIN + (box.column - firstColumn) * COLUMN,
+            y: MARGIN + box.row * ROW,
+            width: BOX_WIDTH,
+            height: BOX_HEIGHT,
+            href: href(...box.link),
+          }));
+          const origin = { x: 0, y: 0 };
+          return (
+            <>
+              {isPartial && (
+                <Notice tone="warning">
+                  The graph may be incomplete: it is too large, many instances have reacted since, or you may not read
+                  them.
+                </Notice>
+              )}
+              {instances.map((instance) => (
+                <p key={instance.saga + instance.correlation}>
+                  <InstanceLink {...instance} /> <InstanceStatus {...instance} />
+                </p>
+              ))}
+              <Diagram
+                label="Consequences"
+                width={Math.max(...placed.map(({ x }) => x)) + BOX_WIDTH + 3 * MARGIN}
+                height={Math.max(...placed.map(({ y }) => y)) + BOX_HEIGHT + MARGIN}
+                boxes={placed}
+                edges={edges.map((edge) => ({
+                  ...edge,
+                  path: arrow(placed[edge.from] ?? origin, placed[edge.to] ?? origin),
+                }))}
+              />
+            </>
+          );
+        }}
+      </Loaded>
+    </>
+  );
+}

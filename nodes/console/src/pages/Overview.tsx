@@ -1,0 +1,112 @@
+// The first page: what needs attention, and the last hour.
+
+import { get } from "../api/http";
+import { NODES, type NodeSamples } from "../api/types";
+import { CHECKS, type Finding } from "../attention";
+import { Chart } from "../components/Chart";
+import { Heading, Loaded, Notice } from "../components/layout";
+import { SignIn } from "../components/SignIn";
+import { Message } from "../components/values";
+import { useResource } from "../resource";
+import { href } from "../route";
+import { mergeSamples, SAMPLE_MS } from "../samples";
+import { useSession, type Session } from "../session";
+
+const SHOWN_MAX = 50;
+
+async function check(session: Session) {
+  const allowed = CHECKS.filter(([, right]) => session.may(right));
+  const failed = (what: string, error: Error): Finding[] => [
+    { tone: "bad", title: `The ${what} cannot be checked`, detail: error.message, link: ["nodes"] },
+  ];
+  const results = await Promise.all(
+    allowed.map(([what, , run]) => run(session).catch((error: Error) => failed(what, error))),
+  );
+  const findings = results.flat().filter((finding) => finding !== undefined);
+  return { checked: allowed.map(([what]) => what), findings: findings.sort((a, b) => a.tone.localeCompare(b.tone)) };
+}
+
+function LastHour() {
+  const samples = useResource([], () => get<{ nodes: NodeSamples[] }>([...NODES, "samples"]), SAMPLE_MS / 2);
+  return (
+    <Loaded of={samples}>
+      {({ nodes }) => {
+        const [points, missing] = [mergeSamples(nodes), nodes.filter((node) => node.error).map((node) => node.name)];
+        return (
+          <>
+            {missing.length > 0 && (
+              <Notice tone="warning">The charts are incomplete. Missing: {missing.join(", ")}.</Notice>
+            )}
+            <div class="charts">
+              <Chart
+                title="Throughput"
+                unit="per second"
+                points={points}
+                lines={{
+                  commands: "commands",
+                  queries: "queries",
+                  sagas: "finished sagas",
+                  effects: "calls of effects",
+                }}
+              />
+              <Chart
+                title="Latency"
+                unit="ms, 95th percentile"
+                points={points}
+                lines={{ command_ms: "commands", query_ms: "queries", effect_ms: "effects" }}
+              />
+              <Chart
+                title="Lag"
+                unit="messages"
+                points={points}
+                lines={{ view_lag: "views", runner_lag: "sagas and effects", outbox: "outbox" }}
+              />
+            </div>
+          </>
+        );
+      }}
+    </Loaded>
+  );
+}
+
+export function OverviewPage() {
+  const session = useSession();
+  const { me, may, tenant } = session;
+  const result = useResource([tenant, me.verbs], () => check(session));
+  return (
+    <>
+      <Heading title="Overview" />
+      <h2>Needs attention</h2>
+      <Loaded of={result}>
+        {({ checked, findings }) => (
+          <>
+            {checked.length === 0 && <Notice tone="neutral">You have no rights of an operator here.</Notice>}
+            {checked.length === 0 && me.accepts_token && !me.caller && <SignIn />}
+            {checked.length > 0 && findings.length === 0 && (
+              <Notice tone="good">No problem was found in: {checked.join(", ")}.</Notice>
+            )}
+            {findings.slice(0, SHOWN_MAX).map(({ tone, title, detail, link }) => (
+              <div key={title + JSON.stringify(link)} data-row>
+                <Notice tone={tone}>
+                  <a href={href(...link)}>{title}</a>
+                  {detail && (
+                    <p class="quiet">
+                      <Message text={detail} />
+                    </p>
+                  )}
+                </Notice>
+              </div>
+            ))}
+            {findings.length > SHOWN_MAX && <p>There are {findings.length - SHOWN_MAX} more.</p>}
+          </>
+        )}
+      </Loaded>
+      {may("node.list") && (
+        <>
+          <h2>The last hour, all tenants</h2>
+          <LastHour />
+        </>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,114 @@
+// One saga instance: first what it waits for and what helps, then its timeline, its state and its work.
+
+import { sagaActions } from "../actions/sagas";
+import { ApiError, get, unless } from "../api/http";
+import { SAGAS, type Instance, type Timeline } from "../api/types";
+import { Actions } from "../components/Action";
+import { Heading, Loaded, Notice, type PageProps } from "../components/layout";
+import { Table } from "../components/Table";
+import { Facts, Id, Json, Status, Tenant, Time } from "../components/values";
+import { count } from "../format";
+import { useResource } from "../resource";
+import { href } from "../route";
+import { useSession } from "../session";
+import { InstanceStatus } from "./Sagas";
+import { Steps } from "./Timeline";
+import { Why } from "./Why";
+
+const isOpen = ({ status }: Instance) => status === "running" || status === "compensating";
+
+function Controls({ instance }: { instance: Instance }) {
+  const { may } = useSession();
+  const { pause, resume, cancel, kill, restart, migrate } = sagaActions(instance);
+  const { reacts_by, today } = instance.definition;
+  const isOld = today !== null && today !== reacts_by;
+  const ofOpen = [
+    instance.paused ? resume : pause,
+    isOld && migrate(may("saga.export")),
+    instance.status === "running" && cancel,
+    kill,
+  ];
+  return <Actions of={isOpen(instance) ? ofOpen : [restart]} />;
+}
+
+function Work({ instance: { works, earlier_works } }: { instance: Instance }) {
+  return (
+    <>
+      {earlier_works > 0 && <p class="quiet">Not shown: {count(earlier_works, "earlier work item")}.</p>}
+      <Table
+        label="Work items"
+        items={works}
+        identify={({ id }) => id}
+        empty="It has requested no work."
+        columns={[
+          ["Step", ({ name, compensates }) => `${name}${compensates ? " (compensation)" : ""}`],
+          ["State", ({ state }) => <Status is={state} />],
+          ["Id", ({ id }) => <Id>{id}</Id>],
+          ["By hand", ({ by_hand }) => by_hand ?? "–"],
+        ]}
+      />
+    </>
+  );
+}
+
+export function SagaPage({ parameters }: PageProps) {
+  const { saga = "", id = "", tab = "timeline" } = parameters;
+  const { tenant = "", may } = useSession();
+  const path = [...SAGAS, saga, id];
+  const shown = useResource([saga, id], async () => {
+    const [instance, timeline] = await Promise.all([
+      get<Instance>(path, { tenant }),
+      may("saga.export") ? unless([403], get<Timeline>([...path, "timeline"], { tenant })) : undefined,
+    ]);
+    return { instance, timeline };
+  });
+  const blockedStart = shown.error instanceof ApiError && /`dlq show (\S+)`/.exec(shown.error.message)?.[1];
+  return (
+    <>
+      <Heading title={`${saga} ${id}`} command={{ verb: "saga why", arguments: [saga, id] }}>
+        {shown.data && <InstanceStatus {...shown.data.instance} />}
+      </Heading>
+      <Loaded of={shown}>
+        {({ instance, timeline }) => (
+          <>
+            <Why instance={instance} />
+            <div class="summary">
+              <Facts
+                of={{
+                  Tenant: <Tenant id={instance.tenant_id} />,
+                  Started: <Time at={instance.started_at} />,
+                  Finished: instance.ended_at && <Time at={instance.ended_at} />,
+                  Restarts: instance.restarts > 0 && instance.restarts,
+                  Manifest:
+                    instance.definition.today === instance.definition.reacts_by ? "current" : "an earlier version",
+                  "Correlation id": <Id>{instance.correlation_id}</Id>,
+                }}
+              />
+              <Controls instance={instance} />
+            </div>
+            <nav class="tabs" aria-label="Details">
+              {["Timeline", "State", "Work"].map((label) => (
+                <a
+                  key={label}
+                  href={href("saga", { saga, id, tab: label.toLowerCase() })}
+                  aria-current={tab === label.toLowerCase() ? "page" : undefined}
+                >
+                  {label}
+                </a>
+              ))}
+            </nav>
+            {tab === "state" && <Json value={instance.state} />}
+            {tab === "work" && <Work instance={instance} />}
+            {tab === "timeline" &&
+              (timeline ? (
+                <Steps timeline={timeline} tenant={tenant} isOpen={isOpen(instance)} />
+              ) : (
+                <Notice tone="neutral">The timeline needs the right saga.export.</Notice>
+              ))}
+          </>
+        )}
+      </Loaded>
+      {blockedStart && <a href={href("key", { id: blockedStart, of: "runner" })}>Show the dead letter</a>}
+    </>
+  );
+}

@@ -1,0 +1,88 @@
+// A selection of blocked keys. The node processes it; this page only shows its progress and its result.
+
+import { scope, selectionActions } from "../actions/deadLetters";
+import { dlq } from "../api/deadLetters";
+import { get } from "../api/http";
+import type { Selection } from "../api/types";
+import { Actions } from "../components/Action";
+import { Heading, Loaded, Notice, type PageProps } from "../components/layout";
+import { Facts, Status, Time } from "../components/values";
+import { count } from "../format";
+import { useResource } from "../resource";
+import { href } from "../route";
+import { useSession } from "../session";
+import { Subject } from "./DeadLetters";
+
+const PROGRESS_EVERY_MS = 1_000;
+
+function Result({
+  selection: { state, keys, left, released, failed, given_back, discarded },
+}: {
+  selection: Selection;
+}) {
+  if (state === "waiting") {
+    return (
+      <Notice tone="neutral">
+        Selected: {count(left, "key")}. Nothing has changed yet. Keys that are blocked later are not added.
+      </Notice>
+    );
+  }
+  if (state !== "ended") {
+    return (
+      <Notice tone="busy">
+        <label>
+          {keys - left} of {count(keys, "key")} processed <progress value={keys - left} max={keys} />
+        </label>
+        <p>The node continues if you close this page.</p>
+      </Notice>
+    );
+  }
+  return (
+    <Notice tone={failed > 0 ? "bad" : given_back > 0 || discarded > 0 || keys === 0 ? "neutral" : "good"}>
+      <p class="lead">
+        No longer blocked: {released} of {count(keys, "key")}.
+      </p>
+      {failed > 0 && (
+        <p>
+          Failed again, and still blocked: {count(failed, "key")}. <a href={href("dead-letters")}>Show the causes</a>
+        </p>
+      )}
+      {given_back > 0 && <p>Not processed, and still blocked: {count(given_back, "key")}.</p>}
+    </Notice>
+  );
+}
+
+export function SelectionPage({ parameters: { id = "", of = "runner", node, key, group } }: PageProps) {
+  const place = { of, node, tenant: useSession().tenant };
+  const shown = useResource([id, of, node], () => get<Selection>(dlq(of, "selections", id), place), PROGRESS_EVERY_MS);
+  return (
+    <>
+      <Heading title={`Selection ${id}`} command={{ verb: "dlq selections", options: { of, target: node } }}>
+        {shown.data && <Status is={shown.data.state} />}
+      </Heading>
+      <Loaded of={shown}>
+        {(selection) => (
+          <>
+            <div role="status">
+              <Result selection={selection} />
+            </div>
+            <div class="summary">
+              <Facts
+                of={{
+                  Selected: <Time at={selection.selected_at} />,
+                  From: scope(selection.tenant_id),
+                  For: key && <Subject blocked={key} tenant={place.tenant} />,
+                  Cause: group && <a href={href("group", { ...place, id: group })}>{group}</a>,
+                  Reason: <bdi>{selection.reason}</bdi>,
+                  Messages: `${selection.applied} applied, ${selection.superseded} no longer needed, ${selection.discarded} discarded`,
+                  "Steps that count as done by hand": selection.by_hand > 0 && selection.by_hand,
+                }}
+              />
+              <Actions of={selectionActions(place, selection)} suggested={selection.state === "waiting"} />
+            </div>
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}

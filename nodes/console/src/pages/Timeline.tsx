@@ -1,0 +1,125 @@
+// The timeline of a saga instance, oldest step first. The bar of a step shows how long the instance waited for it.
+
+import { useState } from "preact/hooks";
+import type { Step, Timeline, WorkRequest } from "../api/types";
+import { Notice } from "../components/layout";
+import { AggregateLink, Payload, Sign, Status, Time } from "../components/values";
+import { count, formatDuration } from "../format";
+import { href } from "../route";
+
+/** A longer timeline begins with its last steps. */
+const SHOWN_AT_FIRST = 100;
+
+function Request({ tenant, request: { id, name, undoes, command, effect } }: { tenant: string; request: WorkRequest }) {
+  return (
+    <li>
+      {undoes ? `compensates ${undoes} with` : "requests"} <strong>{name}</strong>:{" "}
+      {command && (
+        <>
+          command {command.name} to <AggregateLink tenant={tenant} type={command.aggregate} id={command.id} />
+        </>
+      )}
+      {effect && <>effect {id ? <a href={href("effect", { tenant, id })}>{effect.name}</a> : effect.name}</>}
+    </li>
+  );
+}
+
+function Wait({ ms, longest }: { ms?: number; longest: number }) {
+  return (
+    <div class="wait">
+      {ms !== undefined && (
+        <>
+          <span class="measured bar" style={{ width: `${(60 * Math.max(ms, 0)) / longest}%` }} /> +{formatDuration(ms)}
+        </>
+      )}
+    </div>
+  );
+}
+
+function Details({ step, tenant }: { step: Step; tenant: string }) {
+  const { kind, name, detail, failed, event, requests, timers, status } = step;
+  const payloads = requests.map((request) => [request.name, (request.command ?? request.effect)?.payload]);
+  return (
+    <div class="what">
+      <Sign tone={failed ? "bad" : kind === "outcome" ? "good" : kind === "operator" ? "warning" : "neutral"} />{" "}
+      <strong>{name}</strong> <span class="quiet">{kind === "attempt" ? "failed" : kind}</span>{" "}
+      {event?.aggregate_type && event.aggregate_id && (
+        <AggregateLink tenant={tenant} type={event.aggregate_type} id={event.aggregate_id} />
+      )}
+      {detail && <code>{detail}</code>} {status && <Status is={status} />}
+      <ul>
+        {requests.map((request, at) => (
+          <Request key={at} tenant={tenant} request={request} />
+        ))}
+        {Object.entries(timers).map(([name, due]) => (
+          <li key={name}>
+            sets the timer <strong>{name}</strong> for <Time at={due} />
+          </li>
+        ))}
+      </ul>
+      {event && (
+        <Payload
+          label="Payloads"
+          value={{ received: event.payload, requested: payloads.map(([step, payload]) => ({ step, payload })) }}
+        />
+      )}
+    </div>
+  );
+}
+
+export function Steps({ timeline, tenant, isOpen }: { timeline: Timeline; tenant: string; isOpen: boolean }) {
+  const { steps, truncated } = timeline;
+  const [text, setText] = useState("");
+  const [onlyFailures, setOnlyFailures] = useState(false);
+  const [showsAll, setShowsAll] = useState(false);
+  const rows = steps.map((step, at) => ({ step, at, ms: at > 0 ? step.at - (steps[at - 1]?.at ?? 0) : undefined }));
+  const last = steps.at(-1);
+  const waiting = isOpen && last && !truncated ? Date.now() - last.at : undefined;
+  const longest = Math.max(1, waiting ?? 0, ...rows.map(({ ms }) => ms ?? 0));
+  const matches = (step: Step) => text === "" || JSON.stringify(step).toLowerCase().includes(text.toLowerCase());
+  const found = rows.filter(({ step }) => (step.failed || !onlyFailures) && matches(step));
+  const hidden = showsAll ? 0 : Math.max(found.length - SHOWN_AT_FIRST, 0);
+  return (
+    <>
+      <div class="filters">
+        <label>
+          Contains
+          <input type="search" value={text} onInput={(event) => setText(event.currentTarget.value)} />
+        </label>
+        <label>
+          <input
+            type="checkbox"
+            checked={onlyFailures}
+            onChange={(event) => setOnlyFailures(event.currentTarget.checked)}
+          />
+          Only failures
+        </label>
+        {hidden > 0 && <button onClick={() => setShowsAll(true)}>Show {count(hidden, "earlier step")}</button>}
+      </div>
+      {truncated && (
+        <Notice tone="warning">
+          Later steps were not recorded: the history is full, or the instance is older than histories.
+        </Notice>
+      )}
+      {found.length === 0 && <p class="empty">No step matches.</p>}
+      <ol class="timeline" aria-label="Timeline">
+        {found.slice(hidden).map(({ step, at, ms }) => (
+          <li key={at} data-row>
+            <Time at={step.at} />
+            <Details step={step} tenant={tenant} />
+            <Wait ms={ms} longest={longest} />
+          </li>
+        ))}
+        {waiting !== undefined && (
+          <li>
+            <span class="quiet">now</span>
+            <div class="what">
+              <Sign tone="busy" /> waiting
+            </div>
+            <Wait ms={waiting} longest={longest} />
+          </li>
+        )}
+      </ol>
+    </>
+  );
+}

@@ -1,0 +1,152 @@
+// Says in words what a saga instance waits for, with the action that helps. The most urgent reason comes first.
+
+import { replayKey, skipMessage } from "../actions/deadLetters";
+import { effectActions } from "../actions/effects";
+import { sagaActions } from "../actions/sagas";
+import type { Instance, WaitsFor } from "../api/types";
+import { Actions } from "../components/Action";
+import { Notice } from "../components/layout";
+import { Message, Time } from "../components/values";
+import { count } from "../format";
+import { href } from "../route";
+
+type Work = Extract<WaitsFor, { kind: "work" }>;
+
+const ENDINGS: Partial<Record<string, string>> = {
+  completed: "It has completed, and waits for nothing.",
+  compensated: "It has finished: its steps were compensated.",
+  killed: "It has finished without compensation.",
+};
+
+function WorkReason({ tenant, work, isFinished }: { tenant: string; work: Work; isFinished: boolean }) {
+  const { name, command_id, compensates, effect } = work;
+  const step = `${compensates ? "compensation" : "step"} ${name}`;
+  const start = isFinished ? `Its ${step} is still open` : `It waits for its ${step}`;
+  if (!effect || effect.stage === "settled") return <Notice tone="busy">{start}, which has no answer yet.</Notice>;
+  const link = <a href={href("effect", { tenant, id: command_id })}>{effect.effect}</a>;
+  const isParked = effect.stage === "parked";
+  const progress =
+    effect.attempts === 0 ? "waits for its first call" : effect.last ? "is being retried" : "is being called";
+  return (
+    <Notice tone={isParked ? "bad" : effect.last ? "warning" : "busy"}>
+      <p class="lead">
+        {start}. The effect {link} {isParked ? "needs manual action" : progress}.
+      </p>
+      {effect.reason && (
+        <p>
+          Reason: <Message text={effect.reason} />.
+        </p>
+      )}
+      {effect.last && (
+        <p>
+          Last error, after {count(effect.attempts, "attempt")}: <code>{effect.last}</code>
+        </p>
+      )}
+      {isParked && <Actions of={effectActions(tenant, command_id, effect)} suggested />}
+    </Notice>
+  );
+}
+
+function Reason({ instance, reason }: { instance: Instance; reason: WaitsFor }) {
+  const [actions, tenant] = [sagaActions(instance), instance.tenant_id];
+  switch (reason.kind) {
+    case "resume":
+      return (
+        <Notice tone="warning">
+          <p class="lead">
+            An operator paused it at <Time at={reason.since} />: <bdi>{reason.reason}</bdi>
+          </p>
+          <p>It reacts to nothing until it is resumed. Held so far: {count(reason.held, "message")}.</p>
+          <Actions of={[actions.resume]} suggested />
+        </Notice>
+      );
+    case "operator": {
+      const [place, [replay, skip]] = [{ of: "runner", tenant }, reason.can];
+      return (
+        <Notice tone="bad">
+          <p class="lead">
+            It is blocked by a <a href={href("key", { ...place, id: reason.key })}>dead letter</a>, and waits for your
+            decision.
+          </p>
+          <p>
+            <code>{reason.cause.kind}</code> <Message text={reason.cause.detail} />
+          </p>
+          <Actions
+            suggested
+            of={[
+              replay && replayKey(place, reason.key, replay.outcome, replay.command.includes(" --migrate ")),
+              skip && skipMessage(place, reason.key, reason.position, skip.outcome),
+            ]}
+          />
+        </Notice>
+      );
+    }
+    case "cancel":
+      return (
+        <Notice tone="bad">
+          <p class="lead">
+            It is stuck: <Message text={reason.why} />.
+          </p>
+          <p>It continues only after an event or a signal, or if you cancel it.</p>
+          <Actions of={[actions.cancel]} suggested />
+        </Notice>
+      );
+    case "work":
+      return <WorkReason tenant={tenant} work={reason} isFinished={instance.status in ENDINGS} />;
+    case "timer":
+      return (
+        <Notice tone="busy">
+          It waits for its timer {reason.name}, which is due at <Time at={reason.due} />.
+        </Notice>
+      );
+    case "event":
+    case "signal":
+    case "schedule":
+      return null;
+  }
+}
+
+function messageName(reason: WaitsFor): string[] {
+  if (reason.kind === "event") return [`${reason.aggregate}.${reason.event}`];
+  if (reason.kind === "signal") return [`signal.${reason.signal}`];
+  return reason.kind === "schedule" ? [`schedule.${reason.schedule}`] : [];
+}
+
+export function Why({ instance }: { instance: Instance }) {
+  const { status, intervention, waits_for, still_open } = instance;
+  const messages = waits_for.flatMap(messageName);
+  const isBlocked = waits_for.some(({ kind }) => kind === "operator");
+  // The answer of a step can be the dead letter itself. The step is then no reason of its own.
+  const isAnswered = (reason: WaitsFor) =>
+    isBlocked && reason.kind === "work" && reason.effect?.stage !== "parked" && reason.effect?.stage !== "open";
+  const reasons = [...waits_for, ...still_open].filter(
+    (reason) => messageName(reason).length === 0 && !isAnswered(reason),
+  );
+  const signals = waits_for.map((reason) => reason.kind === "signal" && sagaActions(instance).signal(reason.signal));
+  const list = <Message text={messages.map((name) => `\`${name}\``).join(", ")} />;
+  return (
+    <section aria-label="What it waits for">
+      {status in ENDINGS && <Notice tone={status === "completed" ? "good" : "neutral"}>{ENDINGS[status]}</Notice>}
+      {intervention && (
+        <Notice tone="neutral">
+          An operator {intervention.verb} it at <Time at={intervention.at} />: <bdi>{intervention.reason}</bdi>
+        </Notice>
+      )}
+      {reasons.map((reason, at) => (
+        <Reason key={at} instance={instance} reason={reason} />
+      ))}
+      {messages.length > 0 &&
+        (reasons.length === 0 ? (
+          <Notice tone="busy">
+            <p class="lead">It waits for one of these messages: {list}.</p>
+            <Actions of={signals} suggested />
+          </Notice>
+        ) : (
+          <div class="also">
+            <p class="quiet">Its manifest also reacts to {list}.</p>
+            <Actions of={signals} />
+          </div>
+        ))}
+    </section>
+  );
+}

@@ -1,0 +1,75 @@
+//! Reads the metrics of this process back from the text format of Prometheus. The recorder has no other way to read them.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The value of one metric with one set of labels.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Series {
+    /// Without the prefix `cloudlysis_`.
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+    pub value: f64,
+}
+
+/// `None` for a comment, and for a value that JSON cannot contain.
+fn parse(line: &str) -> Option<Series> {
+    let (series, value) = line.strip_prefix("cloudlysis_")?.rsplit_once(' ')?;
+    let (name, mut rest) = series.split_once('{').unwrap_or((series, ""));
+    let mut labels = BTreeMap::new();
+    while let Some((label, quoted)) = rest.split_once("=\"") {
+        let (mut text, mut characters) = (String::new(), quoted.chars());
+        loop {
+            match characters.next()? {
+                '"' => break,
+                '\\' => {
+                    text.push(characters.next().map(|escaped| if escaped == 'n' { '\n' } else { escaped })?)
+                }
+                other => text.push(other),
+            }
+        }
+        labels.insert(label.trim_start_matches(',').to_owned(), text);
+        rest = characters.as_str();
+    }
+    Some(Series {
+        name: name.to_owned(),
+        labels,
+        value: value.parse().ok().filter(|value: &f64| value.is_finite())?,
+    })
+}
+
+pub(crate) fn all(text: &str) -> Vec<Series> {
+    text.lines().filter_map(parse).collect()
+}
+
+pub(crate) fn gauges(text: &str) -> Vec<Series> {
+    let is_gauge = |metric: &&str| metric.lines().next().is_some_and(|kind| kind.ends_with(" gauge"));
+    text.split("# TYPE ").filter(is_gauge).flat_map(all).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use metrics_exporter_prometheus::PrometheusBuilder;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_gauge_is_read_as_it_was_recorded(label in "[a-c \",={}\né]{0,12}", value in -1e9..1e9_f64) {
+            let recorder = PrometheusBuilder::new().build_recorder();
+            metrics::with_local_recorder(&recorder, || {
+                metrics::gauge!("cloudlysis_lag", "view" => label.clone(), "node" => "a").set(value);
+                metrics::counter!("cloudlysis_turns_total").increment(3);
+            });
+            let text = recorder.handle().render();
+            let labels = [("view".to_owned(), label), ("node".to_owned(), "a".to_owned())].into();
+            prop_assert_eq!(gauges(&text), [Series { name: "lag".into(), labels, value }]);
+            prop_assert_eq!(all(&text).len(), 2);
+        }
+
+        #[test]
+        fn any_line_has_a_finite_value_or_none(line in "cloudlysis_[a{}=\"\\\\, 1é]{0,20}( NaN| inf| 1)?") {
+            prop_assert!(parse(&line).is_none_or(|series| series.value.is_finite()));
+        }
+    }
+}
