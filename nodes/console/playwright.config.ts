@@ -9,9 +9,9 @@ export default defineConfig({
   reporter: "list",
   timeout: 300_000,
   globalTimeout: 900_000,
-  expect: { timeout: Number(process.env.T ?? 40_000) },
+  expect: { timeout: 40_000 },
   use: {
-    actionTimeout: Number(process.env.T ?? 40_000),
+    actionTimeout: 40_000,
     viewport: { width: 1200, height: 720 },
     locale: "en-GB",
     timezoneId: "Europe/Oslo",

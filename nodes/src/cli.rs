@@ -253,7 +253,7 @@ impl NodeArguments {
 pub struct SagaInstance {
     /// Name of the saga.
     pub saga: String,
-    /// Correlation id of the instance.
+    /// Id of the instance.
     pub correlation: String,
 }
 
@@ -278,7 +278,7 @@ pub enum Saga {
         #[arg(long)]
         by_hand: bool,
         /// List only instances with this status. Finished ones are sorted by their end, newest first.
-        #[arg(long, value_parser = PossibleValuesParser::new(STATUSES).try_map(|name| serde_json::from_value::<StatusFilter>(name.into())))]
+        #[arg(long, conflicts_with = "open", value_parser = PossibleValuesParser::new(STATUSES).try_map(|name| serde_json::from_value::<StatusFilter>(name.into())))]
         status: Option<StatusFilter>,
         /// List only instances with this id, of all sagas.
         #[arg(long)]
@@ -377,7 +377,7 @@ pub enum Saga {
         node: NodeArguments,
         /// Name of the saga.
         saga: String,
-        /// Correlation id of the instance. Without it, all instances that `saga ls` lists are exported.
+        /// Id of the instance. Without it, all instances that `saga ls` lists are exported.
         correlation: Option<String>,
     },
     /// Restart a finished instance with its first event.

@@ -134,12 +134,15 @@ impl Probes {
     }
 
     /// Gives the process its name for operators, and samples its metrics until it shuts down.
-    pub(crate) fn for_operators(self, name: &str) -> Self {
+    pub(crate) fn start_sampling(self, name: &str) -> Self {
         let (probes, mut draining) = (self.clone(), self.draining());
         let sample = async move {
+            let mut due = tokio::time::Instant::now();
             loop {
                 let started = tokio::time::Instant::now();
-                tokio::time::sleep(samples::INTERVAL).await;
+                // The time of the work must not add up, or a sample would be missing now and then.
+                due = (due + samples::INTERVAL).max(started + samples::INTERVAL / 2);
+                tokio::time::sleep_until(due).await;
                 let (now, metrics) = (Clock::default().now().wall, exposition::all(&probes.metrics_text()));
                 probes.samples.lock().unwrap_or_else(PoisonError::into_inner).add(
                     now,

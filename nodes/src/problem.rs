@@ -33,6 +33,8 @@ struct Details {
     errors: Vec<FieldError>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     nodes: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing_nodes: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -59,6 +61,7 @@ impl Problem {
             version: None,
             errors: Vec::new(),
             nodes: Vec::new(),
+            missing_nodes: Vec::new(),
         }))
     }
 
@@ -89,10 +92,10 @@ impl Problem {
         self
     }
 
-    /// Adds the names of the nodes among which the caller must choose.
+    /// Adds the names of the nodes among which the caller must choose, and of those that did not answer.
     #[must_use]
-    pub fn with_nodes(mut self, nodes: Vec<String>) -> Self {
-        self.0.nodes = nodes;
+    pub fn with_nodes(mut self, nodes: Vec<String>, missing: Vec<String>) -> Self {
+        (self.0.nodes, self.0.missing_nodes) = (nodes, missing);
         self
     }
 

@@ -86,7 +86,7 @@ test("each button works, and names a command that exists", async ({ page, system
   await press(page, "schedule trigger", "has fired");
   await press(page, "schedule backfill", "has started", {
     From: "2020-01-01T00:00:00Z",
-    Until: "2020-12-31T00:00:00Z",
+    inclusive: "2020-12-31T00:00:00Z",
   });
   await system.until("acme", "query/stock_level/salt", '"on_hand":2');
 
@@ -103,4 +103,20 @@ test("each button works, and names a command that exists", async ({ page, system
 
   // With `--help`, the program parses the arguments before it and does nothing.
   for (const line of lines) expect(system.shell(`${line} --help`), line).toMatchObject({ status: 0 });
+});
+
+test("a view is marked only for the message that it could not apply", async ({ page, system }) => {
+  await system.shop();
+  system.edit("projections/stock_level.yaml", "reserved: 0,", "reserved: = 0 / (event.payload.qty - 7),");
+  await system.dev();
+  await system.command("acme", "stock.add", "bad", { qty: 7 });
+  await system.command("acme", "stock.add", "good", { qty: 1 });
+  for (const [seq, state] of Object.entries({ 1: "view, blocked", 2: "view, up to date" })) {
+    await page.goto(`${system.url}/console/#/consequences?tenant=acme&seq=${seq}`);
+    await expect(page.getByRole("region", { name: "Consequences" })).toContainText(state);
+  }
+  await go(page, "Dead letters");
+  await act(page, row(page, "projection"), "dlq select", "Selected: 1 key");
+  await act(page, page, "dlq replay", "has started");
+  await expect(page.getByText("Failed again")).toBeVisible();
 });

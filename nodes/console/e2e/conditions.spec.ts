@@ -1,6 +1,6 @@
 // The console with rights, a proxy, a keyboard, strange ids, failing processes and many instances.
 
-import { expect } from "@playwright/test";
+import { expect, type Page } from "@playwright/test";
 import { createHash } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,6 +8,11 @@ import { act, go, link, look, row, test } from "./fixtures";
 import { forward, kill } from "./installation";
 
 const key = (name: string) => `clk_${name}_${"k".repeat(43)}`;
+
+async function signIn(page: Page, token: string) {
+  await page.getByLabel("API key").fill(token);
+  await page.keyboard.press("Enter");
+}
 
 test("a caller sees only its tenants and its actions, also behind a proxy under a path", async ({ page, system }) => {
   await system.shop();
@@ -41,17 +46,13 @@ test("a caller sees only its tenants and its actions, also behind a proxy under 
   });
   const denied: string[] = [];
   page.on("response", (response) => response.status() === 403 && denied.push(response.url()));
-  const signIn = async (token: string) => {
-    await page.getByLabel("API key").fill(token);
-    await page.keyboard.press("Enter");
-  };
 
   await page.goto(`http://${proxy}/tools/shop/console#/sagas`);
   await expect(page.getByLabel("API key")).toBeVisible();
   await look(page, "sign-in");
-  await signIn(key("nobody"));
+  await signIn(page, key("nobody"));
   await expect(page.getByRole("alert")).toBeVisible();
-  await signIn(key("reader"));
+  await signIn(page, key("reader"));
   await expect(page.locator("[data-row]")).toHaveText([/acme-1/]);
   await link(page, "checkout acme-1").click();
   await expect(page.getByText("needs manual action")).toBeVisible();
@@ -78,7 +79,7 @@ test("a caller sees only its tenants and its actions, also behind a proxy under 
 
   await page.goto(instance);
   await page.getByRole("button", { name: "Sign out" }).click();
-  await signIn(key("operator"));
+  await signIn(page, key("operator"));
   await act(page, page, "saga pause", "is paused");
   await page.reload();
   await expect(row(page, "saga pause")).toContainText("(by key:operator)");
@@ -148,6 +149,22 @@ test("strange ids stay text, the keyboard is enough, seven tabs load, and a rest
   await expect(page.getByRole("alert")).toHaveCount(0);
 });
 
+test("a wrong admin token is refused, and a read-only console has no actions", async ({ page, system }) => {
+  await system.shop();
+  writeFileSync(join(system.folder, "token"), key("admin"));
+  system.environment.GATEWAY_CONSOLE = "read-only";
+  await system.dev("--admin-token-file", "token");
+  await page.goto(`${system.url}/console/`);
+  await expect(page.getByText("You have no rights of an operator here.")).toBeVisible();
+  await signIn(page, key("other"));
+  await expect(page.getByRole("alert")).toContainText("token");
+  await signIn(page, key("admin"));
+  await go(page, "Nodes");
+  await expect(row(page, "runner")).toBeVisible();
+  await expect(page.getByRole("main").getByRole("button")).toHaveCount(0);
+  await expect(link(page, "Send a command")).toHaveCount(0);
+});
+
 test("the console is served while dev still waits for its services", async ({ page, system }) => {
   let isUp = false;
   const service = await system.listen((_, response) => response.writeHead(isUp ? 200 : 503).end());
@@ -165,7 +182,7 @@ test("the console is served while dev still waits for its services", async ({ pa
   await expect(page.getByRole("heading", { name: "Overview" })).toBeVisible();
 });
 
-test("two partitions are shown together, and a missing node is named", async ({ page, system }) => {
+test("three partitions are shown together, and a missing node is named", async ({ page, system }) => {
   await system.shop();
   const broker = await system.start(
     "cloudlysis",
@@ -179,8 +196,8 @@ test("two partitions are shown together, and a missing node is named", async ({ 
   const aggregate = await system.serve("aggregate", ...shared, "--bootstrap");
   const partitions = (kind: string, ...options: string[]) =>
     Promise.all(
-      ["0", "1"].map((partition) =>
-        system.serve(kind, ...shared, ...options, "--partition", partition, "--placement", "acme=0,globex=1"),
+      ["0", "1", "2"].map((partition) =>
+        system.serve(kind, ...shared, ...options, "--partition", partition, "--placement", "acme=0,globex=1,other=2"),
       ),
     );
   const [projections, runners] = await Promise.all([
@@ -211,15 +228,16 @@ test("two partitions are shown together, and a missing node is named", async ({ 
   await expect(row(page, "blocked")).toHaveText([/acme/, /globex/]);
   await expect(link(page, "Send a command")).toHaveCount(0);
   await go(page, "Views");
-  await expect(row(page, "serving")).toHaveCount(6);
+  await expect(row(page, "serving")).toHaveCount(9);
   await go(page, "Dead letters");
   await act(page, row(page, "runner-p1"), "dlq select", "Selected: 1 key");
   expect(await act(page, page, "dlq discard", "has accepted")).toContain("--target runner-p1");
   await go(page, "Sagas");
   await expect(row(page, "blocked")).toHaveText([/acme/]);
 
-  await Promise.all(runners.slice(1).map(({ process }) => kill(process)));
-  await expect(page.getByRole("alert")).toContainText("runner[1]");
+  await Promise.all(runners.slice(1, 2).map(({ process }) => kill(process)));
+  await expect(page.getByRole("alert")).toContainText("This page is incomplete. No answer from: runner[1].");
+  await expect(row(page, "blocked")).toHaveText([/acme/]);
   await go(page, "Overview");
   await link(page, "runner[1] is not ready").click();
   await expect(page.getByRole("region", { name: "runner[1]" })).toContainText("no answer");
@@ -260,11 +278,11 @@ test("lists and the search work with 100,000 instances, and a full history opens
   await system.command("acme", "batch.add", "last", ["last"]);
   await system.until("acme", "admin/runner/sagas/item/last", "completed");
 
-  let lists = 0;
-  page.on("request", (request) => request.url().includes("/runner/sagas?") && lists++);
+  const laterPages: string[] = [];
+  page.on("request", (request) => request.url().includes("after=") && laterPages.push(request.url()));
   await page.goto(`${system.url}/console/#/sagas`);
   await expect(page.locator("[data-row]")).toHaveText([/z-open/]);
-  expect(lists, "the finished instances before it cost no requests").toBeLessThan(4);
+  expect(laterPages, "the finished instances before it cost no requests").toEqual([]);
   await link(page, "Finished").click();
   await expect(page.locator("[data-row]")).toHaveCount(100);
   await expect(row(page, "item last")).toBeVisible();

@@ -1,6 +1,6 @@
 // The real processes of a test: `cloudlysis`, the services of the example shop, and a proxy that can make payments fail.
 
-import { expect } from "@playwright/test";
+import { expect, test } from "@playwright/test";
 import { spawn, spawnSync, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -25,6 +25,7 @@ export class Installation {
   /** `down` answers 503. `changed` answers with another field than the saga reads. */
   payments: "working" | "down" | "changed" = "working";
   url = "";
+  readonly environment = { ...process.env };
   private variables: string[] = [];
   private readonly processes: ChildProcess[] = [];
   private readonly servers: Server[] = [];
@@ -47,15 +48,21 @@ export class Installation {
     return `127.0.0.1:${(server.address() as AddressInfo).port}`;
   }
 
-  /** An address for a process that others must know before it starts. */
+  /**
+   * An address for a process that others must know before it starts. The system gives out no port below 32768, and each
+   * worker has its own range there. So no other process of the tests takes the port in the meantime.
+   */
   async freeAddress(): Promise<string> {
-    const address = await this.listen(() => undefined);
-    await new Promise((closed) => this.servers.pop()?.close(closed));
-    return address;
+    for (let port = 20_000 + 500 * test.info().parallelIndex; ; port++) {
+      const server = createServer().listen(port, "127.0.0.1");
+      const isFree = await once(server, "listening").then(Boolean, () => false);
+      await new Promise((closed) => server.close(closed));
+      if (isFree) return `127.0.0.1:${port}`;
+    }
   }
 
   async start(program: string, words: string[], announcement = /http:\/\/127\.0\.0\.1:\d+/): Promise<Started> {
-    const process = spawn(join(PROGRAMS, program), words, { cwd: this.folder });
+    const process = spawn(join(PROGRAMS, program), words, { cwd: this.folder, env: this.environment });
     this.processes.push(process);
     let [out, log] = ["", ""];
     process.stdout.on("data", (chunk) => (out += String(chunk)));

@@ -48,15 +48,21 @@ test("an order is followed, a payment fails and is repaired, and dead letters ar
       await expect(graph).toContainText(name);
     }
     await expect(graph.locator("text", { hasText: "up to date" })).toHaveCount(3);
-    await look(page, "causes");
+    await look(page, "consequences");
     await graph.getByRole("link", { name: /^order o-1 order_placed/ }).click();
     await expect(page.locator("pre")).toContainText('"status": "shipped"');
     await look(page, "aggregate");
+    await go(page, "Events");
+    await page.getByLabel("Aggregate").selectOption("order");
+    await expect(page.locator("[data-row]")).toHaveCount(3);
+    await look(page, "events");
   });
 
   await test.step("a payment fails, and is retried", async () => {
     system.payments = "down";
     await system.place("acme", "o-2", { "x-correlation-id": "basket-17" });
+    await go(page, "Sagas");
+    await expect(row(page, "o-2")).toContainText(/charge_card.*needs action/);
     await go(page, "Overview");
     await link(page, "charge_card needs manual action: 1 effect").click();
     await page.getByLabel("Stage").selectOption("");
@@ -77,7 +83,10 @@ test("an order is followed, a payment fails and is repaired, and dead letters ar
     await why.getByRole("button", { name: "Retry effect retry" }).click();
     await page.getByLabel("Reason").fill("the bank is back");
     await look(page, "dialog");
-    await page.keyboard.press("Escape");
+    // A dialog must not stay open over another page.
+    await page.goBack();
+    await expect(page.getByRole("dialog")).toHaveCount(0);
+    await page.goForward();
     system.payments = "working";
     await act(page, why, "effect retry", "open again");
     await expect(why).toContainText("It has completed");
@@ -91,7 +100,7 @@ test("an order is followed, a payment fails and is repaired, and dead letters ar
       await system.until("acme", `admin/runner/sagas/checkout/${id}`, '"kind":"operator"');
     }
     await go(page, "Overview");
-    await expect(page.locator(".chart").first().locator("path.measured").first()).toHaveAttribute("d", /L/);
+    await expect(page.locator(".chart").first().locator(".measured path").first()).toHaveAttribute("d", /L/);
     await expect(link(page, "Dead letters block 2 keys: program_evaluation")).toBeVisible();
     await look(page, "overview");
     await go(page, "Sagas");
@@ -99,6 +108,7 @@ test("an order is followed, a payment fails and is repaired, and dead letters ar
     await look(page, "sagas");
     await link(page, "checkout o-3").click();
     await expect(why).toContainText("It is blocked by a dead letter");
+    await expect(why).toContainText("The message charge.succeeded of");
     await look(page, "saga-blocked");
     await link(why, "dead letter").click();
     await expect(page.getByRole("heading", { name: "1 message" })).toBeVisible();
@@ -148,10 +158,6 @@ test("an order is followed, a payment fails and is repaired, and dead letters ar
     await page.keyboard.press("Enter");
     await expect(page.getByRole("region", { name: "Rows" }).locator("[data-row]")).toHaveText([/o-5/]);
     await look(page, "view");
-    await go(page, "Events");
-    await page.getByLabel("Aggregate").selectOption("order");
-    await expect(row(page, "order_shipped")).toHaveCount(4);
-    await look(page, "events");
     for (const [section, text] of Object.entries({
       Schedules: "restock",
       Nodes: "projection",

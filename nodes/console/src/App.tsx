@@ -2,7 +2,7 @@
 
 import type { FunctionComponent } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
-import { ApiError } from "./api/http";
+import { ApiError, missingNodes } from "./api/http";
 import { ActionDialog } from "./components/Action";
 import { ErrorNotice, Heading, Loaded, Notice, submitted, type PageProps } from "./components/layout";
 import { SignIn } from "./components/SignIn";
@@ -10,7 +10,7 @@ import { tenantName } from "./format";
 import { Shortcuts } from "./keyboard";
 import { AggregatePage, EventsPage } from "./pages/Aggregates";
 import { ApplicationPage } from "./pages/Application";
-import { CausesPage, SendPage } from "./pages/Commands";
+import { ConsequencesPage, SendPage } from "./pages/Commands";
 import { BlockedKeyPage, DeadLettersPage, GroupPage } from "./pages/DeadLetters";
 import { EffectPage, EffectsPage } from "./pages/Effects";
 import { NodesPage } from "./pages/Nodes";
@@ -51,7 +51,7 @@ const SECTIONS: Section[] = [
   {
     label: "Events",
     isShown: needs("event.show"),
-    pages: { events: EventsPage, aggregate: AggregatePage, causes: CausesPage },
+    pages: { events: EventsPage, aggregate: AggregatePage, consequences: ConsequencesPage },
   },
   {
     label: "Dead letters",
@@ -160,6 +160,13 @@ function Header({ route }: { route: Route }) {
   );
 }
 
+function MissingNodes() {
+  const names = useStore(missingNodes);
+  useEffect(() => () => missingNodes.set([]), []);
+  if (names.length === 0) return null;
+  return <ErrorNotice error={new Error(`This page is incomplete. No answer from: ${names.join(", ")}.`)} />;
+}
+
 function Page({ route }: { route: Route }) {
   const { me, tenant } = useSession();
   const [error] = useErrorBoundary() as [Error | undefined, unknown];
@@ -168,7 +175,13 @@ function Page({ route }: { route: Route }) {
     return <Notice tone="warning">You have no grant for the tenant {tenantName(tenant)}. Choose another one.</Notice>;
   }
   const Shown = sectionOf(route.page)?.pages[route.page];
-  return Shown ? <Shown parameters={route.parameters} /> : <Heading title="There is no such page" />;
+  if (!Shown) return <Heading title="There is no such page" />;
+  return (
+    <>
+      <MissingNodes />
+      <Shown parameters={route.parameters} />
+    </>
+  );
 }
 
 export function App() {
@@ -179,7 +192,9 @@ export function App() {
   useLayoutEffect(() => {
     document.documentElement.dataset.theme = chosenTheme;
   }, [chosenTheme]);
-  const place = JSON.stringify([route.page, tenant, route.parameters.id, route.parameters.q, route.parameters.seq]);
+  // Filters and tabs are no new place: they keep the focus.
+  const { id, q, seq, view, command, saga, type } = route.parameters;
+  const place = JSON.stringify([route.page, tenant, id, q, seq, view, command, id && [saga, type]]);
   const firstPlace = useRef(place);
   useEffect(() => {
     if (place === firstPlace.current) return;

@@ -1,10 +1,10 @@
 // What needs an operator. Each check needs one right, and fails on its own.
 
 import { loadGroups } from "./api/deadLetters";
-import { get } from "./api/http";
-import { loadAll, loadPage } from "./api/pages";
-import { EFFECTS, NODES, SAGAS, SCHEDULES, VIEWS } from "./api/types";
-import type { Effect, ListedInstance, NodeStatus, Schedule, ViewVersion } from "./api/types";
+import { get, onEachNode } from "./api/http";
+import { findInstances, loadAll, loadPage } from "./api/pages";
+import { EFFECTS, NODES, SCHEDULES, VIEWS } from "./api/types";
+import type { Effect, NodeStatus, Schedule, ViewVersion } from "./api/types";
 import { count, formatDuration, tenantName } from "./format";
 import type { Parameters } from "./route";
 import type { Session } from "./session";
@@ -14,7 +14,7 @@ const LATE_MS = 60_000;
 const FULL = 0.8;
 
 export interface Finding {
-  tone: "bad" | "warning";
+  tone: "bad" | "warning" | "neutral";
   title: string;
   detail?: string;
   link: [string, Parameters?];
@@ -24,15 +24,21 @@ export function nodeFindings({ name, ready, reasons, warnings, catching_up, gaug
   const findings: Finding[] = [];
   const add = (tone: Finding["tone"], title: string, detail: string, link: Finding["link"] = ["nodes"]) =>
     findings.push({ tone, title, detail, link });
+  const hasOpenEffects = gauges.some(({ name, value }) => name === "effects_open" && value > 0);
   if (!ready) add("bad", `${name} is not ready`, reasons.join("; "));
   if (warnings.length + catching_up.length > 0)
     add("warning", `${name} has a warning`, [...warnings, ...catching_up].join("; "));
   for (const { name: metric, labels, value } of gauges) {
-    if (metric === "effect_circuit_state" && value > 0) {
+    if (metric === "outbox_oldest_age_seconds" && value * 1_000 > LATE_MS) {
+      const advice = "Check that the runner reaches the gateway and the broker, and that it has the role `node`.";
+      add("bad", `A message of ${name} has not been delivered for ${formatDuration(value * 1_000)}`, advice);
+    }
+    // A circuit stays open until the next call, also if the service has recovered.
+    if (metric === "effect_circuit_state" && value > 0 && hasOpenEffects) {
       add(
         "bad",
         `The service ${labels.upstream} is failing`,
-        `Its circuit breaker on ${name} is open, so its effects wait.`,
+        `Node ${name} has paused its calls to this service, so its effects wait.`,
         ["effects", { stage: "open" }],
       );
     }
@@ -68,12 +74,15 @@ export function scheduleState({ paused, next_at }: Schedule, now: number): "paus
 }
 
 function scheduleFinding(row: Schedule): Finding | undefined {
-  const { schedule, tenant_id, paused, error } = row;
+  const { schedule, tenant_id, paused, error, counts } = row;
+  // The last error is kept for ever, so it alone says nothing about now.
+  const { fired = 0, triggered = 0, backfilled = 0, failed = 0 } = counts;
+  const oftenFails = 2 * failed > fired + triggered + backfilled;
   const state = scheduleState(row, Date.now());
-  if (state === "active" && error === null) return undefined;
+  if (state === "active" && !oftenFails) return undefined;
   return {
     tone: "warning",
-    title: `The schedule ${schedule} of ${tenantName(tenant_id)} ${state === "active" ? "had an error" : `is ${state}`}`,
+    title: `The schedule ${schedule} of ${tenantName(tenant_id)} ${state === "active" ? "fails most of the time" : `is ${state}`}`,
     detail: paused?.reason ?? error ?? undefined,
     link: ["schedules", { tenant: tenant_id }],
   };
@@ -115,24 +124,43 @@ export const CHECKS: [string, string, (session: Session) => Promise<(Finding | u
     },
   ],
   [
+    "failing calls",
+    "effect.list",
+    async ({ tenant, may }) => {
+      // The nodes report failing services, which costs less.
+      if (may("node.list")) return [];
+      const query = { stage: "open", newest_first: true };
+      const pages = await onEachNode((node) => get<{ effects: Effect[] }>(EFFECTS, { tenant, node, query }));
+      const slow = pages
+        .flatMap(({ effects }) => effects)
+        .filter(({ last, since }) => last || Date.now() - Date.parse(since) > LAG_MS);
+      return [...new Set(slow.map(({ effect }) => effect))].map((effect) => ({
+        tone: "warning",
+        title: `Calls of ${effect} are failing or waiting`,
+        detail: slow.find((item) => item.effect === effect && item.last)?.last ?? undefined,
+        link: ["effects", { effect, stage: "open" }],
+      }));
+    },
+  ],
+  [
     "paused sagas",
     "saga.list",
     async ({ tenant }) => {
-      const { items, next } = await loadPage<ListedInstance>(SAGAS, "instances", {
-        tenant,
-        query: { status: "paused" },
-      });
-      const title = `Paused: ${atLeast(next.length > 0)}${count(items.length, "saga instance")}`;
-      return items.length > 0 ? [{ tone: "warning", title, link: ["sagas", { status: "paused" }] }] : [];
+      const { instances, isPartial } = await findInstances(tenant, { status: "paused" });
+      const link: Finding["link"] = ["sagas", { status: "paused" }];
+      const title = `Paused: ${atLeast(isPartial)}${count(instances.length, "saga instance")}`;
+      if (instances.length > 0) return [{ tone: "warning", title, link }];
+      return isPartial ? [{ tone: "neutral", title: "Only 10,000 open instances were checked for pauses", link }] : [];
     },
   ],
   ["views", "view.list", async () => (await loadAll<ViewVersion>(VIEWS, "versions")).map(viewFinding)],
   [
     "schedules",
     "schedule.list",
-    async ({ tenant }) =>
-      (await loadPage<Schedule>(SCHEDULES, "schedules", { tenant, query: { limit: 1_000 } })).items.map(
-        scheduleFinding,
-      ),
+    async ({ tenant }) => {
+      const { items, next } = await loadPage<Schedule>(SCHEDULES, "schedules", { tenant, query: { limit: 1_000 } });
+      const rest: Finding = { tone: "neutral", title: "Only 1,000 schedules were checked", link: ["schedules"] };
+      return [...items.map(scheduleFinding), next.length > 0 ? rest : undefined];
+    },
   ],
 ];

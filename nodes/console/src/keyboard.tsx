@@ -33,9 +33,9 @@ export function Shortcuts() {
   }, []);
   return (
     <>
-      <button onClick={() => help.current?.showModal()}>Keys</button>
+      <button onClick={() => help.current?.showModal()}>Shortcuts</button>
       <dialog ref={help} aria-labelledby="keys">
-        <h2 id="keys">Keys</h2>
+        <h2 id="keys">Shortcuts</h2>
         <Facts
           of={{
             "/ or Ctrl+K": "search",

@@ -17,7 +17,11 @@ export interface Resource<T> {
 }
 
 /** `key` must contain everything that `load` depends on. With `everyMs` 0, it loads once, and again after a change. */
-export function useResource<T>(key: unknown[], load: () => Promise<T>, everyMs = REFRESH_MS): Resource<T> {
+export function useResource<T>(
+  key: unknown[],
+  load: () => Promise<T>,
+  everyMs: number | ((data?: T) => number) = REFRESH_MS,
+): Resource<T> {
   const id = JSON.stringify(key);
   const [state, setState] = useState<Resource<T> & { id: string }>({ id });
   useEffect(() => {
@@ -32,11 +36,11 @@ export function useResource<T>(key: unknown[], load: () => Promise<T>, everyMs =
       if (own !== latest) return;
       setState((earlier) => ({ id, data: earlier.id === id ? earlier.data : undefined, ...result }));
       const pause = Math.min((performance.now() - started) * PAUSE_FACTOR, PAUSE_MAX_MS);
-      if (everyMs > 0)
-        timer = window.setTimeout(poll, Math.max(result.error ? Math.min(everyMs, REFRESH_MS) : everyMs, pause));
+      const wanted = typeof everyMs === "number" ? everyMs : everyMs(result.data);
+      if (wanted > 0) timer = window.setTimeout(poll, Math.max(result.error ? REFRESH_MS : wanted, pause));
     };
     const poll = () => {
-      if (everyMs > 0 && refresh.value === "on" && !document.hidden) void run();
+      if (everyMs !== 0 && refresh.value === "on" && !document.hidden) void run();
     };
     void run();
     const stops = [changes.subscribe(() => void run()), token.subscribe(() => void run()), refresh.subscribe(poll)];
@@ -47,6 +51,6 @@ export function useResource<T>(key: unknown[], load: () => Promise<T>, everyMs =
       stops.forEach((stop) => stop());
       document.removeEventListener("visibilitychange", poll);
     };
-  }, [id, everyMs]);
+  }, [id]);
   return state.id === id ? state : {};
 }

@@ -4,6 +4,7 @@ import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 import { get } from "./api/http";
 import type { Caller, Graph, PartKind } from "./api/types";
+import { token } from "./store";
 
 export interface Session {
   me: Caller;
@@ -36,3 +37,4 @@ export function useSession(): Session {
 
 /** The tenants that lists have shown. No node has a list of all tenants, so these are offered for choice. */
 export const seenTenants = new Set<string>();
+token.subscribe(() => seenTenants.clear());

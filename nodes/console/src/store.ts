@@ -1,4 +1,4 @@
-// Values that several components share, and the preferences that the browser keeps.
+// Values that several components share, and what the browser keeps: the preferences and the token.
 
 import { useEffect, useReducer } from "preact/hooks";
 

@@ -11,6 +11,7 @@ use super::rows::{self, PAGE, PageRequest};
 use super::streams;
 use crate::runner::Application;
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, Page};
+use cloudlysis_core::effect::queries::Stage;
 use cloudlysis_core::manifest::SagaDef;
 use cloudlysis_core::outbox::lane_of_instance;
 use cloudlysis_core::saga::lost::{self, Affected};
@@ -63,6 +64,16 @@ pub struct ListItem {
     pub listed: Listed,
     /// Whether the instance has dead letters.
     pub quarantined: bool,
+    /// Present if an effect for which it waits is failing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_effect: Option<FailingEffect>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FailingEffect {
+    pub effect: Name,
+    /// It is no longer retried, and needs manual action.
+    pub parked: bool,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -91,6 +102,19 @@ fn find_blocked_key(
         Some(key) => Ok(Some(key)),
         None => DeadLetters::find(txn, &DeadLetterKey::lane(&lane_of_instance(tenant, saga, correlation))),
     }
+}
+
+/// An effect of an open instance whose last attempt has failed. One that needs manual action comes first.
+fn find_failing_effect(txn: &dyn ReadTxn, listed: &Listed) -> Result<Option<FailingEffect>, Halt> {
+    let Listed { tenant_id, saga, correlation, ended_at: None, .. } = listed else { return Ok(None) };
+    let Some(instance) = queries::show(txn, tenant_id, saga, correlation)? else { return Ok(None) };
+    let failing = queries::in_flight(txn, tenant_id, &instance)?.into_iter().filter_map(|work| {
+        let WaitsFor::Work { effect: Some(waited), .. } = work else { return None };
+        let parked = waited.stage == Stage::NeedsAttention;
+        (parked || (waited.stage == Stage::Open && waited.last.is_some()))
+            .then_some(FailingEffect { effect: waited.effect, parked })
+    });
+    Ok(failing.max_by_key(|failing| failing.parked))
 }
 
 impl InstancesQuery {
@@ -159,7 +183,8 @@ impl Sagas {
             let list_item = |listed: Listed| {
                 let Listed { tenant_id, saga, correlation, .. } = &listed;
                 let quarantined = find_blocked_key(txn, tenant_id, saga, correlation)?.is_some();
-                Ok(ListItem { listed, quarantined })
+                let failing_effect = find_failing_effect(txn, &listed)?;
+                Ok(ListItem { listed, quarantined, failing_effect })
             };
             Ok((instances.into_iter().map(list_item).collect::<Result<_, Halt>>()?, next))
         })?;

@@ -144,7 +144,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), CommandError> {
             Host::new(&gateway_settings, Some(&arguments.data)),
         ),
     })
-    .for_operators("dev");
+    .start_sampling("dev");
     let [aggregate, projection, runner] = &nodes;
     // The runner is drained first, because it needs the others.
     let admin = node::admin_router(&common, &[runner, projection, aggregate], &probes, stopping_edge.clone());

@@ -151,7 +151,7 @@ pub(super) async fn serve(
         Host::new(settings, None),
     );
     let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info })
-        .for_operators("gateway")
+        .start_sampling("gateway")
         .with_gateway(&gateway);
     let mut signals = Signals::listen().map_err(|source| CommandError::System { what: "signals", source })?;
     let (url, server) = (listener.url(), listener.serve(&gateway, &probes, settings, stopping));

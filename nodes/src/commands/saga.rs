@@ -148,7 +148,7 @@ async fn list(node: &NodeArguments, filter: InstancesQuery) -> Result<(), Comman
     let columns =
         |tenant: &str, saga: &str, id: &str, state: &str| format!("{tenant:<16} {saga:<20} {id:<32} {state}");
     let mut table = Table::new(columns("TENANT", "SAGA", "INSTANCE", "STATUS"));
-    let row = |ListItem { listed, quarantined }| {
+    let row = |ListItem { listed, quarantined, failing_effect: _ }| {
         let Listed { tenant_id, saga, correlation, status, paused, .. } = listed;
         let state = state(&status, paused, quarantined);
         columns(tenant(&tenant_id), saga.as_str(), &cell(correlation.as_str()), &state)

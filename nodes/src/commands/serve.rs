@@ -152,7 +152,7 @@ async fn serve_partition(
             Host::new(&common.settings, Some(&directory)),
         ),
     })
-    .for_operators(&common.settings.store_name());
+    .start_sampling(&common.settings.store_name());
     let admin = guard.around(node::admin_router(&common, &[&node], &probes, stopping.clone()).merge(backup));
     let services = services(&common.settings, address, &guard, node.services.clone());
     let introspection = introspection::router(&probes, node.grpc_services);

@@ -86,11 +86,12 @@ pub(super) async fn locate(
         (node.call("/node.admin.v1.NodeAdmin/Describe", request, Retry::Idempotent, call).await, node)
     };
     let mut answers = stream::iter(candidates).map(describe).buffer_unordered(FAN_OUT_MAX);
-    let (mut found, mut others, mut failure) = (Vec::new(), Vec::new(), None);
+    let (mut found, mut others, mut missing, mut failure) = (Vec::new(), Vec::new(), Vec::new(), None);
     while let Some((answer, node)) = answers.next().await {
         let DescribeResponse { name: its_name, has_tenant, sagas, effects } = match answer {
             Ok(answer) => answer,
             Err(status) => {
+                missing.extend(node.name().map(str::to_owned));
                 failure = Some(unavailable(node.name().unwrap_or("a node"), &status));
                 continue;
             }
@@ -142,7 +143,7 @@ pub(super) async fn locate(
                 "node_required",
                 format!("choose a node with `{NODE_HEADER}` or --target: {}", names.join(", ")),
             )
-            .with_nodes(names))
+            .with_nodes(names, missing))
         }
     }
 }

@@ -129,8 +129,8 @@ impl Gateway {
         }))
     }
 
-    /// Whether all nodes are in this process.
-    fn is_development(&self) -> bool {
+    /// Whether all nodes are in this process, as in `dev`.
+    fn has_all_nodes(&self) -> bool {
         self.nodes.aggregate.name().is_none()
     }
 
@@ -277,10 +277,15 @@ impl Incoming {
                 }
             }
         };
+        Err(self.deny(problem))
+    }
+
+    /// Records that the credentials of this request were refused.
+    fn deny(&self, problem: Problem) -> Problem {
         self.gateway
             .audit
             .write(&self.record(&self.route.name), Decision::Denied(problem.code(), problem.detail()));
-        Err(problem)
+        problem
     }
 
     /// Counts a live query for as long as it lasts.
@@ -349,7 +354,7 @@ impl Incoming {
             }
             Action::Admin(verb) => {
                 // An open console would fill the terminal of `dev` with lines that name no caller.
-                let is_quiet = gateway.is_development() && self.caller().is_none();
+                let is_quiet = gateway.has_all_nodes() && self.caller().is_none();
                 (
                     Some(Class::Operators),
                     ADMIN_DEADLINE,

@@ -1,4 +1,4 @@
-//! Reads the metrics of this process back from the text format of Prometheus. The recorder has no other way to read them.
+//! Reads the metrics of a node from the text format of Prometheus. Even its own recorder has no other way to read them.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

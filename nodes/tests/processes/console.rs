@@ -68,7 +68,7 @@ pub(crate) async fn a_gateway_lists_its_nodes_and_shows_current_aggregates(world
     let upstreams =
         ["--aggregate", &other.url(), "--projection", &fleet.projection.url(), "--set", "console=off"];
     let other_gateway = world.serve_gateway(&upstreams).await;
-    other_gateway.shop().accepted(&Command::add_stock("acme", "tea", 5)).await;
+    other_gateway.shop().accepted(&Command::add_stock("acme", "tea", 5).with_command_id("more")).await;
     let shown = output(&world, &fleet.gateway, "aggregate show stock tea --json", "").await;
     let shown: Value = serde_json::from_str(&shown).expect("JSON");
     assert_eq!((&shown["version"], &shown["state"]["on_hand"]), (&json!(2), &json!(15)), "{shown}");

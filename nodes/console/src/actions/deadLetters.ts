@@ -22,9 +22,10 @@ export function scope(tenant: string | undefined): string {
   return tenant === undefined ? "all tenants" : `tenant ${tenantName(tenant)}`;
 }
 
-export function selectGroup(place: Place, group: string): Action {
+/** `after` continues behind an earlier selection, which could not hold all keys. */
+export function selectGroup(place: Place, group: string, after?: string): Action {
   return {
-    label: "Select",
+    label: after ? "Select the next keys" : "Select",
     description: `The keys of ${scope(place.tenant)} that are blocked for this cause now become a selection. You then decide to replay or discard it.`,
     target: place,
     rights: ["dlq.select"],
@@ -33,11 +34,11 @@ export function selectGroup(place: Place, group: string): Action {
     run: async (value) => {
       const { selection, next } = await post<Changed>(
         dlq(place.of, "selections"),
-        { group, reason: value("reason") },
+        { group, after, reason: value("reason") },
         place,
       );
-      navigate("selection", { ...place, id: selection.selection, group });
-      return `Selected: ${count(selection.keys, "key")}.${next ? " The group has more; select it again afterwards." : ""}`;
+      navigate("selection", { ...place, id: selection.selection, group, next });
+      return `Selected: ${count(selection.keys, "key")}.${next ? " More keys have this cause." : ""}`;
     },
   };
 }
@@ -139,7 +140,7 @@ export function editMessage(place: Place, key: string, { position, payload }: De
   const initial = typeof payload === "string" ? "" : JSON.stringify(payload, null, 2);
   return {
     label: "Edit",
-    description: `The body of message ${position} is replaced. The key stays blocked until you replay it.`,
+    description: `The body of message ${position} is replaced. Keep its structure, and change only the wrong values. The key stays blocked until you replay it.`,
     target: place,
     rights: ["dlq.edit"],
     fields: [{ name: "body", label: "Body", kind: "json", initial, isRequired: true }, REASON],

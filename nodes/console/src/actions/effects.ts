@@ -12,7 +12,11 @@ interface Changed {
   warning: string | null;
 }
 
-const MAY_REPEAT: Field = { name: "may_repeat", label: "Also if it may be called at most once", kind: "switch" };
+const MAY_REPEAT: Field = {
+  name: "may_repeat",
+  label: "Call it again even if its manifest says at most once (may_repeat)",
+  kind: "switch",
+};
 
 export function effectActions(tenant: string, id: string, { effect, stage, ambiguous }: AwaitedEffect): Action[] {
   const target = { tenant };
@@ -24,7 +28,9 @@ export function effectActions(tenant: string, id: string, { effect, stage, ambig
     return `${changed ? result : "Nothing has changed."} ${warning ? `Warning: ${warning}` : ""}`;
   };
   const doubt =
-    ambiguous > 0 ? ` The service may have carried out ${count(ambiguous, "attempt")} without an answer.` : "";
+    ambiguous > 0
+      ? ` The service may have carried out ${count(ambiguous, "attempt")} that had no definite answer.`
+      : "";
   const retry: Action = {
     label: "Retry",
     description: `\`${effect}\` is called again, with the same idempotency key.${doubt}`,

@@ -62,7 +62,11 @@ export function sagaActions({ tenant_id, saga, correlation, restarts }: Instance
     ),
     resume: change("resume", "Resume", `${name} continues, first with the messages that were held.`),
     cancel: {
-      ...change("cancel", "Cancel", `${name} compensates its steps, the last one first. This cannot be undone.`),
+      ...change(
+        "cancel",
+        "Cancel instance",
+        `${name} compensates its steps, the last one first. This cannot be undone.`,
+      ),
       isDestructive: true,
     },
     kill: {

@@ -37,7 +37,7 @@ export function scheduleActions({ schedule, tenant_id, paused, backfill }: Sched
     };
   };
   const time = (name: string, label: string): Field => ({ name, label, kind: "text", isRequired: true });
-  const range = [time("from", "From (such as 2026-12-24T00:00:00Z)"), time("to", "Until"), REASON];
+  const range = [time("from", "From (such as 2026-12-24T00:00:00Z)"), time("to", "To (inclusive)"), REASON];
   return [
     paused
       ? action(

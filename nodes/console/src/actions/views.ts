@@ -15,10 +15,10 @@ interface Diff {
   complete: boolean;
 }
 
-const FORCE: Field = { name: "force", label: "Also if it is behind, or has more dead letters", kind: "switch" };
+const FORCE: Field = { name: "force", label: "Even if it has more dead letters", kind: "switch" };
 
 export function versionActions({ view, version, state, node }: OnNode<ViewVersion>, mayCompare: boolean): Action[] {
-  const target = { node };
+  const [target, tenants] = [{ node }, node ? `the tenants of ${node}` : "all tenants"];
   const action = (verb: string, label: string, description: string, result: string): Action => {
     const [dropped, mayForce] = [verb === "drop" ? version : undefined, verb === "promote" || verb === "rollback"];
     return {
@@ -34,6 +34,11 @@ export function versionActions({ view, version, state, node }: OnNode<ViewVersio
         options: { force: !!value("force"), reason: value("reason") },
       }),
       run: async (value) => {
+        // The node chooses the version by its state, which may have changed since the dialog was opened.
+        const { versions } = await get<{ versions: ViewVersion[] }>(VIEWS, target);
+        if (mayForce && !versions.some((now) => now.view === view && now.version === version && now.state === state)) {
+          throw new Error(`Nothing was done: version ${version} is no longer ${state}.`);
+        }
         const body = { reason: value("reason"), force: !!value("force"), version: dropped };
         return `Version ${(await post<{ version: number }>([...VIEWS, view, verb], body, target)).version} ${result}.`;
       },
@@ -47,11 +52,11 @@ export function versionActions({ view, version, state, node }: OnNode<ViewVersio
   const rebuild = action(
     "rebuild",
     "Rebuild",
-    `A new version of ${view} is built from the first event, for all tenants.`,
+    `A new version of ${view} is built from the first event, for ${tenants}.`,
     "is being built",
   );
   const drop = action("drop", "Drop", `Version ${version} of ${view} is deleted with its rows.`, "is being deleted");
-  const answers = `Version ${version} of ${view} answers the queries of all tenants.`;
+  const answers = `Version ${version} of ${view} answers the queries of ${tenants}.`;
   const promote = {
     ...action("promote", "Promote", answers, "answers queries"),
     preview: mayCompare ? compare : undefined,

@@ -75,3 +75,17 @@ export function subjectOf(key: string): { page: "saga" | "aggregate"; name: stri
     return undefined;
   }
 }
+
+/** What a dead letter is, as a manifest names it: `signal.approve`, `charge.succeeded`. */
+export function messageName({ subject, payload }: DeadLetter): string {
+  const { happened, work_ended, timer_fired, undoing } = (payload ?? {}) as {
+    happened?: { event?: { type?: string } };
+    work_ended?: { saga?: { work?: string }; outcome?: string };
+    timer_fired?: { timer?: string };
+    undoing?: unknown;
+  };
+  if (happened?.event?.type) return happened.event.type;
+  if (work_ended) return `${work_ended.saga?.work}.${work_ended.outcome}`;
+  if (timer_fired) return `${timer_fired.timer}.fired`;
+  return undoing ? "a step of the compensation" : subject;
+}

@@ -1,7 +1,7 @@
 // Requests to the gateway that has served the console. There are no others.
 
 import { queryString, type Parameters } from "../route";
-import { token } from "../store";
+import { Store, token } from "../store";
 import { parseJson } from "./json";
 
 /** An error response, or no response: then the status is 0. */
@@ -12,6 +12,8 @@ export class ApiError extends Error {
     detail: string,
     /** The nodes among which a request must choose. */
     readonly nodes: string[] = [],
+    /** The nodes that did not answer when the gateway looked for them. */
+    readonly missing: string[] = [],
   ) {
     super(detail);
   }
@@ -62,13 +64,15 @@ async function send<T>(path: string[], options: Options, body?: string): Promise
   }
   let answer;
   try {
-    answer = parseJson(text);
+    // Only the reports of nodes have fractions that the console computes with.
+    answer = parseJson(text, path[1] !== "nodes");
   } catch {
     throw new ApiError(response.status, "not_json", `The answer has status ${response.status}, and is not JSON.`);
   }
   if (response.ok) return answer as T;
-  const { code, detail, nodes } = (answer ?? {}) as { code?: string; detail?: string; nodes?: string[] };
-  throw new ApiError(response.status, code ?? "", detail ?? `The answer has status ${response.status}.`, nodes);
+  const problem = (answer ?? {}) as { code?: string; detail?: string; nodes?: string[]; missing_nodes?: string[] };
+  const detail = problem.detail ?? `The answer has status ${response.status}.`;
+  throw new ApiError(response.status, problem.code ?? "", detail, problem.nodes, problem.missing_nodes);
 }
 
 export function get<T>(path: string[], options: Options = {}): Promise<T> {
@@ -90,13 +94,20 @@ export async function unless<T>(statuses: number[], request: Promise<T>): Promis
   }
 }
 
+/** The nodes whose data is missing from the lists of this page. */
+export const missingNodes = new Store<string[]>([]);
+
 /** Sends a request to the one node that can serve it, or else to each of them. */
 export async function onEachNode<T>(request: (node?: string) => Promise<T>): Promise<T[]> {
   try {
     return [await request()];
   } catch (error) {
-    if (error instanceof ApiError && error.code === "node_required") return Promise.all(error.nodes.map(request));
-    throw error;
+    if (!(error instanceof ApiError && error.code === "node_required")) throw error;
+    // A node counts as missing until all nodes of its kind answer.
+    const kind = (name: string) => /^[a-z]+/.exec(name)?.[0];
+    const others = missingNodes.value.filter((name) => kind(name) !== kind(error.nodes[0] ?? ""));
+    missingNodes.set([...others, ...error.missing].sort());
+    return Promise.all(error.nodes.map(request));
   }
 }
 

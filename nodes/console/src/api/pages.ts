@@ -1,6 +1,7 @@
 // Lists in pages, also across partitions: each node has its own cursor.
 
 import { get, onEachNode, type Options } from "./http";
+import { SAGAS, type ListedInstance } from "./types";
 
 export const PAGE_SIZE = 100;
 /** A node ends a page when it has read many rows. So many requests are sent to fill one. */
@@ -43,4 +44,12 @@ export async function loadAll<T>(path: string[], field: string, options: Options
     return (answer[field] ?? []).map((item) => ({ ...item, node }));
   };
   return (await onEachNode(fromNode)).flat();
+}
+
+/** One request to each node, so that a search reads a limited number of instances. */
+export async function findInstances(tenant: string | undefined, query: Options["query"]) {
+  const pages = await onEachNode((node) =>
+    get<{ instances: ListedInstance[]; next: string | null }>(SAGAS, { tenant, node, query }),
+  );
+  return { instances: pages.flatMap((page) => page.instances), isPartial: pages.some(({ next }) => next !== null) };
 }

@@ -51,6 +51,7 @@ export interface ListedInstance extends InstanceKey {
   quarantined: boolean;
   started_at?: number;
   ended_at?: number;
+  failing_effect?: { effect: string; parked: boolean };
 }
 
 export interface Cause {
@@ -163,7 +164,7 @@ export interface ViewVersion {
   version: number;
   state: string;
   bound: boolean;
-  checkpoint: number;
+  consumer: string;
   lag_messages: number | null;
   lag_ms: number | null;
   percent: number | null;

@@ -37,7 +37,7 @@ export interface Action {
   fields?: Field[];
   isDestructive?: boolean;
   command: (value: Values) => CommandLine;
-  /** Returns the result. `key` is an idempotency key: it is the same for each attempt of one dialog. */
+  /** Returns the result. `key` is an idempotency key: it is the same for each attempt with the same values. */
   run: (value: Values, key: string) => Promise<string>;
 }
 
@@ -82,14 +82,22 @@ function Input({ field, value, set }: { field: Field; value: string; set: (value
         </select>
       );
     case "text":
-      return <input value={value} required={required} onInput={onInput} />;
+      return (
+        <input
+          value={value}
+          required={required}
+          pattern={required ? ".*\\S.*" : undefined}
+          title="Enter a text."
+          onInput={onInput}
+        />
+      );
   }
 }
 
 function Dialog({ action }: { action: Action }) {
   const { label, description, fields = [], target, isDestructive } = action;
   const dialog = useRef<HTMLDialogElement>(null);
-  const [key] = useState(newKey);
+  const [key, setKey] = useState(newKey);
   const [values, setValues] = useState(Object.fromEntries(fields.map(({ name, initial }) => [name, initial ?? ""])));
   const [preview, setPreview] = useState<string | Error>();
   const [outcome, setOutcome] = useState<{ result?: string; error?: Error; isRunning?: boolean }>({});
@@ -102,6 +110,18 @@ function Dialog({ action }: { action: Action }) {
     if (isDone) dialog.current?.querySelector<HTMLElement>(".close")?.focus();
   }, [isDone]);
   const value = (name: string) => values[name] ?? "";
+  const change = (field: Field, text: string) => {
+    setValues((all) => ({ ...all, [field.name]: text }));
+    // With other values it is another request. With another reason it is still a repetition.
+    if (field !== REASON) setKey(newKey());
+  };
+  // The page behind it has changed. Actions that have run may lead to another page themselves.
+  const isIdle = !outcome.isRunning && !isDone;
+  useLayoutEffect(() => {
+    const close = () => isIdle && dialog.current?.close();
+    addEventListener("hashchange", close);
+    return () => removeEventListener("hashchange", close);
+  }, [isIdle]);
   const submit = async (event: Event) => {
     event.preventDefault();
     if (outcome.isRunning || isDone) return;
@@ -123,7 +143,10 @@ function Dialog({ action }: { action: Action }) {
       onClose={() => opened.set(undefined)}
     >
       <form onSubmit={(event) => void submit(event)}>
-        <h2 id="action">{label}</h2>
+        <h2 id="action">
+          {label} {tenant !== undefined && <span class="tag">tenant {tenant}</span>}{" "}
+          {target.node && <span class="tag">node {target.node}</span>}
+        </h2>
         <p>
           <Message text={description} />
         </p>
@@ -137,11 +160,7 @@ function Dialog({ action }: { action: Action }) {
           {fields.map((field) => (
             <label key={field.name} class={field.kind}>
               {field.label}
-              <Input
-                field={field}
-                value={value(field.name)}
-                set={(text) => setValues((all) => ({ ...all, [field.name]: text }))}
-              />
+              <Input field={field} value={value(field.name)} set={(text) => change(field, text)} />
             </label>
           ))}
         </fieldset>

@@ -27,12 +27,15 @@ export function Chart({ title, unit, points, lines }: Props) {
   const x = (at: number) => LEFT + ((at - start) / (end - start)) * (WIDTH - LEFT - 4);
   const y = (value: number) => BOTTOM - (value / top) * (BOTTOM - TOP);
   const clock = (at: number) => formatTime(at, isUtc).slice(11);
-  const path = (name: string) =>
+  const path = (name: string, onlyDots: boolean) =>
     points.map(({ at, values: { [name]: value } }, index) => {
-      const previous = points[index - 1];
-      const continues = previous?.values[name] !== undefined && at - previous.at <= 2 * SAMPLE_MS;
-      // `h0` makes a single value visible as a dot.
-      return value === undefined ? "" : `${continues ? "L" : "M"}${x(at).toFixed(1)} ${y(value).toFixed(1)}h0`;
+      if (value === undefined) return "";
+      const joins = (other?: Point) => other?.values[name] !== undefined && Math.abs(at - other.at) <= 2 * SAMPLE_MS;
+      const [before, after] = [joins(points[index - 1]), joins(points[index + 1])];
+      const position = `${x(at).toFixed(1)} ${y(value).toFixed(1)}`;
+      // A value without neighbours is a dot.
+      if (onlyDots) return before || after ? "" : `M${position}h0.1`;
+      return `${before ? "L" : "M"}${position}`;
     });
   const shown = points.find(({ at }) => at >= (pointedAt ?? end) - SAMPLE_MS / 2);
   const point = (event: PointerEvent) => {
@@ -67,7 +70,10 @@ export function Chart({ title, unit, points, lines }: Props) {
         </text>
         {pointedAt !== undefined && shown && <path class="grid" d={`M${x(shown.at)} ${TOP}V${BOTTOM}`} />}
         {names.map((name, index) => (
-          <path key={name} class={`measured line line-${index}`} d={path(name).join("")} />
+          <g key={name} class="measured">
+            <path class={`line line-${index}`} d={path(name, false).join("")} />
+            <path class={`line line-${index} dots`} d={path(name, true).join("")} />
+          </g>
         ))}
       </svg>
       <table>

@@ -2,6 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
+import { subjectOf } from "../api/deadLetters";
 import type { InstanceKey } from "../api/types";
 import { formatDuration, formatTime, tenantName } from "../format";
 import { href } from "../route";
@@ -110,5 +111,35 @@ export function AggregateLink({ tenant, type, id }: { tenant: string; type: stri
     <a href={href("aggregate", { tenant, type, id })}>
       {type} <Id>{id}</Id>
     </a>
+  );
+}
+
+export function InstanceStatus({
+  status,
+  paused,
+  quarantined,
+}: {
+  status: string;
+  paused: unknown;
+  quarantined: unknown;
+}) {
+  return (
+    <span class="states">
+      <Status is={status} />
+      {!!paused && <Status is="paused" />}
+      {!!quarantined && <Status is="blocked" />}
+    </span>
+  );
+}
+
+/** A link to the saga instance or the aggregate of a key. */
+export function Subject({ blocked, tenant }: { blocked: string; tenant: string | null | undefined }) {
+  const subject = subjectOf(blocked);
+  if (!subject || tenant == null) return <>–</>;
+  const { page, name, id } = subject;
+  return page === "saga" ? (
+    <InstanceLink tenant_id={tenant} saga={name} correlation={id} />
+  ) : (
+    <AggregateLink tenant={tenant} type={name} id={id} />
   );
 }

@@ -11,6 +11,7 @@ import { href, type Parameters } from "../route";
 import { useSession } from "../session";
 
 const PERIODS: [string, string][] = [
+  ["1", "a minute ago"],
   ["5", "5 minutes ago"],
   ["60", "an hour ago"],
   ["1440", "a day ago"],
@@ -63,7 +64,7 @@ function Events({ tenant, query, empty }: { tenant?: string; query: Parameters; 
         [
           "Results",
           ({ seq, tenant_id, kind }) =>
-            kind === "events" && <a href={href("causes", { tenant: tenant_id, seq })}>What it caused</a>,
+            kind === "events" && <a href={href("consequences", { tenant: tenant_id, seq })}>What it caused</a>,
         ],
       ]}
     />

@@ -1,20 +1,29 @@
 // Sends a command, and shows what the events of a command have caused.
 
 import { useState } from "preact/hooks";
+import { dlq } from "../api/deadLetters";
 import { ApiError, get, newKey, post, unless } from "../api/http";
 import { withPayload } from "../api/json";
-import { loadAll } from "../api/pages";
-import { EVENTS, SAGAS, VIEWS, type EventRecord, type Timeline, type ViewVersion } from "../api/types";
-import { BOXES_MAX, findConsequences } from "../causes";
+import { findInstances, loadAll } from "../api/pages";
+import {
+  EVENTS,
+  SAGAS,
+  VIEWS,
+  type BlockedKey,
+  type EventRecord,
+  type ListedInstance,
+  type Timeline,
+  type ViewVersion,
+} from "../api/types";
+import { BOXES_MAX, findConsequences } from "../consequences";
 import { Diagram } from "../components/Diagram";
 import { ErrorNotice, Heading, Loaded, Notice, type PageProps } from "../components/layout";
-import { InstanceLink } from "../components/values";
+import { InstanceLink, InstanceStatus } from "../components/values";
 import { commandLine, tenantName } from "../format";
 import { useResource } from "../resource";
 import { href, navigate } from "../route";
 import { useSession, type Session } from "../session";
-import { InstanceStatus } from "./Sagas";
-import { findInstances } from "./Search";
+import { token } from "../store";
 
 const INSTANCES_MAX = 20;
 const EVENTS_MAX = 1_000;
@@ -22,6 +31,7 @@ const [BOX_WIDTH, BOX_HEIGHT, COLUMN, ROW, MARGIN] = [204, 42, 254, 58, 10];
 
 /** The last payload of each command, so that it need not be typed again. */
 const payloads = new Map<string, string>();
+token.subscribe(() => payloads.clear());
 
 export function SendPage({ parameters }: PageProps) {
   const { me, tenant = "" } = useSession();
@@ -40,7 +50,7 @@ export function SendPage({ parameters }: PageProps) {
         withPayload({ command }, payload),
         { tenant, idempotencyKey },
       );
-      navigate("causes", { tenant, seq: stream_seq });
+      navigate("consequences", { tenant, seq: stream_seq });
     } catch (error) {
       // Without a definite answer the key stays, so that the command is carried out once.
       if (error instanceof ApiError && error.status >= 400 && error.status < 500) setKey(newKey());
@@ -55,7 +65,7 @@ export function SendPage({ parameters }: PageProps) {
   return (
     <>
       <Heading title="Send a command" />
-      <form class="send" onSubmit={(event) => void send(event)}>
+      <form class="send" onInput={() => setKey(newKey())} onSubmit={(event) => void send(event)}>
         <p class="quiet">It is sent for {tenant ? `the tenant ${tenant}` : "the default tenant"}.</p>
         <label>
           Command
@@ -102,16 +112,17 @@ export function SendPage({ parameters }: PageProps) {
 
 async function load({ tenant = "", may, graph }: Session, seq: number) {
   const queries = may("saga.list") && may("saga.export") ? [{ open: true }, { status: "finished" }] : [];
-  const [first, later, versions, ...lists] = await Promise.all([
+  const [first, later, versions, keys, ...lists] = await Promise.all([
     get<EventRecord>([...EVENTS, String(seq)], { tenant }),
     get<{ events: EventRecord[] }>(EVENTS, { tenant, query: { after: seq, limit: EVENTS_MAX } }),
     may("view.list") ? loadAll<ViewVersion>(VIEWS, "versions") : [],
+    may("dlq.list") ? loadAll<BlockedKey>(dlq("projection"), "keys", { tenant, query: { limit: 1_000 } }) : [],
     ...queries.map((query) => findInstances(tenant, { ...query, reacted_since: seq, limit: 1_000 })),
   ]);
   // Instances that have the id of the aggregate, or started nearest to the event, are the most likely ones.
-  const distance = ({ correlation, started_at = 0 }: (typeof lists)[number][number]) =>
+  const distance = ({ correlation, started_at = 0 }: ListedInstance) =>
     correlation === first.id ? 0 : 1 + Math.abs(started_at - Date.parse(first.stored_at));
-  const candidates = lists.flat().sort((a, b) => distance(a) - distance(b));
+  const candidates = lists.flatMap((list) => list.instances).sort((a, b) => distance(a) - distance(b));
   const instances = await Promise.all(
     candidates.slice(0, INSTANCES_MAX).map(async (key) => {
       const timeline = await unless(
@@ -121,11 +132,26 @@ async function load({ tenant = "", may, graph }: Session, seq: number) {
       return { key, steps: timeline?.steps ?? [] };
     }),
   );
-  const found = findConsequences(first, { events: later.events, instances, versions, graph });
-  const isShown = ({ saga, correlation }: (typeof candidates)[number]) =>
+  const found = findConsequences(first, {
+    events: later.events,
+    instances,
+    versions,
+    graph,
+    blocked: keys.map(({ key }) => key),
+  });
+  const isShown = ({ saga, correlation }: ListedInstance) =>
     found.boxes.some(({ link: [, to] }) => to.saga === saga && to.id === correlation);
-  const isPartial = queries.length === 0 || candidates.length > INSTANCES_MAX || found.boxes.length === BOXES_MAX;
-  return { ...found, isPartial, instances: candidates.slice(0, INSTANCES_MAX).filter(isShown) };
+  const isPartial =
+    queries.length === 0 ||
+    candidates.length > INSTANCES_MAX ||
+    later.events.length === EVENTS_MAX ||
+    found.boxes.length === BOXES_MAX;
+  return {
+    ...found,
+    isPartial,
+    storedAt: Date.parse(first.stored_at),
+    instances: candidates.slice(0, INSTANCES_MAX).filter(isShown),
+  };
 }
 
 function arrow(from: { x: number; y: number }, to: { x: number; y: number }): string {
@@ -136,9 +162,14 @@ function arrow(from: { x: number; y: number }, to: { x: number; y: number }): st
   return `M${x} ${y}C${bend} ${y} ${bend} ${toY} ${toX} ${toY}`;
 }
 
-export function CausesPage({ parameters: { seq = "" } }: PageProps) {
+export function ConsequencesPage({ parameters: { seq = "" } }: PageProps) {
   const session = useSession();
-  const found = useResource([seq], () => load(session, Number(seq)), 1_000);
+  // Most consequences follow within seconds. After that, this large search is seldom repeated.
+  const found = useResource(
+    [seq],
+    () => load(session, Number(seq)),
+    (data) => (data && Date.now() - data.storedAt > 30_000 ? 30_000 : 1_000),
+  );
   return (
     <>
       <Heading title={`What message ${seq} caused`} command={{ verb: "event show", arguments: [seq] }} />
@@ -158,8 +189,8 @@ export function CausesPage({ parameters: { seq = "" } }: PageProps) {
             <>
               {isPartial && (
                 <Notice tone="warning">
-                  The graph may be incomplete: it is too large, many instances have reacted since, or you may not read
-                  them.
+                  The graph may be incomplete: it is too large, much has happened since, or you may not read saga
+                  instances.
                 </Notice>
               )}
               {instances.map((instance) => (

@@ -1,31 +1,19 @@
 // Dead letters: the causes, the keys of one cause, and the messages of one key.
 
 import { editMessage, replayKey, selectGroup, skipMessage } from "../actions/deadLetters";
-import { dlq, findKey, loadGroups, OWNERS, subjectOf } from "../api/deadLetters";
+import { dlq, findKey, loadGroups, messageName, OWNERS } from "../api/deadLetters";
 import { loadAll } from "../api/pages";
 import type { BlockedKey, Selection } from "../api/types";
 import { Actions } from "../components/Action";
 import { Heading, Loaded, Notice, type PageProps } from "../components/layout";
 import { List, Table } from "../components/Table";
-import { AggregateLink, Facts, Id, InstanceLink, Message, Payload, Status, Tenant, Time } from "../components/values";
+import { Facts, Id, Message, Payload, Status, Subject, Tenant, Time } from "../components/values";
 import { count, formatNumber } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
 import { useSession } from "../session";
 
 const SELECTIONS_SHOWN = 50;
-
-/** A link to the saga instance or the aggregate of a key. */
-export function Subject({ blocked, tenant }: { blocked: string; tenant: string | null | undefined }) {
-  const subject = subjectOf(blocked);
-  if (!subject || tenant == null) return <>–</>;
-  const { page, name, id } = subject;
-  return page === "saga" ? (
-    <InstanceLink tenant_id={tenant} saga={name} correlation={id} />
-  ) : (
-    <AggregateLink tenant={tenant} type={name} id={id} />
-  );
-}
 
 async function loadSelections(tenant?: string) {
   const ofOwner = async (of: string) =>
@@ -192,7 +180,7 @@ export function BlockedKeyPage({ parameters: { id = "", of, node, from = "0" } }
               columns={[
                 ["Position", ({ position, edited }) => `${position}${edited ? " (edited)" : ""}`],
                 ["Stored", ({ parked_at }) => <Time at={parked_at} />],
-                ["Subject", ({ subject }) => <Id>{subject || "–"}</Id>],
+                ["Message", (message) => <Id>{messageName(message)}</Id>],
                 ["Body", ({ payload }) => <Payload label="JSON" value={payload} />],
                 [
                   "Actions",

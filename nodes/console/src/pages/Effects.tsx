@@ -33,6 +33,7 @@ export function EffectsPage({ parameters: { effect, stage } }: PageProps) {
           value={stage}
           options={[...allOr(["open", "settled"]), ["parked", "needs action"]]}
         />
+        {tenant === undefined && <span class="quiet">Sorted by tenant, then newest first.</span>}
       </div>
       <List<Effect>
         label="Effects"
@@ -40,7 +41,7 @@ export function EffectsPage({ parameters: { effect, stage } }: PageProps) {
         field="effects"
         options={{ tenant, query: { effect, stage, newest_first: true } }}
         identify={({ tenant_id, command_id }) => `${tenant_id} ${command_id}`}
-        compare={(a, b) => b.since.localeCompare(a.since)}
+        compare={(a, b) => b.tenant_id.localeCompare(a.tenant_id) || b.since.localeCompare(a.since)}
         empty="No effect matches."
         columns={[
           [
@@ -86,7 +87,7 @@ export function EffectPage({ parameters: { id = "" } }: PageProps) {
                 of={{
                   Tenant: <Tenant id={effect.tenant_id} />,
                   Requested: <Time at={effect.since} />,
-                  Attempts: `${effect.attempts}, of which ${effect.ambiguous} had no answer`,
+                  Attempts: `${effect.attempts}, of which ${effect.ambiguous} had no definite answer`,
                   Instance: effect.saga ? (
                     <InstanceLink tenant_id={effect.tenant_id} {...effect.saga} />
                   ) : (
@@ -103,7 +104,7 @@ export function EffectPage({ parameters: { id = "" } }: PageProps) {
               />
               <Actions of={effectActions(tenant, id, effect)} suggested={effect.stage === "parked"} />
             </div>
-            <h2>Failed attempts</h2>
+            <h2>{effect.attempts > 6 ? "The first and the last failed attempts" : "Failed attempts"}</h2>
             <Table
               label="Failed attempts"
               items={effect.failures ?? []}

@@ -49,11 +49,7 @@ function Node({ status }: { status: NodeStatus }) {
             ["State", ([kind]) => <Status is={state(kind)} />],
             ["Lag in messages", ([kind]) => formatNumber(sum("consumer_lag_messages", kind))],
             ["Blocked keys", ([kind]) => formatNumber(sum("deadletter_keys", kind))],
-            [
-              "Store",
-              ([kind]) =>
-                `${formatBytes(sum("storage_map_used_bytes", kind))} of ${formatBytes(sum("storage_map_size_bytes", kind))}`,
-            ],
+            ["Stored", ([kind]) => formatBytes(sum("storage_map_used_bytes", kind))],
           ]}
         />
       )}

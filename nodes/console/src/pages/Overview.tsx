@@ -7,23 +7,34 @@ import { Chart } from "../components/Chart";
 import { Heading, Loaded, Notice } from "../components/layout";
 import { SignIn } from "../components/SignIn";
 import { Message } from "../components/values";
+import { tenantName } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
 import { mergeSamples, SAMPLE_MS } from "../samples";
 import { useSession, type Session } from "../session";
 
 const SHOWN_MAX = 50;
+const TONES = ["bad", "warning", "neutral"];
 
 async function check(session: Session) {
   const allowed = CHECKS.filter(([, right]) => session.may(right));
-  const failed = (what: string, error: Error): Finding[] => [
-    { tone: "bad", title: `The ${what} cannot be checked`, detail: error.message, link: ["nodes"] },
-  ];
-  const results = await Promise.all(
-    allowed.map(([what, , run]) => run(session).catch((error: Error) => failed(what, error))),
-  );
-  const findings = results.flat().filter((finding) => finding !== undefined);
-  return { checked: allowed.map(([what]) => what), findings: findings.sort((a, b) => a.tone.localeCompare(b.tone)) };
+  const unchecked = new Map<string, string[]>();
+  const failed = (what: string) => (error: Error) => {
+    unchecked.set(error.message, [...(unchecked.get(error.message) ?? []), what].sort());
+    return [];
+  };
+  const results = await Promise.all(allowed.map(([what, , run]) => run(session).catch(failed(what))));
+  const failures = [...unchecked].map(([detail, all]): Finding => ({
+    tone: "bad",
+    title: `Not checked: ${all.join(", ")}`,
+    detail,
+    link: ["nodes"],
+  }));
+  const findings = [...failures, ...results.flat().filter((finding) => finding !== undefined)];
+  return {
+    checked: allowed.map(([what]) => what),
+    findings: findings.sort((a, b) => TONES.indexOf(a.tone) - TONES.indexOf(b.tone)),
+  };
 }
 
 function LastHour() {
@@ -77,6 +88,11 @@ export function OverviewPage() {
     <>
       <Heading title="Overview" />
       <h2>Needs attention</h2>
+      {tenant !== undefined && !me.tenants && (
+        <p class="quiet">
+          This is for the tenant {tenantName(tenant)}. <a href={href("", { tenant: undefined })}>Check all tenants</a>
+        </p>
+      )}
       <Loaded of={result}>
         {({ checked, findings }) => (
           <>

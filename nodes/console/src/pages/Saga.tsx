@@ -6,12 +6,11 @@ import { SAGAS, type Instance, type Timeline } from "../api/types";
 import { Actions } from "../components/Action";
 import { Heading, Loaded, Notice, type PageProps } from "../components/layout";
 import { Table } from "../components/Table";
-import { Facts, Id, Json, Status, Tenant, Time } from "../components/values";
+import { Facts, Id, Json, Status, Tenant, Time, InstanceStatus } from "../components/values";
 import { count } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
 import { useSession } from "../session";
-import { InstanceStatus } from "./Sagas";
 import { Steps } from "./Timeline";
 import { Why } from "./Why";
 
@@ -101,7 +100,11 @@ export function SagaPage({ parameters }: PageProps) {
             {tab === "work" && <Work instance={instance} />}
             {tab === "timeline" &&
               (timeline ? (
-                <Steps timeline={timeline} tenant={tenant} isOpen={isOpen(instance)} />
+                <Steps
+                  timeline={timeline}
+                  tenant={tenant}
+                  now={isOpen(instance) ? (instance.quarantined ? "blocked by a dead letter" : "waiting") : undefined}
+                />
               ) : (
                 <Notice tone="neutral">The timeline needs the right saga.export.</Notice>
               ))}

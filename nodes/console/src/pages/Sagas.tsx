@@ -3,31 +3,13 @@
 import { SAGAS, type ListedInstance } from "../api/types";
 import { allOr, Choice, Heading, type PageProps } from "../components/layout";
 import { List } from "../components/Table";
-import { InstanceLink, Status, Tenant, Time } from "../components/values";
+import { InstanceLink, InstanceStatus, Status, Tenant, Time } from "../components/values";
 import { formatDuration } from "../format";
 import { href } from "../route";
 import { useSession } from "../session";
 
 const OPEN = ["open", "running", "compensating", "paused"];
 const FINISHED = ["finished", "completed", "compensated", "killed"];
-
-export function InstanceStatus({
-  status,
-  paused,
-  quarantined,
-}: {
-  status: string;
-  paused: unknown;
-  quarantined: unknown;
-}) {
-  return (
-    <span class="states">
-      <Status is={status} />
-      {!!paused && <Status is="paused" />}
-      {!!quarantined && <Status is="blocked" />}
-    </span>
-  );
-}
 
 export function SagasPage({ parameters: { saga, status = "open" } }: PageProps) {
   const { tenant, names } = useSession();
@@ -65,6 +47,17 @@ export function SagasPage({ parameters: { saga, status = "open" } }: PageProps) 
           ["Instance", (instance) => <InstanceLink {...instance} />],
           tenant === undefined && ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
           ["Status", (instance) => <InstanceStatus {...instance} />],
+          !isFinished && [
+            "Failing effect",
+            ({ failing_effect }) =>
+              failing_effect ? (
+                <>
+                  {failing_effect.effect} <Status is={failing_effect.parked ? "needs action" : "retrying"} />
+                </>
+              ) : (
+                "–"
+              ),
+          ],
           ["Started", ({ started_at }) => <Time at={started_at} />],
           isFinished && ["Finished", ({ ended_at }) => <Time at={ended_at} />],
           [

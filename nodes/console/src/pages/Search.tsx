@@ -2,18 +2,18 @@
 
 import type { ComponentChildren } from "preact";
 import { findKey } from "../api/deadLetters";
-import { get, onEachNode, unless } from "../api/http";
-import { EFFECTS, EVENTS, SAGAS, type Effect, type EventRecord, type ListedInstance, type Row } from "../api/types";
+import { get, unless } from "../api/http";
+import { findInstances } from "../api/pages";
+import { EFFECTS, EVENTS, type Effect, type EventRecord, type ListedInstance, type Row } from "../api/types";
 import { Heading, Loaded, Notice, type PageProps } from "../components/layout";
 import { Table } from "../components/Table";
-import { AggregateLink, Id, InstanceLink, Message, Payload, Tenant } from "../components/values";
+import { AggregateLink, Id, InstanceLink, Message, Payload, Tenant, InstanceStatus } from "../components/values";
 import { useResource } from "../resource";
-import { href, type Parameters } from "../route";
+import { href } from "../route";
 import { useSession, type Session } from "../session";
 import { EventContent } from "./Aggregates";
 import { partHref } from "./Application";
 import { EffectStatus } from "./Effects";
-import { InstanceStatus } from "./Sagas";
 
 /** Effects and rows can only be read for one tenant at a time. */
 const TENANTS_MAX = 10;
@@ -25,12 +25,6 @@ interface Found {
   name: string;
   link: ComponentChildren;
   detail?: ComponentChildren;
-}
-
-/** One page from each node: a search reads a limited number of instances. */
-export async function findInstances(tenant: string | undefined, query: Parameters): Promise<ListedInstance[]> {
-  const pages = await onEachNode((node) => get<{ instances: ListedInstance[] }>(SAGAS, { tenant, node, query }));
-  return pages.flatMap((page) => page.instances);
 }
 
 async function search({ tenant, may, me, names, graph }: Session, id: string) {
@@ -59,18 +53,25 @@ async function search({ tenant, may, me, names, graph }: Session, id: string) {
       ask(
         "saga.list",
         () => findInstances(tenant, query),
-        (instances) => instances.map(ofInstance),
+        ({ instances, isPartial }) => {
+          if (isPartial && query.id) failures.add("not all instances with this id are shown; choose a tenant.");
+          return instances.map(ofInstance);
+        },
       ),
     ),
     ...names("aggregate").map((type) =>
       ask(
         "event.show",
         () =>
-          get<{ events: EventRecord[] }>(EVENTS, {
+          get<{ events: EventRecord[]; next: number | null }>(EVENTS, {
             tenant,
             query: { aggregate: type, id, limit: tenant === undefined ? 100 : 1 },
           }),
-        ({ events }) => events.map((record) => ofAggregate(type, record)),
+        ({ events, next }) => {
+          if (next !== null && tenant === undefined)
+            failures.add(`further tenants can have this ${type}; choose a tenant.`);
+          return events.map((record) => ofAggregate(type, record));
+        },
       ),
     ),
     /^\d+$/.test(id)
@@ -82,7 +83,7 @@ async function search({ tenant, may, me, names, graph }: Session, id: string) {
               kind: "event",
               tenant: record.tenant_id,
               name: id,
-              link: <a href={href("causes", { tenant: record.tenant_id, seq: id })}>sequence {id}</a>,
+              link: <a href={href("consequences", { tenant: record.tenant_id, seq: id })}>sequence {id}</a>,
               detail: <EventContent record={record} />,
             },
           ],
@@ -108,7 +109,9 @@ async function search({ tenant, may, me, names, graph }: Session, id: string) {
       : [],
   ]);
   const tenants =
-    tenant === undefined ? [...new Set([...first.flat().map((found) => found.tenant ?? ""), ""])] : [tenant];
+    tenant === undefined ? [...new Set(["", ...first.flat().map((found) => found.tenant ?? "")])] : [tenant];
+  if (tenants.length > TENANTS_MAX) failures.add(`rows and effects were searched in only ${TENANTS_MAX} tenants.`);
+  if (!graph && may("event.show")) failures.add("the search for aggregates needs the right `openapi`.");
   const second = await Promise.all(
     tenants.slice(0, TENANTS_MAX).flatMap((tenant) => [
       ask(

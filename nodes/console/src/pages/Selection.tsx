@@ -1,17 +1,16 @@
 // A selection of blocked keys. The node processes it; this page only shows its progress and its result.
 
-import { scope, selectionActions } from "../actions/deadLetters";
+import { scope, selectGroup, selectionActions } from "../actions/deadLetters";
 import { dlq } from "../api/deadLetters";
 import { get } from "../api/http";
 import type { Selection } from "../api/types";
 import { Actions } from "../components/Action";
 import { Heading, Loaded, Notice, type PageProps } from "../components/layout";
-import { Facts, Status, Time } from "../components/values";
+import { Facts, Status, Subject, Time } from "../components/values";
 import { count } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
 import { useSession } from "../session";
-import { Subject } from "./DeadLetters";
 
 const PROGRESS_EVERY_MS = 1_000;
 
@@ -52,7 +51,7 @@ function Result({
   );
 }
 
-export function SelectionPage({ parameters: { id = "", of = "runner", node, key, group } }: PageProps) {
+export function SelectionPage({ parameters: { id = "", of = "runner", node, key, group, next } }: PageProps) {
   const place = { of, node, tenant: useSession().tenant };
   const shown = useResource([id, of, node], () => get<Selection>(dlq(of, "selections", id), place), PROGRESS_EVERY_MS);
   return (
@@ -78,7 +77,10 @@ export function SelectionPage({ parameters: { id = "", of = "runner", node, key,
                   "Steps that count as done by hand": selection.by_hand > 0 && selection.by_hand,
                 }}
               />
-              <Actions of={selectionActions(place, selection)} suggested={selection.state === "waiting"} />
+              <Actions
+                of={[...selectionActions(place, selection), !!group && !!next && selectGroup(place, group, next)]}
+                suggested={selection.state === "waiting"}
+              />
             </div>
           </>
         )}

@@ -67,14 +67,15 @@ function Details({ step, tenant }: { step: Step; tenant: string }) {
   );
 }
 
-export function Steps({ timeline, tenant, isOpen }: { timeline: Timeline; tenant: string; isOpen: boolean }) {
+/** `now` says what an open instance is doing. */
+export function Steps({ timeline, tenant, now }: { timeline: Timeline; tenant: string; now?: string }) {
   const { steps, truncated } = timeline;
   const [text, setText] = useState("");
   const [onlyFailures, setOnlyFailures] = useState(false);
   const [showsAll, setShowsAll] = useState(false);
   const rows = steps.map((step, at) => ({ step, at, ms: at > 0 ? step.at - (steps[at - 1]?.at ?? 0) : undefined }));
   const last = steps.at(-1);
-  const waiting = isOpen && last && !truncated ? Date.now() - last.at : undefined;
+  const waiting = now && last && !truncated ? Date.now() - last.at : undefined;
   const longest = Math.max(1, waiting ?? 0, ...rows.map(({ ms }) => ms ?? 0));
   const matches = (step: Step) => text === "" || JSON.stringify(step).toLowerCase().includes(text.toLowerCase());
   const found = rows.filter(({ step }) => (step.failed || !onlyFailures) && matches(step));
@@ -114,12 +115,15 @@ export function Steps({ timeline, tenant, isOpen }: { timeline: Timeline; tenant
           <li>
             <span class="quiet">now</span>
             <div class="what">
-              <Sign tone="busy" /> waiting
+              <Sign tone="busy" /> {now}
             </div>
             <Wait ms={waiting} longest={longest} />
           </li>
         )}
       </ol>
+      {steps.some(({ name }) => /, attempt ([7-9]|\d\d+)$/.test(name)) && (
+        <p class="quiet">Only the first and the last five failed attempts of an effect are kept.</p>
+      )}
     </>
   );
 }

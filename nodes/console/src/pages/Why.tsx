@@ -3,12 +3,15 @@
 import { replayKey, skipMessage } from "../actions/deadLetters";
 import { effectActions } from "../actions/effects";
 import { sagaActions } from "../actions/sagas";
+import { findKey, messageName } from "../api/deadLetters";
 import type { Instance, WaitsFor } from "../api/types";
 import { Actions } from "../components/Action";
 import { Notice } from "../components/layout";
 import { Message, Time } from "../components/values";
 import { count } from "../format";
+import { useResource } from "../resource";
 import { href } from "../route";
+import { useSession } from "../session";
 
 type Work = Extract<WaitsFor, { kind: "work" }>;
 
@@ -20,18 +23,25 @@ const ENDINGS: Partial<Record<string, string>> = {
 
 function WorkReason({ tenant, work, isFinished }: { tenant: string; work: Work; isFinished: boolean }) {
   const { name, command_id, compensates, effect } = work;
-  const step = `${compensates ? "compensation" : "step"} ${name}`;
-  const start = isFinished ? `Its ${step} is still open` : `It waits for its ${step}`;
+  const step = (
+    <>
+      {compensates ? "compensation" : "step"} <code>{name}</code>
+    </>
+  );
+  const start = isFinished ? <>Its {step} is still open</> : <>It waits for its {step}</>;
   if (!effect || effect.stage === "settled") return <Notice tone="busy">{start}, which has no answer yet.</Notice>;
   const link = <a href={href("effect", { tenant, id: command_id })}>{effect.effect}</a>;
   const isParked = effect.stage === "parked";
   const progress =
-    effect.attempts === 0 ? "waits for its first call" : effect.last ? "is being retried" : "is being called";
+    effect.attempts === 0 ? "has not been called yet" : effect.last ? "is being retried" : "is being called";
   return (
     <Notice tone={isParked ? "bad" : effect.last ? "warning" : "busy"}>
       <p class="lead">
         {start}. The effect {link} {isParked ? "needs manual action" : progress}.
       </p>
+      {!isParked && effect.attempts === 0 && (
+        <p>Calls wait while their service is failing, or while their limits are reached.</p>
+      )}
       {effect.reason && (
         <p>
           Reason: <Message text={effect.reason} />.
@@ -47,8 +57,20 @@ function WorkReason({ tenant, work, isFinished }: { tenant: string; work: Work; 
   );
 }
 
+/** Names the message that has failed, so that nobody skips it unseen. */
+function FailedMessage({ tenant, blocked }: { tenant: string; blocked: string }) {
+  const first = useResource([blocked], () => findKey(blocked, { of: "runner", tenant })).data?.messages[0];
+  if (!first) return null;
+  return (
+    <p>
+      The message <code>{messageName(first)}</code> of <Time at={first.parked_at} /> has failed:
+    </p>
+  );
+}
+
 function Reason({ instance, reason }: { instance: Instance; reason: WaitsFor }) {
   const [actions, tenant] = [sagaActions(instance), instance.tenant_id];
+  const { may } = useSession();
   switch (reason.kind) {
     case "resume":
       return (
@@ -68,6 +90,7 @@ function Reason({ instance, reason }: { instance: Instance; reason: WaitsFor }) 
             It is blocked by a <a href={href("key", { ...place, id: reason.key })}>dead letter</a>, and waits for your
             decision.
           </p>
+          {may("dlq.show") && <FailedMessage tenant={tenant} blocked={reason.key} />}
           <p>
             <code>{reason.cause.kind}</code> <Message text={reason.cause.detail} />
           </p>
@@ -96,7 +119,7 @@ function Reason({ instance, reason }: { instance: Instance; reason: WaitsFor }) 
     case "timer":
       return (
         <Notice tone="busy">
-          It waits for its timer {reason.name}, which is due at <Time at={reason.due} />.
+          It waits for its timer <code>{reason.name}</code>, which is due at <Time at={reason.due} />.
         </Notice>
       );
     case "event":
@@ -106,7 +129,7 @@ function Reason({ instance, reason }: { instance: Instance; reason: WaitsFor }) 
   }
 }
 
-function messageName(reason: WaitsFor): string[] {
+function triggerName(reason: WaitsFor): string[] {
   if (reason.kind === "event") return [`${reason.aggregate}.${reason.event}`];
   if (reason.kind === "signal") return [`signal.${reason.signal}`];
   return reason.kind === "schedule" ? [`schedule.${reason.schedule}`] : [];
@@ -114,13 +137,13 @@ function messageName(reason: WaitsFor): string[] {
 
 export function Why({ instance }: { instance: Instance }) {
   const { status, intervention, waits_for, still_open } = instance;
-  const messages = waits_for.flatMap(messageName);
+  const messages = waits_for.flatMap(triggerName);
   const isBlocked = waits_for.some(({ kind }) => kind === "operator");
   // The answer of a step can be the dead letter itself. The step is then no reason of its own.
   const isAnswered = (reason: WaitsFor) =>
     isBlocked && reason.kind === "work" && reason.effect?.stage !== "parked" && reason.effect?.stage !== "open";
   const reasons = [...waits_for, ...still_open].filter(
-    (reason) => messageName(reason).length === 0 && !isAnswered(reason),
+    (reason) => triggerName(reason).length === 0 && !isAnswered(reason),
   );
   const signals = waits_for.map((reason) => reason.kind === "signal" && sagaActions(instance).signal(reason.signal));
   const list = <Message text={messages.map((name) => `\`${name}\``).join(", ")} />;

@@ -49,7 +49,7 @@ pub(super) fn list(sagas: &Sagas, request: wire::ListSagasRequest) -> Result<wir
         InstancesQuery { saga, open, by_hand, status, id, related_id, reacted_since: None, after, limit };
     let (filter, page) = query.parse(tenant(tenant_id)?)?;
     let found = sagas.list(&filter, &page)?;
-    let listed = |ListItem { listed, quarantined }| {
+    let listed = |ListItem { listed, quarantined, failing_effect: _ }| {
         let Listed { tenant_id, saga, correlation, status, paused, started_at, ended_at } = listed;
         wire::ListedSaga {
             tenant_id: tenant_id.to_string(),

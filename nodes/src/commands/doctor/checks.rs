@@ -4,6 +4,7 @@ use super::Severity::{Error, Warning};
 use super::facts::{BrokerProblem, ClockOffset, Facts, Node, Stream, StreamState};
 use super::{Finding, Severity};
 use crate::host::{Disk, Expiry};
+use crate::telemetry::exposition;
 use cloudlysis_core::Wall;
 use cloudlysis_core::placement::Placement;
 use cloudlysis_core::wire::stream::{APPLICATION_METADATA, OWNER_METADATA, StreamCapacity, validate};
@@ -22,26 +23,26 @@ const SILENT_REPLICA_NS: u64 = 10_000_000_000;
 /// A gauge, the value above which it is a finding, the problem with `{}` for the value, and the advice.
 const GAUGES: [(&str, f64, &str, &str); 5] = [
     (
-        "cloudlysis_effect_circuit_state",
+        "effect_circuit_state",
         0.0,
         "a service does not answer, and its effects wait",
         "Check the service; the log of the runner names it.",
     ),
     (
-        "cloudlysis_outbox_oldest_age_seconds",
+        "outbox_oldest_age_seconds",
         60.0,
         "a command or message has been waiting for {} s",
         "Check that the runner reaches the gateway, and that its key has the role `node`.",
     ),
-    ("cloudlysis_view_lag_seconds", 60.0, "a view is {} s behind", "`cloudlysis view ls` shows which one."),
+    ("view_lag_seconds", 60.0, "a view is {} s behind", "`cloudlysis view ls` shows which one."),
     (
-        "cloudlysis_deadletter_keys",
+        "deadletter_keys",
         0.0,
         "{} key(s) are blocked by dead letters",
         "`cloudlysis dlq groups` shows the causes.",
     ),
     (
-        "cloudlysis_effects_parked",
+        "effects_parked",
         0.0,
         "{} effect(s) need a decision",
         "`cloudlysis effect ls --stage parked` lists them.",
@@ -363,15 +364,11 @@ fn consumers(facts: &Facts, out: &mut Findings) {
 }
 
 fn backlog(facts: &Facts, out: &mut Findings) {
+    let metrics: Vec<_> = facts.nodes.iter().map(|node| (node, exposition::all(&node.metrics))).collect();
     for (gauge, limit, problem, advice) in GAUGES {
-        for node in &facts.nodes {
-            let samples = node
-                .metrics
-                .lines()
-                .filter_map(|line| line.strip_prefix(gauge))
-                .filter(|rest| rest.starts_with(['{', ' ']));
-            let highest =
-                samples.filter_map(|rest| rest.rsplit(' ').next()?.parse().ok()).fold(0.0, f64::max);
+        for (node, metrics) in &metrics {
+            let values = metrics.iter().filter(|series| series.name == gauge).map(|series| series.value);
+            let highest = values.fold(0.0, f64::max);
             if highest > limit {
                 out.add(Warning, &node.name, problem.replace("{}", &format!("{highest:.0}")), advice);
             }

@@ -6,6 +6,7 @@ use super::{Access, Identity, Incoming};
 use crate::gateway::context;
 use crate::problem::Problem;
 use axum::Json;
+use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use cloudlysis_core::access::{Action, AdminVerb, Denied, GrantedTenants, Message, Rights, Scope, decide};
@@ -34,9 +35,13 @@ impl Incoming {
         };
         let (is_operator, accepts_token) = match &gateway.access {
             Access::Open(None) => (false, false),
-            Access::Open(Some(guard)) => {
-                (guard.check(&request.headers, &request.extensions).is_ok(), guard.requires_credentials())
-            }
+            Access::Open(Some(guard)) => match guard.check(&request.headers, &request.extensions) {
+                // A wrong token is denied and logged here too. Otherwise tokens could be tried without a trace.
+                Err(fault) if request.headers.contains_key(AUTHORIZATION) => {
+                    return Err(self.deny(fault.into()));
+                }
+                checked => (checked.is_ok(), guard.requires_credentials()),
+            },
             Access::Rules { .. } => (false, true),
         };
         let tenants = rights.and_then(tenants);
@@ -68,7 +73,7 @@ impl Incoming {
         };
         let caller = json!({
             "application": app.name,
-            "development": gateway.is_development(),
+            "development": gateway.has_all_nodes(),
             "read_only": gateway.is_console_read_only,
             "accepts_token": accepts_token,
             "caller": self.caller(),

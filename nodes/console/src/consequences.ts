@@ -5,6 +5,7 @@
 //
 // An arrow needs a matching id or version. Nothing is connected because it happened at the same time.
 
+import { subjectOf } from "./api/deadLetters";
 import type { EventRecord, Graph, InstanceKey, Step, ViewVersion, WorkRequest } from "./api/types";
 import type { Parameters } from "./route";
 
@@ -17,6 +18,8 @@ export interface Known {
   events: EventRecord[];
   instances: { key: InstanceKey; steps: Step[] }[];
   versions: ViewVersion[];
+  /** The blocked keys of the projection nodes. */
+  blocked: string[];
   graph?: Graph;
 }
 
@@ -31,7 +34,7 @@ export interface Consequence {
 
 type Instance = Known["instances"][number];
 
-export function findConsequences(first: EventRecord, { events, instances, versions, graph }: Known) {
+export function findConsequences(first: EventRecord, { events, instances, versions, blocked, graph }: Known) {
   const [boxes, edges] = [[] as Consequence[], [] as { from: number; to: number }[]];
   const [positions, freeRows, queue] = [new Map<unknown, number>(), [0, 0, 0, 0], [] as (() => void)[]];
 
@@ -78,17 +81,20 @@ export function findConsequences(first: EventRecord, { events, instances, versio
           };
           instance.steps.filter(isOwn).forEach((step) => addStep(instance, step, at));
         }
-        viewsOf(graph, aggregate, types).forEach((view) => addView(view, at));
+        viewsOf(graph, aggregate, types).forEach((view) => addView(view, record, at));
       },
     );
   }
 
-  function addView(view: string, cause: number) {
+  function addView(view: string, { aggregate, id }: EventRecord, cause: number) {
     const serving = versions.filter((version) => version.view === view && version.state === "serving");
-    const isBlocked = serving.some(({ blocked }) => blocked > 0);
+    const isOwn = (key: string) => subjectOf(key)?.name === aggregate && subjectOf(key)?.id === id;
+    const isBlocked = serving.some(({ consumer }) =>
+      blocked.some((key) => key.startsWith(`deadletter:source:${consumer}:`) && isOwn(key)),
+    );
     const isBehind = serving.some(({ lag_messages }) => lag_messages !== 0);
-    const state = isBlocked ? ", has dead letters" : isBehind ? ", behind" : serving.length > 0 ? ", up to date" : "";
-    add(view, cause, {
+    const state = isBlocked ? ", blocked" : isBehind ? ", behind" : serving.length > 0 ? ", up to date" : "";
+    add(`${view} ${isBlocked}`, cause, {
       column: VIEWS,
       caption: `view${state}`,
       name: view,
