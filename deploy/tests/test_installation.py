@@ -55,6 +55,8 @@ class Installation(unittest.TestCase):
 
     def test_from_git(self):
         clone = self.clone()
+        # Cargo takes a Git checkout to be unchanged, so it would use the crates of an earlier commit in the shared folder.
+        run("cargo", "clean", "--workspace", "--locked", cwd=clone, env=CARGO)
         options = ["--locked", f"--git=file://{clone}", f"--root={self.folder}"]
         run(*INSTALL, *options, "cloudlysis", cwd=self.folder, env=CARGO)
         self.assert_works(self.folder / "bin/cloudlysis", clone / "examples/shop")
