@@ -7,7 +7,8 @@ export default defineConfig({
   forbidOnly: true,
   workers: 2,
   reporter: "list",
-  timeout: 300_000,
+  // The longest test takes four minutes on two busy cores.
+  timeout: 600_000,
   globalTimeout: 900_000,
   expect: { timeout: 40_000 },
   use: {

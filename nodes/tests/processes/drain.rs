@@ -35,13 +35,25 @@ pub(crate) async fn a_terminated_process_drains_and_the_next_one_continues(world
     final_state.assert_consistent(&workload);
 }
 
-pub(crate) async fn a_drain_waits_for_a_call_in_flight(world: World) {
-    let mut node = world.dev("data").await;
+/// Starts the shop and places `o-1`. The call that charges its card stays in flight until the services resume.
+async fn dev_with_a_call_in_flight(world: &World) -> Node {
+    // On a busy machine, the shop's own timeout could end the call before the drain begins.
+    let manifest = include_str!("../../../examples/shop/effects/charge_card.yaml");
+    let patient = manifest.replace("timeout_ms: 2000\n", "timeout_ms: 120000\n");
+    assert_ne!(manifest, patient);
+    let application = world.application_with(&[("effects/charge_card.yaml", &patient)]);
+    let node = world.dev_of(&application, "data").await;
     let shop = node.shop();
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
     world.services.pause();
     shop.accepted(&Command::place("acme", "o-1")).await;
     shop.effect_in_flight().await;
+    node
+}
+
+pub(crate) async fn a_drain_waits_for_a_call_in_flight(world: World) {
+    let mut node = dev_with_a_call_in_flight(&world).await;
+    let shop = node.shop();
     node.terminate();
     eventually("the node drains", SOON, async || {
         if node.log().contains("draining") { Ok(()) } else { Err(node.log()) }
@@ -108,12 +120,8 @@ pub(crate) async fn a_drained_process_runs_until_it_is_terminated(world: World) 
 }
 
 pub(crate) async fn a_drain_ends_at_its_deadline_and_reports_open_work(world: World) {
-    let mut node = world.dev("data").await;
+    let mut node = dev_with_a_call_in_flight(&world).await;
     let shop = node.shop();
-    shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
-    world.services.pause();
-    shop.accepted(&Command::place("acme", "o-1")).await;
-    shop.effect_in_flight().await;
     let (code, report) = drain(&world, &node, &["--deadline-ms", "300"]).await;
     let runner = &report["nodes"]["runner"];
     assert_eq!(
