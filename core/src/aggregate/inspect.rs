@@ -3,21 +3,23 @@
 //! It stores nothing, and no command is decided on it.
 
 use super::load::subject;
-use super::record::Record;
-use super::{AggregateKey, StoredEvents};
+use super::record::{AcceptedGaps, Position, Record};
+use super::{AggregateKey, StoredEvents, Tail};
 use crate::faults::InjectedFaults;
 use crate::halt::Halt;
 use crate::manifest::AggregateDef;
 use crate::store::ReadTxn;
-use crate::wire::envelope::{EventMessage, Gap, GapsAccepted};
+use crate::wire::envelope::{EventMessage, GapsAccepted};
 
 #[derive(Debug)]
 pub struct Inspection<'d> {
     definition: &'d AggregateDef,
     gas_max: u64,
+    /// Whether the history is read from its first event, without the row.
+    reloaded: bool,
     pub subject: String,
     pub record: Record,
-    /// Why a message cannot be applied. Later ones are then ignored.
+    /// Why a message cannot be applied. The inspection ends there.
     pub error: Option<String>,
 }
 
@@ -31,7 +33,7 @@ impl<'d> Inspection<'d> {
         txn: &dyn ReadTxn,
     ) -> Result<Self, Halt> {
         let record = Record::read(key, definition, InjectedFaults::NONE, txn)?;
-        Ok(Self { definition, gas_max, subject: subject(key), record, error: None })
+        Ok(Self { definition, gas_max, reloaded: false, subject: subject(key), record, error: None })
     }
 
     /// The sequence from which messages are needed.
@@ -40,30 +42,41 @@ impl<'d> Inspection<'d> {
         self.record.last_read_seq() + 1
     }
 
-    pub fn apply(&mut self, message: &StoredEvents) {
-        if self.error.is_none() {
-            self.error =
-                self.try_apply(message).err().map(|error| format!("sequence {}: {error}", message.seq));
+    /// Applies the messages from [`next_seq`](Self::next_seq) on. Returns whether the inspection has ended.
+    pub fn apply(&mut self, tail: &Tail) -> bool {
+        for message in &tail.messages {
+            match self.apply_message(message) {
+                // The row contains events that the stream has lost. The next command is decided without them.
+                Ok(Some(AcceptedGaps::More)) if !self.reloaded => {
+                    (self.record, self.reloaded) = (Record::initial(self.definition), true);
+                    return false;
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    self.error = Some(format!("sequence {}: {error}", message.seq));
+                    return true;
+                }
+            }
         }
+        tail.complete
     }
 
-    fn try_apply(&mut self, StoredEvents { seq, headers, payload }: &StoredEvents) -> Result<(), String> {
+    fn apply_message(&mut self, stored: &StoredEvents) -> Result<Option<AcceptedGaps>, String> {
+        let StoredEvents { seq, headers, payload } = stored;
         let message =
             EventMessage::decode(&self.subject, headers, payload, "").map_err(|error| error.to_string())?;
-        let next = self.record.tip().version + 1;
-        if message.version > next {
-            self.record.add_gap(Gap { from: next, to: message.version - 1 }, *seq);
+        match self.record.position_of(message.version) {
+            Position::Next => {}
+            Position::AfterGap(gap) => self.record.add_gap(gap, *seq),
+            // The message was stored twice.
+            Position::Earlier { .. } => {
+                self.record.tip().last_seq = *seq;
+                return Ok(None);
+            }
         }
-        let tip = self.record.tip();
-        // An earlier version is a message that was stored twice.
-        for event in message.events.iter().filter(|_| message.version >= next) {
-            tip.evolve_with(self.definition, (&message, event), self.gas_max, InjectedFaults::NONE)
-                .map_err(|error| error.to_string())?;
-        }
-        tip.last_seq = *seq;
-        if let Some(accepted) = GapsAccepted::of(&message) {
-            self.record.accept(&accepted);
-        }
-        Ok(())
+        self.record
+            .apply(self.definition, (*seq, &message), self.gas_max, InjectedFaults::NONE)
+            .map_err(|error| error.to_string())?;
+        Ok(GapsAccepted::of(&message).map(|accepted| self.record.accept(&accepted)))
     }
 }

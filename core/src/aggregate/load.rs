@@ -1,6 +1,6 @@
 //! Loading: reads the tail of an aggregate's history from the stream's leader, and applies it to the row.
 
-use super::record::{AcceptedGaps, CommandRow, Record, RecordedRefusal};
+use super::record::{AcceptedGaps, CommandRow, Position, Record, RecordedRefusal};
 use super::{Aggregate, AggregateKey, CurrentCommand, Effect, Input, Reply, Stage, StoredEvents, Tail};
 use crate::backoff::full_jitter_ms;
 use crate::consumer::MessageFingerprint;
@@ -12,7 +12,7 @@ use crate::marks::Mark;
 use crate::outcome::{Outcome, Token};
 use crate::store::Table;
 use crate::time::Now;
-use crate::wire::envelope::{EventMessage, Gap, GapsAccepted};
+use crate::wire::envelope::{EventMessage, GapsAccepted};
 use crate::wire::fingerprint::Fingerprint;
 use crate::wire::headers::COMMAND_FINGERPRINT;
 use crate::wire::id::CommandId;
@@ -169,39 +169,36 @@ impl Aggregate {
             Err(error) => return Ok(Err(FoldError::Unreadable(error.to_string()))),
         };
         self.record_event_types(key, &decoded.events, message.seq - 1, cx);
-        let version = record.tip().version;
-        if decoded.version > version + 1 {
-            let gap = Gap { from: version + 1, to: decoded.version - 1 };
-            if self.config.faults.has(InjectedFault::AggregateSkipsGap) {
+        match record.position_of(decoded.version) {
+            Position::Next => {}
+            Position::AfterGap(gap) if self.config.faults.has(InjectedFault::AggregateSkipsGap) => {
                 record.version = gap.to;
-            } else {
-                record.add_gap(gap, message.seq);
             }
-        } else if decoded.version != version + 1 {
-            let is_applied = match &decoded.command_id {
-                Some(id) => {
-                    applied_commands.contains(id)
-                        || CommandRow::read(key, id, cx.txn())?.is_some()
-                        || RecordedRefusal::read(key, id, cx.txn())?.is_some()
+            Position::AfterGap(gap) => record.add_gap(gap, message.seq),
+            Position::Earlier { last } => {
+                let is_applied = match &decoded.command_id {
+                    Some(id) => {
+                        applied_commands.contains(id)
+                            || CommandRow::read(key, id, cx.txn())?.is_some()
+                            || RecordedRefusal::read(key, id, cx.txn())?.is_some()
+                    }
+                    None => false,
+                };
+                if !is_applied {
+                    let detail = format!("version {} follows version {last}", decoded.version);
+                    return Ok(Err(FoldError::Unreadable(detail)));
                 }
-                None => false,
-            };
-            if !is_applied {
-                let detail = format!("version {} follows version {version}", decoded.version);
-                return Ok(Err(FoldError::Unreadable(detail)));
-            }
-            // The same events were stored again under another sequence. They are already applied.
-            record.tip().last_seq = message.seq;
-            return Ok(Ok(()));
-        }
-        let tip = record.tip();
-        for event in &decoded.events {
-            if let Err(error) = tip.evolve(definition, (&decoded, event), &self.config) {
-                return Ok(Err(FoldError::Unreadable(error.to_string())));
+                // The same events were stored again under another sequence. They are already applied.
+                record.tip().last_seq = message.seq;
+                return Ok(Ok(()));
             }
         }
-        tip.last_seq = message.seq;
-        let version = tip.version;
+        if let Err(error) =
+            record.apply(definition, (message.seq, &decoded), self.config.gas_max, self.config.faults)
+        {
+            return Ok(Err(FoldError::Unreadable(error.to_string())));
+        }
+        let version = record.tip().version;
         if let Some(command_id) = decoded.command_id.clone() {
             let fingerprint = message.headers.get(COMMAND_FINGERPRINT).and_then(Fingerprint::parse);
             if let Some(event) = decoded.refusal() {

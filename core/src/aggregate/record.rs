@@ -15,6 +15,7 @@ use crate::wire::id::{CommandId, Name};
 use crate::wire::keys;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::cmp::Ordering;
 use std::fmt;
 use thiserror::Error;
 
@@ -50,6 +51,17 @@ pub struct AfterGaps {
     pub seq: u64,
     /// The new row if the gaps are accepted.
     pub record: Record,
+}
+
+/// The position of a message, compared with the events that a record contains.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Position {
+    Next,
+    AfterGap(Gap),
+    /// The record already has this version, and all up to `last`.
+    Earlier {
+        last: u64,
+    },
 }
 
 /// How accepted gaps compare with the gaps of a record.
@@ -109,6 +121,16 @@ impl Record {
         match self.behind {
             Some(ref mut after_gaps) => &mut after_gaps.record,
             None => self,
+        }
+    }
+
+    /// Where a message whose first event has this version belongs.
+    pub(super) fn position_of(&mut self, version: u64) -> Position {
+        let last = self.tip().version;
+        match version.cmp(&(last + 1)) {
+            Ordering::Equal => Position::Next,
+            Ordering::Greater => Position::AfterGap(Gap { from: last + 1, to: version - 1 }),
+            Ordering::Less => Position::Earlier { last },
         }
     }
 
@@ -185,7 +207,23 @@ impl Record {
         self.evolve_with(definition, event, config.gas_max, config.faults)
     }
 
-    pub(super) fn evolve_with(
+    /// Applies all events of the message with this sequence to the [`tip`](Self::tip).
+    pub(super) fn apply(
+        &mut self,
+        definition: &AggregateDef,
+        (seq, message): (u64, &EventMessage),
+        gas_max: u64,
+        faults: InjectedFaults,
+    ) -> Result<(), EvolveError> {
+        let tip = self.tip();
+        for event in &message.events {
+            tip.evolve_with(definition, (message, event), gas_max, faults)?;
+        }
+        tip.last_seq = seq;
+        Ok(())
+    }
+
+    fn evolve_with(
         &mut self,
         definition: &AggregateDef,
         (message, event): (&EventMessage, &Event),

@@ -55,8 +55,7 @@ impl Aggregates {
                     "the broker did not answer; retry the request",
                 ));
             };
-            tail.messages.iter().for_each(|message| inspection.apply(message));
-            is_complete = tail.complete;
+            is_complete = inspection.apply(&tail);
             if !is_complete && started.elapsed() > READ_WITHIN {
                 inspection.error.get_or_insert_with(|| {
                     "the history is too long to read now; this is an earlier state".into()

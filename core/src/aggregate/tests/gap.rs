@@ -4,7 +4,7 @@ use super::{
     Bench, EventLog, Input, Outcome, RequestId, Stock, Style, add, bench, config, faults, key_of, record,
     reserve, run_until_idle, subject, submit,
 };
-use crate::aggregate::{Aggregate, Reply};
+use crate::aggregate::{Aggregate, Inspection, Record, Reply, Tail};
 use crate::marks::Mark;
 use crate::operator::Reason;
 use crate::outbox::CommandRefused;
@@ -71,6 +71,39 @@ fn an_accepted_gap_is_valid_for_every_node() {
     }
     assert_eq!([&fresh, &old_node].map(|node| node.mark_count(Mark::AggregateGapAccepted)), [1, 1]);
     assert_eq!(state(&fresh), state(&old_node), "INV-AGG-6");
+}
+
+/// The article `tea`, as this node shows it to an operator.
+fn inspect(node: &Bench<Aggregate>, log: &EventLog) -> Record {
+    let (config, key) = (config(), key_of(&add("tea", "x", 1)));
+    let definition = config.definitions.get(&key.kind).expect("a definition");
+    let mut inspection = Inspection::start(&key, definition, config.gas_max, &node.store).expect("a row");
+    loop {
+        let from = inspection.next_seq();
+        let messages = log.of(&inspection.subject).filter(|message| message.seq >= from).cloned().collect();
+        if inspection.apply(&Tail { messages, complete: true }) {
+            assert_eq!(inspection.error, None);
+            return inspection.record;
+        }
+    }
+}
+
+#[test]
+fn every_node_shows_the_state_on_which_the_next_command_is_decided() {
+    let (old_node, mut log) = with_lost_events();
+    let (fresh, mut accepting) = (bench(&mut log), bench(&mut log));
+    let shown = inspect(&fresh, &log);
+    assert_eq!((shown.version, shown.behind.expect("a gap").gaps), (2, vec![Gap { from: 3, to: 4 }]));
+    assert_eq!(accept(&mut accepting, &mut log, 1), ["1: refused gap_accepted"]);
+    submit(&mut accepting, &mut log, 2, add("tea", "c-6", 1));
+    let (stored_subject, last) = log.messages[&log.last_seq].clone();
+    let stored_twice = log.store_message(&stored_subject, last.headers, last.payload);
+    // The row of the old node contains the lost events.
+    for node in [&fresh, &old_node, &accepting] {
+        let shown = inspect(node, &log);
+        assert_eq!((shown.last_seq, shown.behind), (stored_twice, None));
+        assert_eq!((shown.version, shown.state), state(&accepting), "INV-AGG-6");
+    }
 }
 
 #[test]
