@@ -86,6 +86,7 @@ faults! {
     SagaForgetDropped = "an instance still waits for a result that an operator has discarded";
     SagaNamesByCause = "the id of a work item is derived from the event that caused it";
     SagaRestartRepeats = "the work items of a restarted instance have the same ids as before";
+    SagaRestartOmitsCause = "a restarted instance has no row in `saga_cause`, so lists of open instances omit it";
     SagaUnpinsTooSoon = "a definition is deleted when the first of its instances finishes";
     SagaDispatchAhead = "an effect is dispatched while a command of its instance is still in the outbox";
     SagaStateOnlyCached = "the work of a running instance is committed, but its new state is only cached";

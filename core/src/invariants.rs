@@ -77,6 +77,7 @@ invariants! {
     Saga13 = "INV-SAGA-13", "the id of a work item is derived from its instance and step, not from its cause";
     Saga14 = "INV-SAGA-14", "the id of a signal belongs to one instance";
     Saga15 = "INV-SAGA-15", "the first saga of an application ignores the events from before it was deployed";
+    Saga16 = "INV-SAGA-16", "an instance has rows in `saga_cause` exactly while it is open";
     Keep1 = "INV-KEEP-1", "a finished row is indexed once, and removed when its retention is over";
     Eff1 = "INV-EFF-1", "the start of an attempt is durable before the attempt is released";
     Eff2 = "INV-EFF-2", "the idempotency key is the same in every attempt";

@@ -257,8 +257,8 @@ pub struct SagaInstance {
     pub correlation: String,
 }
 
-const STATUSES: [&str; 7] =
-    ["running", "compensating", "paused", "finished", "completed", "compensated", "killed"];
+const STATUSES: [&str; 8] =
+    ["running", "compensating", "paused", "stuck", "finished", "completed", "compensated", "killed"];
 
 #[derive(Debug, Subcommand)]
 pub enum Saga {

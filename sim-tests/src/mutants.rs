@@ -186,6 +186,7 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(InjectedFault::SagaFollowsManifest, Scenario::Crashes, 300, &[Invariant::Saga8]),
     mutant(InjectedFault::SagaForgetDropped, Scenario::Network, 500, &[Invariant::Saga11]),
     mutant(InjectedFault::SagaRestartRepeats, Scenario::Operators, 300, &[Invariant::Saga9]),
+    mutant(InjectedFault::SagaRestartOmitsCause, Scenario::Operators, 300, &[Invariant::Saga16]),
     mutant(InjectedFault::SagaNamesByCause, Scenario::Calm, 10, &[Invariant::Saga13]),
     mutant(InjectedFault::SagaReplayForgets, Scenario::Network, 500, &[Invariant::Saga10]),
     mutant(InjectedFault::SagaUnpinsTooSoon, Scenario::Calm, 100, &[Invariant::Saga8]),

@@ -55,6 +55,7 @@
 //! - INV-SAGA-13: the id of a work item is derived from its instance and step, not from its cause.
 //! - INV-SAGA-14: the id of a signal belongs to one instance.
 //! - INV-SAGA-15: the first saga of an application ignores the events from before it was deployed.
+//! - INV-SAGA-16: an instance has rows in `saga_cause` exactly while it is open. Lists use that table as their index.
 //!
 //! Limits: work items in flight for one instance ([`WORKS_MAX`]), ended work items in its row ([`WORKS_KEPT`]),
 //! messages held for it ([`HELD_MAX`]), definitions in use ([`DEFINITIONS_MAX`]), state size and work items per

@@ -4,6 +4,7 @@
 
 mod list;
 
+pub(super) use list::check_index;
 pub use list::{InstanceFilter, Listed, Page, SCANNED_MAX, StatusFilter, list};
 
 use super::buffer::Incoming;

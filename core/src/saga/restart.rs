@@ -16,6 +16,7 @@ use super::instance::Instance;
 use super::operate::{CommandResult, InstanceAfterCommand};
 use super::transition::{Happened, PriorState, Sagas, Transition};
 use crate::cx::Cx;
+use crate::faults::InjectedFault;
 use crate::halt::Halt;
 use crate::marks::Mark;
 use crate::operator::{Reason, Refusal};
@@ -107,7 +108,9 @@ impl Sagas {
             InstanceAfterCommand { status, changed: true, asks, ..InstanceAfterCommand::default() };
         let cause_key = keys::saga_cause(tenant, saga, correlation, &happened.cause);
         cx.delete(Table::Ended, &keys::finished(FinishedKind::Instance, ended_at, &key));
-        cx.put(Table::SagaCause, &cause_key, b"");
+        if !self.config.faults.has(InjectedFault::SagaRestartOmitsCause) {
+            cx.put(Table::SagaCause, &cause_key, b"");
+        }
         instance.record(now, &key, Received::message(&happened.trigger, &happened.event), cx);
         self.write(now, &transition, PriorState::Missing, instance, Some(&cause_key), cx)?;
         Ok(CommandResult::Done { operated, asked: Box::new(requests), released: Vec::<Incoming>::new() })

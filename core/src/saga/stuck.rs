@@ -12,6 +12,12 @@ use crate::manifest::{SagaDef, Trigger, WorkOutcome};
 use crate::store::ReadTxn;
 use crate::wire::id::{Name, TenantId};
 
+/// Whether an instance runs, and waits neither for a work item nor for a timer. Only such an instance can be stuck.
+pub(super) fn is_idle(instance: &Instance) -> bool {
+    let is_waiting = instance.works.iter().any(|work| work.state == WorkState::InFlight);
+    instance.status == Status::Running && !is_waiting && instance.timers.is_empty()
+}
+
 /// Why an instance is stuck: one entry for each step to which no program reacted. Empty if it waits for a work item or
 /// a timer.
 pub(super) fn reasons(
@@ -20,8 +26,7 @@ pub(super) fn reasons(
     definition: &SagaDef,
     instance: &Instance,
 ) -> Result<Vec<WaitsFor>, Halt> {
-    let is_waiting = instance.works.iter().any(|work| work.state == WorkState::InFlight);
-    if instance.status != Status::Running || is_waiting || !instance.timers.is_empty() {
+    if !is_idle(instance) {
         return Ok(Vec::new());
     }
     let reacts = |work: &Name, outcome| {

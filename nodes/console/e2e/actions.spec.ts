@@ -1,7 +1,10 @@
 // Every button does what it says, and the command line that it shows is valid.
 
 import { expect } from "@playwright/test";
+import { cpSync, rmSync } from "node:fs";
+import { join } from "node:path";
 import { act, go, link, row, test } from "./fixtures";
+import { deleteEvent, kill, ROOT } from "./installation";
 
 const APPROVAL = `
 saga: approval
@@ -67,6 +70,10 @@ test("each button works, and names a command that exists", async ({ page, system
   await open("checkout", "o-1");
   await press(why, "dlq skip", "no longer blocked");
   await expect(why).toContainText("It is stuck");
+  await go(page, "Overview");
+  await link(page, "Stuck: 1 saga instance").click();
+  await expect(page.locator("[data-row]")).toHaveText([/checkout o-1.*running.*stuck/]);
+  expect(system.shell("cloudlysis saga ls --status stuck").output).toMatch(/STATUS\n.* o-1 +running, stuck\n$/);
   for (const [verb, result] of Object.entries({ unselect: "still blocked: 1 key", discard: "1 discarded" })) {
     await go(page, "Dead letters");
     await press(page, "dlq select", "Selected: 1 key");
@@ -89,6 +96,13 @@ test("each button works, and names a command that exists", async ({ page, system
     inclusive: "2020-12-31T00:00:00Z",
   });
   await system.until("acme", "query/stock_level/salt", '"on_hand":2');
+  // The backfill of a paused schedule waits.
+  await press(page, "schedule pause", "is paused");
+  await press(page, "schedule backfill", "has started", {
+    From: "2010-01-01T00:00:00Z",
+    inclusive: "2012-12-31T00:00:00Z",
+  });
+  await press(page, "schedule stop-backfill", "Dropped: 3 occurrences");
 
   system.edit("projections/open_orders.yaml", "paid: false }", "paid: false, note: new }");
   await go(page, "Nodes");
@@ -119,4 +133,69 @@ test("a view is marked only for the message that it could not apply", async ({ p
   await act(page, row(page, "projection"), "dlq select", "Selected: 1 key");
   await act(page, page, "dlq replay", "has started");
   await expect(page.getByText("Failed again")).toBeVisible();
+});
+
+const ITEMS = `
+aggregate: items
+initial_state: {}
+commands:
+  add: { events: [{ for: { id: = command.payload }, type: added, payload: { id: = id } }] }
+events:
+  added: { state: {} }
+`;
+const BROKEN = `
+saga: broken
+correlate: { items.added: event.payload.id }
+starts_on: [items.added]
+on_event:
+  items.added: { state: { missing: = event.payload.missing } }
+`;
+
+test("a cause with more keys than one selection is processed in two", async ({ page, system }) => {
+  system.write("app.yaml", "app: many");
+  system.write("aggregates/items.yaml", ITEMS);
+  system.write("sagas/broken.yaml", BROKEN);
+  await system.dev();
+  for (let batch = 0; batch < 63; batch++) {
+    await system.command(
+      "acme",
+      "items.add",
+      "all",
+      Array.from({ length: 16 }, (_, nth) => `i-${batch}-${nth}`),
+    );
+  }
+  await system.until("acme", "admin/runner/sagas/broken/i-62-15", "dead letter");
+  await page.goto(`${system.url}/console/#/dead-letters`);
+  await act(page, page, "dlq select", "Selected: 1,000 keys. More keys have this cause.");
+  await act(page, page, "dlq discard", "has accepted");
+  await expect(page.getByRole("main")).toContainText("1000 discarded");
+  await act(page, page, "dlq select", "Selected: 8 keys.");
+});
+
+test("the form fills in a schema, and missing events are accepted", async ({ page, system }) => {
+  cpSync(join(ROOT, "examples/bank"), system.app, { recursive: true });
+  const options = ["--data", "data", "--broker-listen", await system.freeAddress()];
+  const { process } = await system.dev(...options);
+  await system.command("acme", "account.open", "a-1", { owner: "anna" });
+  await system.command("acme", "account.deposit", "a-1", { amount: "7.00" });
+  await page.goto(`${system.url}/console/#/send?tenant=acme&command=account.deposit&id=a-1`);
+  const payload = page.getByLabel("Payload");
+  await expect(payload).toHaveValue('{\n  "amount": ""\n}');
+  await payload.fill('{"amount": "2.00"}');
+  await page.getByRole("combobox", { name: "Command" }).selectOption("account.open");
+  await expect(payload).toHaveValue("{}");
+  await page.getByRole("combobox", { name: "Command" }).selectOption("account.deposit");
+  await page.getByRole("button", { name: "Send" }).click();
+  await expect(page.getByRole("heading", { name: "What message 3 caused" })).toBeVisible();
+
+  await deleteEvent(options[3] ?? "", 2);
+  await kill(process);
+  for (const node of ["aggregate", "projection", "runner"])
+    rmSync(join(system.folder, "data", node), { recursive: true });
+  await system.dev(...options, "--adopt");
+  await page.goto(`${system.url}/console/#/aggregate?tenant=acme&type=account&id=a-1`);
+  await expect(page.getByRole("main")).toContainText("version 3 follows version 1");
+  const line = await act(page, page, "aggregate accept-gap", "continues without the missing events");
+  await expect(page.locator("pre").first()).toContainText('"balance": "2.00"');
+  expect(system.shell(line).output).toContain("already accepted");
 });

@@ -5,7 +5,7 @@ import { spawn, spawnSync, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, request, type RequestListener, type Server } from "node:http";
-import type { AddressInfo } from "node:net";
+import { connect, type AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 
@@ -87,7 +87,7 @@ export class Installation {
   }
 
   async dev(...options: string[]): Promise<Started> {
-    const ports = ["--broker-listen", ANY_PORT, ...(options.includes("--listen") ? [] : ["--listen", ANY_PORT])];
+    const ports = ["--broker-listen", "--listen"].flatMap((name) => (options.includes(name) ? [] : [name, ANY_PORT]));
     const words = ["dev", this.app, ...ports, ...this.variables, ...options];
     const started = await this.start("cloudlysis", words, /(?<=gateway +)http:\S+/);
     await this.ready((this.url = started.url));
@@ -148,6 +148,18 @@ export class Installation {
 export async function kill(process: ChildProcess) {
   process.kill("SIGKILL");
   await once(process, "exit");
+}
+
+/** Deletes a message of the event stream, as a broken disk could. `broker` is a host and a port. */
+export async function deleteEvent(broker: string, seq: number) {
+  const { hostname, port } = new URL(`nats://${broker}`);
+  const [socket, body] = [connect(Number(port), hostname), JSON.stringify({ seq })];
+  let received = "";
+  socket.on("data", (chunk) => (received += String(chunk)));
+  const publish = `PUB $JS.API.STREAM.MSG.DELETE.AGGREGATE_EVENTS reply ${body.length}`;
+  socket.write(['CONNECT {"verbose":false}', "SUB reply 1", publish, body, ""].join("\r\n"));
+  await expect.poll(() => received).toContain('"success":true');
+  socket.destroy();
 }
 
 export function forward(url: string): RequestListener {

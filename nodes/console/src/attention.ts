@@ -90,6 +90,16 @@ function scheduleFinding(row: Schedule): Finding | undefined {
 
 const atLeast = (isPartial: boolean) => (isPartial ? "at least " : "");
 
+function instancesWith(status: string, tone: Finding["tone"], label: string) {
+  return async ({ tenant }: Session): Promise<Finding[]> => {
+    const { instances, isPartial } = await findInstances(tenant, { status });
+    const link: Finding["link"] = ["sagas", { status }];
+    const title = `${label}: ${atLeast(isPartial)}${count(instances.length, "saga instance")}`;
+    if (instances.length > 0) return [{ tone, title, link }];
+    return isPartial ? [{ tone: "neutral", title: `None of the first 10,000 open instances is ${status}`, link }] : [];
+  };
+}
+
 /** What is checked, the right for it, and the check. */
 export const CHECKS: [string, string, (session: Session) => Promise<(Finding | undefined)[]>][] = [
   ["nodes", "node.list", async () => (await get<{ nodes: NodeStatus[] }>(NODES)).nodes.flatMap(nodeFindings)],
@@ -142,17 +152,8 @@ export const CHECKS: [string, string, (session: Session) => Promise<(Finding | u
       }));
     },
   ],
-  [
-    "paused sagas",
-    "saga.list",
-    async ({ tenant }) => {
-      const { instances, isPartial } = await findInstances(tenant, { status: "paused" });
-      const link: Finding["link"] = ["sagas", { status: "paused" }];
-      const title = `Paused: ${atLeast(isPartial)}${count(instances.length, "saga instance")}`;
-      if (instances.length > 0) return [{ tone: "warning", title, link }];
-      return isPartial ? [{ tone: "neutral", title: "Only 10,000 open instances were checked for pauses", link }] : [];
-    },
-  ],
+  ["stuck sagas", "saga.list", instancesWith("stuck", "bad", "Stuck")],
+  ["paused sagas", "saga.list", instancesWith("paused", "warning", "Paused")],
   ["views", "view.list", async () => (await loadAll<ViewVersion>(VIEWS, "versions")).map(viewFinding)],
   [
     "schedules",

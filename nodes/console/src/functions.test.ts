@@ -6,6 +6,7 @@ import { subjectOf } from "./api/deadLetters";
 import { address } from "./api/http";
 import { withPayload } from "./api/json";
 import { commandLine, formatDuration, formatTime } from "./format";
+import { payloadTemplate, type Description } from "./payloadTemplate";
 import { parseRoute, queryString } from "./route";
 import { axisEnd, mergeSamples } from "./samples";
 
@@ -76,4 +77,28 @@ test("rates of nodes are added, the slowest latency counts, and an incomplete po
 test("times and durations are short", () => {
   expect(formatTime(86_400_999, true)).toBe("1970-01-02 00:00:00");
   expect([-5, 999, 1_250, 7_200_000].map(formatDuration)).toEqual(["0 ms", "999 ms", "1.3 s", "2 h"]);
+});
+
+test("a template has the fields of its schema, also if the schema refers to itself", () => {
+  const to = (name: string) => ({ allOf: [{ $ref: `#/components/schemas/${name}` }] });
+  const schema = { discriminator: { mapping: { add: "#/components/schemas/Add", free: "#/components/schemas/Free" } } };
+  const description: Description = {
+    paths: { "/v1/commands/tree/{id}": { post: { requestBody: { content: { "application/json": { schema } } } } } },
+    components: {
+      schemas: {
+        Add: { properties: { payload: { ...to("Node"), properties: { qty: { type: "integer", minimum: 1 } } } } },
+        Free: { properties: { payload: {} } },
+        Node: {
+          properties: {
+            name: { type: ["null", "string"] },
+            kind: { type: "string", enum: ["leaf", "branch"] },
+            children: { type: "array", items: to("Node") },
+          },
+        },
+      },
+    },
+  };
+  const template = payloadTemplate(description, "tree", "add") ?? "";
+  expect(JSON.parse(template)).toEqual({ name: "", kind: "leaf", children: [], qty: 1 });
+  expect(["free", "unknown"].map((name) => payloadTemplate(description, "tree", name))).toEqual([undefined, undefined]);
 });

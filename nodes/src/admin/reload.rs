@@ -222,7 +222,7 @@ impl ReloadContext {
         }
         for Change { kind, name, .. } in changes.iter().filter(|entry| entry.change == Difference::Removed) {
             let has_open = |txn: &dyn ReadTxn| match &**kind {
-                "saga" => has_open_instance(txn, name),
+                "saga" => has_open_instance(txn, old, name),
                 "effect" => has_open_effect(txn, name),
                 _ => Ok(false),
             };
@@ -245,11 +245,11 @@ fn has_too_many_definitions(txn: &dyn ReadTxn, new: &App) -> Result<bool, Halt> 
     Ok(old > DEFINITIONS_MAX)
 }
 
-fn has_open_instance(txn: &dyn ReadTxn, saga: &Name) -> Result<bool, Halt> {
+fn has_open_instance(txn: &dyn ReadTxn, app: &App, saga: &Name) -> Result<bool, Halt> {
     let (which, mut from) =
         (InstanceFilter { saga: Some(saga.clone()), open: true, ..InstanceFilter::default() }, Vec::new());
     loop {
-        let page = queries::list(txn, &which, &from, 1)?;
+        let page = queries::list(txn, &app.natives, &which, &from, 1)?;
         match (page.instances.is_empty(), page.next) {
             (false, _) => return Ok(true),
             (true, Some(next)) => from = next,

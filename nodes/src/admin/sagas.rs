@@ -175,11 +175,17 @@ impl Sagas {
     }
 
     /// # Errors
-    /// When the rows cannot be read.
+    /// When the cursor belongs to another list, or the rows cannot be read.
     pub fn list(&self, which: &InstanceFilter, page: &PageRequest) -> Result<Page<ListItem>, Fault> {
+        if !which.accepts_cursor(page.after.as_bytes()) {
+            let detail = "after: expected the `next` value of a page with the same filter";
+            return Err(Fault::new(Kind::Invalid, "invalid_query", detail));
+        }
         let limit = page.effective_limit(PAGE);
+        let natives = self.application.borrow().app.natives.clone();
         let (items, next) = rows::read(&self.snapshots, |txn| {
-            let queries::Page { instances, next } = queries::list(txn, which, page.after.as_bytes(), limit)?;
+            let queries::Page { instances, next } =
+                queries::list(txn, &natives, which, page.after.as_bytes(), limit)?;
             let list_item = |listed: Listed| {
                 let Listed { tenant_id, saga, correlation, .. } = &listed;
                 let quarantined = find_blocked_key(txn, tenant_id, saga, correlation)?.is_some();

@@ -149,8 +149,8 @@ async fn list(node: &NodeArguments, filter: InstancesQuery) -> Result<(), Comman
         |tenant: &str, saga: &str, id: &str, state: &str| format!("{tenant:<16} {saga:<20} {id:<32} {state}");
     let mut table = Table::new(columns("TENANT", "SAGA", "INSTANCE", "STATUS"));
     let row = |ListItem { listed, quarantined, failing_effect: _ }| {
-        let Listed { tenant_id, saga, correlation, status, paused, .. } = listed;
-        let state = state(&status, paused, quarantined);
+        let Listed { tenant_id, saga, correlation, status, paused, stuck, .. } = listed;
+        let state = state(&status, paused, quarantined) + if stuck { ", stuck" } else { "" };
         columns(tenant(&tenant_id), saga.as_str(), &cell(correlation.as_str()), &state)
     };
     let query = |after| InstancesQuery { after, limit: Some(PAGE), ..filter.clone() };

@@ -33,6 +33,9 @@ pub(crate) async fn a_timeline_has_the_attempts_and_the_operators_of_an_instance
     output(&world, &node, &format!("saga ls --status running --related-id {id}"), "o-1").await;
     output(&world, &node, &format!("effect settle {id} failed --reason closed"), "").await;
     output(&world, &node, "saga ls --status finished --id o-1", "compensated").await;
+    let (status, refused) =
+        node.shop().get("/admin/runner/sagas?status=finished&after=o-1").await.expect("an answer");
+    assert_eq!((status, &refused["code"]), (400, &json!("invalid_query")), "{refused}");
     node.kill();
     node.restart().await;
 

@@ -176,6 +176,7 @@ fn answers(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<Stri
             "{:?}",
             saga::queries::list(
                 txn,
+                &cloudlysis_core::program::Natives::default(),
                 &InstanceFilter { tenant: only.cloned(), ..InstanceFilter::default() },
                 b"",
                 1

@@ -3,21 +3,29 @@
 //! | filter | reads | order |
 //! |---|---|---|
 //! | an id | one row for each tenant and saga | by tenant and saga |
-//! | open instances | `saga_cause`: exactly the open instances have rows there | by tenant, saga and id |
+//! | open instances | `saga_cause`: exactly the open instances have rows there (INV-SAGA-16) | by tenant, saga and id |
 //! | finished instances | `ended` | the last one that finished comes first |
 //! | others | `saga` | by tenant, saga and id |
 //!
 //! A cursor never contains the key of another tenant (INV-TEN-1). Limit: a page reads about [`SCANNED_MAX`] rows.
 
+use super::{WaitsFor, waits_for};
 use crate::halt::Halt;
+use crate::invariant;
+use crate::manifest::SagaDef;
+use crate::program::Natives;
 use crate::saga::instance::{Instance, Status};
+use crate::saga::{definition_of, stuck};
 use crate::store::{OfTenant, ReadTxn, Table, try_scan};
 use crate::time::Wall;
 use crate::wire::id::{EntityId, Name, TenantId};
 use crate::wire::keys::{self, FinishedKind};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 /// Maximum number of rows that a query reads for one page.
 pub const SCANNED_MAX: usize = 10_000;
@@ -45,6 +53,8 @@ pub enum StatusFilter {
     Running,
     Compensating,
     Paused,
+    /// See [`Listed::stuck`].
+    Stuck,
     /// Completed, compensated or killed.
     Finished,
     Completed,
@@ -55,7 +65,7 @@ pub enum StatusFilter {
 impl StatusFilter {
     const fn is_final(self) -> bool {
         match self {
-            Self::Running | Self::Compensating | Self::Paused => false,
+            Self::Running | Self::Compensating | Self::Paused | Self::Stuck => false,
             Self::Finished | Self::Completed | Self::Compensated | Self::Killed => true,
         }
     }
@@ -65,6 +75,8 @@ impl StatusFilter {
             Self::Running => instance.status == Status::Running,
             Self::Compensating => matches!(instance.status, Status::Compensating { .. }),
             Self::Paused => instance.paused.is_some(),
+            // The list then checks the definition of the instance.
+            Self::Stuck => stuck::is_idle(instance),
             Self::Finished => instance.status.is_final(),
             Self::Completed => instance.status == Status::Completed,
             Self::Compensated => instance.status == Status::Compensated,
@@ -74,6 +86,13 @@ impl StatusFilter {
 }
 
 impl InstanceFilter {
+    /// Whether a list with this filter can continue at this cursor. Where the cursor is a key, any text is a position.
+    #[must_use]
+    pub fn accepts_cursor(&self, from: &[u8]) -> bool {
+        let lists_finished = self.id.is_none() && self.status.is_some_and(StatusFilter::is_final);
+        !lists_finished || from.is_empty() || parse_finished_cursor(from).is_some()
+    }
+
     fn matches(&self, instance: &Instance) -> bool {
         let context = &instance.context;
         let is_related = |id: &str| {
@@ -97,6 +116,9 @@ pub struct Listed {
     pub correlation: EntityId,
     pub status: Cow<'static, str>,
     pub paused: bool,
+    /// A step has ended, no program reacted to it, and nothing is in flight ([`WaitsFor::Cancel`]).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stuck: bool,
     /// The time of its first message, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Wall>,
@@ -116,8 +138,22 @@ pub struct Page {
 ///
 /// # Errors
 /// When a table cannot be read.
-pub fn list(txn: &dyn ReadTxn, which: &InstanceFilter, from: &[u8], limit: usize) -> Result<Page, Halt> {
-    let mut reader = PageReader { txn, which, limit, scanned: 0, instances: Vec::new() };
+pub fn list(
+    txn: &dyn ReadTxn,
+    natives: &Natives,
+    which: &InstanceFilter,
+    from: &[u8],
+    limit: usize,
+) -> Result<Page, Halt> {
+    let mut reader = PageReader {
+        txn,
+        natives,
+        which,
+        limit,
+        scanned: 0,
+        instances: Vec::new(),
+        definitions: BTreeMap::new(),
+    };
     let next = match (&which.id, which.status.map(StatusFilter::is_final)) {
         (Some(id), _) => reader.jump(Table::Saga, from, |prefix| [prefix, id.token().as_bytes()].concat()),
         (None, Some(true)) => reader.finished(from),
@@ -127,6 +163,37 @@ pub fn list(txn: &dyn ReadTxn, which: &InstanceFilter, from: &[u8], limit: usize
     Ok(Page { instances: reader.instances, next })
 }
 
+/// INV-SAGA-16 for these instances and their keys. An erasure deletes instances before their causes, so a cause without an
+/// instance is no error.
+pub(in crate::saga) fn check_index(txn: &dyn ReadTxn, instances: &[(Vec<u8>, Instance)]) -> Result<(), Halt> {
+    let mut indexed = BTreeSet::new();
+    try_scan(txn, Table::SagaCause, b"", &mut |key, _| {
+        indexed.insert(keys::saga_of_cause_prefix(without_last_part(Table::SagaCause, key)?));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    for (key, Instance { status, .. }) in instances {
+        let has_causes = indexed.contains(key);
+        invariant!(
+            has_causes != status.is_final(),
+            Saga16,
+            "{} is {}, and has causes: {has_causes}",
+            String::from_utf8_lossy(key),
+            status.as_str()
+        );
+    }
+    Ok(())
+}
+
+fn parse_finished_cursor(from: &[u8]) -> Option<(u64, &str)> {
+    let (at, row) = std::str::from_utf8(from).ok()?.split_once(':')?;
+    Some((at.parse().ok()?, row))
+}
+
+/// The key up to its last colon, inclusive.
+fn without_last_part(table: Table, key: &[u8]) -> Result<&[u8], Halt> {
+    key.iter().rposition(|byte| *byte == b':').map(|colon| &key[..=colon]).ok_or_else(|| corrupt(table))
+}
+
 fn corrupt(table: Table) -> Halt {
     Halt::Corrupt { table, detail: "not an instance".to_owned() }
 }
@@ -134,10 +201,13 @@ fn corrupt(table: Table) -> Halt {
 /// Collects a page. The methods that read a table return the cursor of the next page.
 struct PageReader<'a> {
     txn: &'a dyn ReadTxn,
+    natives: &'a Natives,
     which: &'a InstanceFilter,
     limit: usize,
     scanned: usize,
     instances: Vec<Listed>,
+    /// By hash. Each definition is compiled once for a page.
+    definitions: BTreeMap<String, Option<Arc<SagaDef>>>,
 }
 
 impl PageReader<'_> {
@@ -155,18 +225,34 @@ impl PageReader<'_> {
             return Ok(());
         }
         let instance = self.txn.get(Table::Saga, key)?.map(Instance::decode).transpose()?;
-        self.instances.extend(instance.filter(|instance| self.which.matches(instance)).map(|instance| {
-            Listed {
+        let Some(instance) = instance.filter(|instance| self.which.matches(instance)) else { return Ok(()) };
+        let stuck = self.is_stuck((&tenant_id, &correlation), &instance)?;
+        if stuck || self.which.status != Some(StatusFilter::Stuck) {
+            self.instances.push(Listed {
                 tenant_id,
                 saga,
                 correlation,
                 status: instance.status.as_str().into(),
                 paused: instance.paused.is_some(),
+                stuck,
                 started_at: instance.began_at,
                 ended_at: instance.ended_at,
-            }
-        }));
+            });
+        }
         Ok(())
+    }
+
+    fn is_stuck(&mut self, key: (&TenantId, &EntityId), instance: &Instance) -> Result<bool, Halt> {
+        if !stuck::is_idle(instance) || instance.works.is_empty() {
+            return Ok(false);
+        }
+        let definition = match self.definitions.entry(instance.definition.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(definition_of(self.txn, instance, None, self.natives)?),
+        };
+        let Some(definition) = definition else { return Ok(false) };
+        let waits = waits_for(self.txn, key, definition, instance)?;
+        Ok(waits.iter().any(|wait| matches!(wait, WaitsFor::Cancel { .. })))
     }
 
     fn all(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
@@ -195,8 +281,8 @@ impl PageReader<'_> {
                 first = Some(key.to_vec());
                 ControlFlow::Break(())
             })?;
-            let Some(mut prefix) = first else { return Ok(None) };
-            prefix.truncate(prefix.iter().rposition(|byte| *byte == b':').ok_or_else(|| corrupt(table))? + 1);
+            let Some(first) = first else { return Ok(None) };
+            let prefix = without_last_part(table, &first)?.to_vec();
             if self.is_full() {
                 return Ok(Some(prefix));
             }
@@ -208,8 +294,7 @@ impl PageReader<'_> {
     /// The cursor is `TIME:KEY` of the last row of the page. If the page ends because it has read too many rows, it ends
     /// between two milliseconds, and the key is empty.
     fn finished(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
-        let cursor = std::str::from_utf8(from).ok().and_then(|text| text.split_once(':'));
-        let (at, row) = cursor.and_then(|(at, row)| Some((at.parse().ok()?, row))).unwrap_or((u64::MAX, ""));
+        let (at, row) = parse_finished_cursor(from).unwrap_or((u64::MAX, ""));
         let start = [FinishedKind::Instance.byte()];
         let end = keys::finished(FinishedKind::Instance, Wall::from_ms(at), row.as_bytes());
         let (mut result, mut last_at, mut last_row) = (Ok(None), at, Vec::new());
@@ -237,7 +322,6 @@ mod tests {
     use crate::store::memory::MemoryStore;
     use proptest::prelude::*;
     use serde_json::json;
-    use std::collections::BTreeMap;
 
     /// Tenant, saga and id, and the time at which the instance completed.
     type Instances = BTreeMap<(String, String, String), Option<u64>>;
@@ -269,10 +353,12 @@ mod tests {
     fn all_pages(store: &MemoryStore, which: &InstanceFilter, limit: usize) -> (Vec<Listed>, Vec<String>) {
         let (mut all, mut cursors) = (Vec::new(), vec![String::new()]);
         loop {
-            let page = list(store, which, cursors[cursors.len() - 1].as_bytes(), limit).expect("a page");
+            let page = list(store, &Natives::default(), which, cursors[cursors.len() - 1].as_bytes(), limit)
+                .expect("a page");
             assert!(page.instances.len() <= limit);
             all.extend(page.instances);
             let Some(next) = page.next else { return (all, cursors) };
+            assert!(which.accepts_cursor(&next));
             cursors.push(String::from_utf8(next).expect("text"));
         }
     }

@@ -50,6 +50,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     ),
     (InjectedFault::SagaFollowsManifest, definitions::an_instance_reacts_by_the_definition_it_started_with),
     (InjectedFault::SagaRestartRepeats, restart::a_restarted_instance_requests_new_work),
+    (InjectedFault::SagaRestartOmitsCause, restart::a_restarted_instance_is_listed_as_open),
     (InjectedFault::SagaNamesByCause, steps::a_step_has_the_same_id_for_every_cause),
     (InjectedFault::SagaUnpinsTooSoon, definitions::a_definition_is_stored_while_an_instance_uses_it),
     (InjectedFault::SagaDispatchAhead, script::an_effect_is_dispatched_in_the_commit_if_the_outbox_is_empty),
@@ -291,6 +292,7 @@ fn bench_with(dispatch: Dispatch) -> Bench<TestMachine> {
         ("sagas/years.yaml", past::YEARS),
         ("sagas/listed.yaml", items::LISTED),
         ("sagas/much.yaml", &much()),
+        ("sagas/quiet.yaml", standstill::QUIET),
         ("sagas/paid.yaml", meanwhile::PAID),
     ];
     let definitions = shop_with(&more).sagas;

@@ -5,6 +5,8 @@ use super::{
     placed, requested, tenant, work,
 };
 use crate::operator::Reason;
+use crate::program::Natives;
+use crate::saga::queries::{InstanceFilter, list};
 use crate::store::Table;
 use crate::wire::id::CommandId;
 use std::collections::BTreeSet;
@@ -51,6 +53,18 @@ pub(super) fn a_restarted_instance_requests_new_work() {
     assert_eq!(entries.len(), requested(&bench).len());
     bench.crash();
     assert_eq!(end(&mut bench, "o-1", "reserve", true), ["asks charge"]);
+}
+
+#[test]
+pub(super) fn a_restarted_instance_is_listed_as_open() {
+    let open = InstanceFilter { open: true, ..InstanceFilter::default() };
+    let count = |bench: &Bench<TestMachine>| {
+        list(&bench.store, &Natives::default(), &open, b"", 10).expect("a page").instances.len()
+    };
+    let mut bench = refused();
+    assert_eq!(count(&bench), 0);
+    bench.turn([restart("o-1", 0)]);
+    assert_eq!(count(&bench), 1, "INV-SAGA-16");
 }
 
 #[test]

@@ -1,8 +1,19 @@
 //! Tests of stuck instances, and of the reasons that a query shows.
 
 use super::{Input, WorkEnded, ended, happened, instance, tenant};
+use crate::program::Natives;
 use crate::saga::ByOperator;
-use crate::saga::queries::{self, InstanceFilter, WaitsFor};
+use crate::saga::queries::{self, InstanceFilter, StatusFilter, WaitsFor};
+
+/// A saga that has no program for the end of its step, and waits for an event after it.
+pub(super) const QUIET: &str = "
+saga: quiet
+correlate: { order.order_placed: event.aggregate_id, order.order_shipped: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { work: [{ name: more, command: { aggregate: stock, id: tea, name: add } }] }
+  order.order_shipped: { complete: true }
+";
 
 /// The reasons why an instance is stuck.
 fn stuck_reasons(bench: &super::Bench<super::TestMachine>, saga: &str) -> Vec<String> {
@@ -47,9 +58,36 @@ fn an_instance_is_stuck_after_the_end_of_its_step_was_discarded() {
     let [reason] = stuck_reasons(&bench, "checkout").try_into().expect("one step");
     assert!(reason.contains("discarded the result of `reserve` (a test)"), "{reason}");
     let which = InstanceFilter { by_hand: true, ..InstanceFilter::default() };
-    let listed = |which| queries::list(&bench.store, which, b"", 10).expect("reads").instances.len();
+    let listed = |which| {
+        queries::list(&bench.store, &Natives::default(), which, b"", 10).expect("reads").instances.len()
+    };
     assert_eq!(
         (listed(&which), listed(&InstanceFilter { saga: "brittle".parse().ok(), ..which.clone() })),
         (1, 0)
     );
+}
+
+#[test]
+fn a_list_marks_and_selects_stuck_instances() {
+    let mut bench = super::bench();
+    for (id, is_done) in [("in-flight", None), ("refused", Some(false)), ("waits-for-an-event", Some(true))] {
+        bench.turn([happened("quiet", id, "order_placed", "a")]);
+        let work = instance(&bench, "quiet", id).expect("an instance").works.remove(0);
+        if let Some(is_done) = is_done {
+            bench.turn([ended("quiet", id, &work, is_done)]);
+        }
+    }
+    let listed = |status| {
+        let which = InstanceFilter { status: Some(status), ..InstanceFilter::default() };
+        let page = queries::list(&bench.store, &Natives::default(), &which, b"", 10).expect("a page");
+        page.instances
+            .iter()
+            .map(|listed| format!("{} {}", listed.correlation, listed.stuck))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        listed(StatusFilter::Running),
+        ["in-flight false", "refused true", "waits-for-an-event false"]
+    );
+    assert_eq!(listed(StatusFilter::Stuck), ["refused true"]);
 }

@@ -3,6 +3,7 @@
 use super::{Bench, Input, TestMachine, TimerFired, bench, happened, tenant};
 use crate::manifest::Trigger;
 use crate::marks::Mark;
+use crate::program::Natives;
 use crate::saga::{Happened, Instance, PendingTimer, Status, queries};
 use crate::wire::context::Context;
 use serde_json::json;
@@ -151,11 +152,14 @@ fn a_query_shows_what_an_instance_waits_for() {
     assert_eq!(kinds("checkout", "o-2"), ["work", "event", "event"]);
 
     let which = queries::InstanceFilter { open: true, ..queries::InstanceFilter::default() };
-    let first = queries::list(&bench.store, &which, b"", 1).expect("a page");
+    let first = queries::list(&bench.store, &Natives::default(), &which, b"", 1).expect("a page");
     assert_eq!((first.instances.len(), &*first.instances[0].status), (1, "running"));
     let next = first.next.expect("more");
-    let rest = queries::list(&bench.store, &which, &next, 10).expect("a page");
+    let rest = queries::list(&bench.store, &Natives::default(), &which, &next, 10).expect("a page");
     assert_eq!((rest.instances.len(), rest.next), (1, None));
     let other = queries::InstanceFilter { saga: "checkout".parse().ok(), ..which };
-    assert_eq!(queries::list(&bench.store, &other, b"", 10).expect("a page").instances.len(), 1);
+    assert_eq!(
+        queries::list(&bench.store, &Natives::default(), &other, b"", 10).expect("a page").instances.len(),
+        1
+    );
 }

@@ -49,6 +49,7 @@ export interface ListedInstance extends InstanceKey {
   status: string;
   paused: boolean;
   quarantined: boolean;
+  stuck?: boolean;
   started_at?: number;
   ended_at?: number;
   failing_effect?: { effect: string; parked: boolean };

@@ -24,7 +24,7 @@ const SIGNS: Record<Tone, string> = { good: "✓", bad: "✕", warning: "▲", b
 
 const STATES: [Tone, string[]][] = [
   ["good", ["completed", "succeeded", "done", "serving", "ready", "active"]],
-  ["bad", ["blocked", "failed", "needs action", "not ready", "killed", "not done", "halted"]],
+  ["bad", ["blocked", "stuck", "failed", "needs action", "not ready", "killed", "not done", "halted"]],
   ["warning", ["paused", "compensating", "in doubt", "retrying", "late", "draining", "drained"]],
   ["busy", ["running", "open", "in flight", "building", "replaying", "discarding"]],
 ];
@@ -118,16 +118,19 @@ export function InstanceStatus({
   status,
   paused,
   quarantined,
+  stuck,
 }: {
   status: string;
   paused: unknown;
   quarantined: unknown;
+  stuck?: boolean;
 }) {
   return (
     <span class="states">
       <Status is={status} />
       {!!paused && <Status is="paused" />}
       {!!quarantined && <Status is="blocked" />}
+      {stuck && <Status is="stuck" />}
     </span>
   );
 }

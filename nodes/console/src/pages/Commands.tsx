@@ -20,6 +20,7 @@ import { Diagram } from "../components/Diagram";
 import { ErrorNotice, Heading, Loaded, Notice, type PageProps } from "../components/layout";
 import { InstanceLink, InstanceStatus } from "../components/values";
 import { commandLine, tenantName } from "../format";
+import { payloadTemplate, type Description } from "../payloadTemplate";
 import { useResource } from "../resource";
 import { href, navigate } from "../route";
 import { useSession, type Session } from "../session";
@@ -34,13 +35,15 @@ const payloads = new Map<string, string>();
 token.subscribe(() => payloads.clear());
 
 export function SendPage({ parameters }: PageProps) {
-  const { me, tenant = "" } = useSession();
+  const { me, may, tenant = "" } = useSession();
   const [name, setName] = useState(parameters.command ?? me.commands[0] ?? "");
   const [id, setId] = useState(parameters.id ?? "");
-  const [payload, setPayload] = useState(payloads.get(name) ?? "{}");
+  const [typed, setTyped] = useState(payloads.get(name));
   const [idempotencyKey, setKey] = useState(newKey);
   const [error, setError] = useState<Error>();
   const [type = "", command = ""] = name.split(".");
+  const description = useResource([], async () => (may("openapi") ? get<Description>(["openapi.json"]) : undefined), 0);
+  const payload = typed ?? (description.data && payloadTemplate(description.data, type, command)) ?? "{}";
   const send = async (event: Event) => {
     event.preventDefault();
     payloads.set(name, payload);
@@ -57,9 +60,10 @@ export function SendPage({ parameters }: PageProps) {
       setError(error as Error);
     }
   };
-  const choose = (name: string) => {
-    setName(name);
-    setPayload(payloads.get(name) ?? payload);
+  const choose = (chosen: string) => {
+    setName(chosen);
+    if (typed !== undefined) payloads.set(name, typed);
+    setTyped(payloads.get(chosen));
   };
   if (!me.development || me.read_only) return <Heading title="Commands can be sent only in cloudlysis dev" />;
   return (
@@ -85,7 +89,7 @@ export function SendPage({ parameters }: PageProps) {
             rows={7}
             spellcheck={false}
             value={payload}
-            onInput={(event) => setPayload(event.currentTarget.value)}
+            onInput={(event) => setTyped(event.currentTarget.value)}
           />
         </label>
         <code class="command">

@@ -65,7 +65,12 @@ export function SagaPage({ parameters }: PageProps) {
   return (
     <>
       <Heading title={`${saga} ${id}`} command={{ verb: "saga why", arguments: [saga, id] }}>
-        {shown.data && <InstanceStatus {...shown.data.instance} />}
+        {shown.data && (
+          <InstanceStatus
+            {...shown.data.instance}
+            stuck={shown.data.instance.waits_for.some(({ kind }) => kind === "cancel")}
+          />
+        )}
       </Heading>
       <Loaded of={shown}>
         {({ instance, timeline }) => (

@@ -8,7 +8,7 @@ import { formatDuration } from "../format";
 import { href } from "../route";
 import { useSession } from "../session";
 
-const OPEN = ["open", "running", "compensating", "paused"];
+const OPEN = ["open", "running", "compensating", "paused", "stuck"];
 const FINISHED = ["finished", "completed", "compensated", "killed"];
 
 export function SagasPage({ parameters: { saga, status = "open" } }: PageProps) {

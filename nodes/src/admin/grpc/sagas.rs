@@ -50,7 +50,7 @@ pub(super) fn list(sagas: &Sagas, request: wire::ListSagasRequest) -> Result<wir
     let (filter, page) = query.parse(tenant(tenant_id)?)?;
     let found = sagas.list(&filter, &page)?;
     let listed = |ListItem { listed, quarantined, failing_effect: _ }| {
-        let Listed { tenant_id, saga, correlation, status, paused, started_at, ended_at } = listed;
+        let Listed { tenant_id, saga, correlation, status, paused, stuck, started_at, ended_at } = listed;
         wire::ListedSaga {
             tenant_id: tenant_id.to_string(),
             saga: saga.to_string(),
@@ -58,6 +58,7 @@ pub(super) fn list(sagas: &Sagas, request: wire::ListSagasRequest) -> Result<wir
             status: status.into_owned(),
             paused,
             quarantined,
+            stuck,
             started_at_ms: started_at.map(Wall::as_ms),
             ended_at_ms: ended_at.map(Wall::as_ms),
         }
