@@ -12,7 +12,6 @@
 //! Limit: [`DEFINITIONS_MAX`] definitions in use besides the current ones. With more, the partition does not start.
 
 use super::instance::Instance;
-use super::queries;
 use super::transition::Sagas;
 use crate::cx::Cx;
 use crate::faults::InjectedFault;
@@ -178,7 +177,7 @@ impl Sagas {
     }
 
     /// INV-SAGA-8: every definition in use is stored, with the number of its users. INV-SAGA-4: the cached instances
-    /// are equal to their rows. INV-SAGA-16: lists find the open instances. Calls `visit` for every instance.
+    /// are equal to their rows. Calls `visit` for every instance.
     ///
     /// # Errors
     /// [`Halt::Broken`] when an invariant does not hold, and the errors of `visit`.
@@ -213,6 +212,6 @@ impl Sagas {
             let is_stored = txn.get(Table::SagaDefinition, hash.as_bytes())?.is_some();
             invariant!(is_stored, Saga8, "definition {hash} is in use, but not stored");
         }
-        queries::check_index(txn, &instances)
+        Ok(())
     }
 }

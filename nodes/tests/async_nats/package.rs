@@ -85,10 +85,11 @@ fn published_package() -> PathBuf {
 
 fn cargo() -> Command {
     let mut cargo = Command::new(env!("CARGO"));
-    // These variables of the outer Cargo describe another package.
-    for (name, _) in
-        env::vars().filter(|(name, _)| name.starts_with("CARGO_PKG") || name == "CARGO_MANIFEST_DIR")
-    {
+    // These variables of the outer Cargo describe another package. `ring` is built again when one of them changes, and then
+    // the next `cargo test` would compile all that depends on it.
+    let is_outer =
+        |name: &str| name.starts_with("CARGO_PKG") || ["CARGO_MANIFEST_DIR", "OUT_DIR"].contains(&name);
+    for (name, _) in env::vars().filter(|(name, _)| is_outer(name)) {
         cargo.env_remove(name);
     }
     cargo
