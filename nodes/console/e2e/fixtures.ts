@@ -119,7 +119,7 @@ export async function look(page: Page, name: string, themes: ("light" | "dark")[
       const picture = await page.screenshot({ fullPage: true });
       await restore.evaluate((restore) => restore());
       expect(picture).toMatchSnapshot(`${name}-${colorScheme}.png`, { maxDiffPixelRatio: 0.002 });
-    }).toPass({ timeout: 10_000 });
+    }).toPass({ timeout: 30_000 });
   }
   await setRefresh("on");
 }

@@ -76,6 +76,11 @@ export class Installation {
   async shop() {
     cpSync(join(ROOT, "examples/shop"), this.app, { recursive: true });
     this.edit("effects/charge_card.yaml", "retry: {", "retry: { attempts_max: 3,");
+    // Tests count attempts, so a busy machine must not cause more of them.
+    for (const effect of ["charge_card", "refund_card", "send_receipt", "ship_parcel"]) {
+      const file = `effects/${effect}.yaml`;
+      this.write(file, readFileSync(join(this.app, file), "utf8").replace(/^timeout_ms: \d+/m, "timeout_ms: 30000"));
+    }
     const { url } = await this.start("shop-services", ["--listen", ANY_PORT]);
     const host = await this.listen((incoming, response) => {
       if (incoming.url !== "/payments/charges" || this.payments === "working")

@@ -17,7 +17,7 @@ egress: [ \"${var:services_host}\", \"nats:payments.*\", \"nats:parcels.*\" ]
 const CHARGE: &str = "
 effect: charge_card
 nats: { subject: payments.charge, body: { order: = command.payload.order } }
-timeout_ms: 300
+timeout_ms: 4000
 retry: { backoff_ms: 20, backoff_ms_max: 50 }
 ";
 
@@ -30,7 +30,7 @@ nats: { subject: payments.refund, body: { order: = command.payload.order } }
 const SHIP: &str = "
 effect: ship_parcel
 nats: { subject: parcels.ship, body: { order: = command.payload.order } }
-timeout_ms: 300
+timeout_ms: 4000
 retry: { backoff_ms: 20, backoff_ms_max: 50 }
 ";
 

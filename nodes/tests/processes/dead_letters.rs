@@ -51,8 +51,8 @@ pub(crate) async fn an_unanswered_command_is_a_dead_letter_until_it_is_replayed(
     assert!(list.contains("running, quarantined"), "{list}");
 
     runner.kill();
-    runner.restart().await;
-    runner.ready().await;
+    // With the usual settings, so that a slow answer does not become a new dead letter.
+    let mut runner = fleet.runner(&world, &[]).await;
     fleet.aggregate.restart().await;
     fleet.aggregate.ready().await;
     let reason = ["--reason", "the aggregate is back"];

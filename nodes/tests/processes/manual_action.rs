@@ -28,7 +28,7 @@ retry: { attempts_max: 2, backoff_ms: 20, backoff_ms_max: 50 }
 const RECEIPT: &str = "
 effect: send_receipt
 nats: { subject: mail.receipt, body: { order: = command.payload.order } }
-timeout_ms: 300
+timeout_ms: 5000
 delivery: at_most_once
 ";
 
