@@ -143,6 +143,7 @@ impl App {
                 Err(_) => {}
             }
         }
+        schemas::resolve_references(&mut schema_files);
         let schema_files = Arc::new(schema_files);
         let mut roles = Vec::new();
         for file in others {

@@ -98,6 +98,46 @@ fn read_all(node: Option<&Node>, reader: &mut Reader<'_>) -> BTreeMap<Name, Payl
     schemas
 }
 
+/// Makes the references between files absolute. A file can name another one from its own folder (`seat.json`) or from the
+/// application (`schemas/seat.json`). Otherwise the meaning would depend on whether a manifest or a file refers to it.
+pub(super) fn resolve_references(files: &mut BTreeMap<String, Value>) {
+    let paths: BTreeSet<String> = files.keys().cloned().collect();
+    for (path, root) in files {
+        let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+        let mut open = vec![root];
+        while let Some(schema) = open.pop() {
+            let fields = match schema {
+                Value::Array(schemas) => {
+                    open.extend(schemas);
+                    continue;
+                }
+                // References inside a schema with an `$id` are relative to that.
+                Value::Object(fields) if !fields.contains_key("$id") => fields,
+                Value::Object(_) | Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+                    continue;
+                }
+            };
+            for (keyword, value) in fields.iter_mut() {
+                if is_in(WITH_SCHEMAS, keyword) {
+                    open.push(value);
+                } else if is_in(WITH_NAMED_SCHEMAS, keyword) {
+                    open.extend(value.as_object_mut().into_iter().flat_map(|named| named.values_mut()));
+                } else if let ("$ref", Value::String(address)) = (keyword.as_str(), value) {
+                    let (file, fragment) = address.split_at(address.find('#').unwrap_or(address.len()));
+                    let beside = format!("{folder}/{}", file.trim_start_matches("./"));
+                    if let (Some(found), None) | (None, Some(found)) = (paths.get(file), paths.get(&beside)) {
+                        *address = format!("/{found}{fragment}");
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn is_in(keywords: &str, keyword: &str) -> bool {
+    keywords.split_whitespace().any(|known| known == keyword)
+}
+
 fn keywords() -> impl Iterator<Item = &'static str> {
     [WITH_SCHEMAS, WITH_NAMED_SCHEMAS, WITH_VALUES].into_iter().flat_map(str::split_whitespace)
 }
@@ -108,13 +148,13 @@ fn unknown_keywords<'s>(schema: &'s Value, files: &'s BTreeMap<String, Value>) -
     while let Some(schema) = open.pop() {
         open.extend(schema.as_array().into_iter().flatten());
         for (keyword, value) in schema.as_object().into_iter().flatten() {
-            let is_in = |list: &str| list.split_whitespace().any(|known| known == keyword);
+            let is_in = |keywords| is_in(keywords, keyword);
             if is_in(WITH_SCHEMAS) {
                 open.push(value);
             } else if is_in(WITH_NAMED_SCHEMAS) {
                 open.extend(value.as_object().into_iter().flat_map(|named| named.values()));
             } else if let ("$ref", Some(address)) = (keyword.as_str(), value.as_str()) {
-                let path = address.split('#').next().unwrap_or_default();
+                let path = address.split('#').next().unwrap_or_default().trim_start_matches('/');
                 let file = files.get(path).or_else(|| files.get(&format!("{FOLDER}/{path}")));
                 open.extend(file.filter(|_| read.insert(path)));
             } else if !is_in(WITH_VALUES) && !keyword.starts_with("x-") {
@@ -128,7 +168,28 @@ fn unknown_keywords<'s>(schema: &'s Value, files: &'s BTreeMap<String, Value>) -
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bench::shop_with;
     use serde_json::json;
+
+    #[test]
+    fn files_refer_to_each_other_in_both_ways_at_any_depth() {
+        let rental = "{ aggregate: rental, initial_state: {}, schemas: { commands: { book: schemas/full.yaml } }, \
+            commands: { book: { events: [{ type: booked }] } }, events: { booked: { state: {} } } }";
+        for (first, second) in [("", ""), ("schemas/", "schemas/"), ("schemas/", ""), ("./", "schemas/")] {
+            let full = format!("properties: {{ driver: {{ $ref: '{first}driver.yaml' }} }}");
+            let driver = format!("allOf: [{{ $ref: '{second}address.yaml#/$defs/home' }}]");
+            let app = shop_with(&[
+                ("aggregates/rental.yaml", rental),
+                ("schemas/full.yaml", &full),
+                ("schemas/driver.yaml", &driver),
+                ("schemas/address.yaml", "$defs: { home: { required: [city] } }"),
+            ]);
+            let rental = &app.aggregates[&"rental".parse().expect("a name")];
+            let errors =
+                rental.schemas.commands[&"book".parse().expect("a name")].errors(&json!({ "driver": {} }));
+            assert_eq!(errors.iter().map(|error| &error.field).collect::<Vec<_>>(), ["payload.driver.city"]);
+        }
+    }
 
     #[test]
     fn misspelt_keywords_are_found_at_any_depth_and_names_of_fields_are_no_keywords() {
