@@ -2,7 +2,7 @@
 //!
 //! It stores nothing, and no command is decided on it.
 
-use super::load::subject;
+use super::load::{is_applied, subject};
 use super::record::{AcceptedGaps, Position, Record};
 use super::{AggregateKey, StoredEvents, Tail};
 use crate::faults::InjectedFaults;
@@ -10,11 +10,16 @@ use crate::halt::Halt;
 use crate::manifest::AggregateDef;
 use crate::store::ReadTxn;
 use crate::wire::envelope::{EventMessage, GapsAccepted};
+use crate::wire::id::CommandId;
+use std::collections::BTreeSet;
 
 #[derive(Debug)]
 pub struct Inspection<'d> {
+    key: AggregateKey,
     definition: &'d AggregateDef,
     gas_max: u64,
+    /// The commands of the messages that were applied.
+    commands: BTreeSet<CommandId>,
     /// Whether the history is read from its first event, without the row.
     reloaded: bool,
     pub subject: String,
@@ -33,7 +38,16 @@ impl<'d> Inspection<'d> {
         txn: &dyn ReadTxn,
     ) -> Result<Self, Halt> {
         let record = Record::read(key, definition, InjectedFaults::NONE, txn)?;
-        Ok(Self { definition, gas_max, reloaded: false, subject: subject(key), record, error: None })
+        Ok(Self {
+            key: key.clone(),
+            definition,
+            gas_max,
+            commands: BTreeSet::new(),
+            reloaded: false,
+            subject: subject(key),
+            record,
+            error: None,
+        })
     }
 
     /// The sequence from which messages are needed.
@@ -43,9 +57,9 @@ impl<'d> Inspection<'d> {
     }
 
     /// Applies the messages from [`next_seq`](Self::next_seq) on. Returns whether the inspection has ended.
-    pub fn apply(&mut self, tail: &Tail) -> bool {
+    pub fn apply(&mut self, tail: &Tail, txn: &dyn ReadTxn) -> bool {
         for message in &tail.messages {
-            match self.apply_message(message) {
+            match self.apply_message(message, txn) {
                 // The row contains events that the stream has lost. The next command is decided without them.
                 Ok(Some(AcceptedGaps::More)) if !self.reloaded => {
                     (self.record, self.reloaded) = (Record::initial(self.definition), true);
@@ -61,15 +75,22 @@ impl<'d> Inspection<'d> {
         tail.complete
     }
 
-    fn apply_message(&mut self, stored: &StoredEvents) -> Result<Option<AcceptedGaps>, String> {
+    fn apply_message(
+        &mut self,
+        stored: &StoredEvents,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<AcceptedGaps>, String> {
         let StoredEvents { seq, headers, payload } = stored;
         let message =
             EventMessage::decode(&self.subject, headers, payload, "").map_err(|error| error.to_string())?;
         match self.record.position_of(message.version) {
             Position::Next => {}
             Position::AfterGap(gap) => self.record.add_gap(gap, *seq),
-            // The message was stored twice.
-            Position::Earlier { .. } => {
+            Position::Earlier { last } => {
+                if !is_applied(&self.key, &message, &self.commands, txn).map_err(|halt| halt.to_string())? {
+                    return Err(format!("version {} follows version {last}", message.version));
+                }
+                // The message was stored twice.
                 self.record.tip().last_seq = *seq;
                 return Ok(None);
             }
@@ -77,6 +98,7 @@ impl<'d> Inspection<'d> {
         self.record
             .apply(self.definition, (*seq, &message), self.gas_max, InjectedFaults::NONE)
             .map_err(|error| error.to_string())?;
+        self.commands.extend(message.command_id.clone());
         Ok(GapsAccepted::of(&message).map(|accepted| self.record.accept(&accepted)))
     }
 }

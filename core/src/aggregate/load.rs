@@ -10,7 +10,7 @@ use crate::halt::Halt;
 use crate::manifest::AggregateDef;
 use crate::marks::Mark;
 use crate::outcome::{Outcome, Token};
-use crate::store::Table;
+use crate::store::{ReadTxn, Table};
 use crate::time::Now;
 use crate::wire::envelope::{EventMessage, GapsAccepted};
 use crate::wire::fingerprint::Fingerprint;
@@ -176,15 +176,7 @@ impl Aggregate {
             }
             Position::AfterGap(gap) => record.add_gap(gap, message.seq),
             Position::Earlier { last } => {
-                let is_applied = match &decoded.command_id {
-                    Some(id) => {
-                        applied_commands.contains(id)
-                            || CommandRow::read(key, id, cx.txn())?.is_some()
-                            || RecordedRefusal::read(key, id, cx.txn())?.is_some()
-                    }
-                    None => false,
-                };
-                if !is_applied {
+                if !is_applied(key, &decoded, applied_commands, cx.txn())? {
                     let detail = format!("version {} follows version {last}", decoded.version);
                     return Ok(Err(FoldError::Unreadable(detail)));
                 }
@@ -274,6 +266,19 @@ enum FoldError {
     Unreadable(String),
     /// An operator accepted that events are missing that our row contains. They were lost after we had read them.
     RowHasLostEvents,
+}
+
+/// Whether the command of a message has a row, or is among `recent`: the commands that have none yet.
+pub(super) fn is_applied(
+    key: &AggregateKey,
+    message: &EventMessage,
+    recent: &BTreeSet<CommandId>,
+    txn: &dyn ReadTxn,
+) -> Result<bool, Halt> {
+    let Some(id) = &message.command_id else { return Ok(false) };
+    Ok(recent.contains(id)
+        || CommandRow::read(key, id, txn)?.is_some()
+        || RecordedRefusal::read(key, id, txn)?.is_some())
 }
 
 pub(super) fn subject(key: &AggregateKey) -> String {

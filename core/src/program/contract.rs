@@ -135,6 +135,8 @@ pub struct Reaction {
     pub cancel: Vec<Name>,
     /// The status of the instance after the reaction.
     pub then: Then,
+    /// The program returned no section.
+    pub is_empty: bool,
 }
 
 /// A timer that a saga sets.
@@ -417,6 +419,7 @@ pub fn react(
     gas: &mut Gas,
 ) -> Result<Reaction, ProgramError> {
     let mut sections = sections(program, &[("state", state), ("event", event)], gas)?;
+    let is_empty = sections.is_empty();
     let then = match (flag(&mut sections, "complete")?, flag(&mut sections, "compensate")?) {
         (false, false) => Then::Continue,
         (true, false) => Then::Complete,
@@ -427,7 +430,7 @@ pub fn react(
     let work = work_items(&mut sections)?;
     let timers = timer_items(&mut sections)?;
     let cancel = cancelled(&mut sections)?;
-    Ok(Reaction { state: next, work, timers, cancel, then })
+    Ok(Reaction { state: next, work, timers, cancel, then, is_empty })
 }
 
 /// Runs the `compensation` program of one work item.

@@ -166,6 +166,9 @@ pub struct Work {
     /// Why an operator discarded its end, or decided that it counts as done by hand.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by_hand: Option<String>,
+    /// It failed or was refused, and no case of a program applied. Earlier releases do not record this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unhandled: bool,
 }
 
 /// The work item that another one compensates.

@@ -4,7 +4,6 @@
 
 mod list;
 
-pub(super) use list::check_index;
 pub use list::{InstanceFilter, Listed, Page, SCANNED_MAX, StatusFilter, list};
 
 use super::buffer::Incoming;

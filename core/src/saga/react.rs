@@ -11,7 +11,7 @@ use crate::cx::Cx;
 use crate::dead_letters::Cause;
 use crate::faults::InjectedFault;
 use crate::halt::Halt;
-use crate::manifest::Trigger;
+use crate::manifest::{SagaProgram, Trigger};
 use crate::outbox::Entry;
 use crate::program::Gas;
 use crate::program::contract::{self, CommandTarget, Reaction, Target, Then, WorkItem};
@@ -93,9 +93,44 @@ impl Sagas {
             self.update_state(transition, instance, trigger, event)?;
             return Ok(Requests::default());
         }
-        let Some(reaction) = self.run(transition, instance, trigger, event)? else {
-            return Ok(Requests::default());
+        let reaction = self.run(transition, instance, trigger, event)?;
+        self.apply(now, transition, instance, reaction, event, cx)
+    }
+
+    /// Like [`react`](Self::react), for the end of the work item at this position in a running instance. It also records
+    /// whether a failure was handled, because the definition cannot tell that later.
+    pub(super) fn react_to_end<I, E>(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        (at, trigger): (usize, &Trigger),
+        event: &Value,
+        cx: &mut Cx<'_, I, E>,
+    ) -> Result<Requests, Cause> {
+        let reaction = self.run(transition, instance, trigger, event)?;
+        let is_handled = match transition.definition.on_event.get(trigger) {
+            Some(SagaProgram::Written(program)) => {
+                program.has_empty_case() || reaction.as_ref().is_some_and(|reaction| !reaction.is_empty)
+            }
+            Some(SagaProgram::Native(_)) => true,
+            None => false,
         };
+        let work = &mut instance.works[at];
+        work.unhandled = !is_handled && work.state != WorkState::Done;
+        self.apply(now, transition, instance, reaction, event, cx)
+    }
+
+    fn apply<I, E>(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        reaction: Option<Reaction>,
+        event: &Value,
+        cx: &mut Cx<'_, I, E>,
+    ) -> Result<Requests, Cause> {
+        let Some(reaction) = reaction else { return Ok(Requests::default()) };
         let mut timers =
             instance.change_timers(now, transition, &reaction.cancel, reaction.timers, self.config.faults)?;
         let mut work = self.request_work(now, transition, instance, reaction.work, false)?;
@@ -190,6 +225,7 @@ impl Sagas {
                 item: item.item,
                 handed_over,
                 by_hand: None,
+                unhandled: false,
             });
             instance.asked += 1;
         }

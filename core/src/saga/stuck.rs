@@ -1,8 +1,8 @@
 //! Stuck instances: one of their steps ended, and no program reacted to it.
 //!
-//! This happens when the saga has no program for a refusal, and when an operator discards the end of a step. Then
+//! This happens when no case of a program applies to a refusal, and when an operator discards the end of a step. Then
 //! nothing is in flight, and no message will come on its own. Only an event, a signal or an operator who cancels the
-//! instance can change its state.
+//! instance can change its state. A migration does not: it repeats no decision.
 
 use super::instance::{Instance, Status, Work, WorkState};
 use super::queries::WaitsFor;
@@ -34,7 +34,7 @@ pub(super) fn reasons(
     };
     let mut waits = Vec::new();
     for (at, work) in instance.works.iter().enumerate() {
-        let Work { id, name, state, by_hand, .. } = work;
+        let Work { id, name, state, by_hand, unhandled, .. } = work;
         let later = &instance.works[at + 1..];
         let Some((done, refused)) = definition.outcomes_of(name) else { continue };
         // The step was requested again, so the instance has continued.
@@ -49,13 +49,17 @@ pub(super) fn reasons(
                 )
             }
             (None, WorkState::NotDone | WorkState::InDoubt)
-                if !reacts(name, refused) && (later.is_empty() || reacts(name, done)) =>
+                if (*unhandled || !reacts(name, refused)) && (later.is_empty() || reacts(name, done)) =>
             {
                 let last = effect::queries::show(txn, tenant, id)?.and_then(|row| row.last);
                 let last = last.map(|last| format!(" ({last})")).unwrap_or_default();
                 let outcome = refused.as_str();
                 let verb = if refused == WorkOutcome::Failed { "failed" } else { "was refused" };
-                format!("`{name}` {verb}{last}, and the saga has no program for `{name}.{outcome}`")
+                if reacts(name, refused) {
+                    format!("`{name}` {verb}{last}, and no case of `{name}.{outcome}` applied at that time")
+                } else {
+                    format!("`{name}` {verb}{last}, and the saga has no program for `{name}.{outcome}`")
+                }
             }
             (Some(_) | None, _) => continue,
         };

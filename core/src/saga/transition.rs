@@ -337,7 +337,7 @@ impl Sagas {
                 }
             }
             Status::Running if is_dropped => Ok(Requests::default()),
-            Status::Running => self.react(now, &transition, &mut instance, &trigger, &event, cx),
+            Status::Running => self.react_to_end(now, &transition, &mut instance, (at, &trigger), &event, cx),
         };
         match requests {
             Ok(mut requests) => {

@@ -79,26 +79,42 @@ test("times and durations are short", () => {
   expect([-5, 999, 1_250, 7_200_000].map(formatDuration)).toEqual(["0 ms", "999 ms", "1.3 s", "2 h"]);
 });
 
-test("a template has the fields of its schema, also if the schema refers to itself", () => {
-  const to = (name: string) => ({ allOf: [{ $ref: `#/components/schemas/${name}` }] });
-  const schema = { discriminator: { mapping: { add: "#/components/schemas/Add", free: "#/components/schemas/Free" } } };
+type Schemas = Description["components"]["schemas"];
+const to = (name: string) => ({ allOf: [{ $ref: `#/components/schemas/${name}` }] });
+
+function template(payload: NonNullable<Schemas[string]>, others: Schemas = {}) {
+  const schema = { discriminator: { mapping: { add: "#/components/schemas/Add" } } };
   const description: Description = {
     paths: { "/v1/commands/tree/{id}": { post: { requestBody: { content: { "application/json": { schema } } } } } },
-    components: {
-      schemas: {
-        Add: { properties: { payload: { ...to("Node"), properties: { qty: { type: "integer", minimum: 1 } } } } },
-        Free: { properties: { payload: {} } },
-        Node: {
-          properties: {
-            name: { type: ["null", "string"] },
-            kind: { type: "string", enum: ["leaf", "branch"] },
-            children: { type: "array", items: to("Node") },
-          },
-        },
-      },
-    },
+    components: { schemas: { Add: { properties: { payload } }, ...others } },
   };
-  const template = payloadTemplate(description, "tree", "add") ?? "";
-  expect(JSON.parse(template)).toEqual({ name: "", kind: "leaf", children: [], qty: 1 });
-  expect(["free", "unknown"].map((name) => payloadTemplate(description, "tree", name))).toEqual([undefined, undefined]);
+  const found = payloadTemplate(description, "tree", "add");
+  return found && [JSON.parse(found.json) as unknown, ...found.optional];
+}
+
+test("a template has the required fields of all parts of its schema, and names the others", () => {
+  const Node = {
+    required: ["qty", "children"],
+    properties: { qty: { type: "integer" }, note: { type: "string" }, children: { type: "array", items: to("Node") } },
+  };
+  expect(template({ ...to("Node"), properties: { qty: { exclusiveMinimum: 0 } } }, { Node })).toEqual([
+    { qty: 1, children: [{ qty: 0, children: [] }] },
+    "note",
+    "children[].note",
+  ]);
+  const oneOf = [{ required: ["kind", "card"], properties: { kind: { const: "card" } } }, { required: ["iban"] }];
+  expect(template({ properties: { kind: { type: "string" }, iban: {} }, oneOf })).toEqual([
+    { kind: "card", card: null },
+    "iban",
+  ]);
+  const prefixItems = [{ anyOf: [{ type: "null" }, { type: "string", format: "date" }] }];
+  expect(template({ type: "array", prefixItems, items: { type: "number", maximum: -1 }, minItems: 3 })).toEqual([
+    ["2030-01-31", -1, -1],
+  ]);
+  expect(template({})).toBeUndefined();
+  expect(template(to("Loop"), { Loop: { required: ["next"], properties: { next: to("Loop") } } })).toBeDefined();
+});
+
+test("the default tenant has the same name in an address as on a page", () => {
+  expect(parseRoute("#/sagas?tenant=_").parameters).toEqual({ tenant: "" });
 });

@@ -12,7 +12,10 @@ export interface Route {
 
 export function parseRoute(hash: string): Route {
   const [, page = "", query = ""] = /^#?\/?([^?]*)\??(.*)$/s.exec(hash) ?? [];
-  return { page, parameters: Object.fromEntries(new URLSearchParams(query)) };
+  const parameters = Object.fromEntries(new URLSearchParams(query));
+  // Pages and the command line show the default tenant as `_`.
+  if (parameters.tenant === "_") parameters.tenant = "";
+  return { page, parameters };
 }
 
 /** `?a=1&b=2`, without the parameters that have no value. */

@@ -55,7 +55,7 @@ impl Aggregates {
                     "the broker did not answer; retry the request",
                 ));
             };
-            is_complete = inspection.apply(&tail);
+            is_complete = rows::read(&self.snapshots, |txn| Ok(inspection.apply(&tail, txn)))?;
             if !is_complete && started.elapsed() > READ_WITHIN {
                 inspection.error.get_or_insert_with(|| {
                     "the history is too long to read now; this is an earlier state".into()
@@ -64,7 +64,8 @@ impl Aggregates {
         }
         let (AggregateKey { tenant, kind, id }, Inspection { record, error, .. }) = (key, inspection);
         let has_gap = record.behind.is_some();
-        let problem = record.behind.map(|after_gaps| after_gaps.to_string()).or(error);
+        let problems = record.behind.map(|after_gaps| after_gaps.to_string()).into_iter().chain(error);
+        let problem = problems.reduce(|gap, error| format!("{gap}; {error}"));
         if record.version == 0 && problem.is_none() {
             let detail = format!("{kind} `{id}` has no events {}", tenant_hint(&tenant));
             return Err(Fault::new(Kind::NotFound, "aggregate_not_found", detail));

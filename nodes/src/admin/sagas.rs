@@ -176,11 +176,18 @@ impl Sagas {
 
     /// # Errors
     /// When the cursor belongs to another list, or the rows cannot be read.
-    pub fn list(&self, which: &InstanceFilter, page: &PageRequest) -> Result<Page<ListItem>, Fault> {
+    pub async fn list(&self, which: InstanceFilter, page: PageRequest) -> Result<Page<ListItem>, Fault> {
         if !which.accepts_cursor(page.after.as_bytes()) {
             let detail = "after: expected the `next` value of a page with the same filter";
             return Err(Fault::new(Kind::Invalid, "invalid_query", detail));
         }
+        // A page can read thousands of instances.
+        let sagas = self.clone();
+        let listed = tokio::task::spawn_blocking(move || sagas.read_page(&which, &page)).await;
+        listed.map_err(Fault::unreadable)?
+    }
+
+    fn read_page(&self, which: &InstanceFilter, page: &PageRequest) -> Result<Page<ListItem>, Fault> {
         let limit = page.effective_limit(PAGE);
         let natives = self.application.borrow().app.natives.clone();
         let (items, next) = rows::read(&self.snapshots, |txn| {

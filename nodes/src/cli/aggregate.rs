@@ -6,6 +6,9 @@ use clap::Subcommand;
 #[derive(Debug, Subcommand)]
 pub enum Aggregate {
     /// Show the version and the state of an aggregate.
+    ///
+    /// If an event cannot be applied, it shows the state before it. Then `problem` says why, and the exit code is 1. `has_gap`
+    /// means that events are missing.
     Show {
         #[command(flatten)]
         node: NodeArguments,

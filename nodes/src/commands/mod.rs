@@ -133,6 +133,8 @@ pub enum CommandError {
     Backup(#[from] backup::BackupError),
     #[error("{0}")]
     Unhealthy(String),
+    #[error("the state does not contain all events: {problem}")]
+    IncompleteState { problem: String },
     /// `doctor` has printed the problems.
     #[error("problems were found")]
     Reported,
@@ -234,6 +236,7 @@ impl CommandError {
             | Self::Broker(StartError::Recovery(_) | StartError::System(_))
             | Self::Answer(_)
             | Self::Unhealthy(_)
+            | Self::IncompleteState { .. }
             | Self::Reported
             | Self::Halted(_) => 1,
             Self::Denied => 5,

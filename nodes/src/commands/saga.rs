@@ -219,7 +219,9 @@ async fn why(node: &NodeArguments, instance: &SagaInstance) -> Result<(), Comman
     }
     let ShownInstance { status, paused, intervention, quarantined, still_open, waits_for, .. } =
         shown.read()?;
-    let state = state(&status, paused.is_some(), quarantined.is_some());
+    let is_stuck = waits_for.iter().any(|item| matches!(item, WaitsFor::Cancel { .. }));
+    let state =
+        state(&status, paused.is_some(), quarantined.is_some()) + if is_stuck { ", stuck" } else { "" };
     print(&format!("{} {} is {state}", instance.saga, instance.correlation));
     if let Some(intervention) = intervention {
         let verb = match intervention.verb {

@@ -96,6 +96,9 @@ pub(super) async fn preview_migration(
             lines.extend(
                 comparison.differences.iter().flat_map(describe_difference).map(|line| format!("  {line}")),
             );
+            if !comparison.differences.is_empty() {
+                lines.push("A migration does not repeat these decisions.".to_owned());
+            }
             if !different_state.is_empty() {
                 lines.push(format!(
                     "warning: the current manifest expects other values in {}",

@@ -57,6 +57,10 @@ pub(crate) async fn missing_events_delay_orders_until_the_gap_is_accepted(world:
     assert_eq!(order["status"], "placed", "an unreadable aggregate is not a refusal: {order}");
     assert!(node.log().contains("an aggregate cannot be read"), "{}", node.log());
 
+    let (code, output) = node.run_for_acme(&world, "aggregate", &["show", "stock", "tea"]).await;
+    assert!(code == Some(1) && output.contains("does not contain all events: sequence 3"), "{output}");
+    assert_eq!(node.run_for_acme(&world, "aggregate", &["show", "stock", ""]).await.0, Some(2));
+
     let accept = ["accept-gap", "stock", "tea", "--reason", "the disk of n2"];
     let (code, output) = node.run_for_acme(&world, "aggregate", &accept).await;
     assert_eq!((code, output.trim()), (Some(0), "stock tea continues without the missing events"));

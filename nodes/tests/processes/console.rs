@@ -87,3 +87,26 @@ pub(crate) async fn a_gateway_lists_its_nodes_and_shows_current_aggregates(world
     let expected = [("gateway", false), ("aggregate", false), ("projection[0]", true)];
     assert_eq!(states[1..4], expected.map(|(name, is_missing)| (Some(name), is_missing)), "{nodes}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stuck_instance_stays_stuck_after_a_migration() {
+    const SAGA: &str = "
+saga: probe
+correlate: { stock.stock_added: event.aggregate_id }
+starts_on: [stock.stock_added]
+on_event:
+  stock.stock_added: { work: [{ name: ship, command: { aggregate: order, id: none, name: ship } }] }
+  ship.accepted: { complete: true }
+";
+    let world = World::without_broker().await;
+    let app = world.application_with(&[("sagas/probe.yaml", SAGA)]);
+    let node = world.dev_of(&app, "data").await;
+    node.shop().accepted(&Command::add_stock("acme", "tea", 10)).await;
+    output(&world, &node, "saga why probe tea", "is running, stuck").await;
+    let corrected = format!("{SAGA}  ship.refused: {{ compensate: true }}\n");
+    std::fs::write(app.join("sagas/probe.yaml"), corrected).expect("written");
+    output(&world, &node, "saga migrate probe tea --dry-run", "does not repeat these decisions").await;
+    output(&world, &node, "saga migrate probe tea --reason corrected", "is running").await;
+    output(&world, &node, "saga why probe tea", "no case of `ship.refused` applied").await;
+    output(&world, &node, "saga ls --status stuck", "running, stuck").await;
+}

@@ -13,7 +13,8 @@
 //! | [`calls`] | every call to a service | INV-EFF-6, INV-EFF-8 |
 //! | [`timers`] | every timer that a node sets, fires or cancels | INV-SCH-2, INV-SCH-3 |
 //! | [`recurring`] | every occurrence of a schedule | INV-CRON-1 to 3, 5 to 7 |
-//! | `undoing` | every checkout that compensates | INV-SAGA-12 |
+//! | `compensation` | every checkout that compensates | INV-SAGA-12 |
+//! | `open_instances` | every instance that a runner writes | INV-SAGA-16 |
 //! | [`views`] | every row of a view, compared with the log | INV-PRJ-1 to 4, INV-DEAD-1, INV-DEAD-2, INV-TEN-1 |
 //! | [`divergence`] | the state of nodes after a disaster, compared with the current logs | INV-DIV-1 |
 //! | [`removed_rows`] | every finished instance or effect that is removed | INV-KEEP-1, INV-SAGA-10 |
@@ -38,6 +39,7 @@ pub(crate) mod drain;
 pub mod end;
 pub mod ledger;
 pub mod logs;
+mod open_instances;
 pub mod outbox;
 mod postponed;
 mod progress;
@@ -224,6 +226,7 @@ impl Oracles {
         dead_letters::on_changes(turn, changes)?;
         dead_letters::check_overtaken(turn, changes)?;
         compensation::on_changes(turn, changes, &self.logs)?;
+        open_instances::on_changes(turn, changes)?;
         if turn.node == NodeId::Projection { self.views.on_changes(turn, changes) } else { Ok(()) }
     }
 

@@ -74,16 +74,15 @@ fn an_accepted_gap_is_valid_for_every_node() {
 }
 
 /// The article `tea`, as this node shows it to an operator.
-fn inspect(node: &Bench<Aggregate>, log: &EventLog) -> Record {
+fn inspect(node: &Bench<Aggregate>, log: &EventLog) -> Result<Record, String> {
     let (config, key) = (config(), key_of(&add("tea", "x", 1)));
     let definition = config.definitions.get(&key.kind).expect("a definition");
     let mut inspection = Inspection::start(&key, definition, config.gas_max, &node.store).expect("a row");
     loop {
         let from = inspection.next_seq();
         let messages = log.of(&inspection.subject).filter(|message| message.seq >= from).cloned().collect();
-        if inspection.apply(&Tail { messages, complete: true }) {
-            assert_eq!(inspection.error, None);
-            return inspection.record;
+        if inspection.apply(&Tail { messages, complete: true }, &node.store) {
+            return inspection.error.map_or(Ok(inspection.record), Err);
         }
     }
 }
@@ -92,7 +91,7 @@ fn inspect(node: &Bench<Aggregate>, log: &EventLog) -> Record {
 fn every_node_shows_the_state_on_which_the_next_command_is_decided() {
     let (old_node, mut log) = with_lost_events();
     let (fresh, mut accepting) = (bench(&mut log), bench(&mut log));
-    let shown = inspect(&fresh, &log);
+    let shown = inspect(&fresh, &log).expect("a state");
     assert_eq!((shown.version, shown.behind.expect("a gap").gaps), (2, vec![Gap { from: 3, to: 4 }]));
     assert_eq!(accept(&mut accepting, &mut log, 1), ["1: refused gap_accepted"]);
     submit(&mut accepting, &mut log, 2, add("tea", "c-6", 1));
@@ -100,10 +99,14 @@ fn every_node_shows_the_state_on_which_the_next_command_is_decided() {
     let stored_twice = log.store_message(&stored_subject, last.headers, last.payload);
     // The row of the old node contains the lost events.
     for node in [&fresh, &old_node, &accepting] {
-        let shown = inspect(node, &log);
+        let shown = inspect(node, &log).expect("a state");
         assert_eq!((shown.last_seq, shown.behind), (stored_twice, None));
         assert_eq!((shown.version, shown.state), state(&accepting), "INV-AGG-6");
     }
+    let mut other = messages(&log).pop().expect("a message");
+    other.command_id = "another".parse().ok();
+    log.store_message(&stored_subject, other.context.headers(&other.tenant), other.encode());
+    assert_eq!(inspect(&fresh, &log), Err("sequence 9: version 7 follows version 7".to_owned()));
 }
 
 #[test]

@@ -11,7 +11,6 @@
 
 use super::{WaitsFor, waits_for};
 use crate::halt::Halt;
-use crate::invariant;
 use crate::manifest::SagaDef;
 use crate::program::Natives;
 use crate::saga::instance::{Instance, Status};
@@ -22,8 +21,8 @@ use crate::wire::id::{EntityId, Name, TenantId};
 use crate::wire::keys::{self, FinishedKind};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -163,35 +162,9 @@ pub fn list(
     Ok(Page { instances: reader.instances, next })
 }
 
-/// INV-SAGA-16 for these instances and their keys. An erasure deletes instances before their causes, so a cause without an
-/// instance is no error.
-pub(in crate::saga) fn check_index(txn: &dyn ReadTxn, instances: &[(Vec<u8>, Instance)]) -> Result<(), Halt> {
-    let mut indexed = BTreeSet::new();
-    try_scan(txn, Table::SagaCause, b"", &mut |key, _| {
-        indexed.insert(keys::saga_of_cause_prefix(without_last_part(Table::SagaCause, key)?));
-        Ok(ControlFlow::Continue(()))
-    })?;
-    for (key, Instance { status, .. }) in instances {
-        let has_causes = indexed.contains(key);
-        invariant!(
-            has_causes != status.is_final(),
-            Saga16,
-            "{} is {}, and has causes: {has_causes}",
-            String::from_utf8_lossy(key),
-            status.as_str()
-        );
-    }
-    Ok(())
-}
-
 fn parse_finished_cursor(from: &[u8]) -> Option<(u64, &str)> {
     let (at, row) = std::str::from_utf8(from).ok()?.split_once(':')?;
     Some((at.parse().ok()?, row))
-}
-
-/// The key up to its last colon, inclusive.
-fn without_last_part(table: Table, key: &[u8]) -> Result<&[u8], Halt> {
-    key.iter().rposition(|byte| *byte == b':').map(|colon| &key[..=colon]).ok_or_else(|| corrupt(table))
 }
 
 fn corrupt(table: Table) -> Halt {
@@ -251,6 +224,10 @@ impl PageReader<'_> {
             Entry::Vacant(new) => new.insert(definition_of(self.txn, instance, None, self.natives)?),
         };
         let Some(definition) = definition else { return Ok(false) };
+        // This reads no row for most instances. An instance that is paused or blocked has reasons, but is not stuck.
+        if stuck::reasons(self.txn, key.0, definition, instance)?.is_empty() {
+            return Ok(false);
+        }
         let waits = waits_for(self.txn, key, definition, instance)?;
         Ok(waits.iter().any(|wait| matches!(wait, WaitsFor::Cancel { .. })))
     }
@@ -281,8 +258,8 @@ impl PageReader<'_> {
                 first = Some(key.to_vec());
                 ControlFlow::Break(())
             })?;
-            let Some(first) = first else { return Ok(None) };
-            let prefix = without_last_part(table, &first)?.to_vec();
+            let Some(mut prefix) = first else { return Ok(None) };
+            prefix.truncate(prefix.iter().rposition(|byte| *byte == b':').ok_or_else(|| corrupt(table))? + 1);
             if self.is_full() {
                 return Ok(Some(prefix));
             }

@@ -293,6 +293,12 @@ fn bench_with(dispatch: Dispatch) -> Bench<TestMachine> {
         ("sagas/listed.yaml", items::LISTED),
         ("sagas/much.yaml", &much()),
         ("sagas/quiet.yaml", standstill::QUIET),
+        (
+            "sagas/picky.yaml",
+            &standstill::with_refusal("picky", "[{ when: event.in_doubt, compensate: true }]"),
+        ),
+        ("sagas/careless.yaml", &standstill::with_refusal("careless", "{}")),
+        ("sagas/noting.yaml", &standstill::with_refusal("noting", "{ state: { refused: true } }")),
         ("sagas/paid.yaml", meanwhile::PAID),
     ];
     let definitions = shop_with(&more).sagas;

@@ -15,6 +15,11 @@ on_event:
   order.order_shipped: { complete: true }
 ";
 
+/// [`QUIET`] under another name, with this program for the refusal of its step.
+pub(super) fn with_refusal(saga: &str, program: &str) -> String {
+    format!("{}  more.refused: {program}\n", QUIET.replace("quiet", saga))
+}
+
 /// The reasons why an instance is stuck.
 fn stuck_reasons(bench: &super::Bench<super::TestMachine>, saga: &str) -> Vec<String> {
     let instance = instance(bench, saga, "o-1").expect("an instance");
@@ -90,4 +95,17 @@ fn a_list_marks_and_selects_stuck_instances() {
         ["in-flight false", "refused true", "waits-for-an-event false"]
     );
     assert_eq!(listed(StatusFilter::Stuck), ["refused true"]);
+}
+
+#[test]
+fn a_refusal_is_handled_only_if_a_case_applies() {
+    let no_case = ["`more` was refused, and no case of `more.refused` applied at that time"];
+    for (saga, expected) in [("picky", &no_case[..]), ("careless", &[]), ("noting", &[])] {
+        let mut bench = super::bench();
+        bench.turn([happened(saga, "o-1", "order_placed", "a")]);
+        let work = instance(&bench, saga, "o-1").expect("an instance").works.remove(0);
+        bench.turn([ended(saga, "o-1", &work, false)]);
+        bench.crash();
+        assert_eq!(stuck_reasons(&bench, saga), expected, "{saga}");
+    }
 }

@@ -43,7 +43,8 @@ export function SendPage({ parameters }: PageProps) {
   const [error, setError] = useState<Error>();
   const [type = "", command = ""] = name.split(".");
   const description = useResource([], async () => (may("openapi") ? get<Description>(["openapi.json"]) : undefined), 0);
-  const payload = typed ?? (description.data && payloadTemplate(description.data, type, command)) ?? "{}";
+  const template = description.data && payloadTemplate(description.data, type, command);
+  const payload = typed ?? template?.json ?? "{}";
   const send = async (event: Event) => {
     event.preventDefault();
     payloads.set(name, payload);
@@ -86,12 +87,17 @@ export function SendPage({ parameters }: PageProps) {
         <label>
           Payload (JSON)
           <textarea
-            rows={7}
+            rows={Math.min(Math.max(payload.split("\n").length, 7), 30)}
             spellcheck={false}
             value={payload}
             onInput={(event) => setTyped(event.currentTarget.value)}
           />
         </label>
+        {!!template?.optional.length && (
+          <p class="quiet">
+            Optional fields: <bdi>{template.optional.join(", ")}</bdi>
+          </p>
+        )}
         <code class="command">
           {commandLine({
             verb: "command",

@@ -106,7 +106,7 @@ fn page(after: String, limit: Option<u32>) -> PageRequest {
 #[tonic::async_trait]
 impl RunnerAdmin for Admin {
     async fn list_sagas(&self, request: Request<wire::ListSagasRequest>) -> Answer<wire::ListSagasResponse> {
-        response(self.sagas().and_then(|sagas| sagas::list(sagas, request.into_inner())))
+        with_timeout(async { sagas::list(self.sagas()?, request.into_inner()).await }).await
     }
 
     async fn show_saga(&self, request: Request<wire::ShowSagaRequest>) -> Answer<wire::ShowSagaResponse> {

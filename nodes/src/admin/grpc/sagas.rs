@@ -38,7 +38,10 @@ fn wire_key(Key { tenant, saga, correlation }: &Key) -> wire::SagaKey {
     }
 }
 
-pub(super) fn list(sagas: &Sagas, request: wire::ListSagasRequest) -> Result<wire::ListSagasResponse, Fault> {
+pub(super) async fn list(
+    sagas: &Sagas,
+    request: wire::ListSagasRequest,
+) -> Result<wire::ListSagasResponse, Fault> {
     let wire::ListSagasRequest { tenant_id, saga, open, by_hand, after, limit, status, id, related_id } =
         request;
     let status =
@@ -48,7 +51,7 @@ pub(super) fn list(sagas: &Sagas, request: wire::ListSagasRequest) -> Result<wir
     let query =
         InstancesQuery { saga, open, by_hand, status, id, related_id, reacted_since: None, after, limit };
     let (filter, page) = query.parse(tenant(tenant_id)?)?;
-    let found = sagas.list(&filter, &page)?;
+    let found = sagas.list(filter, page).await?;
     let listed = |ListItem { listed, quarantined, failing_effect: _ }| {
         let Listed { tenant_id, saga, correlation, status, paused, stuck, started_at, ended_at } = listed;
         wire::ListedSaga {
@@ -105,7 +108,8 @@ fn intervention(Intervention { verb, at, reason }: Intervention) -> wire::Interv
 }
 
 fn work(work: Work) -> wire::Work {
-    let Work { id, name, compensates, state, handed_over, by_hand, item, nth: _, undoes: _ } = work;
+    let Work { id, name, compensates, state, handed_over, by_hand, item, nth: _, undoes: _, unhandled: _ } =
+        work;
     let state = match state {
         WorkState::InFlight => wire::work::State::InFlight,
         WorkState::Done => wire::work::State::Done,

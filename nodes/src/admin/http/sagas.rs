@@ -45,7 +45,7 @@ async fn list(
     headers: HeaderMap,
 ) -> Result<Sorted<InstancesPage>, Fault> {
     let (filter, page) = query(page)?.parse(tenant(&headers)?)?;
-    let page = sagas.list(&filter, &page)?;
+    let page = sagas.list(filter, page).await?;
     Ok(Sorted(InstancesPage { instances: page.items, next: page.next }))
 }
 
