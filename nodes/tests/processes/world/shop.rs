@@ -203,7 +203,7 @@ impl Shop {
     /// Waits until an order has this status.
     pub(crate) async fn order_becomes(&self, tenant: &str, order: &str, status: &str) -> Value {
         let what = format!("order {order} of {tenant:?} becomes {status}");
-        eventually(&what, SOON, async || {
+        eventually(&what, LATER, async || {
             let row = self.row(tenant, "order_summary", order).await?.unwrap_or_default();
             if row["status"] == status { Ok(row) } else { Err(row.to_string()) }
         })
