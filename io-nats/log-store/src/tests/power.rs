@@ -210,11 +210,8 @@ fn dropped_records_are_reported_and_never_reappear() {
     let lengths = [1, 2].map(|segment: u32| {
         fs::metadata(path.path().join(format!("{segment:010}.log"))).expect("there").len()
     });
-    File::options()
-        .write(true)
-        .open(&first)
-        .and_then(|file| file.write_all_at(&[0], u64::from(synced.offset)))
-        .expect("damaged");
+    // This byte belongs to a checksum, so it can have any value.
+    super::rot::flip(&first, 8 * u64::from(synced.offset));
     let cut_bytes = fs::read(&first).expect("read")[synced.offset as usize..].to_vec();
     let (store, dropped) = LogStore::open(path.path(), options(SMALL)).expect("opens");
     let dropped = dropped.expect("reported");

@@ -22,7 +22,7 @@ fn closed_store() -> (tempfile::TempDir, Rows) {
     (dir, model)
 }
 
-fn flip(file: &Path, bit: u64) {
+pub(super) fn flip(file: &Path, bit: u64) {
     let file = File::options().read(true).write(true).open(file).expect("opened");
     let mut byte = [0];
     file.read_exact_at(&mut byte, bit / 8).expect("read");
