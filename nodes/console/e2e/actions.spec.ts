@@ -4,7 +4,7 @@ import { expect } from "@playwright/test";
 import { cpSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { act, go, link, row, test } from "./fixtures";
-import { deleteEvent, kill, ROOT } from "./installation";
+import { BATCH, deleteEvent, kill, ROOT } from "./installation";
 
 const APPROVAL = `
 saga: approval
@@ -135,31 +135,23 @@ test("a view is marked only for the message that it could not apply", async ({ p
   await expect(page.getByText("Failed again")).toBeVisible();
 });
 
-const ITEMS = `
-aggregate: items
-initial_state: {}
-commands:
-  add: { events: [{ for: { id: = command.payload }, type: added, payload: { id: = id } }] }
-events:
-  added: { state: {} }
-`;
 const BROKEN = `
 saga: broken
-correlate: { items.added: event.payload.id }
-starts_on: [items.added]
+correlate: { batch.added: event.payload.id }
+starts_on: [batch.added]
 on_event:
-  items.added: { state: { missing: = event.payload.missing } }
+  batch.added: { state: { missing: = event.payload.missing } }
 `;
 
 test("a cause with more keys than one selection is processed in two", async ({ page, system }) => {
   system.write("app.yaml", "app: many");
-  system.write("aggregates/items.yaml", ITEMS);
+  system.write("aggregates/batch.yaml", BATCH);
   system.write("sagas/broken.yaml", BROKEN);
   await system.dev();
   for (let batch = 0; batch < 63; batch++) {
     await system.command(
       "acme",
-      "items.add",
+      "batch.add",
       "all",
       Array.from({ length: 16 }, (_, nth) => `i-${batch}-${nth}`),
     );

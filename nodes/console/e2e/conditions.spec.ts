@@ -5,7 +5,7 @@ import { createHash } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { act, go, link, look, row, test } from "./fixtures";
-import { forward, kill } from "./installation";
+import { BATCH, forward, kill } from "./installation";
 
 const key = (name: string) => `clk_${name}_${"k".repeat(43)}`;
 
@@ -243,14 +243,6 @@ test("three partitions are shown together, and a missing node is named", async (
   await expect(page.getByRole("region", { name: "runner[1]" })).toContainText("no answer");
 });
 
-const BATCH = `
-aggregate: batch
-initial_state: {}
-commands:
-  add: { events: [{ for: { id: = command.payload }, type: added, payload: { id: = id } }] }
-events:
-  added: { state: {} }
-`;
 const ITEM = `
 saga: item
 correlate: { batch.added: event.payload.id }

@@ -13,6 +13,16 @@ export const ROOT = resolve(import.meta.dirname, "../../..");
 const PROGRAMS = process.env.CLOUDLYSIS_PROGRAMS ?? join(ROOT, "target/debug");
 const ANY_PORT = "127.0.0.1:0";
 
+/** An aggregate with one event for each id in a command, so that few commands start many sagas. */
+export const BATCH = `
+aggregate: batch
+initial_state: {}
+commands:
+  add: { events: [{ for: { id: = command.payload }, type: added, payload: { id: = id } }] }
+events:
+  added: { state: {} }
+`;
+
 export interface Started {
   process: ChildProcess;
   /** The first address of a gateway, node or service that it printed. */
