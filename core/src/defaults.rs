@@ -1,17 +1,20 @@
 //! The default limits of the machines. The settings of nodes start from them, and so do the tests and simulations of
 //! applications. `docs/operations/settings.md` describes each one.
 
-use crate::{aggregate, consumer, effect, outbox, schedule};
+use cloudlysis_aggregate::aggregate;
+use cloudlysis_consumer::consumer;
+use cloudlysis_delivery::{effect, outbox};
+use cloudlysis_runner::schedule;
 
-/// The processor time of a tenant in one turn.
-pub const SLICE_NS: u64 = 50_000_000;
+pub use cloudlysis_consumer::fairness::SLICE_NS;
+
 pub const DEAD_LETTERS_MAX: u64 = 100_000;
 
 /// How long a retired version of a view is kept.
 pub const VIEW_RETENTION_MS: u64 = 86_400_000;
 
 pub const CONSUMER: consumer::Limits = consumer::Limits {
-    batch: 256,
+    batch: consumer::BATCH_DEFAULT,
     in_flight_max: 512,
     // A turn takes milliseconds. If a message is not acknowledged for this time, it was lost on the way.
     ack_wait_ms: 30_000,

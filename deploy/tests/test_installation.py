@@ -16,6 +16,18 @@ from project import CARGO, DEPLOY, ROOT, TARGET, eventually, programs, require, 
 INSTALL = ["cargo", "install", "--debug", "--features=otlp", "--bin=cloudlysis"]
 
 
+def published_packages(workspace):
+    """The names of the packages without `publish = false`."""
+    metadata = json.loads(run("cargo", "metadata", "--no-deps", "--format-version=1", cwd=workspace))
+    return [package["name"] for package in metadata["packages"] if package["publish"] != []]
+
+
+def shop_services():
+    """Builds only the services, which is much quicker than `programs()`."""
+    run("cargo", "build", "--locked", "--package=shop-services", cwd=ROOT, env=CARGO)
+    return TARGET / "debug/shop-services"
+
+
 class Installation(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
@@ -37,7 +49,7 @@ class Installation(unittest.TestCase):
     def assert_works(self, program, shop):
         run(program, "new", "created", cwd=self.folder)
         run(program, "test", "created", cwd=self.folder)
-        services = self.serve("services", programs() / "shop-services", "--listen=127.0.0.1:0")
+        services = self.serve("services", shop_services(), "--listen=127.0.0.1:0")
         variables = [f"--var=services=http://{services}", f"--var=services_host={services}"]
         ports = ["--listen=127.0.0.1:0", "--broker-listen=127.0.0.1:0"]
         node = self.serve("dev", program, "dev", shop, "--data=data", *ports, *variables)
@@ -63,11 +75,12 @@ class Installation(unittest.TestCase):
 
     def test_from_packages(self):
         clone, unpacked = self.clone(), self.folder / "packages"
+        packages = [f"--package={name}" for name in published_packages(clone)]
         # The installation below builds them, so they are not verified here.
-        run("cargo", "package", "--workspace", "--locked", "--no-verify", f"--target-dir={clone}/target", cwd=clone)
+        run("cargo", "package", *packages, "--locked", "--no-verify", f"--target-dir={clone}/target", cwd=clone)
         unpacked.mkdir()
         patches = []
-        for package in (clone / "target/package").glob("cloudlysis*.crate"):
+        for package in (clone / "target/package").glob("*.crate"):
             self.assertLess(package.stat().st_size, 10 << 20, "the limit of crates.io")
             run("tar", "-xf", package, "-C", unpacked)
             patches.append(f'--config=patch.crates-io.{package.stem.rsplit("-", 1)[0]}.path="{unpacked / package.stem}"')

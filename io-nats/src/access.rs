@@ -3,7 +3,7 @@
 //! The credentials file is read at every connect, so that it can be renewed without a restart of the node. It has the format
 //! that `nsc` writes: a JWT and the seed of its key, each between two lines of dashes.
 
-use crate::connect::ConnectError;
+use crate::connect_error::ConnectError;
 use async_nats::{Auth, AuthError, ConnectOptions};
 use nkeys::KeyPair;
 use rustls::InconsistentKeys;
@@ -41,7 +41,9 @@ impl Access {
                 })
             }
         };
+
         if let Some(file) = &self.ca_file {
+            // The file is only checked here, so that an error names it. async-nats reads it itself.
             certificates(file)?;
             options = options.add_root_certificates(file.clone()).require_tls(true);
         }
@@ -58,24 +60,26 @@ impl Access {
 
 /// The certificates in a file. It is an error if there are none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
-    let fault = |detail: String| ConnectError::Tls { path: path.to_owned(), detail };
+    let invalid = |detail: String| ConnectError::Tls { path: path.to_owned(), detail };
     let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    match found.map_err(|error| fault(error.to_string()))? {
-        none if none.is_empty() => Err(fault("it contains no certificate".to_owned())),
-        found => Ok(found),
+    let found = found.map_err(|error| invalid(error.to_string()))?;
+    if found.is_empty() {
+        return Err(invalid("it contains no certificate".to_owned()));
     }
+    Ok(found)
 }
 
 /// Checks that a key belongs to a certificate.
 fn check_key(certificate: &Path, key: &Path) -> Result<(), ConnectError> {
     let chain = certificates(certificate)?;
-    let fault = |detail: String| ConnectError::Tls { path: key.to_owned(), detail };
-    let der = PrivateKeyDer::from_pem_file(key).map_err(|error| fault(error.to_string()))?;
-    let signing = any_supported_type(&der).map_err(|error| fault(error.to_string()))?;
+    let invalid = |detail: String| ConnectError::Tls { path: key.to_owned(), detail };
+    let der = PrivateKeyDer::from_pem_file(key).map_err(|error| invalid(error.to_string()))?;
+    let signing = any_supported_type(&der).map_err(|error| invalid(error.to_string()))?;
+
     match CertifiedKey::new(chain, signing).keys_match() {
         // Some kinds of keys cannot be compared.
         Ok(()) | Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(()),
-        Err(_) => Err(fault(format!("it does not match the certificate in {}", certificate.display()))),
+        Err(_) => Err(invalid(format!("it does not match the certificate in {}", certificate.display()))),
     }
 }
 
@@ -86,10 +90,12 @@ fn sign(path: &Path, nonce: &[u8]) -> io::Result<Auth> {
     let mut parts = between_dashes(&text);
     let jwt = parts.next().ok_or_else(|| wrong("it has no JWT"))?;
     let seed = parts.next().ok_or_else(|| wrong("it has no seed"))?;
+
     let key = KeyPair::from_seed(seed).map_err(|error| wrong(&format!("its seed is invalid: {error}")))?;
     let signature = key.sign(nonce).map_err(|error| wrong(&format!("it cannot be used to sign: {error}")))?;
     let mut auth = Auth::new();
-    (auth.jwt, auth.signature) = (Some(jwt.to_owned()), Some(signature));
+    auth.jwt = Some(jwt.to_owned());
+    auth.signature = Some(signature);
     Ok(auth)
 }
 

@@ -41,29 +41,31 @@ impl fmt::Debug for Address {
     }
 }
 
+/// The scheme with its `://`; empty if there is none.
 fn scheme(address: &str) -> String {
     address.split_once("://").map_or_else(String::new, |(scheme, _)| format!("{scheme}://"))
 }
 
+/// Replaces the login of each address by [`Address::HIDDEN`].
 fn without_credentials(text: &str) -> String {
     let mut shown: Vec<String> = Vec::new();
     // Index of the first part that may belong to a password with commas in it. Hiding too much is better than showing half a
     // password.
-    let mut since = 0;
+    let mut password_start = 0;
     for part in text.split(',') {
-        let begun = if part.contains("://") { shown.len() } else { since };
-        since = match part.rsplit_once('@') {
-            Some((before, host)) => {
-                let scheme = scheme(shown.get(begun).map_or(before, String::as_str));
-                shown.truncate(begun);
-                shown.push(format!("{scheme}{}@{host}", Address::HIDDEN));
-                shown.len()
-            }
-            None => {
-                shown.push(part.to_owned());
-                begun
-            }
+        if part.contains("://") {
+            password_start = shown.len();
+        }
+        let Some((before, host)) = part.rsplit_once('@') else {
+            shown.push(part.to_owned());
+            continue;
         };
+
+        // The parts from `password_start` to this `@` are one address, of which only the scheme and the host are shown.
+        let scheme = scheme(shown.get(password_start).map_or(before, String::as_str));
+        shown.truncate(password_start);
+        shown.push(format!("{scheme}{}@{host}", Address::HIDDEN));
+        password_start = shown.len();
     }
     shown.join(",")
 }

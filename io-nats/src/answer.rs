@@ -9,7 +9,7 @@
 //! | anything else | text; bytes that are not UTF-8 become U+FFFD |
 //! | longer than an event can carry | `null`: the status is enough to decide, and a retry would not get a shorter body |
 
-use cloudlysis_core::program::exact;
+use cloudlysis_core::source::exact;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use serde_json::Value;
 
@@ -31,15 +31,18 @@ pub(crate) fn body_of(bytes: &[u8], content_type: Option<&str>) -> Result<Value,
     if bytes.trim_ascii().is_empty() {
         return Ok(Value::Null);
     }
+
     let declared = content_type.unwrap_or_default().trim_start().to_ascii_lowercase();
     // For example, a postal code that is sent as text must not become a number.
     let is_text = declared.starts_with("text/");
     let json = json_of(bytes).filter(|value| !is_text || value.is_object() || value.is_array());
-    let value = json.unwrap_or_else(|| {
-        let is_latin = is_text && ["iso-8859-1", "latin1"].iter().any(|charset| declared.contains(charset));
-        let latin = || bytes.iter().copied().map(char::from).collect();
-        Value::String(if is_latin { latin() } else { String::from_utf8_lossy(bytes).into_owned() })
-    });
+    let is_latin = || is_text && ["iso-8859-1", "latin1"].iter().any(|charset| declared.contains(charset));
+    let value = match json {
+        Some(value) => value,
+        None if is_latin() => Value::String(bytes.iter().copied().map(char::from).collect()),
+        None => Value::String(String::from_utf8_lossy(bytes).into_owned()),
+    };
+
     // Escaping makes text longer, but at most six times.
     let fits = bytes.len() * 6 <= BODY_BYTES_MAX || value.to_string().len() <= BODY_BYTES_MAX;
     if fits { Ok(value) } else { Err(TooLong) }
@@ -49,6 +52,8 @@ pub(crate) fn body_of(bytes: &[u8], content_type: Option<&str>) -> Result<Value,
 /// pair (`\ud83d`) does not make the whole document unreadable.
 fn json_of(bytes: &[u8]) -> Option<Value> {
     let text = std::str::from_utf8(bytes).ok()?;
+
+    // Most bodies need no repair.
     if exact::check_json("", text).is_ok()
         && let Ok(value) = serde_json::from_str(text)
     {
@@ -59,23 +64,25 @@ fn json_of(bytes: &[u8]) -> Option<Value> {
 
 /// Replaces incomplete surrogate pairs in escapes by U+FFFD.
 fn replace_incomplete_pairs(json: &str) -> String {
-    let (mut whole, mut rest) = (String::with_capacity(json.len()), json);
     let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+    let is_low_surrogate = |text: &str| matches!(unit(text), Some(0xDC00..=0xDFFF));
+
+    let mut whole = String::with_capacity(json.len());
+    let mut rest = json;
     while let Some(at) = rest.find('\\') {
         whole.push_str(&rest[..at]);
         rest = &rest[at..];
+
+        // An escape `\uXXXX` has 6 bytes, and a complete pair 12.
         let length = match unit(rest) {
-            Some(0xD800..=0xDBFF)
-                if rest.get(6..).and_then(unit).is_some_and(|low| low & 0xFC00 == 0xDC00) =>
-            {
-                12
-            }
+            Some(0xD800..=0xDBFF) if rest.get(6..).is_some_and(is_low_surrogate) => 12,
             Some(0xD800..=0xDFFF) => {
                 whole.push('\u{fffd}');
                 rest = &rest[6..];
                 continue;
             }
             Some(_) => 6,
+            // Any other escape is copied whole, so that the second half of `\\` does not begin a new one.
             None => 1 + rest[1..].chars().next().map_or(0, char::len_utf8),
         };
         whole.push_str(&rest[..length]);

@@ -73,14 +73,20 @@ pub async fn save(
     let client = broker.connection().client();
     let inbox = client.new_inbox();
     let mut chunks = client.subscribe(inbox.clone()).await.map_err(|_| ArchiveError::NoAnswer)?;
+
     let request = json!({ "deliver_subject": inbox, "no_consumers": true, "chunk_size": CHUNK_BYTES });
     let reconnects = broker.connection().reconnects();
     let description = answer(broker.api(&format!("STREAM.SNAPSHOT.{stream}"), &request).await)?;
+
     loop {
         let chunk = tokio::time::timeout(CHUNK_WITHIN, chunks.next()).await;
+        let chunk = chunk.ok().flatten().ok_or(ArchiveError::NoAnswer)?;
         // Chunks that were sent while the connection was lost are missing.
-        let chunk = chunk.ok().flatten().filter(|_| broker.connection().reconnects() == reconnects);
-        let chunk = chunk.ok_or(ArchiveError::NoAnswer)?;
+        if broker.connection().reconnects() != reconnects {
+            return Err(ArchiveError::NoAnswer);
+        }
+
+        // An empty message ends the archive. Its status says whether the archive is complete.
         if chunk.payload.is_empty() {
             return match chunk.status.filter(|status: &StatusCode| !status.is_success()) {
                 Some(status) => {
@@ -89,6 +95,7 @@ pub async fn save(
                 None => Ok(description),
             };
         }
+
         out.write_all(&chunk.payload)?;
         if let Some(reply) = chunk.reply {
             broker.send(reply.to_string(), Bytes::new()).await;
@@ -107,20 +114,24 @@ pub async fn restore(
     mut archive: impl Read,
 ) -> Result<(), ArchiveError> {
     #[derive(Deserialize)]
-    struct Started {
+    struct RestoreResponse {
         deliver_subject: String,
     }
     #[derive(Deserialize)]
-    struct Ended {
+    struct ChunkResponse {
         error: Option<ApiError>,
     }
-    let Started { deliver_subject } =
+
+    let RestoreResponse { deliver_subject } =
         answer(broker.api(&format!("STREAM.RESTORE.{stream}"), description).await)?;
+
     loop {
         let mut chunk = Vec::new();
         let is_last = archive.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? == 0;
         let request = Request::new().payload(chunk.into());
         let request = request.timeout(Some(if is_last { RESULT_WITHIN } else { CHUNK_WITHIN }));
+
+        // The reply is lost with the connection. Without watching it, the last request would wait for hours.
         let mut changes = broker.connection().changes();
         changes.mark_unchanged();
         let reply = tokio::select! {
@@ -128,9 +139,11 @@ pub async fn restore(
             _ = changes.changed() => None,
         };
         let reply = reply.ok_or(ArchiveError::NoAnswer)?.payload;
+
         match serde_json::from_slice(&reply) {
-            Ok(Ended { error: Some(error) }) => return Err(ArchiveError::Refused(error.description)),
-            Ok(Ended { error: None }) if is_last => return Ok(()),
+            Ok(ChunkResponse { error: Some(error) }) => return Err(ArchiveError::Refused(error.description)),
+            Ok(ChunkResponse { error: None }) if is_last => return Ok(()),
+            // Every chunk but the last is acknowledged with an empty reply.
             Err(_) if reply.is_empty() && !is_last => {}
             Ok(_) | Err(_) => {
                 return Err(ArchiveError::Refused(String::from_utf8_lossy(&reply).into_owned()));

@@ -13,9 +13,8 @@ use cloudlysis_core::ns_of_rfc3339;
 use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_core::wire::jetstream::{ApiError, err_code};
-use serde::Deserialize;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -113,16 +112,23 @@ impl JetStreamClient {
         struct Failure {
             error: Option<ApiError>,
         }
+
         if !self.connection.is_connected() {
+            // As in `publish`: the request must not be queued.
             return ApiAnswer::NoAnswer;
         }
+
         let body = serde_json::to_vec(body).expect("API requests serialise");
+
+        // Callers pass `null` for a request without a body.
         let body = if body == b"null" { Bytes::new() } else { Bytes::from(body) };
         let request = Request::new().payload(body).timeout(Some(REQUEST_TIMEOUT));
         let subject = format!("$JS.API.{endpoint}");
         let Ok(message) = self.connection.client().send_request(subject, request).await else {
             return ApiAnswer::NoAnswer;
         };
+
+        // An error replaces the fields of `T`, so the answer is first read only for that.
         match serde_json::from_slice(&message.payload) {
             Ok(Failure { error: Some(error) }) => return ApiAnswer::Error(error),
             Ok(Failure { error: None }) => {}
@@ -159,6 +165,7 @@ impl JetStreamClient {
             #[serde(default)]
             time: String,
         }
+
         let body: Value = match which {
             MessageSelector::LastOn(subject) => json!({ "last_by_subj": subject }),
             MessageSelector::At(seq) => json!({ "seq": seq }),
@@ -173,17 +180,17 @@ impl JetStreamClient {
                 ApiAnswer::Error(error) => return ApiAnswer::Error(error),
                 ApiAnswer::NoAnswer => return ApiAnswer::NoAnswer,
             };
+
         let (Ok(block), Ok(payload)) = (BASE64.decode(hdrs), BASE64.decode(data)) else {
             return ApiAnswer::NoAnswer;
         };
-        let block = String::from_utf8_lossy(&block);
-        let headers = if block.is_empty() { Some(Headers::default()) } else { Headers::decode(&block) };
-        let headers = headers.unwrap_or_default();
+        let headers = Headers::decode(&String::from_utf8_lossy(&block)).unwrap_or_default();
         let stored_at_ns = ns_of_rfc3339(&time);
         ApiAnswer::Ok(Some(StoredMessage { subject, seq, headers, payload: payload.into(), stored_at_ns }))
     }
 }
 
+/// Reads the reply to a publish.
 fn publish_answer(payload: &[u8]) -> PublishAnswer {
     #[derive(Deserialize)]
     struct Ack {

@@ -5,17 +5,17 @@
 
 mod diagnosis;
 
+pub use crate::connect_error::ConnectError;
+
 use crate::access::Access;
 use crate::address::Address;
 use crate::clock::Clock;
 use crate::servers::Servers;
 use cloudlysis_core::Wall;
 use cloudlysis_core::backoff::full_jitter_ms;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use thiserror::Error;
 use tokio::sync::watch;
 
 const RECONNECT_MS: u64 = 50;
@@ -52,29 +52,6 @@ pub struct Options {
     pub seed: u64,
 }
 
-#[derive(Debug, Error)]
-pub enum ConnectError {
-    /// The address is invalid.
-    #[error(
-        "`{url}` is not a NATS address: use nats://host:port; several addresses, separated by commas, must \
-         have the same user and password, or the same token"
-    )]
-    Address { url: Address },
-    /// The credentials file cannot be used.
-    #[error("cannot read the credentials file {}: {source}", path.display())]
-    Credentials { path: PathBuf, source: std::io::Error },
-    /// Both the address and a file contain credentials.
-    #[error("both `{url}` and {} contain credentials: remove one of them", path.display())]
-    ConflictingCredentials { url: Address, path: PathBuf },
-    /// The server refuses our credentials, or needs some.
-    #[error("the NATS server at {url} refused the credentials, or requires some: {advice}")]
-    Unauthorised { url: Address, advice: String },
-    #[error("{}: {detail}", path.display())]
-    Tls { path: PathBuf, detail: String },
-    #[error("no NATS server at {url}: {source}; start one with JetStream enabled, or check the address")]
-    Unreachable { url: Address, source: async_nats::ConnectError },
-}
-
 #[derive(Clone, Debug)]
 pub struct Connection {
     url: Address,
@@ -82,12 +59,12 @@ pub struct Connection {
     client: async_nats::Client,
     connected: watch::Receiver<bool>,
     refused: watch::Receiver<bool>,
-    history: Arc<History>,
+    statistics: Arc<Statistics>,
 }
 
 /// Statistics of the connection.
 #[derive(Debug)]
-struct History {
+struct Statistics {
     /// Number of successful connects.
     connects: AtomicU64,
     /// When the state changed last, in milliseconds since 1970.
@@ -103,15 +80,16 @@ struct Recorder {
     /// Whether the server refuses our credentials.
     refused: watch::Sender<bool>,
     advice: String,
-    history: Arc<History>,
+    statistics: Arc<Statistics>,
 }
 
 impl Recorder {
-    fn set(&self, connected: bool) {
+    /// Records the state of the connection. Only a change wakes the watchers and updates the time.
+    fn set_connected(&self, connected: bool) {
         self.state.send_if_modified(|state| {
             let changes = *state != connected;
             if changes {
-                self.history.since_ms.store(wall_ms(), Ordering::Relaxed);
+                self.statistics.since_ms.store(wall_ms(), Ordering::Relaxed);
                 *state = connected;
             }
             changes
@@ -124,7 +102,7 @@ fn wall_ms() -> u64 {
 }
 
 impl Connection {
-    /// Connects.
+    /// Connects. Without `fail_fast`, a task logs the reason whenever there is no connection.
     ///
     /// # Errors
     /// [`ConnectError`] if the address or the credentials are invalid. With `fail_fast` also if there is no server, or if it
@@ -137,6 +115,7 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Like [`open`](Self::open), without that task. The task itself connects with this.
     async fn begin(options: &Options) -> Result<Self, ConnectError> {
         let Options { url, access, name, fail_fast, seed } = options.clone();
         let Some(servers) = Servers::read(&url) else { return Err(ConnectError::Address { url }) };
@@ -149,16 +128,19 @@ impl Connection {
             (Some(login), None) => connect = login.add_to(connect),
             (None, _) => {}
         }
+
         let (state, connected) = watch::channel(false);
-        let history = History {
+        let statistics = Statistics {
             connects: AtomicU64::new(0),
             since_ms: AtomicU64::new(wall_ms()),
             expects_loss: AtomicBool::new(false),
         };
         let (refuse, refused) = watch::channel(false);
         let recorder =
-            Recorder { state, refused: refuse, advice: advice.clone(), history: Arc::new(history) };
-        let events = (recorder.clone(), url.clone());
+            Recorder { state, refused: refuse, advice: advice.clone(), statistics: Arc::new(statistics) };
+        let event_recorder = recorder.clone();
+        let event_url = url.clone();
+
         connect = connect
             .name(&name)
             .connection_timeout(CONNECT_TIMEOUT)
@@ -169,13 +151,14 @@ impl Connection {
                 Duration::from_millis(full_jitter_ms(attempt, RECONNECT_MS, RECONNECT_MS_MAX, seed))
             })
             .event_callback(move |event| {
-                let (recorder, broker) = events.clone();
-                async move { on_event(&event, &recorder, &broker) }
+                on_event(&event, &event_recorder, &event_url);
+                std::future::ready(())
             });
         if !fail_fast {
             connect = connect.retry_on_initial_connect();
         }
-        let fault = |source: async_nats::ConnectError| {
+
+        let connect_error = |source: async_nats::ConnectError| {
             let url = url.clone();
             if source.kind() == async_nats::ConnectErrorKind::AuthorizationViolation {
                 ConnectError::Unauthorised { url, advice: advice.clone() }
@@ -183,12 +166,13 @@ impl Connection {
                 ConnectError::Unreachable { url, source }
             }
         };
-        let client = connect.connect(servers.addresses).await.map_err(fault)?;
+        let client = connect.connect(servers.addresses).await.map_err(connect_error)?;
+
         // The event that reports this comes from a task that has not run yet.
         if client.connection_state() == async_nats::connection::State::Connected {
-            recorder.set(true);
+            recorder.set_connected(true);
         }
-        Ok(Self { url, advice, client, connected, refused, history: recorder.history })
+        Ok(Self { url, advice, client, connected, refused, statistics: recorder.statistics })
     }
 
     /// Waits until the connection is established, or until a server refuses our credentials.
@@ -196,7 +180,8 @@ impl Connection {
     /// # Errors
     /// [`ConnectError::Unauthorised`].
     pub async fn established(&self) -> Result<(), ConnectError> {
-        let (mut connected, mut refused) = (self.connected.clone(), self.refused.clone());
+        let mut connected = self.connected.clone();
+        let mut refused = self.refused.clone();
         tokio::select! {
             biased;
             // The senders exist as long as the connection.
@@ -216,13 +201,13 @@ impl Connection {
     /// Number of times the connection was lost and established again.
     #[must_use]
     pub fn reconnects(&self) -> u64 {
-        self.history.connects.load(Ordering::Relaxed).saturating_sub(1)
+        self.statistics.connects.load(Ordering::Relaxed).saturating_sub(1)
     }
 
     /// When the connection was established or lost last.
     #[must_use]
     pub fn since(&self) -> Wall {
-        Wall::from_ms(self.history.since_ms.load(Ordering::Relaxed))
+        Wall::from_ms(self.statistics.since_ms.load(Ordering::Relaxed))
     }
 
     /// A channel with the state of the connection.
@@ -233,7 +218,7 @@ impl Connection {
 
     /// The broker is about to be stopped, so the loss of the connection is not logged.
     pub fn expect_loss(&self) {
-        self.history.expects_loss.store(true, Ordering::Relaxed);
+        self.statistics.expects_loss.store(true, Ordering::Relaxed);
     }
 
     pub(crate) const fn client(&self) -> &async_nats::Client {
@@ -246,19 +231,19 @@ fn on_event(event: &async_nats::Event, recorder: &Recorder, broker: &Address) {
         async_nats::Event::Connected => {
             tracing::info!(%broker, "connected to the broker");
             recorder.refused.send_replace(false);
-            recorder.history.connects.fetch_add(1, Ordering::Relaxed);
-            recorder.set(true);
+            recorder.statistics.connects.fetch_add(1, Ordering::Relaxed);
+            recorder.set_connected(true);
         }
         async_nats::Event::Disconnected => {
-            if !recorder.history.expects_loss.load(Ordering::Relaxed) {
+            if !recorder.statistics.expects_loss.load(Ordering::Relaxed) {
                 tracing::warn!(%broker, "the connection to the broker was lost");
             }
-            recorder.set(false);
+            recorder.set_connected(false);
         }
         // We closed it ourselves: async-nats never stops reconnecting.
         async_nats::Event::Closed => {
             tracing::debug!(%broker, "the connection to the broker is closed");
-            recorder.set(false);
+            recorder.set_connected(false);
         }
         async_nats::Event::SlowConsumer(id) => {
             tracing::warn!(
@@ -270,7 +255,7 @@ fn on_event(event: &async_nats::Event, recorder: &Recorder, broker: &Address) {
             recorder.refused.send_replace(true);
             tracing::error!(%broker, "the broker refused the credentials, or requires some: {}", recorder.advice);
         }
-        // The event does not contain the reason. The module `why` finds and logs it.
+        // The event does not contain the reason. The module `diagnosis` finds and logs it.
         async_nats::Event::ClientError(error) => tracing::debug!(%broker, %error, "connection error"),
         async_nats::Event::LameDuckMode | async_nats::Event::Draining | async_nats::Event::ServerError(_) => {
             tracing::warn!(%broker, %event, "connection event")
@@ -278,7 +263,7 @@ fn on_event(event: &async_nats::Event, recorder: &Recorder, broker: &Address) {
     }
 }
 
-/// async-nats passes on the text of the error, not its kind.
+/// Whether the server refused our login. async-nats passes on only the text of the error, not its kind.
 fn is_unauthorised(error: &async_nats::ClientError) -> bool {
     let refused = async_nats::ConnectErrorKind::AuthorizationViolation.to_string();
     matches!(error, async_nats::ClientError::Other(text) if text.starts_with(&refused))

@@ -15,7 +15,7 @@ use async_nats::StatusCode;
 use bytes::Bytes;
 use cloudlysis_core::consumer::requests::{Creation, Inspect, Inspection, Next, Reply, Request};
 use cloudlysis_core::consumer::{
-    Delivery, Effect, Input, MessageFingerprint, NoStream, PositionRefused, PullEnd, StreamFacts,
+    Delivery, Input, MessageFingerprint, NoStream, Output, PositionRefused, PullEnd, StreamFacts,
 };
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
 use cloudlysis_core::wire::jetstream::ConsumerConfig;
@@ -29,7 +29,7 @@ use std::future::Future;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-/// What an edge reports to its consumer.
+/// What an adapter reports to its consumer.
 #[derive(Debug)]
 pub enum Report {
     /// A message.
@@ -44,72 +44,76 @@ pub trait ReportSink: Clone + Send + Sync + 'static {
     fn report(&self, report: Report) -> impl Future<Output = bool> + Send;
 }
 
-/// The edge of one consumer.
+/// The adapter of one consumer.
 #[derive(Debug)]
-pub struct ConsumerEdge<S> {
+pub struct ConsumerAdapter<S> {
     broker: JetStreamClient,
     sink: S,
     runtime: Handle,
-    listening: BTreeMap<Token, Listening>,
+    subscriptions: BTreeMap<Token, Subscription>,
 }
 
 #[derive(Debug)]
-struct Listening {
+struct Subscription {
     stream: PlatformStream,
     consumer: String,
     inbox: String,
     task: JoinHandle<()>,
 }
 
-impl Drop for Listening {
+impl Drop for Subscription {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl<S: ReportSink> ConsumerEdge<S> {
-    /// An edge whose work runs on `runtime` and whose reports go to `sink`.
+impl<S: ReportSink> ConsumerAdapter<S> {
+    /// An adapter whose work runs on `runtime` and whose reports go to `sink`.
     pub const fn new(broker: JetStreamClient, sink: S, runtime: Handle) -> Self {
-        Self { broker, sink, runtime, listening: BTreeMap::new() }
+        Self { broker, sink, runtime, subscriptions: BTreeMap::new() }
     }
 
-    /// Performs an effect. Its result is reported.
-    pub fn perform(&mut self, effect: Effect) {
-        match effect {
-            Effect::Inspect { token, stream, consumer, look_at, tenants, losses } => {
-                let (broker, sink) = (self.broker.clone(), self.sink.clone());
+    /// Performs an output. Its result is reported.
+    pub fn perform(&mut self, output: Output) {
+        match output {
+            Output::Inspect { token, stream, consumer, look_at, tenants, losses } => {
+                let broker = self.broker.clone();
+                let sink = self.sink.clone();
                 self.runtime.spawn(async move {
                     let wanted = Inspect { consumer: Some(consumer), tenants, look_at, losses };
                     let outcome = inspect(&broker, stream, wanted).await;
                     sink.report(Report::Input(Input::Inspected { token, outcome })).await;
                 });
             }
-            Effect::Position { token, stream, consumer } => self.position(token, stream, *consumer),
-            Effect::Remove { stream, consumer } => {
+            Output::Position { token, stream, consumer } => self.position(token, stream, *consumer),
+            Output::Remove { stream, consumer } => {
                 let broker = self.broker.clone();
                 self.runtime.spawn(async move {
                     let endpoint = format!("CONSUMER.DELETE.{stream}.{consumer}");
                     let _: ApiAnswer<Value> = broker.api(&endpoint, &Value::Null).await;
                 });
             }
-            Effect::Fetch { generation, pull, request } => {
-                let Some(listening) = self.listening.get(&generation) else { return };
-                let subject =
-                    format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", listening.stream, listening.consumer);
-                let reply = format!("{}.{}-{}", listening.inbox, pull.incarnation, pull.seq);
-                let body = serde_json::to_vec(&request).expect("a pull request serialises");
-                let broker = self.broker.clone();
-                self.runtime.spawn(async move { broker.send_with_reply(subject, reply, body.into()).await });
-            }
-            Effect::Ack { ack } => self.settle(ack, Bytes::from_static(b"+ACK")),
-            Effect::Term { ack, reason } => {
+            Output::Fetch { generation, pull, request } => self.fetch(generation, pull, &request),
+            Output::Ack { ack } => self.send_ack(ack, Bytes::from_static(b"+ACK")),
+            Output::Term { ack, reason } => {
                 let reason: String = reason.chars().filter(|c| !c.is_control()).take(200).collect();
-                self.settle(ack, Bytes::from(format!("+TERM {reason}")));
+                self.send_ack(ack, Bytes::from(format!("+TERM {reason}")));
             }
         }
     }
 
-    fn settle(&self, ack: String, payload: Bytes) {
+    /// Sends a pull request, unless its generation was replaced. The reply subject names the pull: see [`pull_of`].
+    fn fetch(&self, generation: Token, pull: Token, request: &impl Serialize) {
+        let Some(subscription) = self.subscriptions.get(&generation) else { return };
+        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", subscription.stream, subscription.consumer);
+        let reply = format!("{}.{}-{}", subscription.inbox, pull.incarnation, pull.seq);
+        let body = serde_json::to_vec(request).expect("a pull request serialises");
+
+        let broker = self.broker.clone();
+        self.runtime.spawn(async move { broker.send_with_reply(subject, reply, body.into()).await });
+    }
+
+    fn send_ack(&self, ack: String, payload: Bytes) {
         let broker = self.broker.clone();
         let mut sending = Box::pin(async move { broker.send(ack, payload).await });
         // There is room in the client's queue almost always: a task of its own for every ack would cost more than the ack.
@@ -118,24 +122,31 @@ impl<S: ReportSink> ConsumerEdge<S> {
         }
     }
 
+    /// Starts the generation `token`: subscribes to a new inbox, replaces the durable consumer, and reports what arrives.
     fn position(&mut self, token: Token, stream: PlatformStream, config: ConsumerConfig) {
-        // What is said to earlier generations is no longer heard.
-        self.listening.clear();
-        let (broker, sink) = (self.broker.clone(), self.sink.clone());
+        // Messages for earlier generations are ignored from now on.
+        self.subscriptions.clear();
+
+        let broker = self.broker.clone();
+        let sink = self.sink.clone();
         let inbox = broker.connection().client().new_inbox();
         let consumer = config.durable_name.clone().unwrap_or_default();
         let subject = format!("{inbox}.*");
+
         let task = self.runtime.spawn(async move {
             let report = |outcome| Report::Input(Input::Positioned { token, outcome });
             let Ok(mut subscription) = broker.connection().client().subscribe(subject).await else {
                 sink.report(report(Outcome::Unknown)).await;
                 return;
             };
+
             let outcome = create(&broker, stream, config).await;
             let created = matches!(outcome, Outcome::Done(_));
-            if !sink.report(report(outcome)).await || !created {
+            let is_partition_running = sink.report(report(outcome)).await;
+            if !is_partition_running || !created {
                 return;
             }
+
             while let Some(message) = subscription.next().await {
                 if let Some(report) = read(token, message)
                     && !sink.report(report).await
@@ -144,7 +155,8 @@ impl<S: ReportSink> ConsumerEdge<S> {
                 }
             }
         });
-        self.listening.insert(token, Listening { stream, consumer, inbox, task });
+
+        self.subscriptions.insert(token, Subscription { stream, consumer, inbox, task });
     }
 }
 
@@ -193,6 +205,7 @@ async fn send(client: &JetStreamClient, request: Request) -> Reply {
             ApiAnswer::NoAnswer => Reply::NoReply,
         }
     }
+
     #[derive(Deserialize)]
     struct Names {
         total: usize,
@@ -205,6 +218,7 @@ async fn send(client: &JetStreamClient, request: Request) -> Reply {
         config: Box<ConsumerConfig>,
         action: &'static str,
     }
+
     let none = &Value::Null;
     match request {
         Request::StreamInfo(stream) => {
@@ -226,14 +240,8 @@ async fn send(client: &JetStreamClient, request: Request) -> Reply {
             })
         }
         Request::Message(stream, seq) => {
-            reply(client.message(stream.name(), MessageSelector::At(seq)).await, |message| {
-                Reply::Message(message.map(|message| {
-                    let StoredMessage { subject, payload, stored_at_ns, headers, .. } = message;
-                    let fingerprint = MessageFingerprint::of(&subject, &payload, stored_at_ns);
-                    let fingerprint = fingerprint.identified(headers.get(NATS_MSG_ID));
-                    (subject, fingerprint)
-                }))
-            })
+            let answer = client.message(stream.name(), MessageSelector::At(seq)).await;
+            reply(answer, |message| Reply::Message(message.map(subject_and_fingerprint)))
         }
         Request::DeleteConsumer(stream, consumer) => {
             let answer = client.api(&format!("CONSUMER.DELETE.{stream}.{consumer}"), none).await;
@@ -246,6 +254,13 @@ async fn send(client: &JetStreamClient, request: Request) -> Reply {
             reply(client.api(&endpoint, &body).await, |info| Reply::ConsumerInfo(Box::new(info)))
         }
     }
+}
+
+fn subject_and_fingerprint(message: StoredMessage) -> (String, MessageFingerprint) {
+    let StoredMessage { subject, payload, stored_at_ns, headers, .. } = message;
+    let fingerprint =
+        MessageFingerprint::of(&subject, &payload, stored_at_ns).identified(headers.get(NATS_MSG_ID));
+    (subject, fingerprint)
 }
 
 /// Reads what arrived on the inbox of a generation.
@@ -261,6 +276,7 @@ fn read(generation: Token, message: async_nats::Message) -> Option<Report> {
         let end = PullEnd::of_status(status.as_u16(), description);
         return Some(Report::Input(Input::PullEnded { generation, pull, end }));
     }
+
     let ack = message.reply?.to_string();
     let AckTokens { stream_seq, consumer_seq, stored_at_ns, pending } = parse_ack(&ack)?;
     Some(Report::Delivered(Delivery {
@@ -277,12 +293,13 @@ fn read(generation: Token, message: async_nats::Message) -> Option<Report> {
     }))
 }
 
+/// The pull that a status belongs to, from the subject `<inbox>.<incarnation>-<seq>`.
 fn pull_of(subject: &str) -> Option<Token> {
     let (incarnation, seq) = subject.rsplit('.').next()?.split_once('-')?;
     Some(Token { incarnation: incarnation.parse().ok()?, seq: seq.parse().ok()? })
 }
 
-/// The sequences in the stream and of the consumer that a message with this reply subject has.
+/// The stream sequence and the consumer sequence in the reply subject of a delivery.
 pub(crate) fn sequences(ack: &str) -> Option<(u64, u64)> {
     parse_ack(ack).map(|tokens| (tokens.stream_seq, tokens.consumer_seq))
 }
@@ -304,8 +321,12 @@ fn parse_ack(ack: &str) -> Option<AckTokens> {
         _ => return None,
     };
     let number = |at: usize| numbers.get(at)?.parse::<u64>().ok();
-    let (stream_seq, consumer_seq) = (number(1)?, number(2)?);
-    Some(AckTokens { stream_seq, consumer_seq, stored_at_ns: number(3)?, pending: number(4)? })
+    Some(AckTokens {
+        stream_seq: number(1)?,
+        consumer_seq: number(2)?,
+        stored_at_ns: number(3)?,
+        pending: number(4)?,
+    })
 }
 
 #[cfg(test)]
@@ -325,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn pulls_are_named_by_the_last_token() {
+    fn the_last_token_of_a_reply_subject_identifies_the_pull() {
         assert_eq!(pull_of("_INBOX.abc.7-42"), Some(Token { incarnation: 7, seq: 42 }));
         assert_eq!(pull_of("_INBOX.abc"), None);
     }

@@ -21,8 +21,8 @@ mod streams;
 pub(crate) use streams::purge;
 pub use streams::{TenantMessages, consumers, copies, forget_consumers, messages_of, readers, replicas};
 
+use crate::bucket::make_bucket;
 use crate::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
-use crate::placement::make_bucket;
 use bytes::Bytes;
 use cloudlysis_core::Outcome;
 use cloudlysis_core::erasure::losses::{Extent, Losses, Purge};
@@ -190,6 +190,7 @@ pub(crate) async fn losses(
             return None;
         }
     };
+
     let record: StreamRecord = match read(&message) {
         Ok(record) => record,
         Err(error) => {
@@ -197,10 +198,15 @@ pub(crate) async fn losses(
             return Some(Losses::default());
         }
     };
+
+    // The record is about an earlier stream with the same name.
     if !have_same_id(&record.incarnation, incarnation) {
         return Some(Losses::default());
     }
+
     let mut losses = record.losses;
+
+    // A running purge may have removed messages already. With 0 as the first sequence, no older purge is dropped.
     if let Some(Pending { purge, .. }) = record.pending {
         losses.push(stream, 0, purge);
     }
@@ -229,14 +235,18 @@ impl Bucket {
         if self.created.as_ref() != Some(&info.created) {
             *self = Self { created: Some(info.created), ..Self::new(self.broker.clone()) };
         }
-        let (filter, mut counts) = (format!("{PREFIX}tenant.>"), Vec::new());
+
+        let filter = format!("{PREFIX}tenant.>");
+        let mut counts = Vec::new();
         while self.next_revision <= info.state.last_seq {
             let Some(message) = self.message(MessageSelector::NextOn(&filter, self.next_revision)).await?
             else {
+                // The remaining revisions are other kinds of records.
                 self.next_revision = info.state.last_seq + 1;
                 break;
             };
             self.next_revision = message.seq + 1;
+
             let key = message.subject.strip_prefix(PREFIX).and_then(|key| key.strip_prefix("tenant."));
             let (erasure, verb) = key.and_then(|key| key.split_once('.')).unwrap_or_default();
             match (ErasureId::parse(erasure), verb) {
@@ -275,7 +285,9 @@ impl Bucket {
         erasure: &ErasureId,
         of: Reports,
     ) -> Result<BTreeMap<String, Report>, ErasureError> {
-        let (filter, mut next, mut reports) = (format!("{}*", of.prefix(erasure)), 1, BTreeMap::new());
+        let filter = format!("{}*", of.prefix(erasure));
+        let mut next = 1;
+        let mut reports = BTreeMap::new();
         while let Some(message) = self.message(MessageSelector::NextOn(&filter, next)).await? {
             next = message.seq + 1;
             let data = message.subject.rsplit('.').next().unwrap_or_default().to_owned();
@@ -294,8 +306,11 @@ impl Bucket {
         record: &Erasure,
         replicas: u8,
     ) -> Result<(Erasure, bool), ErasureError> {
-        self.make(replicas).await?;
+        self.create_if_missing(replicas).await?;
+
         let subject = tenant_subject(erasure, "erase");
+
+        // If another process writes the record first, our write is refused, and the second round reads its record.
         for _ in 0..2 {
             if let Some(message) = self.message(MessageSelector::LastOn(&subject)).await? {
                 return Ok((read(&message)?, true));
@@ -303,7 +318,8 @@ impl Bucket {
             if self.read().await?.erased.iter().count() >= ERASED_MAX {
                 return Err(ErasureError::TooMany);
             }
-            if self.write(subject.clone(), record, Some(0)).await? {
+            let is_written = self.write(subject.clone(), record, Some(0)).await?;
+            if is_written {
                 return Ok((record.clone(), false));
             }
         }
@@ -315,7 +331,7 @@ impl Bucket {
     /// # Errors
     /// If the request was not stored.
     pub async fn request_counts(&self, erasure: &ErasureId, replicas: u8) -> Result<(), ErasureError> {
-        self.make(replicas).await?;
+        self.create_if_missing(replicas).await?;
         self.write(tenant_subject(erasure, "count"), &Value::Null, None).await.map(drop)
     }
 
@@ -341,34 +357,33 @@ impl Bucket {
         tenant: &TenantId,
         overwrites: bool,
     ) -> Result<u64, ErasureError> {
-        let (filter, subject, mut purged) = (every_message(tenant), stream_subject(stream), 0);
+        let subject = stream_subject(stream);
         let erasure = ErasureId::of(tenant);
-        let (mut rounds, mut last_change) = (0, None);
+        let mut purged = 0;
+        let mut rounds = 0;
+        let mut last_change = None;
+
+        // A round either records a plan, or carries out the recorded one. If another process has changed the record in the
+        // meantime, the write is refused, and the next round reads it again.
         while rounds < ROUNDS_MAX {
-            let last = self.message(MessageSelector::LastOn(&subject)).await?;
-            let revision = last.as_ref().map_or(0, |message| message.seq);
-            let before = stream_info(&self.broker, stream.name(), &Value::Null).await?;
-            let found: Option<StreamRecord> = last.as_ref().map(read).transpose()?;
-            let current = found.filter(|record| have_same_id(&record.incarnation, &incarnation(&before)));
-            let mut record =
-                StreamRecord { incarnation: incarnation(&before), ..current.unwrap_or_default() };
+            let (mut record, revision) = self.stream_record(stream).await?;
             if let Some(Pending { erasure: owner, purge: planned }) = record.pending.take() {
                 if owner == erasure.as_str() {
-                    let below = planned.up_to + 1;
-                    if overwrites {
-                        purged += overwrite(&self.broker, stream.name(), &filter, below).await?;
-                    }
-                    purged += purge(&self.broker, stream.name(), &filter, Some(below)).await?;
+                    purged += self.remove_below(stream, tenant, planned.up_to + 1, overwrites).await?;
                 } else if !is_abandoned(&mut last_change, revision) {
+                    // The purge of another tenant is running. Waiting for it does not count as a round.
                     tokio::time::sleep(POLL_INTERVAL).await;
                     continue;
                 }
+
+                // Our purge is finished, or the other one was abandoned: record what is missing now.
                 rounds += 1;
                 let after = extent(&stream_info(&self.broker, stream.name(), &Value::Null).await?);
                 record.losses.push(stream, after.first_seq, planned.done(stream, &after));
                 self.write(subject.clone(), &record, Some(revision)).await?;
                 continue;
             }
+
             rounds += 1;
             match messages_of(&self.broker, stream, tenant).await? {
                 TenantMessages { messages: 0, .. } => return Ok(purged),
@@ -384,6 +399,34 @@ impl Bucket {
         Err(ErasureError::StillPublished(stream))
     }
 
+    /// The record of a stream and its revision. A record about an earlier stream with the same name counts as empty.
+    async fn stream_record(&self, stream: PlatformStream) -> Result<(StreamRecord, u64), ErasureError> {
+        let last = self.message(MessageSelector::LastOn(&stream_subject(stream))).await?;
+        let revision = last.as_ref().map_or(0, |message| message.seq);
+        let incarnation = incarnation(&stream_info(&self.broker, stream.name(), &Value::Null).await?);
+
+        let found: Option<StreamRecord> = last.as_ref().map(read).transpose()?;
+        let current = found.filter(|record| have_same_id(&record.incarnation, &incarnation));
+        Ok((StreamRecord { incarnation, ..current.unwrap_or_default() }, revision))
+    }
+
+    /// Removes the messages of a tenant below a sequence, and returns their number.
+    async fn remove_below(
+        &self,
+        stream: PlatformStream,
+        tenant: &TenantId,
+        below: u64,
+        overwrites: bool,
+    ) -> Result<u64, ErasureError> {
+        let filter = every_message(tenant);
+        let mut removed = 0;
+        if overwrites {
+            removed += overwrite(&self.broker, stream.name(), &filter, below).await?;
+        }
+        removed += purge(&self.broker, stream.name(), &filter, Some(below)).await?;
+        Ok(removed)
+    }
+
     /// Writes a record; `false` if the current revision is not the expected one.
     async fn write(
         &self,
@@ -395,6 +438,7 @@ impl Bucket {
         if let Some(revision) = expected {
             headers.append(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, &revision.to_string());
         }
+
         let payload = Bytes::from(serde_json::to_vec(record).expect("a record serialises"));
         let answer = self.broker.publish(subject, &headers, payload).await;
         match publish_outcome(answer, InjectedFaults::NONE) {
@@ -417,22 +461,31 @@ impl Bucket {
         }
     }
 
-    async fn make(&self, replicas: u8) -> Result<(), ErasureError> {
-        match make_bucket(&self.broker, BUCKET, 1, u32::from(replicas)).await {
-            ApiAnswer::Ok(()) => Ok(()),
-            ApiAnswer::Error(error) => Err(refused("to create the bucket", error)),
-            ApiAnswer::NoAnswer => Err(ErasureError::NoAnswer),
-        }
+    async fn create_if_missing(&self, replicas: u8) -> Result<(), ErasureError> {
+        let revisions = 1;
+        let answer = make_bucket(&self.broker, BUCKET, revisions, u32::from(replicas)).await;
+        result_of("to create the bucket", answer)
     }
 }
 
-/// Whether the purge of another tenant was abandoned: its record has not changed for too long.
+/// Whether the purge of another tenant was abandoned: its record has not changed for too long. `last_change` remembers the
+/// revision between calls, and when it was first seen.
 fn is_abandoned(last_change: &mut Option<(u64, Instant)>, revision: u64) -> bool {
     let (last_revision, since) = *last_change.get_or_insert_with(|| (revision, Instant::now()));
     if last_revision != revision {
         *last_change = None;
+        return false;
     }
-    last_revision == revision && since.elapsed() >= ABANDONED_AFTER
+    since.elapsed() >= ABANDONED_AFTER
+}
+
+/// `what` names the request in the error.
+fn result_of<T>(what: &str, answer: ApiAnswer<T>) -> Result<T, ErasureError> {
+    match answer {
+        ApiAnswer::Ok(value) => Ok(value),
+        ApiAnswer::Error(error) => Err(refused(what, error)),
+        ApiAnswer::NoAnswer => Err(ErasureError::NoAnswer),
+    }
 }
 
 fn refused(what: &str, error: ApiError) -> ErasureError {

@@ -124,49 +124,24 @@ impl HttpProvider {
         let Ok(method) = Method::from_bytes(request.method.as_bytes()) else {
             return forbidden(format!("`{}` is not a valid method", request.method));
         };
-        let mut headers = HeaderMap::new();
-        for (name, value) in &request.headers {
-            let (Ok(name), Ok(value)) =
-                (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_str(value))
-            else {
-                return forbidden(format!("header `{name}` cannot be sent"));
-            };
-            headers.append(name, value);
-        }
-        for header in request.secret_headers.iter() {
-            let value = match self.secrets.fill(header) {
-                Ok(value) => value,
-                Err(error) => {
-                    tracing::error!(%error, "a call cannot be made");
-                    return CallResult::not_sent(error.to_string(), false);
-                }
-            };
-            let (Ok(name), Ok(mut value)) =
-                (HeaderName::from_bytes(header.name.as_bytes()), HeaderValue::from_str(&value))
-            else {
-                return forbidden(format!("header `{}` cannot be sent", header.name));
-            };
-            value.set_sensitive(true);
-            headers.append(name, value);
-        }
-        let Ok(key) = HeaderValue::from_str(idempotency_key) else {
-            return forbidden("the idempotency key cannot be sent".into());
-        };
-        headers.insert("idempotency-key", key);
-        // Responses are small, so compression is not requested. Compressed responses are decoded all the same.
-        headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
-        let client = match delivery {
-            Delivery::AtLeastOnce => &self.reusing,
-            Delivery::AtMostOnce => &self.connecting,
+        let mut headers = match self.headers(request, idempotency_key) {
+            Ok(headers) => headers,
+            Err(NotSent { detail, forbidden }) => return CallResult::not_sent(detail, forbidden),
         };
         if request.body.is_none() && [Method::POST, Method::PUT, Method::PATCH].contains(&method) {
             // Some servers answer 411 without this header.
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
+
+        let client = match delivery {
+            Delivery::AtLeastOnce => &self.reusing,
+            Delivery::AtMostOnce => &self.connecting,
+        };
         let mut call = client.request(method, url).headers(headers).timeout(timeout);
         if let Some(body) = &request.body {
             call = call.json(body);
         }
+
         match call.send().await {
             Ok(response) => answered(response, timeout).await,
             Err(error) if error.is_builder() => forbidden(causes(error)),
@@ -175,11 +150,40 @@ impl HttpProvider {
         }
     }
 
+    /// The headers of the manifest with their secrets, and those that every call has.
+    fn headers(&self, request: &HttpRequest, idempotency_key: &str) -> Result<HeaderMap, NotSent> {
+        let mut headers = HeaderMap::new();
+        for (name, value) in &request.headers {
+            let (name, value) = parse_header(name, value)?;
+            headers.append(name, value);
+        }
+
+        for header in request.secret_headers.iter() {
+            let value = self.secrets.fill(header).map_err(|error| {
+                tracing::error!(%error, "a call cannot be made");
+                NotSent { detail: error.to_string(), forbidden: false }
+            })?;
+            let (name, mut value) = parse_header(&header.name, &value)?;
+            value.set_sensitive(true);
+            headers.append(name, value);
+        }
+
+        let Ok(key) = HeaderValue::from_str(idempotency_key) else {
+            return Err(NotSent { detail: "the idempotency key cannot be sent".into(), forbidden: true });
+        };
+        headers.insert("idempotency-key", key);
+        // Responses are small, so compression is not requested. Compressed responses are decoded all the same.
+        headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
+        Ok(headers)
+    }
+
+    /// Parses a URL and checks it against the egress list. The error says why it must not be called.
     fn allowed(&self, url: &str) -> Result<Url, String> {
         let url = Url::parse(url).map_err(|error| format!("`{url}` is not a URL: {error}"))?;
         if !["http", "https"].contains(&url.scheme()) {
             return Err(format!("scheme `{}` is not supported", url.scheme()));
         }
+
         let (Some(host), Some(port)) = (url.host_str(), url.port_or_known_default()) else {
             return Err(format!("`{url}` has no host"));
         };
@@ -192,12 +196,18 @@ impl HttpProvider {
     }
 }
 
+fn parse_header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), NotSent> {
+    let parsed = HeaderName::from_bytes(name.as_bytes()).ok().zip(HeaderValue::from_str(value).ok());
+    parsed.ok_or_else(|| NotSent { detail: format!("header `{name}` cannot be sent"), forbidden: true })
+}
+
 /// Reads the response. A partial body is never returned, because the caller could not distinguish it from a complete one.
 async fn answered(mut response: reqwest::Response, timeout: Duration) -> CallResult {
     let status = response.status().as_u16();
     let header = |name| response.headers().get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let retry_after_ms = header(RETRY_AFTER).and_then(|value| retry_after_ms(value, SystemTime::now()));
     let content_type = header(CONTENT_TYPE).map(str::to_owned);
+
     let mut bytes = BytesMut::new();
     let body = loop {
         match response.chunk().await {
@@ -212,6 +222,7 @@ async fn answered(mut response: reqwest::Response, timeout: Duration) -> CallRes
             Err(error) => return CallResult::unknown(interrupted(error, timeout)),
         }
     };
+
     let body = body.unwrap_or_else(|TooLong| {
         tracing::warn!(
             status,
@@ -247,6 +258,8 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut cause = error.source();
     while let Some(next) = cause {
         let text = next.to_string();
+
+        // Many errors already contain the text of their cause.
         if !line.contains(&text) {
             line = format!("{line}: {text}");
         }
@@ -270,5 +283,4 @@ fn interrupted(error: reqwest::Error, timeout: Duration) -> String {
 }
 
 #[cfg(test)]
-#[path = "http/tests.rs"]
 mod tests;

@@ -1,6 +1,6 @@
-//! The real edges: adapters that carry out the core's effects over NATS, HTTP and LMDB, and report the results to it.
+//! The real adapters: they perform the outputs of the machines over NATS, HTTP and LMDB, and report the results to it.
 //!
-//! | module | edge |
+//! | module | contents |
 //! |---|---|
 //! | [`address`], [`servers`] | the address of the NATS server, displayed without its password, and the login in it |
 //! | [`access`] | credentials files and certificates |
@@ -16,6 +16,7 @@
 //! | [`service`] | effects as requests to NATS services, with the same allow-list |
 //! | `answer` | reads the response bodies of both |
 //! | [`secrets`] | header values for both, from files and the environment |
+//!
 //! Nothing is decided here: an adapter reports what happened, and the core decides. This crate does not retry; the machines
 //! do.
 
@@ -23,20 +24,21 @@ pub mod access;
 pub mod address;
 mod answer;
 pub mod archive;
+mod bucket;
 pub mod client;
-pub mod clock;
 pub mod connect;
+mod connect_error;
 pub mod consumer;
 pub mod erasure;
-pub mod history;
 pub mod http;
 pub mod placement;
 pub mod secrets;
 pub mod servers;
 pub mod service;
-pub mod store;
 pub mod streams;
-pub mod worker;
+pub mod subject_reader;
+
+pub use cloudlysis_local::{clock, pem, store, worker};
 
 /// Makes ring the TLS provider of the process. Every `main` calls this first: without an explicit choice rustls refuses to
 /// pick a provider, and the HTTP client panics. More calls change nothing.

@@ -9,6 +9,7 @@
 //!
 //! Not here: how a node reacts to a changed placement.
 
+use crate::bucket::make_bucket;
 use crate::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
 use crate::erasure::{ErasureError, purge};
 use bytes::Bytes;
@@ -59,7 +60,8 @@ pub enum BucketError {
 /// # Errors
 /// If the broker does not answer.
 pub async fn messages_by_tenant(broker: &JetStreamClient) -> Result<BTreeMap<TenantId, u64>, BucketError> {
-    let (mut counts, mut offset) = (BTreeMap::new(), 0);
+    let mut counts = BTreeMap::new();
+    let mut offset = 0;
     loop {
         let endpoint = format!("STREAM.INFO.{}", PlatformStream::AggregateEvents);
         let request = json!({ "subjects_filter": ">", "offset": offset });
@@ -72,6 +74,7 @@ pub async fn messages_by_tenant(broker: &JetStreamClient) -> Result<BTreeMap<Ten
         if page.is_empty() {
             return Ok(counts);
         }
+
         offset += page.len();
         for (subject, messages) in page {
             if let Some(tenant) = tenant_of(&subject) {
@@ -127,14 +130,13 @@ impl Bucket {
         if self.created.as_ref() != Some(&info.created) {
             *self = Self { created: Some(info.created), ..Self::new(self.broker.clone()) };
         }
+
         while self.next_revision <= info.state.last_seq {
             let filter = format!("{PREFIX}>");
-            match self.broker.message(STREAM, MessageSelector::NextOn(&filter, self.next_revision)).await {
-                ApiAnswer::Ok(Some(message)) => self.apply(&message),
-                ApiAnswer::Ok(None) => break,
-                ApiAnswer::Error(error) => return Err(BucketError::Refused(error)),
-                ApiAnswer::NoAnswer => return Err(BucketError::NoAnswer),
-            }
+            let answer =
+                self.broker.message(STREAM, MessageSelector::NextOn(&filter, self.next_revision)).await;
+            let Some(message) = result_of(answer)? else { break };
+            self.apply(&message);
         }
         Ok(Placement::of(self.placed.clone())?)
     }
@@ -146,6 +148,8 @@ impl Bucket {
             tracing::error!(key, "a key of {BUCKET} is not a tenant");
             return;
         };
+
+        // Only the markers of deleted and purged keys have this header.
         if message.headers.get("KV-Operation").is_some() {
             self.placed.remove(&tenant);
             return;
@@ -170,12 +174,15 @@ impl Bucket {
             Ok(_) | Err(BucketError::Missing) => {}
             Err(error) => return Err(error),
         }
-        let elsewhere = tenants.iter().find_map(|tenant| {
-            self.placed.get(tenant).filter(|placed| **placed != partition).map(|placed| (tenant, *placed))
-        });
-        if let Some((tenant, partition)) = elsewhere {
-            return Err(BucketError::Elsewhere { tenant: tenant.token(), partition });
+
+        for tenant in tenants {
+            if let Some(&placed) = self.placed.get(tenant)
+                && placed != partition
+            {
+                return Err(BucketError::Elsewhere { tenant: tenant.token(), partition: placed });
+            }
         }
+
         let new: BTreeSet<&TenantId> =
             tenants.iter().filter(|tenant| !self.placed.contains_key(*tenant)).collect();
         if self.placed.len() + new.len() > TENANTS_MAX { Err(PlacementError::TooMany.into()) } else { Ok(()) }
@@ -192,24 +199,25 @@ impl Bucket {
         replicas: u32,
     ) -> Result<bool, BucketError> {
         match self.read().await {
-            Err(BucketError::Missing) => self.make(replicas).await?,
-            result => drop(result?),
+            Ok(_) => {}
+            Err(BucketError::Missing) => self.create_if_missing(replicas).await?,
+            Err(error) => return Err(error),
         }
         if !self.placed.contains_key(tenant) && self.placed.len() == TENANTS_MAX {
             return Err(PlacementError::TooMany.into());
         }
+
         let subject = format!("{PREFIX}{}", tenant.token());
         // A deleted key has a marker as its last revision. The new value must follow that revision.
-        let marker = match self.broker.message(STREAM, MessageSelector::LastOn(&subject)).await {
-            ApiAnswer::Ok(last) => last.filter(|last| last.headers.get("KV-Operation").is_some()),
-            ApiAnswer::Error(error) => return Err(BucketError::Refused(error)),
-            ApiAnswer::NoAnswer => return Err(BucketError::NoAnswer),
-        };
+        let last = result_of(self.broker.message(STREAM, MessageSelector::LastOn(&subject)).await)?;
+        let marker = last.filter(|last| last.headers.get("KV-Operation").is_some());
+
         let mut headers = Headers::default();
         let expected = marker.map_or(0, |marker| marker.seq).to_string();
         headers.append("Nats-Expected-Last-Subject-Sequence", &expected);
         let entry = serde_json::to_vec(&Entry { partition }).expect("an entry serialises");
         let answer = self.broker.publish(subject, &headers, Bytes::from(entry)).await;
+
         match publish_outcome(answer, InjectedFaults::NONE) {
             Outcome::Done(_) => Ok(true),
             // The tenant is already placed: by another process, or by an earlier request of ours whose answer was lost.
@@ -231,15 +239,13 @@ impl Bucket {
         }
     }
 
-    async fn make(&self, replicas: u32) -> Result<(), BucketError> {
-        match make_bucket(&self.broker, BUCKET, 5, replicas).await {
-            ApiAnswer::Ok(()) => Ok(()),
-            ApiAnswer::Error(error) => Err(BucketError::Refused(error)),
-            ApiAnswer::NoAnswer => Err(BucketError::NoAnswer),
-        }
+    async fn create_if_missing(&self, replicas: u32) -> Result<(), BucketError> {
+        let revisions = 5;
+        result_of(make_bucket(&self.broker, BUCKET, revisions, replicas).await)
     }
 
-    /// Removes a tenant from the bucket, as if it had never been placed. Nodes that already have the tenant keep it.
+    /// Removes a tenant from the bucket, as if it had never been placed. Nodes that already have the tenant keep it. Returns
+    /// whether the bucket had an entry.
     ///
     /// # Errors
     /// If the broker refuses the request or does not answer.
@@ -254,6 +260,7 @@ impl Bucket {
     pub async fn has(&self, tenant: &TenantId) -> Result<bool, ErasureError> {
         let subject = format!("{PREFIX}{}", tenant.token());
         match self.broker.message(STREAM, MessageSelector::LastOn(&subject)).await {
+            // The marker of a deleted key has no payload.
             ApiAnswer::Ok(message) => Ok(message.is_some_and(|message| !message.payload.is_empty())),
             // The bucket does not exist.
             ApiAnswer::Error(_) => Ok(false),
@@ -262,23 +269,10 @@ impl Bucket {
     }
 }
 
-/// Creates a bucket with the same configuration that NATS clients use. An existing bucket is not an error.
-pub(crate) async fn make_bucket(
-    broker: &JetStreamClient,
-    name: &str,
-    revisions: u32,
-    replicas: u32,
-) -> ApiAnswer<()> {
-    let config = json!({
-        "name": format!("KV_{name}"), "subjects": [format!("$KV.{name}.>")], "retention": "limits", "storage": "file",
-        "max_msgs_per_subject": revisions, "max_consumers": -1, "max_msgs": -1, "max_bytes": -1, "max_age": 0,
-        "max_msg_size": -1, "discard": "new", "num_replicas": replicas, "duplicate_window": 120_000_000_000_u64,
-        "deny_delete": true, "allow_rollup_hdrs": true, "allow_direct": true,
-    });
-    match broker.api::<StreamInfo>(&format!("STREAM.CREATE.KV_{name}"), &config).await {
-        ApiAnswer::Ok(_) => ApiAnswer::Ok(()),
-        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NAME_EXISTS => ApiAnswer::Ok(()),
-        ApiAnswer::Error(error) => ApiAnswer::Error(error),
-        ApiAnswer::NoAnswer => ApiAnswer::NoAnswer,
+fn result_of<T>(answer: ApiAnswer<T>) -> Result<T, BucketError> {
+    match answer {
+        ApiAnswer::Ok(value) => Ok(value),
+        ApiAnswer::Error(error) => Err(BucketError::Refused(error)),
+        ApiAnswer::NoAnswer => Err(BucketError::NoAnswer),
     }
 }

@@ -108,6 +108,7 @@ impl Secrets {
         {
             return Ok(secret.clone());
         }
+
         let secret = self.load(name)?;
         cache.insert(name.clone(), (now, secret.clone()));
         Ok(secret)
@@ -122,6 +123,7 @@ impl Secrets {
                 std::env::var(&variable).map_err(|_| SecretError::Missing { name: name.clone(), variable })?
             }
         };
+
         let fits = (1..=SECRET_BYTES_MAX).contains(&(value.len() as u64));
         if fits && value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') {
             Ok(Secret(value.into()))
@@ -139,6 +141,7 @@ fn read_file(path: &Path, name: &SecretName) -> Result<Option<String>, SecretErr
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(unreadable(error)),
     };
+
     let mut value = Vec::new();
     // Reading one byte and one line end more than the limit is enough to notice a value that is too long.
     file.take(SECRET_BYTES_MAX + 3).read_to_end(&mut value).map_err(unreadable)?;

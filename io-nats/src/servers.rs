@@ -39,6 +39,7 @@ impl Servers {
                 }
                 servers.login = login;
             }
+
             let mut url = server.into_inner();
             let is_nats_url = url.has_host() && SCHEMES.contains(&url.scheme());
             if !is_nats_url || !["", "/"].contains(&url.path()) {

@@ -21,7 +21,7 @@ use crate::secrets::Secrets;
 use async_nats::client::PublishErrorKind;
 use async_nats::{HeaderMap, HeaderName, HeaderValue, Message, StatusCode, Subscriber};
 use bytes::Bytes;
-use cloudlysis_core::effect::Answered;
+use cloudlysis_core::effect::{Answered, NotSent};
 use cloudlysis_core::manifest::{Egress, NatsRequest};
 use cloudlysis_core::wire::subject::Subject;
 use futures_util::StreamExt;
@@ -57,60 +57,16 @@ impl ServiceProvider {
         idempotency_key: &str,
         timeout: Duration,
     ) -> CallResult {
-        let refused = CallResult::not_sent;
-        let NatsRequest { subject, headers, secret_headers, body } = request;
-        if Subject::parse(subject).is_err() {
-            return refused(format!("`{subject}` is not a valid subject"), true);
-        }
-        if !self.egress.allows_subject(subject) {
-            return refused(format!("nats:{subject} is not in the application's egress list"), true);
-        }
-        let mut header_map = HeaderMap::new();
-        let mut secrets = Vec::with_capacity(secret_headers.len());
-        for header in secret_headers.iter() {
-            match self.secrets.fill(header) {
-                Ok(value) => secrets.push((header.name.as_str(), value)),
-                Err(error) => {
-                    tracing::error!(%error, "a request cannot be made");
-                    return refused(error.to_string(), false);
-                }
-            }
-        }
-        let plain = headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let secrets = secrets.iter().map(|(name, value)| (*name, value.as_str()));
-        for (name, value) in plain.chain(secrets).chain([("Idempotency-Key", idempotency_key)]) {
-            let (Ok(name), Ok(value)) = (HeaderName::from_str(name), HeaderValue::from_str(value)) else {
-                return refused(format!("header `{name}` cannot be sent"), true);
-            };
-            header_map.insert(name, value);
-        }
-        if !self.connection.is_connected() {
-            // async-nats would queue the request and send it when the broker is back, long after the caller gave up.
-            return refused("there is no connection to the broker".into(), false);
-        }
-        let payload = body.as_ref().map(|body| Bytes::from(body.to_string())).unwrap_or_default();
-        let client = self.connection.client();
-        let inbox = client.new_inbox();
-        let Ok(mut replies) = client.subscribe(inbox.clone()).await else {
-            return refused("there is no connection to the broker".into(), false);
+        let subject = &request.subject;
+        let mut replies = match self.send(request, idempotency_key).await {
+            Ok(replies) => replies,
+            Err(NotSent { detail, forbidden }) => return CallResult::not_sent(detail, forbidden),
         };
-        let published =
-            client.publish_with_reply_and_headers(subject.clone(), inbox, header_map, payload).await;
-        if let Err(error) = published {
-            return match error.kind() {
-                PublishErrorKind::MaxPayloadExceeded => {
-                    refused("the request is larger than the broker's max_payload".into(), true)
-                }
-                PublishErrorKind::InvalidSubject => {
-                    refused(format!("`{subject}` is not a valid subject"), true)
-                }
-                PublishErrorKind::Send => refused("there is no connection to the broker".into(), false),
-            };
-        }
+
         let mut stored_by = None;
         match tokio::time::timeout(timeout, first_answer(&mut replies, &mut stored_by)).await {
             Ok(Some(reply)) if reply.status == Some(StatusCode::NO_RESPONDERS) => {
-                refused(format!("no service listens on {subject}"), false)
+                CallResult::not_sent(format!("no service listens on {subject}"), false)
             }
             Ok(Some(reply)) => CallResult::answered(answered(&reply)),
             Ok(None) => CallResult::unknown("the connection to the broker was closed".into()),
@@ -124,6 +80,67 @@ impl ServiceProvider {
             }
         }
     }
+
+    /// Publishes the request, and returns the subscription for its replies.
+    async fn send(&self, request: &NatsRequest, idempotency_key: &str) -> Result<Subscriber, NotSent> {
+        let NatsRequest { subject, body, .. } = request;
+        let invalid_subject = || forbidden(format!("`{subject}` is not a valid subject"));
+        let disconnected =
+            || NotSent { detail: "there is no connection to the broker".into(), forbidden: false };
+
+        if Subject::parse(subject).is_err() {
+            return Err(invalid_subject());
+        }
+        if !self.egress.allows_subject(subject) {
+            return Err(forbidden(format!("nats:{subject} is not in the application's egress list")));
+        }
+        let headers = self.headers(request, idempotency_key)?;
+        if !self.connection.is_connected() {
+            // async-nats would queue the request and send it when the broker is back, long after the caller gave up.
+            return Err(disconnected());
+        }
+
+        let payload = body.as_ref().map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        let client = self.connection.client();
+        let inbox = client.new_inbox();
+        let replies = client.subscribe(inbox.clone()).await.map_err(|_| disconnected())?;
+        let published = client.publish_with_reply_and_headers(subject.clone(), inbox, headers, payload).await;
+        published.map_err(|error| match error.kind() {
+            PublishErrorKind::MaxPayloadExceeded => {
+                forbidden("the request is larger than the broker's max_payload".into())
+            }
+            PublishErrorKind::InvalidSubject => invalid_subject(),
+            PublishErrorKind::Send => disconnected(),
+        })?;
+        Ok(replies)
+    }
+
+    /// The headers of the manifest with their secrets, and the idempotency key.
+    fn headers(&self, request: &NatsRequest, idempotency_key: &str) -> Result<HeaderMap, NotSent> {
+        let mut secrets = Vec::with_capacity(request.secret_headers.len());
+        for header in request.secret_headers.iter() {
+            let value = self.secrets.fill(header).map_err(|error| {
+                tracing::error!(%error, "a request cannot be made");
+                NotSent { detail: error.to_string(), forbidden: false }
+            })?;
+            secrets.push((header.name.as_str(), value));
+        }
+
+        let plain = request.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let secrets = secrets.iter().map(|(name, value)| (*name, value.as_str()));
+        let mut headers = HeaderMap::new();
+        for (name, value) in plain.chain(secrets).chain([("Idempotency-Key", idempotency_key)]) {
+            let parsed = HeaderName::from_str(name).ok().zip(HeaderValue::from_str(value).ok());
+            let (name, value) = parsed.ok_or_else(|| forbidden(format!("header `{name}` cannot be sent")))?;
+            headers.insert(name, value);
+        }
+        Ok(headers)
+    }
+}
+
+/// A request that can never be sent.
+const fn forbidden(detail: String) -> NotSent {
+    NotSent { detail, forbidden: true }
 }
 
 /// The first reply that is not the ack of a stream. `stored_by` is set to the stream that acknowledged the request.
@@ -131,37 +148,47 @@ async fn first_answer(replies: &mut Subscriber, stored_by: &mut Option<String>) 
     loop {
         let reply = replies.next().await?;
         match acknowledging_stream(&reply) {
-            Some(Stored::By(stream)) => *stored_by = Some(stream),
-            Some(Stored::Refused) => {}
+            Some(StreamAck::StoredBy(stream)) => *stored_by = Some(stream),
+            Some(StreamAck::Refused) => {}
             None => return Some(reply),
         }
     }
 }
 
 /// The answer of a stream that captures the subject.
-enum Stored {
-    By(String),
+enum StreamAck {
+    StoredBy(String),
     Refused,
 }
 
 /// The answer of a stream, if this reply comes from a stream and not from a service.
-fn acknowledging_stream(reply: &Message) -> Option<Stored> {
+fn acknowledging_stream(reply: &Message) -> Option<StreamAck> {
     const FIELDS: [&str; 8] = ["stream", "seq", "domain", "duplicate", "val", "batch", "count", "error"];
+
+    // The ack of a stream is short and has no headers, so other replies need not be parsed.
     if reply.headers.is_some() || reply.payload.len() > 1024 {
         return None;
     }
     let Ok(Value::Object(fields)) = serde_json::from_slice(&reply.payload) else { return None };
+
     let has_only_ack_fields = fields.keys().all(|field| FIELDS.contains(&field.as_str()));
     let stream = fields.get("stream")?.as_str()?;
-    let is_refused = fields.contains_key("error");
-    (has_only_ack_fields && fields.get("seq").is_some_and(Value::is_u64))
-        .then(|| if is_refused { Stored::Refused } else { Stored::By(stream.to_owned()) })
+    if !has_only_ack_fields || !fields.get("seq").is_some_and(Value::is_u64) {
+        return None;
+    }
+    Some(if fields.contains_key("error") {
+        StreamAck::Refused
+    } else {
+        StreamAck::StoredBy(stream.to_owned())
+    })
 }
 
+/// The status and the body of a service's reply: see the table in the module documentation.
 fn answered(reply: &Message) -> Answered {
     let header =
         |name: &str| reply.headers.as_ref().and_then(|headers| headers.get(name)).map(HeaderValue::as_str);
-    let (error, code) = (header("Nats-Service-Error"), header("Nats-Service-Error-Code"));
+    let error = header("Nats-Service-Error");
+    let code = header("Nats-Service-Error-Code");
     let status = match (error, code) {
         (None, None) => OK,
         (Some(_), None) => SERVICE_ERROR,
@@ -169,6 +196,7 @@ fn answered(reply: &Message) -> Answered {
             code.trim().parse().ok().filter(|code| (400..600).contains(code)).unwrap_or(REFUSED)
         }
     };
+
     let body = answer::body_of(&reply.payload, None).unwrap_or_else(|TooLong| {
         tracing::warn!(
             status,

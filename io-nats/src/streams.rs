@@ -2,13 +2,13 @@
 //! changed.
 //!
 //! A stream belongs to one application, whose name is in the stream's metadata, because the events of two applications must
-//! not mix. A stream without a name was created by an earlier release or by hand. It gets the name of the first application
+//! not mix. A stream without a name was created by release 0.1.0 or by hand. It gets the name of the first application
 //! that starts with it.
 
 use crate::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::wire::jetstream::{ApiError, StreamInfo, err_code};
+use cloudlysis_core::wire::jetstream::{ApiError, StreamConfig, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{
     APPLICATION_METADATA, INCARNATION_METADATA, Mismatch, PlatformStream, StreamCapacity, validate,
 };
@@ -90,54 +90,77 @@ pub async fn ensure(
     if_missing: IfMissing,
     known: impl Fn(PlatformStream) -> bool,
 ) -> Result<(), StreamsError> {
-    let (mut mismatches, mut unnamed) = (Vec::new(), Vec::new());
-    let mut streams = PlatformStream::ALL.into_iter();
-    let mut next = streams.next();
-    while let Some(stream) = next {
-        let policy = stream.policy(room);
-        match broker.api::<StreamInfo>(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
-            ApiAnswer::Ok(info) => {
+    let mut mismatches = Vec::new();
+    let mut unnamed = Vec::new();
+    for stream in PlatformStream::ALL {
+        // If another node creates the stream at the same time, the next round validates it like any other.
+        loop {
+            let policy = stream.policy(room);
+            if let Some(info) = describe(broker, stream).await? {
                 if !has_name(stream, &info, application)? {
                     unnamed.push(stream);
                 }
                 if let Err(found) = validate(&policy, &info.config) {
                     mismatches.extend(found);
                 }
-                next = streams.next();
+                break;
             }
-            ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
-                if known(stream) {
-                    return Err(StreamsError::Gone(stream));
-                }
-                if if_missing == IfMissing::Fail {
-                    return Err(StreamsError::Missing(stream));
-                }
-                let mut config = policy;
-                config.metadata.insert(INCARNATION_METADATA.into(), uuid::Uuid::now_v7().to_string());
-                config.metadata.insert(APPLICATION_METADATA.into(), application.name.to_string());
-                match broker.api::<StreamInfo>(&format!("STREAM.CREATE.{stream}"), &config).await {
-                    ApiAnswer::Ok(_) => {
-                        tracing::info!(%stream, "stream created");
-                        next = streams.next();
-                    }
-                    // Another node created it at the same time. The loop validates that stream like any other.
-                    ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NAME_EXISTS => {}
-                    ApiAnswer::Error(error) => return Err(StreamsError::Refused { stream, error }),
-                    ApiAnswer::NoAnswer => return Err(StreamsError::NoAnswer(stream)),
-                }
+
+            if known(stream) {
+                return Err(StreamsError::Gone(stream));
             }
-            ApiAnswer::Error(error) => return Err(StreamsError::Refused { stream, error }),
-            ApiAnswer::NoAnswer => return Err(StreamsError::NoAnswer(stream)),
+            if if_missing == IfMissing::Fail {
+                return Err(StreamsError::Missing(stream));
+            }
+            let is_created = create(broker, stream, policy, application.name).await?;
+            if is_created {
+                break;
+            }
         }
     }
     if !mismatches.is_empty() {
         return Err(StreamsError::Mismatch(mismatches));
     }
+
     // Streams are only changed after all of them were validated.
     for stream in unnamed {
         write_name(broker, stream, application.name).await?;
     }
     Ok(())
+}
+
+/// `None` if the stream does not exist.
+async fn describe(
+    broker: &JetStreamClient,
+    stream: PlatformStream,
+) -> Result<Option<StreamInfo>, StreamsError> {
+    match broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
+        ApiAnswer::Ok(info) => Ok(Some(info)),
+        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
+        ApiAnswer::Error(error) => Err(StreamsError::Refused { stream, error }),
+        ApiAnswer::NoAnswer => Err(StreamsError::NoAnswer(stream)),
+    }
+}
+
+/// Creates a stream; `false` if it exists already.
+async fn create(
+    broker: &JetStreamClient,
+    stream: PlatformStream,
+    mut config: StreamConfig,
+    application: &Name,
+) -> Result<bool, StreamsError> {
+    config.metadata.insert(INCARNATION_METADATA.into(), uuid::Uuid::now_v7().to_string());
+    config.metadata.insert(APPLICATION_METADATA.into(), application.to_string());
+
+    match broker.api::<StreamInfo>(&format!("STREAM.CREATE.{stream}"), &config).await {
+        ApiAnswer::Ok(_) => {
+            tracing::info!(%stream, "stream created");
+            Ok(true)
+        }
+        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NAME_EXISTS => Ok(false),
+        ApiAnswer::Error(error) => Err(StreamsError::Refused { stream, error }),
+        ApiAnswer::NoAnswer => Err(StreamsError::NoAnswer(stream)),
+    }
 }
 
 /// Whether a stream has the name of this application; `false` if it has no name yet, or the application's previous name.
@@ -148,11 +171,11 @@ fn has_name(
 ) -> Result<bool, StreamsError> {
     match info.config.metadata.get(APPLICATION_METADATA) {
         Some(owner) if owner == name.as_str() => Ok(true),
-        Some(owner) if renamed_from.is_none_or(|previous| owner != previous.as_str()) => {
-            let (owner, application) = (owner.clone(), name.clone());
-            Err(StreamsError::AnotherApplication { stream, owner, application })
+        Some(owner) if renamed_from.is_some_and(|previous| owner == previous.as_str()) => Ok(false),
+        Some(owner) => {
+            Err(StreamsError::AnotherApplication { stream, owner: owner.clone(), application: name.clone() })
         }
-        Some(_) | None => Ok(false),
+        None => Ok(false),
     }
 }
 
@@ -165,11 +188,13 @@ async fn write_name(
     // The configuration is read as untyped JSON, so that fields which this release does not know are preserved.
     let answer = broker.api::<Value>(&format!("STREAM.INFO.{stream}"), &Value::Null).await;
     let ApiAnswer::Ok(mut found) = answer else { return Err(StreamsError::NoAnswer(stream)) };
+
     let mut config = found["config"].take();
     if !config["metadata"].is_object() {
         config["metadata"] = Value::Object(serde_json::Map::new());
     }
     config["metadata"][APPLICATION_METADATA] = name.as_str().into();
+
     match broker.api::<Value>(&format!("STREAM.UPDATE.{stream}"), &config).await {
         ApiAnswer::Ok(_) => {
             tracing::info!(%stream, application = %name, "the name of the application was written to the stream")

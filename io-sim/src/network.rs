@@ -46,6 +46,8 @@ impl Network {
             Some(_) | None => 1,
         };
         let delay_ns = rng.within(self.delays.min_ns, self.delays.max_ns).saturating_mul(factor);
+
+        // A message never overtakes the previous one on its link.
         let in_order = self.last_arrival.get(link).map_or(0, |last| last + 1);
         let at = (now_ns + delay_ns).max(in_order);
         self.last_arrival.insert(link.to_owned(), at);

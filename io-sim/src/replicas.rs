@@ -49,6 +49,7 @@ struct Proposal {
     publish: Publish,
 }
 
+/// The replication state of one stream.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Asset {
     epoch: u64,
@@ -133,9 +134,11 @@ impl Replicas {
         if id.is_some() && proposals.iter().any(|proposal| proposal.publish.headers.get(NATS_MSG_ID) == id) {
             return Some(err_code::DUPLICATE_IN_PROCESS);
         }
-        let expects = publish.headers.get(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE).is_some();
-        let in_flight = proposals.iter().any(|proposal| proposal.publish.subject == publish.subject);
-        (expects && in_flight).then_some(err_code::WRONG_LAST_SEQUENCE_IN_FLIGHT)
+
+        let expects_sequence = publish.headers.get(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE).is_some();
+        let is_subject_in_flight =
+            proposals.iter().any(|proposal| proposal.publish.subject == publish.subject);
+        (expects_sequence && is_subject_in_flight).then_some(err_code::WRONG_LAST_SEQUENCE_IN_FLIGHT)
     }
 
     /// The extent of a stream as a follower knows it that lags behind by `lag_ns`.

@@ -52,6 +52,7 @@ impl Rng {
     }
 }
 
+/// The output function of SplitMix64, with its published constants.
 const fn mix(input: u64) -> u64 {
     let mut z = input;
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

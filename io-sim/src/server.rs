@@ -6,7 +6,7 @@
 use crate::clock::Clock;
 use crate::store::{Committed, SimStore};
 use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Mono};
-use cloudlysis_nats_core::jetstream::{Effect, Input, JetStream, Limits, StoredMessage};
+use cloudlysis_nats_core::jetstream::{Input, JetStream, Limits, Output, StoredMessage};
 use std::ops::ControlFlow;
 
 /// Limits that no simulated world reaches.
@@ -73,6 +73,8 @@ impl SimulatedServer {
     pub fn restart(&mut self, world_ns: u64) -> Result<(), Halt> {
         let driver = Driver::recover(LIMITS, &mut self.store, self.checks, InjectedFaults::NONE)?;
         self.life = Some((driver, Clock::started(world_ns, self.wall_offset_ms)));
+
+        // Nobody reads the changes of the broker's store. They would only pile up.
         self.store.take_changes();
         Ok(())
     }
@@ -89,17 +91,21 @@ impl SimulatedServer {
     ///
     /// # Errors
     /// If the engine breaks one of its invariants.
-    pub fn handle(&mut self, world_ns: u64, input: Input) -> Result<Vec<Effect>, Halt> {
+    pub fn handle(&mut self, world_ns: u64, input: Input) -> Result<Vec<Output>, Halt> {
         let Some((driver, clock)) = &mut self.life else { return Ok(Vec::new()) };
         let released = driver.turn(&mut self.store, clock.now(world_ns), [input])?;
+
+        // Nobody reads the changes, as in `restart`.
         self.store.take_changes();
-        Ok(released.into_effects())
+        Ok(released.into_outputs())
     }
 
     /// The world's time at which the engine needs the next tick.
     #[must_use]
     pub fn deadline_ns(&self) -> Option<u64> {
         let (driver, clock) = self.life.as_ref()?;
+
+        // Zero means "at once", whenever the process has started.
         driver.deadline().map(|(at, _)| if at == Mono::ZERO { 0 } else { clock.world_ns(at) })
     }
 

@@ -122,32 +122,17 @@ impl Services {
         let Some(service) = service else {
             return Answered::new(404, Value::Null);
         };
-        let remembered = |over_ns: u64| match self.keys_of(service) {
-            Keys::Honoured => true,
-            Keys::Lost => at_ns < over_ns + REMEMBERED_NS,
-            Keys::Ignored => false,
-        };
-        match self.answers.get(key) {
-            Some((over_ns, _)) if at_ns < *over_ns && remembered(*over_ns) => {
-                return Answered::new(
-                    self.busy_status,
-                    json!({ "error": "this key is still being processed" }),
-                );
-            }
-            Some((over_ns, answer)) if remembered(*over_ns) => return answer.clone(),
-            Some(_) | None => {}
+
+        if let Some(answer) = self.answer_to_repeat(at_ns, service, key) {
+            return answer;
         }
+
         let body = request.body().cloned().unwrap_or_default();
         let tenant = request.headers().iter().find(|(name, _)| name == "x-tenant-id");
         let tenant = tenant.map(|(_, value)| value.clone()).unwrap_or_default();
         let order = body["order"].as_str().unwrap_or_default().to_owned();
-        let is_charge = |execution: &&Execution| {
-            execution.service == Service::Charge
-                && execution.done
-                && execution.tenant == tenant
-                && execution.order == order
-        };
-        let charged_ns = self.executions.iter().filter(is_charge).map(|execution| execution.until_ns).max();
+        let charged_ns = self.charged_ns(&tenant, &order);
+
         let id = self.executions.len() + 1;
         let answer = match service {
             Service::Charge if body["card"] == "declined" => {
@@ -158,6 +143,7 @@ impl Services {
             }
             Service::Charge => Answered::new(201, json!({ "id": format!("charge-{id}") })),
             Service::Refund if charged_ns.is_some_and(|over_ns| at_ns < over_ns) => {
+                // This refusal is not recorded, so that a retry with the same key is processed.
                 return Answered::new(409, json!({ "error": "the charge is still being processed" }));
             }
             Service::Refund if charged_ns.is_none() => Answered::new(200, json!({ "id": null })),
@@ -166,7 +152,9 @@ impl Services {
             Service::Receipt => Answered::new(202, json!({ "id": format!("receipt-{id}") })),
             Service::Counter => Answered::new(200, json!({ "counted": id })),
         };
+
         let until_ns = at_ns + takes_ns;
+        let has_nothing_to_refund = service == Service::Refund && charged_ns.is_none();
         self.executions.push(Execution {
             at_ns,
             until_ns,
@@ -175,10 +163,42 @@ impl Services {
             tenant,
             order,
             cents: body["cents"].as_u64().unwrap_or_default(),
-            done: answer.status < 300 && !(service == Service::Refund && charged_ns.is_none()),
+            done: answer.status < 300 && !has_nothing_to_refund,
         });
         self.answers.insert(key.to_owned(), (until_ns, answer.clone()));
         answer
+    }
+
+    /// When the last charge for an order is finished; `None` if it was never charged.
+    fn charged_ns(&self, tenant: &str, order: &str) -> Option<u64> {
+        let is_charge = |execution: &&Execution| {
+            execution.service == Service::Charge
+                && execution.done
+                && execution.tenant == tenant
+                && execution.order == order
+        };
+        self.executions.iter().filter(is_charge).map(|execution| execution.until_ns).max()
+    }
+
+    /// The answer to a request whose key the service remembers.
+    fn answer_to_repeat(&self, at_ns: u64, service: Service, key: &str) -> Option<Answered> {
+        let (until_ns, answer) = self.answers.get(key)?;
+        let is_remembered = match self.keys_of(service) {
+            Keys::Honoured => true,
+            Keys::Lost => at_ns < until_ns + REMEMBERED_NS,
+            Keys::Ignored => false,
+        };
+        if !is_remembered {
+            return None;
+        }
+
+        if at_ns < *until_ns {
+            return Some(Answered::new(
+                self.busy_status,
+                json!({ "error": "this key is still being processed" }),
+            ));
+        }
+        Some(answer.clone())
     }
 }
 
@@ -220,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_refused_while_its_first_request_is_processed_and_money_goes_back_after_it() {
+    fn a_repeated_key_and_a_refund_are_refused_until_the_charge_is_processed() {
         let mut services = Services::new(Keys::Honoured, 423);
         let mut call = |at_ns, path, key| services.call(at_ns, 100, &request(path), key).status;
         assert_eq!(call(0, "payments/refunds", "before"), 200, "there is nothing to give back");

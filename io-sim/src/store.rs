@@ -10,7 +10,7 @@
 //! [`SimStore::take_changes`], so that oracles see every write of every turn.
 
 use cloudlysis_core::store::Visit;
-use cloudlysis_core::{ReadTxn, Store, StoreFault, Table, Txn, Write, WriteBatch};
+use cloudlysis_core::{ReadTxn, Store, StoreError, Table, Txn, Write, WriteBatch};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Bound;
@@ -23,7 +23,7 @@ type Changes = BTreeMap<Key, Option<Vec<u8>>>;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CommitFate {
     /// It fails, and nothing is stored.
-    Fails(StoreFault),
+    Fails(StoreError),
     /// It is interrupted, and the caller does not know whether the changes were stored.
     Unknown {
         /// Whether they were stored.
@@ -85,7 +85,8 @@ impl SimStore {
         Committed { rows: &self.rows }
     }
 
-    fn land(&mut self, changes: Changes) {
+    /// Stores the changes of a commit, and collects those that really change a row.
+    fn store_changes(&mut self, changes: Changes) {
         self.commits += 1;
         for ((table, key), after) in changes {
             let before = match &after {
@@ -106,11 +107,11 @@ pub struct Committed<'s> {
 }
 
 impl ReadTxn for Committed<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreFault> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
         Ok(self.rows.get(&(table, key.to_vec())).map(Vec::as_slice))
     }
 
-    fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreFault> {
+    fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
         for ((row_table, key), value) in self.rows.range((table, from.to_vec())..) {
             if *row_table != table || visit(key, value).is_break() {
                 break;
@@ -127,7 +128,7 @@ pub struct SimTxn<'s> {
 }
 
 impl ReadTxn for SimTxn<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreFault> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
         let key = (table, key.to_vec());
         match self.changes.get(&key) {
             Some(changed) => Ok(changed.as_deref()),
@@ -135,7 +136,7 @@ impl ReadTxn for SimTxn<'_> {
         }
     }
 
-    fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreFault> {
+    fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let range = (Bound::Included((table, from.to_vec())), Bound::Unbounded);
         let mut rows = self
             .store
@@ -145,6 +146,8 @@ impl ReadTxn for SimTxn<'_> {
             .peekable();
         let mut changes =
             self.changes.range(range).take_while(|((row_table, _), _)| *row_table == table).peekable();
+
+        // Merges both in the order of keys. A change replaces the row with the same key.
         loop {
             let (key, value) = match (rows.peek(), changes.peek()) {
                 (None, None) => return Ok(()),
@@ -164,6 +167,8 @@ impl ReadTxn for SimTxn<'_> {
                     (key, value.as_ref())
                 }
             };
+
+            // A change without a value has deleted its row.
             if let Some(value) = value
                 && visit(&key.1, value).is_break()
             {
@@ -174,7 +179,7 @@ impl ReadTxn for SimTxn<'_> {
 }
 
 impl Txn for SimTxn<'_> {
-    fn apply(&mut self, batch: &WriteBatch) -> Result<(), StoreFault> {
+    fn apply(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         for write in batch.iter() {
             match write {
                 Write::Put { table, key, value } => {
@@ -188,18 +193,18 @@ impl Txn for SimTxn<'_> {
         Ok(())
     }
 
-    fn commit(self) -> Result<(), StoreFault> {
+    fn commit(self) -> Result<(), StoreError> {
         match self.store.fate.take() {
             None => {
-                self.store.land(self.changes);
+                self.store.store_changes(self.changes);
                 Ok(())
             }
-            Some(CommitFate::Fails(fault)) => Err(fault),
+            Some(CommitFate::Fails(error)) => Err(error),
             Some(CommitFate::Unknown { landed }) => {
                 if landed {
-                    self.store.land(self.changes);
+                    self.store.store_changes(self.changes);
                 }
-                Err(StoreFault::CommitUnknown)
+                Err(StoreError::CommitUnknown)
             }
         }
     }
@@ -208,7 +213,7 @@ impl Txn for SimTxn<'_> {
 impl Store for SimStore {
     type Txn<'s> = SimTxn<'s>;
 
-    fn begin(&mut self) -> Result<SimTxn<'_>, StoreFault> {
+    fn begin(&mut self) -> Result<SimTxn<'_>, StoreError> {
         Ok(SimTxn { store: self, changes: Changes::new() })
     }
 }
@@ -218,7 +223,7 @@ mod tests {
     use super::*;
     use std::ops::ControlFlow;
 
-    fn write(store: &mut SimStore, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreFault> {
+    fn write(store: &mut SimStore, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
         match value {
             Some(value) => batch.put(Table::View, key, value),
@@ -258,9 +263,9 @@ mod tests {
     fn the_chosen_result_decides_what_is_stored_and_which_error_is_returned() {
         let mut store = SimStore::default();
         for (fate, landed, error) in [
-            (CommitFate::Fails(StoreFault::Full), false, StoreFault::Full),
-            (CommitFate::Unknown { landed: false }, false, StoreFault::CommitUnknown),
-            (CommitFate::Unknown { landed: true }, true, StoreFault::CommitUnknown),
+            (CommitFate::Fails(StoreError::Full), false, StoreError::Full),
+            (CommitFate::Unknown { landed: false }, false, StoreError::CommitUnknown),
+            (CommitFate::Unknown { landed: true }, true, StoreError::CommitUnknown),
         ] {
             store.set_next_commit(fate);
             assert_eq!(write(&mut store, b"k", Some(b"v")), Err(error));

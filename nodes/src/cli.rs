@@ -31,10 +31,7 @@ pub use access::{AccessVerb, CheckArguments, KeyVerb};
 pub use aggregate::Aggregate;
 pub use application::ApplicationArguments;
 pub use audit::Audit;
-pub use bench::{
-    Bench, BenchBrokerArguments, BenchEffects, BenchGatewayArguments, BenchSagaArguments, BenchViewArguments,
-    Durability,
-};
+pub use bench::{Bench, BenchBrokerArguments, BenchEffects, BenchSagaArguments, Durability};
 pub use broker::BrokerAccess;
 pub use command::CommandArguments;
 pub use completions::{CompletionsArguments, Shell};
@@ -57,14 +54,16 @@ pub use test::TestArguments;
 pub use validate::ValidateArguments;
 pub use view::{View, ViewChange, ViewSwitch};
 
-use crate::telemetry::LogFormat;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand};
 use cloudlysis_core::saga::queries::StatusFilter;
 use cloudlysis_io_nats::address::Address;
+use cloudlysis_process::telemetry::LogFormat;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
+/// The commit that the program was built from, or `unknown`.
+pub(crate) const COMMIT: &str = env!("BUILD_COMMIT");
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("BUILD_COMMIT"), ")");
 
 fn long_version() -> &'static str {
@@ -84,11 +83,11 @@ pub struct Cli {
     #[arg(help_heading = COMMON, long, global = true, value_enum, default_value = "text", env = "CLOUDLYSIS_LOG_FORMAT")]
     pub log_format: LogFormat,
     #[command(subcommand)]
-    pub command: Command,
+    pub verb: Verb,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum Verb {
     /// Create an application.
     New(NewArguments),
     /// Run an application with all nodes in one process.

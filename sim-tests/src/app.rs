@@ -2,6 +2,8 @@
 //! bank, and recurring schedules.
 
 use cloudlysis_core::manifest::{App, SourceFile};
+use cloudlysis_core::runner::Source;
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -70,6 +72,24 @@ pub fn state_under(fold: &str, state: &Value) -> Option<Value> {
 /// # Panics
 /// If a manifest cannot be read or is invalid.
 fn load(folder: &Path, added: &[&str], edition: u8) -> App {
+    let mut files = read_manifests(folder);
+    files.retain(|file| !added.contains(&file.path.as_str()));
+    for name in added {
+        files.push(read(&Path::new(env!("CARGO_MANIFEST_DIR")).join(name), (*name).to_owned()));
+    }
+
+    for file in files.iter_mut().filter(|file| file.path == CHECKOUT) {
+        file.text = with_edition(&file.text, edition);
+    }
+    if edition > 1 {
+        files.retain(|file| file.path != OPEN_ORDERS);
+        files.iter_mut().for_each(|file| upgrade(file, edition));
+    }
+
+    App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"))
+}
+
+fn read_manifests(folder: &Path) -> Vec<SourceFile> {
     let mut files = vec![read(&folder.join("app.yaml"), "app.yaml".into())];
     for kind in ["aggregates", "projections", "sagas", "effects"] {
         let entries = fs::read_dir(folder.join(kind)).unwrap_or_else(|error| panic!("{kind}: {error}"));
@@ -79,33 +99,29 @@ fn load(folder: &Path, added: &[&str], edition: u8) -> App {
             files.push(read(&path, format!("{kind}/{name}")));
         }
     }
-    let read_added =
-        |name: &&str| read(&Path::new(env!("CARGO_MANIFEST_DIR")).join(name), (*name).to_owned());
-    files.retain(|file| !added.contains(&file.path.as_str()));
-    files.extend(added.iter().map(read_added));
-    for file in files.iter_mut().filter(|file| file.path == CHECKOUT) {
-        file.text = with_edition(&file.text, edition);
+    files
+}
+
+/// Changes a view or an aggregate for a later edition: other indexes, and the edition in rows and states.
+fn upgrade(file: &mut SourceFile, edition: u8) {
+    if file.path.starts_with("projections/") {
+        file.text = file
+            .text
+            .replace("[status, -cents]", "[-seq, status]")
+            .replace(": stock_level\n", ": stock_level\nindexes: { by_rest: [on_hand] }\n");
     }
-    if edition > 1 {
-        files.retain(|file| file.path != OPEN_ORDERS);
-        for file in files.iter_mut().filter(|file| file.path.starts_with("projections/")) {
-            file.text = file
-                .text
-                .replace("[status, -cents]", "[-seq, status]")
-                .replace(": stock_level\n", ": stock_level\nindexes: { by_rest: [on_hand] }\n");
-        }
-        for file in files.iter_mut().filter(|file| file.path == SUMMARY) {
-            let placed = "        status: placed\n";
-            assert!(file.text.contains(placed), "the view has changed");
-            file.text = file.text.replacen(placed, &format!("{placed}        edition: {edition}\n"), 1);
-        }
+
+    if file.path == SUMMARY {
+        let placed = "        status: placed\n";
+        assert!(file.text.contains(placed), "the view has changed");
+        file.text = file.text.replacen(placed, &format!("{placed}        edition: {edition}\n"), 1);
     }
-    for file in files.iter_mut().filter(|file| file.path == STOCK && edition > 1) {
+
+    if file.path == STOCK {
         let initial = "initial_state: { ";
         assert!(file.text.contains(initial), "the stock has changed");
         file.text = file.text.replacen(initial, &format!("{initial}edition: {edition}, "), 1);
     }
-    App::load(&files, &BTreeMap::new()).unwrap_or_else(|faults| panic!("{faults:#?}"))
 }
 
 /// Changes the checkout saga: it stores its edition when it begins and when the card is charged, and it stores that the
@@ -129,4 +145,20 @@ fn with_edition(manifest: &str, edition: u8) -> String {
 fn read(path: &Path, name: String) -> SourceFile {
     let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     SourceFile { path: name, text }
+}
+
+/// The durable consumers of the application.
+pub(crate) fn consumers() -> Vec<(PlatformStream, ConsumerName)> {
+    let app = shop();
+    let views = app.projections.keys().map(|view| {
+        let name = ConsumerName::new(ConsumerRole::Projection, Some(view), 0);
+        (PlatformStream::AggregateEvents, name)
+    });
+    let roles = [
+        (Source::Events.stream(), ConsumerRole::SagaEvents),
+        (Source::Results.stream(), ConsumerRole::SagaResults),
+        (Source::Commands.stream(), ConsumerRole::EffectCommands),
+    ];
+    let sources = roles.map(|(stream, role)| (stream, ConsumerName::new(role, None, 0)));
+    views.chain(sources).collect()
 }

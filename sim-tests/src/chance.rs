@@ -8,7 +8,7 @@
 //! time would miss it. A fault still has consequences: without a retry, the 17th request may be a different one.
 
 use crate::fault_kinds::{FaultKind, OneIn};
-use crate::world::event::NodeId;
+use crate::node_id::NodeId;
 use cloudlysis_io_sim::rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -123,6 +123,8 @@ impl Chance {
         let (moment, seeds) = self.opportunities.entry((kind, place)).or_insert_with(first);
         *moment += 1;
         let id = FaultId { kind, place, moment: *moment };
+
+        // The seed is taken even if the fault is not allowed, so that later faults keep theirs.
         let mut source = Rng::new(seeds.next_u64());
         if !source.one_in(rate) || !self.allowed.has(id) {
             return None;
@@ -143,6 +145,7 @@ impl Chance {
         self.opportunities.get(&(kind, place)).map_or(0, |(count, _)| *count)
     }
 
+    /// The random timing of a place.
     pub(crate) fn at(&mut self, place: impl Into<Place>) -> &mut Timing {
         let place = place.into();
         self.timings.entry(place).or_insert_with(|| {

@@ -1,15 +1,14 @@
 //! Counts process crashes and their results over all worlds of a run: machine × crash point × outcome.
 //!
 //! ```text
-//!   inputs ─► turn ─► commit ─► released effects ─► …
+//!   inputs ─► turn ─► commit ─► released outputs ─► …
 //!          C1        C2  C3    C4             C5       C6 between two turns
 //! ```
 //!
 //! The oracles check whether a world survives a crash. This module checks whether each kind of crash happened at all. If a
 //! cell stays at zero, the reason must be listed here; otherwise the worlds miss a kind of crash.
 
-use crate::grid::Kind;
-use crate::world::event::NodeId;
+use crate::node_id::{Kind, NodeId};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
@@ -22,9 +21,9 @@ pub enum CrashPoint {
     C2,
     /// The commit is interrupted.
     C3,
-    /// After the commit, before the first effect.
+    /// After the commit, before the first output.
     C4,
-    /// After some effects.
+    /// After some outputs.
     C5,
     /// Between two turns.
     C6,
@@ -33,7 +32,7 @@ pub enum CrashPoint {
 /// The result of a crash.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum CrashOutcome {
-    /// The turn had no effects, or no request was in flight: the crash changes nothing.
+    /// The turn had no outputs, or no request was in flight: the crash changes nothing.
     Nothing,
     /// Inputs were received but not applied.
     FactsUnapplied,
@@ -41,11 +40,11 @@ pub enum CrashOutcome {
     NotLanded,
     /// The changes of the turn are on disk, but the process does not know it.
     LandedUntold,
-    /// No effect of the turn was carried out.
+    /// No output of the turn was carried out.
     NoEffects,
-    /// Some effects were carried out.
+    /// Some outputs were carried out.
     SomeEffects,
-    /// All effects were carried out.
+    /// All outputs were carried out.
     AllEffects,
     /// Requests were in flight, and their answers are lost.
     Unanswered,

@@ -36,7 +36,7 @@ fault_kinds! {
     /// A node crashes during a turn.
     NodeCrash = node_crash;
     /// A commit fails or is interrupted, and the process continues.
-    StoreFault = store_fault;
+    StoreError = store_fault;
     /// A node crashes between two turns.
     NodeKill = node_kill;
     /// The broker crashes.

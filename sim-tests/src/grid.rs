@@ -8,52 +8,12 @@
 //! | agrees | the state of the node matches the logs: there was nothing to notice |
 //! | silent | the state of the node does not match the logs, but it says that it is ready: INV-DIV-1, the run fails |
 
-use crate::report::{self, Summary};
-use crate::run::Job;
-use crate::world::disaster::Disaster;
-use crate::world::event::NodeId;
+use crate::disaster::Disaster;
+use crate::node_id::Kind;
 use crate::world::runbook::{Aftermath, Reaction};
-use cloudlysis_core::Invariant;
 use cloudlysis_core::wire::stream::PlatformStream;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-
-/// A kind of node.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Kind {
-    /// Aggregate nodes.
-    Aggregate,
-    /// The projection node.
-    Projection,
-    /// The runner.
-    Runner,
-}
-
-impl Kind {
-    pub const ALL: [Self; 3] = [Self::Aggregate, Self::Projection, Self::Runner];
-
-    /// The kind of a node.
-    #[must_use]
-    pub const fn of(id: NodeId) -> Self {
-        match id {
-            NodeId::Aggregate(_) => Self::Aggregate,
-            NodeId::Projection => Self::Projection,
-            NodeId::Runner | NodeId::Effects | NodeId::DuplicateRunner => Self::Runner,
-        }
-    }
-
-    /// Whether nodes of this kind use a stream.
-    #[must_use]
-    pub const fn reads(self, stream: PlatformStream) -> bool {
-        match (self, stream) {
-            (_, PlatformStream::AggregateEvents) | (Self::Runner, _) => true,
-            (
-                Self::Aggregate | Self::Projection,
-                PlatformStream::WorkflowCommands | PlatformStream::WorkflowEvents,
-            ) => false,
-        }
-    }
-}
 
 /// The reactions of nodes in many runs.
 #[derive(Clone, Debug, Default)]
@@ -74,7 +34,7 @@ impl Grid {
         self.0.get(&(disaster, stream, kind)).and_then(|cell| cell.get(&reaction)).copied().unwrap_or(0)
     }
 
-    fn total(&self, reaction: Reaction) -> u64 {
+    pub(crate) fn total(&self, reaction: Reaction) -> u64 {
         self.0.values().filter_map(|cell| cell.get(&reaction)).sum()
     }
 
@@ -113,26 +73,4 @@ impl Grid {
         }
         Ok(())
     }
-}
-
-/// Runs disasters and prints the grid. Returns the summary and the grid.
-///
-/// # Errors
-/// If `out` cannot be written.
-pub fn disasters(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<(Summary, Grid)> {
-    let summary = report::run(out, jobs)?;
-    writeln!(out)?;
-    summary.grid.print(out)?;
-    let silent = summary.failed.iter().filter(|(_, invariant)| *invariant == Some(Invariant::Div1)).count();
-    let [detected, halted, quarantined, agrees] = Reaction::ALL.map(|reaction| summary.grid.total(reaction));
-    writeln!(
-        out,
-        "\n{} disasters: {detected} detected, {halted} halted, {quarantined} quarantined, {agrees} agree; {silent} silent",
-        summary.runs
-    )?;
-    for (disaster, stream, kind) in summary.grid.unexplained() {
-        writeln!(out, "no {kind:?} ever noticed {} of {stream}", disaster.name())?;
-    }
-    let grid = summary.grid.clone();
-    Ok((summary, grid))
 }

@@ -9,6 +9,8 @@
 //! | module | content |
 //! |---|---|
 //! | [`plan`] | the kind of run that belongs to a seed: scenario, fault rates, limits |
+//! | [`node_id`], [`action`], [`disaster`] | the nodes of a world, and what a script or a disaster can do to it |
+//! | [`workload`] | the orders and transfers that the clients plan |
 //! | [`fault_kinds`], [`chance`] | the random faults, each with its own source of random numbers |
 //! | [`world`] | the state of one run; one thread processes its events in order |
 //! | [`oracles`] | the checks of the invariants, written independently of the machines |
@@ -18,7 +20,7 @@
 //! | [`shrink`] | reduces a failing world to a small script |
 //! | [`mutants`] | all injected faults, with the oracles that must catch them |
 //! | [`exemptions`] | the invariants without an injected fault in a world, and why |
-//! | [`grid`] | the effects of each disaster on each kind of node |
+//! | [`grid`] | how each kind of node reacted to each disaster |
 //! | [`crashes`] | counts at which points processes crashed, and with which result |
 //! | [`report`] | the text output for `sim` and for the tests |
 //! | [`app`] | the application that every world runs: the example shop |
@@ -34,13 +36,16 @@
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+pub mod action;
 pub mod app;
 pub mod chance;
 pub mod crashes;
+pub mod disaster;
 pub mod exemptions;
 pub mod fault_kinds;
 pub mod grid;
 pub mod mutants;
+pub mod node_id;
 pub mod oracles;
 pub mod plan;
 pub mod report;
@@ -48,4 +53,11 @@ pub mod run;
 pub mod script;
 pub mod shrink;
 pub mod trace;
+pub mod workload;
 pub mod world;
+
+/// The invariants of the platform and of the NATS server.
+pub fn invariants() -> impl Iterator<Item = cloudlysis_core::Invariant> {
+    let server = cloudlysis_nats_core::jetstream::registry::invariants::ALL;
+    cloudlysis_core::registry::invariants::all().chain(server.iter().copied())
+}

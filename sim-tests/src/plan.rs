@@ -4,15 +4,14 @@
 //! have extreme values, and there are three levels of fault rates. With uniformly distributed faults there would never be a
 //! long outage.
 
+use crate::action::Action;
 use crate::chance::RandomFaults;
+use crate::disaster::Disaster;
 use crate::fault_kinds::{Faults, OneIn};
-use crate::world::disaster::Disaster;
-use crate::world::scripted::Action;
-use cloudlysis_core::Checks;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{aggregate, consumer, effect, fairness, outbox, schedule};
+use cloudlysis_core::{Checks, aggregate, consumer, effect, fairness, outbox, schedule};
 use cloudlysis_io_sim::network::Delays;
 use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_io_sim::services::Keys;
@@ -180,6 +179,7 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The plan of a seed. The order of the draws is part of each seed; a value from a `fork` does not move the others.
     #[must_use]
     pub fn draw(seed: u64, scenario: Scenario, injected: InjectedFaults) -> Self {
         let mut rng = Rng::new(seed).fork("plan");
@@ -190,19 +190,15 @@ impl Plan {
             (_, Some((Disaster::PowerLost, _))) => 1,
             _ => *rng.pick(&[1, 3]),
         };
+
         let faults = draw_faults(scenario, replicas, &mut rng);
         let request_timeout_ms = *rng.pick(&[500, 2_000, 5_000]);
         // An adapter always answers before the machine's timeout, except for the fault `answer_late`.
         let answer_timeout_ms = request_timeout_ms * 4;
         let batch = *rng.pick(&[1, 2, 7, 64]);
-        // A step counts as one nanosecond. So some tenants are deferred after every message, others after some messages, and
-        // others never.
-        let fairness = {
-            let mut rng = rng.fork("fairness");
-            let slice_ns = *rng.pick(&[1, 4, 30, u64::MAX, u64::MAX, u64::MAX]);
-            fairness::Limits { slice_ns, bytes_max: *rng.pick(&[1, 2_000, 1 << 30]) }
-        };
+        let fairness = draw_fairness(&mut rng.fork("fairness"));
         let two_owners = scenario == Scenario::Owners || (scenario == Scenario::Everything && rng.one_in(4));
+
         Self {
             seed,
             scenario,
@@ -229,58 +225,11 @@ impl Plan {
                 Delays { min_ns: 50_000, max_ns: 2_000_000 }
             },
             request_timeout_ms,
-            consumer: consumer::Limits {
-                batch,
-                in_flight_max: batch * rng.within(1, 2),
-                ack_wait_ms: *rng.pick(&[1_000, 10_000]),
-                pull_expires_ms: *rng.pick(&[2_000, 10_000]),
-                heartbeat_ms: 500,
-                request_timeout_ms: answer_timeout_ms,
-                confirm_ms: CONFIRM_MS,
-                audit_ms: AUDIT_MS,
-                rebind_ms: 20,
-                rebind_ms_max: 2_000,
-            },
+            consumer: draw_consumer_limits(batch, answer_timeout_ms, &mut rng),
             fairness,
-            aggregate: aggregate::Limits {
-                commands_max: *rng.pick(&[4, 64]),
-                commands_per_aggregate_max: *rng.pick(&[1, 2, 16]),
-                attempts_max: *rng.pick(&[2, 4, 8]),
-                load_messages_max: *rng.pick(&[1, 3, 64]),
-                loading_ms_max: *rng.fork("loading").pick(&[20, 1_000, 10_000]),
-                answer_timeout_ms,
-                audit_ms: AUDIT_MS,
-                confirm_ms: CONFIRM_MS,
-                backoff_ms: 20,
-                backoff_ms_max: 500,
-                slice_ns: fairness.slice_ns,
-                refusals_max: 64,
-            },
-            outbox: outbox::Limits {
-                in_flight_max: *rng.pick(&[1, 3, 64]),
-                in_flight_tenant_max: *rng.fork("tenant places").pick(&[1, 2, 64]),
-                tracked_max: *rng.pick(&[2, 8, 256]),
-                tracked_tenant_max: *rng.fork("tenant window").pick(&[1, 8, 256]),
-                attempt_timeout_ms: answer_timeout_ms * 4,
-                backoff_ms: 20,
-                backoff_ms_max: 1_000,
-                // After a disaster no operator releases dead letters.
-                retry_ms_max: match disaster {
-                    None => *rng.fork("dead letters").pick(&[RETRY_MS_LONG, RETRY_MS_LONG, RETRY_MS_SHORT]),
-                    Some(_) => RETRY_MS_LONG,
-                },
-            },
-            effect: effect::Limits {
-                in_flight_max: *rng.pick(&[1, 3, 64]),
-                tracked_max: *rng.pick(&[2, 8, 256]),
-                throttles_max: *rng.fork("lanes").pick(&[1, 2, 64, 64, 64, 64, 64, 64]),
-                answer_slack_ms: 500,
-                circuit: effect::CircuitLimits {
-                    failures_max: *rng.fork("circuit").pick(&[1, 2, 5]),
-                    pause_ms: 100,
-                    pause_ms_max: 2_000,
-                },
-            },
+            aggregate: draw_aggregate_limits(answer_timeout_ms, fairness.slice_ns, &mut rng),
+            outbox: draw_outbox_limits(answer_timeout_ms, disaster.is_some(), &mut rng),
+            effect: draw_effect_limits(&mut rng),
             schedule: schedule::Limits { fired_max: *rng.pick(&[1, 4, 64]), clock_check_ms_max: 1_000 },
             dispatch: *rng.fork("hand over").pick(&[Dispatch::Broker, Dispatch::Commit]),
             halves: disaster.is_none() && rng.fork("halves").one_in(4),
@@ -308,17 +257,92 @@ impl Plan {
     }
 }
 
+/// A step counts as one nanosecond. So some tenants are deferred after every message, others after some messages, and others
+/// never.
+fn draw_fairness(rng: &mut Rng) -> fairness::Limits {
+    let slice_ns = *rng.pick(&[1, 4, 30, u64::MAX, u64::MAX, u64::MAX]);
+    fairness::Limits { slice_ns, bytes_max: *rng.pick(&[1, 2_000, 1 << 30]) }
+}
+
+fn draw_consumer_limits(batch: u64, answer_timeout_ms: u64, rng: &mut Rng) -> consumer::Limits {
+    consumer::Limits {
+        batch,
+        in_flight_max: batch * rng.within(1, 2),
+        ack_wait_ms: *rng.pick(&[1_000, 10_000]),
+        pull_expires_ms: *rng.pick(&[2_000, 10_000]),
+        heartbeat_ms: 500,
+        request_timeout_ms: answer_timeout_ms,
+        confirm_ms: CONFIRM_MS,
+        audit_ms: AUDIT_MS,
+        rebind_ms: 20,
+        rebind_ms_max: 2_000,
+    }
+}
+
+fn draw_aggregate_limits(answer_timeout_ms: u64, slice_ns: u64, rng: &mut Rng) -> aggregate::Limits {
+    aggregate::Limits {
+        commands_max: *rng.pick(&[4, 64]),
+        commands_per_aggregate_max: *rng.pick(&[1, 2, 16]),
+        attempts_max: *rng.pick(&[2, 4, 8]),
+        load_messages_max: *rng.pick(&[1, 3, 64]),
+        loading_ms_max: *rng.fork("loading").pick(&[20, 1_000, 10_000]),
+        answer_timeout_ms,
+        audit_ms: AUDIT_MS,
+        confirm_ms: CONFIRM_MS,
+        backoff_ms: 20,
+        backoff_ms_max: 500,
+        slice_ns,
+        refusals_max: 64,
+    }
+}
+
+fn draw_outbox_limits(answer_timeout_ms: u64, has_disaster: bool, rng: &mut Rng) -> outbox::Limits {
+    outbox::Limits {
+        in_flight_max: *rng.pick(&[1, 3, 64]),
+        in_flight_tenant_max: *rng.fork("tenant places").pick(&[1, 2, 64]),
+        tracked_max: *rng.pick(&[2, 8, 256]),
+        tracked_tenant_max: *rng.fork("tenant window").pick(&[1, 8, 256]),
+        attempt_timeout_ms: answer_timeout_ms * 4,
+        backoff_ms: 20,
+        backoff_ms_max: 1_000,
+        // After a disaster no operator releases dead letters.
+        retry_ms_max: if has_disaster {
+            RETRY_MS_LONG
+        } else {
+            *rng.fork("dead letters").pick(&[RETRY_MS_LONG, RETRY_MS_LONG, RETRY_MS_SHORT])
+        },
+    }
+}
+
+fn draw_effect_limits(rng: &mut Rng) -> effect::Limits {
+    effect::Limits {
+        in_flight_max: *rng.pick(&[1, 3, 64]),
+        tracked_max: *rng.pick(&[2, 8, 256]),
+        throttles_max: *rng.fork("lanes").pick(&[1, 2, 64, 64, 64, 64, 64, 64]),
+        answer_slack_ms: 500,
+        circuit: effect::CircuitLimits {
+            failures_max: *rng.fork("circuit").pick(&[1, 2, 5]),
+            pause_ms: 100,
+            pause_ms_max: 2_000,
+        },
+    }
+}
+
 fn draw_faults(scenario: Scenario, replicas: u8, rng: &mut Rng) -> Faults {
     if scenario == Scenario::Calm {
         return Faults::default();
     }
+
     // Three levels: few faults, many faults, or rare faults of one group.
-    let (chance, scale) = *rng.pick(&[(3, 8), (2, 1), (6, 30)]);
+    let (enabled_one_in, rarity) = *rng.pick(&[(3, 8), (2, 1), (6, 30)]);
     let whole = scenario == Scenario::Everything;
+
+    // The rate of a fault. One that belongs to the scenario is on; in `Everything`, only some are.
     let mut family = |belongs: bool, one_in: OneIn| {
-        let on = belongs && (!whole || rng.one_in(chance));
-        if on { one_in * scale } else { 0 }
+        let is_on = belongs && (!whole || rng.one_in(enabled_one_in));
+        if is_on { one_in * rarity } else { 0 }
     };
+
     let within = |family_scenario: Scenario| whole || scenario == family_scenario;
     let crashes = within(Scenario::Crashes);
     let broker = within(Scenario::SimulatedServer);
@@ -329,6 +353,7 @@ fn draw_faults(scenario: Scenario, replicas: u8, rng: &mut Rng) -> Faults {
     let disaster = scenario == Scenario::Disaster;
     // With a single replica there is no leader to lose.
     let cluster = servers && replicas > 1;
+
     Faults {
         node_crash: family(crashes || disaster, 20),
         store_fault: family(crashes, 40),

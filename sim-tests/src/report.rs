@@ -6,7 +6,8 @@ use crate::run::{self, Job, Verdict};
 use crate::shrink::Shrunk;
 use crate::trace::Keep;
 use crate::world::Stats;
-use cloudlysis_core::{Invariant, Mark, MarkCounts};
+use crate::world::runbook::Reaction;
+use cloudlysis_core::{Invariant, Mark, MarkCounts, registry};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -60,7 +61,7 @@ impl Summary {
     /// Coverage marks that no run hit.
     #[must_use]
     pub fn missed_marks(&self) -> Vec<Mark> {
-        self.marks.iter().filter(|(_, hits)| *hits == 0).map(|(mark, _)| mark).collect()
+        registry::marks::all().filter(|mark| self.marks.count(*mark) == 0).collect()
     }
 }
 
@@ -73,6 +74,7 @@ pub fn run(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<Summary> {
     let mut last_progress = started;
     let mut summary = Summary::default();
     let mut written = Ok(());
+
     run::run_all(jobs, Keep::Nothing, |verdict| {
         summary.add(&verdict);
         if last_progress.elapsed() > PROGRESS_EVERY {
@@ -88,6 +90,7 @@ pub fn run(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<Summary> {
         summary.failed.is_empty() && written.is_ok()
     });
     written?;
+
     print_summary(out, &summary, started.elapsed())?;
     for (job, _) in &summary.failed {
         writeln!(out, "\n{}", run::story(*job, CAUSES_MAX))?;
@@ -110,7 +113,8 @@ fn print_summary(out: &mut impl Write, summary: &Summary, duration: Duration) ->
     writeln!(out, "{} crashes, {} faults of all kinds", stats.crashes, stats.faults)?;
     writeln!(out, "{} simulated hours", simulated_ns / 3_600_000_000_000)?;
     writeln!(out, "marks:")?;
-    for (mark, hits) in marks.iter() {
+    for mark in registry::marks::all() {
+        let hits = marks.count(mark);
         writeln!(out, "  {hits:>10}  {:<28} {}", mark.id(), mark.sentence())?;
     }
     writeln!(out, "{} violations", failed.len())
@@ -142,6 +146,7 @@ pub fn replay(out: &mut impl Write, job: Job, lines: &Lines) -> io::Result<bool>
             writeln!(out, "{line}")?;
         }
     }
+
     let Verdict { failure, stats, hash, simulated_ns, .. } = verdict;
     writeln!(
         out,
@@ -165,6 +170,7 @@ pub fn meta(out: &mut impl Write, jobs: &[Job]) -> io::Result<Vec<Job>> {
     let mut first = BTreeMap::new();
     let mut differing = Vec::new();
     let key = |job: &Job| (job.seed, job.scenario);
+
     run::run_all(jobs, Keep::Hash, |verdict| {
         first.insert(key(&verdict.job), verdict.hash);
         true
@@ -175,6 +181,7 @@ pub fn meta(out: &mut impl Write, jobs: &[Job]) -> io::Result<Vec<Job>> {
         }
         true
     });
+
     let combined = first.values().fold(0_u64, |combined, hash| combined.rotate_left(5) ^ hash);
     for job in &differing {
         writeln!(out, "two runs of one seed differ: {}", job.replay_command())?;
@@ -213,28 +220,33 @@ pub fn mutants(
 ) -> io::Result<Vec<&'static Mutant>> {
     writeln!(out, "| injected fault | scenario | killed by | seeds to kill | budget | also noticed by |")?;
     writeln!(out, "|---|---|---|---|---|---|")?;
+
     let named = |mutant: &&Mutant| only.is_none_or(|name| format!("{:?}", mutant.fault) == name);
     let chosen: Vec<&'static Mutant> = MUTANTS.iter().filter(named).collect();
-    let (mut results, mut printed, mut alive) = (BTreeMap::new(), 0, Vec::new());
+
+    let mut results = BTreeMap::new();
+    let mut printed = 0;
+    let mut alive = Vec::new();
     let mut written = Ok(());
     run::on_all_cores(
         &chosen,
         |mutant| mutants::run_mutant(mutant, first_seed),
-        |at, run_mutant| {
-            results.insert(at, run_mutant);
+        |index, result| {
+            results.insert(index, result);
             // The results are printed in the order of the table, not in the order in which they arrive.
-            while let (Some(run_mutant), Some(mutant)) = (results.remove(&printed), chosen.get(printed)) {
+            while let (Some(result), Some(mutant)) = (results.remove(&printed), chosen.get(printed)) {
                 printed += 1;
-                if run_mutant.killed.is_none() {
+                if result.killed.is_none() {
                     alive.push(*mutant);
                 }
                 if written.is_ok() {
-                    written = print_result(out, mutant, run_mutant);
+                    written = print_result(out, mutant, result);
                 }
             }
             written.is_ok()
         },
     );
+
     written?;
     Ok(alive)
 }
@@ -253,4 +265,30 @@ fn print_result(
     let others = others.join(", ");
     writeln!(out, "| {fault:?} | {} | {by} | {seeds} | {seeds_max} | {others} |", scenario.name())?;
     out.flush()
+}
+
+/// Runs disasters and prints the grid. Returns the summary and the grid.
+///
+/// # Errors
+/// If `out` cannot be written.
+pub fn disasters(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<(Summary, Grid)> {
+    let summary = run(out, jobs)?;
+    writeln!(out)?;
+    summary.grid.print(out)?;
+    let silent = summary
+        .failed
+        .iter()
+        .filter(|(_, invariant)| *invariant == Some(registry::invariants::DIV_1))
+        .count();
+    let [detected, halted, quarantined, agrees] = Reaction::ALL.map(|reaction| summary.grid.total(reaction));
+    writeln!(
+        out,
+        "\n{} disasters: {detected} detected, {halted} halted, {quarantined} quarantined, {agrees} agree; {silent} silent",
+        summary.runs
+    )?;
+    for (disaster, stream, kind) in summary.grid.unexplained() {
+        writeln!(out, "no {kind:?} ever noticed {} of {stream}", disaster.name())?;
+    }
+    let grid = summary.grid.clone();
+    Ok((summary, grid))
 }

@@ -8,11 +8,10 @@ use crate::world::{Stats, World};
 use cloudlysis_core::faults::{InjectedFault, InjectedFaults};
 use cloudlysis_core::{Checks, Invariant, MarkCounts};
 use std::any::Any;
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
+use std::{fmt, thread};
 
 /// Number of last events that are shown before a failure.
 const TAIL_MAX: usize = 12;
@@ -81,7 +80,7 @@ impl Job {
     /// The command that reduces this run to a small script with the same failure.
     #[must_use]
     pub fn shrink_command(&self) -> String {
-        format!("cargo run --release -p sim-tests --bin sim -- shrink {}", self.arguments())
+        format!("cargo run --profile sim -p sim-tests --bin sim -- shrink {}", self.arguments())
     }
 
     fn arguments(&self) -> String {
@@ -102,6 +101,7 @@ impl Job {
             // For a detailed trace, the turn that broke the state must be found.
             plan.checks = Checks::EveryTurn;
         }
+
         let (failure, world) = run_plan(plan, keep);
         let verdict = Verdict {
             job: self,
@@ -147,6 +147,7 @@ pub fn on_all_cores<I: Sync, O: Send>(
     let next = AtomicUsize::new(0);
     let each = Mutex::new((each, true));
     let cores = thread::available_parallelism().map_or(1, usize::from);
+
     thread::scope(|scope| {
         for _ in 0..cores {
             scope.spawn(|| {
@@ -182,6 +183,7 @@ pub fn jobs(first_seed: u64, seeds: u64, scenarios: &[Scenario], fault: Option<I
 pub fn story(job: Job, causes_max: usize) -> String {
     let (verdict, world) = job.run(Keep::Lines);
     let Some(failure) = verdict.failure else { return "it does not fail any more".to_owned() };
+
     let mut out = String::new();
     let mut line = |text: &str| {
         out.push_str(text);
@@ -198,6 +200,7 @@ pub fn story(job: Job, causes_max: usize) -> String {
         }
         line("");
     }
+
     line(&failure.to_string());
     line("");
     line(&job.shrink_command());

@@ -15,12 +15,12 @@
 //! skipped if its process is down or the run is over. So a change of the code can make a script useless; only a `shows` line
 //! notices that.
 //!
-//! | step | effect |
+//! | step | what happens |
 //! |---|---|
 //! | `NODE dies C1` | it crashes before its next turn |
 //! | `NODE dies C2` | its next commit is refused, and it crashes |
 //! | `NODE dies C3`, `C3-landed` | its next commit has no answer and is not stored, or is stored, and it crashes |
-//! | `NODE dies C4`, `C5` | it crashes after its next turn, before or after the effects are carried out |
+//! | `NODE dies C4`, `C5` | it crashes after its next turn, before or after the outputs are carried out |
 //! | `NODE dies` | it crashes between two turns (C6) |
 //! | `NODE drains 3s` | it is drained, with this deadline |
 //! | `NODE loses-connection` | its connection is cut, and it reconnects |
@@ -34,15 +34,15 @@
 //! Nodes are `aggregate0`, `aggregate1`, `projection`, `runner`, `effects` and `duplicate`. `sim script FILE` runs a script,
 //! and `sim shrink` writes one.
 
+use crate::action::{Action, DiesAt};
 use crate::chance::{FaultId, RandomFaults};
+use crate::node_id::NodeId;
 use crate::plan::{Plan, Scenario};
 use crate::run::{self, Failure};
 use crate::trace::Keep;
 use crate::world::World;
-use crate::world::event::NodeId;
-use crate::world::scripted::{Action, DiesAt};
-use cloudlysis_core::Invariant;
 use cloudlysis_core::faults::{InjectedFault, InjectedFaults};
+use cloudlysis_core::{Invariant, registry};
 use std::fmt;
 
 /// A value of the plan that a script can set.
@@ -179,6 +179,8 @@ fn parse_ms(text: &str) -> Result<i64, String> {
         None => (text.strip_suffix('s').ok_or(format!("`{text}` is not a time: `900ms`, `3s`"))?, 1_000),
     };
     let number = number.parse::<i64>().map_err(|_| format!("`{text}` is not a time: `900ms`, `3s`"))?;
+
+    // The limit, about 35 years, lets the time fit into 64 bits as nanoseconds.
     number.checked_mul(unit).filter(|ms| ms.abs() < 1 << 40).ok_or(format!("`{text}` is too long"))
 }
 
@@ -220,10 +222,10 @@ fn random_faults(before: &RandomFaults, word: &str) -> Result<RandomFaults, Stri
 }
 
 fn shows(fault: &str, invariant: &str) -> Result<(InjectedFault, Invariant), String> {
-    let found_fault = InjectedFault::ALL.iter().find(|candidate| format!("{candidate:?}") == fault);
-    let found_invariant = Invariant::ALL.iter().find(|candidate| candidate.id() == invariant);
+    let found_fault = registry::faults::all().find(|candidate| candidate.id() == fault);
+    let found_invariant = crate::invariants().find(|candidate| candidate.id() == invariant);
     let found_fault = found_fault.ok_or_else(|| format!("there is no injected fault `{fault}`"))?;
-    Ok((*found_fault, *found_invariant.ok_or_else(|| format!("there is no invariant `{invariant}`"))?))
+    Ok((found_fault, found_invariant.ok_or_else(|| format!("there is no invariant `{invariant}`"))?))
 }
 
 impl Script {
@@ -260,6 +262,7 @@ impl Script {
         Ok(script)
     }
 
+    /// Reads the words of one line.
     fn read(&mut self, words: &[&str]) -> Result<(), String> {
         match *words {
             [] => {}

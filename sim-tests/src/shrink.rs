@@ -54,11 +54,14 @@ impl Shrink {
         if self.is_out_of_time() {
             return false;
         }
+
         self.runs += 1;
         let (failure, world) = script.run(self.fault, Keep::Nothing);
         let Some(failure) = failure.filter(|new| new.invariant() == self.invariant) else { return false };
+
         self.happened = happened(world.as_ref());
-        (self.best, self.failure) = (script, failure);
+        self.best = script;
+        self.failure = failure;
         true
     }
 
@@ -76,6 +79,8 @@ impl Shrink {
                 if self.fails(smaller) {
                     break;
                 }
+
+                // Doubles the value, but does not jump over `current - 1`, and always moves on.
                 next = (2 * next).min(current - 1).max(next + 1);
             }
         }
@@ -89,12 +94,15 @@ impl Shrink {
             while at < self.happened.len() && !self.is_out_of_time() {
                 let rest = self.happened.iter().take(at).chain(self.happened.iter().skip(at + group));
                 let random_faults = RandomFaults::Only(rest.copied().collect());
+
+                // After a success, the next group has moved to `at`.
                 if !self.fails(Script { random_faults, ..self.best.clone() }) {
                     at += group;
                 }
             }
             group = if group == 1 { 0 } else { group.div_ceil(2) };
         }
+
         // Faults that did not happen before the failure have no part in it.
         self.best.random_faults = RandomFaults::Only(self.happened.iter().copied().collect());
     }
@@ -122,6 +130,7 @@ pub fn shrink(script: Script, fault: Option<InjectedFault>, budget: Duration) ->
     let invariant = failure.invariant();
     let until = Instant::now() + budget;
     let mut shrink = Shrink { fault, invariant, until, runs: 1, best: script, failure, happened };
+
     // With fewer faults, fewer orders may be enough, and the other way round.
     loop {
         let before = shrink.best.clone();
@@ -132,6 +141,7 @@ pub fn shrink(script: Script, fault: Option<InjectedFault>, budget: Duration) ->
             break;
         }
     }
+
     let is_complete = !shrink.is_out_of_time();
     let Shrink { runs, mut best, failure, happened, .. } = shrink;
     best.shows = fault.zip(invariant);

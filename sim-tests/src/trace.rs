@@ -81,6 +81,7 @@ impl Trace {
         }
     }
 
+    /// Adds a text to the hash, which is FNV-1a.
     fn mix(&mut self, text: &str) {
         for byte in text.bytes() {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);

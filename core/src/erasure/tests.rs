@@ -1,29 +1,28 @@
 //! Tests of erasures: all rows of the tenant are deleted, and no rows of other tenants.
 
-use super::losses::{Extent, Losses, Purge};
-use super::sweep::{Finished, ROWS_MAX, Stage, Sweep, count};
-use super::tables::{Removal, Search, removal};
-use super::{Erased, ErasureId};
-use crate::bench::{MemoryStore, rows};
-use crate::placement::Tenants;
-use crate::store::{Store, Table, Txn, WriteBatch};
-use crate::time::Wall;
-use crate::wire::id::{CommandId, EntityId, Name, TenantId};
-use crate::wire::keys::{self, FinishedKind};
-use crate::wire::stream::PlatformStream;
+use cloudlysis_aggregate::aggregate;
+use cloudlysis_consumer::erasure::losses::{Extent, Losses, Purge};
+use cloudlysis_consumer::erasure::{Erased, ErasureId};
+use cloudlysis_consumer::fairness;
+use cloudlysis_consumer::placement::Tenants;
+use cloudlysis_consumer::testkit::{erased, tenant};
+use cloudlysis_delivery::retention::{self, FinishedKind};
+use cloudlysis_delivery::{effect, outbox};
+use cloudlysis_machine::store::{Store, Table, Txn, WriteBatch};
+use cloudlysis_machine::testkit::{MemoryStore, rows};
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name};
+use cloudlysis_machine::wire::stream::PlatformStream;
+use cloudlysis_projection::projection;
+use cloudlysis_runner::saga::keys;
+use cloudlysis_runner::sweep::tables::{Removal, Search, removal};
+use cloudlysis_runner::sweep::{Finished, ROWS_MAX, Stage, Sweep, count};
+use cloudlysis_runner::{recurring, schedule};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-pub(crate) fn tenant(raw: &str) -> TenantId {
-    TenantId::parse(raw).expect("a tenant")
-}
-
-pub(crate) fn erased(names: &[&str]) -> Erased {
-    names.iter().map(|name| ErasureId::of(&tenant(name))).collect()
-}
-
 /// Deletes all rows of the erased tenants. Returns the number of steps.
-pub(crate) fn sweep(store: &mut MemoryStore, erased: &Erased) -> usize {
+fn sweep(store: &mut MemoryStore, erased: &Erased) -> usize {
     sweep_without(store, erased, None)
 }
 
@@ -32,7 +31,9 @@ fn sweep_without(store: &mut MemoryStore, erased: &Erased, forgotten: Option<Tab
     let mut steps = 0;
     let Some(mut first) = Sweep::of(erased, store).expect("reads") else { return steps };
     let mut step = |sweep: &mut Sweep, finishes: bool| {
-        sweep.tables.retain(|(table, _)| Some(*table) != forgotten);
+        if let Some(table) = forgotten {
+            sweep.forget_table(table);
+        }
         let (mut txn, mut batch) = (store.begin().expect("begins"), WriteBatch::default());
         let is_more = sweep.step(Wall::from_ms(7), &txn, &mut batch).expect("a step");
         // A deleted row can have an index row, and a counter or another row that belongs to it.
@@ -57,13 +58,17 @@ fn fill(store: &mut MemoryStore, tenant_name: &str) {
     let id = "o-1".parse::<EntityId>().expect("an id");
     let command = "c-1".parse::<CommandId>().expect("an id");
     let mut put = |table, key: Vec<u8>, row: &[u8]| store.rows.insert((table, key), row.to_vec());
-    put(Table::Aggregate, keys::aggregate(&tenant_id, &name, &id), b"{}");
-    put(Table::Command, keys::command(&tenant_id, &name, &id, &command), b"x");
-    put(Table::Refusal, keys::command(&tenant_id, &name, &id, &command), b"x");
-    put(Table::Refusal, keys::aggregate(&tenant_id, &name, &id), b"x");
-    put(Table::View, keys::view(&tenant_id, &name, &id), b"x");
-    put(Table::ViewIndex, [&keys::of_view("i:", &tenant_id.token(), &name)[..], &[0xFF]].concat(), b"x");
-    put(Table::ViewSource, keys::view_source(&tenant_id, &name, &name, &id), b"x");
+    put(Table::Aggregate, aggregate::keys::aggregate(&tenant_id, &name, &id), b"{}");
+    put(Table::Command, aggregate::keys::command(&tenant_id, &name, &id, &command), b"x");
+    put(Table::Refusal, aggregate::keys::command(&tenant_id, &name, &id, &command), b"x");
+    put(Table::Refusal, aggregate::keys::aggregate(&tenant_id, &name, &id), b"x");
+    put(Table::View, projection::keys::view(&tenant_id, &name, &id), b"x");
+    put(
+        Table::ViewIndex,
+        [&projection::keys::of_view("i:", &tenant_id.token(), &name)[..], &[0xFF]].concat(),
+        b"x",
+    );
+    put(Table::ViewSource, projection::keys::view_source(&tenant_id, &name, &name, &id), b"x");
     put(Table::SagaCause, keys::saga_cause(&tenant_id, &name, &id, "why"), b"");
     put(
         Table::SagaDone,
@@ -74,21 +79,21 @@ fn fill(store: &mut MemoryStore, tenant_name: &str) {
     put(Table::SagaHeld, keys::saga_waiting_input(&tenant_id, &name, &id, 1), b"x");
     put(Table::SagaForgotten, keys::saga_removed_up_to(&tenant_id, &name), &keys::position(7));
     for position in [1, u64::from_be_bytes(*b"::::::::")] {
-        put(Table::Outbox, keys::outbox(&tenant_id, position), b"x");
+        put(Table::Outbox, outbox::keys::outbox(&tenant_id, position), b"x");
     }
-    put(Table::Deferred, keys::deferred(&tenant_id, &name, 1), b"x");
-    put(Table::Timer, keys::timer(&tenant_id, &command), &keys::position(9));
-    put(Table::TimerDue, keys::timer_due(Wall::from_ms(9), &tenant_id, &command), b"x");
-    put(Table::Recurring, keys::recurring(&name, &tenant_id), b"x");
+    put(Table::Deferred, fairness::keys::deferred(&tenant_id, &name, 1), b"x");
+    put(Table::Timer, schedule::keys::timer(&tenant_id, &command), &keys::position(9));
+    put(Table::TimerDue, schedule::keys::timer_due(Wall::from_ms(9), &tenant_id, &command), b"x");
+    put(Table::Recurring, recurring::keys::recurring(&name, &tenant_id), b"x");
     let effects = ["open", "parked", "settled", "of an earlier release"]
-        .map(|id| keys::effect(&tenant_id, &id.parse().expect("an id")));
+        .map(|id| effect::keys::effect(&tenant_id, &id.parse().expect("an id")));
     for effect in &effects {
         put(Table::Effect, effect.clone(), b"x");
     }
     let at = tenant_name.bytes().fold(1, |at, byte| at * 256 + u64::from(byte));
     put(Table::EffectOpen, keys::position(at).to_vec(), &effects[0]);
     put(Table::EffectNeedsAttention, effects[1].clone(), b"");
-    put(Table::Ended, keys::finished(FinishedKind::Effect, Wall::from_ms(5), &effects[2]), b"");
+    put(Table::Ended, retention::finished(FinishedKind::Effect, Wall::from_ms(5), &effects[2]), b"");
 }
 
 /// The default tenant, and names with the same prefix or with characters that are escaped.
@@ -144,8 +149,10 @@ fn many_rows_are_deleted_in_steps_and_a_crash_is_harmless() {
     let view = "orders".parse::<Name>().expect("a name");
     for at in 0..3 * ROWS_MAX {
         let id = format!("o-{at}").parse::<EntityId>().expect("an id");
-        store.rows.insert((Table::View, keys::view(&tenant("acme"), &view, &id)), b"x".to_vec());
-        store.rows.insert((Table::View, keys::view(&tenant("globex"), &view, &id)), b"x".to_vec());
+        store.rows.insert((Table::View, projection::keys::view(&tenant("acme"), &view, &id)), b"x".to_vec());
+        store
+            .rows
+            .insert((Table::View, projection::keys::view(&tenant("globex"), &view, &id)), b"x".to_vec());
     }
     let mut sweep_of = Sweep::new(Stage::MachineRunning, erased(&["acme"]));
     for _ in 0..6 {
@@ -168,8 +175,8 @@ fn names_are_hashed_and_erased_tenants_leave_a_partition() {
     assert!(gone.has(&tenant("acme")) && gone.has(&tenant("")) && !gone.has(&tenant("acme2")));
     assert!(!format!("{gone:?}").contains("acme"));
     let tenants: Tenants = [tenant("acme"), tenant("globex")].into_iter().collect();
-    assert_eq!(gone.without_erased(&tenants), [tenant("globex")].into_iter().collect());
-    assert_eq!(gone.without_erased(&Tenants::All), Tenants::All);
+    assert_eq!(tenants.without(&gone), [tenant("globex")].into_iter().collect());
+    assert_eq!(Tenants::All.without(&gone), Tenants::All);
     let id = ErasureId::of(&tenant("acme"));
     assert_eq!(ErasureId::parse(id.as_str()), Some(id));
     for bad in ["", "acme", &"G".repeat(32), &"a".repeat(33)] {
@@ -178,7 +185,7 @@ fn names_are_hashed_and_erased_tenants_leave_a_partition() {
 }
 
 #[test]
-fn a_record_can_be_read_back() {
+fn an_erasure_record_can_be_read_back() {
     let extent = Extent { first_seq: 1, last_seq: 9, messages: 9 };
     let mut losses = Losses::default();
     losses.push(

@@ -1,7 +1,7 @@
 //! Benchmark of a runner's turns: the sagas of `bench saga`, from their first event to their end, in one thread and without
 //! a broker.
 //!
-//! - Turns of 1, 32 and 256 sagas. Every effect is answered in the next turn.
+//! - Turns of 1, 32 and 256 sagas. Every output is answered in the next turn.
 //! - For comparison, plain LMDB stores the same number of similar rows with the same number of commits.
 //!
 //! `cargo bench -p cloudlysis-io-nats --bench turns` takes half a minute. Without `--bench` it runs everything once with few
@@ -14,7 +14,7 @@ use cloudlysis_core::erasure::losses::Losses;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::{App, BuiltinRequest, EffectRequest, SourceFile};
 use cloudlysis_core::placement::Tenants;
-use cloudlysis_core::runner::{Config, Effect, Input, Mode, Runner, Source};
+use cloudlysis_core::runner::{Config, Input, Mode, Output, Runner, Source};
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::store::WriteBatch;
 use cloudlysis_core::wire::context::Context;
@@ -36,16 +36,16 @@ const ROW_BYTES: usize = 400;
 const STARTED_AT_MS: u64 = 1_795_231_870_000;
 
 const FILES: [(&str, &str); 5] = [
-    ("app.yaml", include_str!("../../../nodes/src/bench/saga/app.yaml")),
-    ("aggregates/order.yaml", include_str!("../../../nodes/src/bench/saga/aggregate.yaml")),
-    ("sagas/order.yaml", include_str!("../../../nodes/src/bench/saga/saga.yaml")),
-    ("effects/reserve.yaml", include_str!("../../../nodes/src/bench/saga/reserve.yaml")),
-    ("effects/charge.yaml", include_str!("../../../nodes/src/bench/saga/charge.yaml")),
+    ("app.yaml", include_str!("../../../nodes/crates/bench/src/saga/app.yaml")),
+    ("aggregates/order.yaml", include_str!("../../../nodes/crates/bench/src/saga/aggregate.yaml")),
+    ("sagas/order.yaml", include_str!("../../../nodes/crates/bench/src/saga/saga.yaml")),
+    ("effects/reserve.yaml", include_str!("../../../nodes/crates/bench/src/saga/reserve.yaml")),
+    ("effects/charge.yaml", include_str!("../../../nodes/crates/bench/src/saga/charge.yaml")),
 ];
 
 fn main() {
-    let is_bench = std::env::args().any(|argument| argument == "--bench");
-    let sagas = if is_bench { 40_000 } else { 300 };
+    let is_benchmark = std::env::args().any(|argument| argument == "--bench");
+    let sagas = if is_benchmark { 40_000 } else { 300 };
     print(
         "                       sagas/s    CPU, us a saga    commits a saga    plain LMDB, commits as many (us)",
     );
@@ -103,12 +103,12 @@ impl World {
             wall: Wall::from_ms(STARTED_AT_MS + self.at_ms),
         };
         let released = self.driver.turn(&mut self.store, now, inputs).expect("a turn");
-        released.into_effects().into_iter().filter_map(|effect| self.answer(effect)).collect()
+        released.into_outputs().into_iter().filter_map(|output| self.answer(output)).collect()
     }
 
-    fn answer(&mut self, effect: Effect) -> Option<Input> {
-        match effect {
-            Effect::Consumer { source, effect: consumer::Effect::Inspect { token, .. } } => {
+    fn answer(&mut self, output: Output) -> Option<Input> {
+        match output {
+            Output::Consumer { source, output: consumer::Output::Inspect { token, .. } } => {
                 let facts = StreamFacts {
                     incarnation: "bench".into(),
                     first_seq: 1,
@@ -123,30 +123,30 @@ impl World {
                 let input = consumer::Input::Inspected { token, outcome: Outcome::Done(facts) };
                 Some(Input::Consumer { source, input })
             }
-            Effect::Consumer { source, effect: consumer::Effect::Position { token, .. } } => {
+            Output::Consumer { source, output: consumer::Output::Position { token, .. } } => {
                 if source == Source::Events {
                     self.generation = Some(token);
                 }
                 let input = consumer::Input::Positioned { token, outcome: Outcome::Done(0) };
                 Some(Input::Consumer { source, input })
             }
-            Effect::Effect(effect::Effect::Execute { token, request, .. }) => {
+            Output::Effect(effect::Output::Execute { token, request, .. }) => {
                 let EffectRequest::Builtin(BuiltinRequest { status, body, .. }) = request else {
                     unreachable!("effects of ours are built in")
                 };
                 let outcome = Outcome::Done(Answered::new(status, body));
                 Some(Input::Effect(effect::Input::Returned { token, outcome, why: None }))
             }
-            Effect::Finished(_) => {
+            Output::Finished(_) => {
                 self.finished += 1;
                 None
             }
-            Effect::Consumer { .. }
-            | Effect::Outbox(_)
-            | Effect::EntryEnded(_)
-            | Effect::KeyBlocked(_)
-            | Effect::Answered(_)
-            | Effect::Drained(_) => None,
+            Output::Consumer { .. }
+            | Output::Outbox(_)
+            | Output::EntryEnded(_)
+            | Output::KeyBlocked(_)
+            | Output::Answered(_)
+            | Output::Drained(_) => None,
         }
     }
 

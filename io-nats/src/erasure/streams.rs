@@ -1,6 +1,6 @@
 //! The messages of a tenant in streams: counting them, purging them, and finding consumers and copies of these streams.
 
-use super::{ErasureError, Report, extent, refused};
+use super::{ErasureError, Report, extent, refused, result_of};
 use crate::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_core::erasure::losses::Extent;
 use cloudlysis_core::wire::id::TenantId;
@@ -38,10 +38,13 @@ pub async fn messages_of(
     tenant: &TenantId,
 ) -> Result<TenantMessages, ErasureError> {
     let filter = every_message(tenant);
-    let (mut count, mut offset) = (None, 0);
+    let mut count = None;
+    let mut offset = 0;
     loop {
         let page = json!({ "subjects_filter": filter, "offset": offset });
         let info = stream_info(broker, stream.name(), &page).await?;
+
+        // The extent is that of the first page.
         let total = count.get_or_insert(TenantMessages {
             messages: 0,
             subjects: 0,
@@ -55,13 +58,13 @@ pub async fn messages_of(
         total.subjects += info.state.subjects.len() as u64;
         total.messages += info.state.subjects.values().sum::<u64>();
     }
+
     let mut count = count.ok_or(ErasureError::NoAnswer)?;
+
+    // If the tenant's last message is beyond that extent, it arrived during the count.
     if count.messages > 0 {
-        let last = match broker.message(stream.name(), MessageSelector::LastOn(&filter)).await {
-            ApiAnswer::Ok(last) => last,
-            ApiAnswer::Error(error) => return Err(refused("to read a message", error)),
-            ApiAnswer::NoAnswer => return Err(ErasureError::NoAnswer),
-        };
+        let answer = broker.message(stream.name(), MessageSelector::LastOn(&filter)).await;
+        let last = result_of("to read a message", answer)?;
         count.is_exact = last.is_some_and(|last| last.seq <= count.extent.last_seq);
     }
     Ok(count)
@@ -86,25 +89,24 @@ pub async fn readers(broker: &JetStreamClient) -> Result<BTreeMap<String, Report
 }
 
 /// Deletes the consumers whose metadata still contains the tenant, if their nodes have already erased it. Such a node either
-/// reads nothing any more, or creates its consumer again.
+/// reads nothing any more, or creates its consumer again. `has_erased` is called with the id of a node's data directory.
 ///
 /// # Errors
 /// If the broker refuses the request or does not answer.
 pub async fn forget_consumers(
     broker: &JetStreamClient,
     tenant: &TenantId,
-    has_forgotten: impl Fn(&str) -> bool,
+    has_erased: impl Fn(&str) -> bool,
 ) -> Result<(), ErasureError> {
     let token = tenant.token();
     for stream in PlatformStream::ALL {
-        let consumers: Vec<ConsumerInfo> =
-            list(broker, &format!("CONSUMER.LIST.{stream}"), "consumers").await?;
-        for ConsumerInfo { name, config, .. } in consumers {
+        for ConsumerInfo { name, config, .. } in consumers(broker, stream).await? {
             let metadata = |key: &str| config.metadata.get(key).map(String::as_str).unwrap_or_default();
             let names_tenant = metadata(TENANTS_METADATA).split_whitespace().any(|listed| listed == token);
-            if !names_tenant || !has_forgotten(metadata(OWNER_METADATA)) {
+            if !names_tenant || !has_erased(metadata(OWNER_METADATA)) {
                 continue;
             }
+
             match broker.api::<Value>(&format!("CONSUMER.DELETE.{stream}.{name}"), &Value::Null).await {
                 ApiAnswer::Ok(_) => {}
                 ApiAnswer::Error(error) if error.err_code == err_code::CONSUMER_NOT_FOUND => {}
@@ -154,6 +156,7 @@ async fn list<T: DeserializeOwned>(
             ApiAnswer::Error(error) => return Err(refused("to list streams or consumers", error)),
             ApiAnswer::NoAnswer => return Err(ErasureError::NoAnswer),
         };
+
         let total = page["total"].as_u64().unwrap_or_default();
         // An empty list may be `null`.
         let items = serde_json::from_value::<Option<Vec<T>>>(page[field].take());
@@ -162,6 +165,7 @@ async fn list<T: DeserializeOwned>(
             detail: error.to_string(),
         })?;
         let items = items.unwrap_or_default();
+
         let is_last = items.is_empty();
         all.extend(items);
         if is_last || all.len() as u64 >= total {
@@ -198,21 +202,20 @@ pub(super) async fn overwrite(
     filter: &str,
     below: u64,
 ) -> Result<u64, ErasureError> {
-    let (mut next, mut deleted) = (1, 0);
+    let mut next = 1;
+    let mut deleted = 0;
     loop {
-        let found = match broker.message(stream, MessageSelector::NextOn(filter, next)).await {
-            ApiAnswer::Ok(found) => found,
-            ApiAnswer::Error(error) => return Err(refused("to read a message", error)),
-            ApiAnswer::NoAnswer => return Err(ErasureError::NoAnswer),
-        };
+        let found = result_of(
+            "to read a message",
+            broker.message(stream, MessageSelector::NextOn(filter, next)).await,
+        )?;
         let Some(message) = found.filter(|message| message.seq < below) else { return Ok(deleted) };
+
         next = message.seq + 1;
         let which = json!({ "seq": message.seq });
-        match broker.api::<Value>(&format!("STREAM.MSG.DELETE.{stream}"), &which).await {
-            ApiAnswer::Ok(_) => deleted += 1,
-            ApiAnswer::Error(error) => return Err(refused("to delete a message", error)),
-            ApiAnswer::NoAnswer => return Err(ErasureError::NoAnswer),
-        }
+        let answer = broker.api::<Value>(&format!("STREAM.MSG.DELETE.{stream}"), &which).await;
+        result_of("to delete a message", answer)?;
+        deleted += 1;
     }
 }
 
@@ -231,6 +234,7 @@ pub(crate) async fn purge(
         #[serde(default)]
         purged: u64,
     }
+
     let body = match below {
         Some(seq) => json!({ "filter": filter, "seq": seq }),
         None => json!({ "filter": filter }),

@@ -73,7 +73,7 @@ async fn call(address: &str) -> Outcome<Answered, NotSent> {
 }
 
 #[tokio::test]
-async fn statuses_and_bodies_are_answers() {
+async fn the_status_and_body_of_a_response_are_returned() {
     let address =
         answering_once("HTTP/1.1 402 Payment Required\r\ncontent-length: 13\r\n\r\n{\"no\":\"card\"}");
     let outcome = call(&address).await;

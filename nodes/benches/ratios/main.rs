@@ -4,15 +4,12 @@
 //! - `cloudlysis bench view`, with a real `nats-server`.
 //! - [`sagas`]: shipped orders per second with 1, 32 and 256 customers. Each customer waits for each order.
 //!
-//! `cargo bench -p cloudlysis` takes two minutes and prints a table. Without `--bench`, as in `cargo test --benches`,
-//! everything runs once with few events, as a test.
+//! `CLOUDLYSIS_TEST_NATS_SERVER="$(.ci/nats-server)" cargo bench -p cloudlysis` takes two minutes and prints a table.
+//! Without `--bench`, as in `cargo test --benches`, everything runs once with few events, as a test.
 
 mod sagas;
 
-#[path = "../../tests/processes/world/mod.rs"]
-#[allow(dead_code, unused_imports, reason = "the process tests use the rest")]
-mod world;
-
+use cloudlysis_testkit::needs;
 use std::fs::File;
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -35,6 +32,7 @@ async fn main() {
     let scale = if is_bench { FULL } else { SMOKE };
     let sync = synced_write().as_secs_f64() * 1_000.0;
     say(&format!("a synced write takes {sync:.2} ms here (median); every step of an order waits for one\n"));
+
     let mut views = std::process::Command::new(env!("CARGO_BIN_EXE_cloudlysis"));
     views.args([
         "bench",
@@ -42,7 +40,10 @@ async fn main() {
         &format!("--events={}", scale.events),
         &format!("--rounds={}", scale.rounds),
     ]);
-    assert!(views.arg("--nats-server").arg(world::original()).status().expect("it starts").success());
+    assert!(
+        views.arg("--nats-server").arg(needs::original_nats_server()).status().expect("it starts").success()
+    );
+
     sagas::run(scale).await;
 }
 

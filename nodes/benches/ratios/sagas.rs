@@ -3,17 +3,22 @@
 //! Each customer waits for an order before placing the next one, and buys a different article. So the benchmark measures the
 //! path of an order and not the queue of one aggregate.
 
-use crate::world::shop::{Command, Shop};
-use crate::world::{World, original};
 use crate::{Scale, say};
+use cloudlysis_testkit::nats_server::NatsServer;
+use cloudlysis_testkit::needs;
+use cloudlysis_testkit::process::Process;
+use cloudlysis_testkit::services::Services;
+use cloudlysis_testkit::shop::{Command, Shop};
 use futures_util::{StreamExt, future};
 use serde_json::{Value, json};
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 const CUSTOMERS: [usize; 3] = [1, 32, 256];
+const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/shop");
 const TENANT: &str = "bench";
 
 /// Customers who wait for a parcel, by order id.
@@ -36,14 +41,19 @@ impl Waiting {
 }
 
 pub(crate) async fn run(scale: Scale) {
-    let world = World::on(original()).await;
-    let node = world.dev("data").await;
-    let shop = node.shop();
+    let dir = tempfile::tempdir().expect("a directory");
+    let broker = NatsServer::start(&needs::original_nats_server(), dir.path()).await;
+    let services = Services::start();
+    let mut node = start_dev(&broker, &services, dir.path());
+
+    let shop = Shop::of(node.announced_url().await);
+    shop.ready().await;
     for customer in 0..CUSTOMERS.into_iter().max().unwrap_or_default() {
         shop.accepted(&Command::add_stock(TENANT, &sku(customer), 1_000_000)).await;
     }
+
     let waiting = Waiting::default();
-    let client = async_nats::connect(world.broker_url()).await.expect("the broker is there");
+    let client = async_nats::connect(broker.url()).await.expect("the broker is there");
     let subject = format!("tenant.{TENANT}.aggregate.order.*");
     let mut events = client.subscribe(subject).await.expect("subscribed");
     let shipped = waiting.clone();
@@ -55,6 +65,7 @@ pub(crate) async fn run(scale: Scale) {
             }
         }
     });
+
     say(&format!("\nsagas, {} ms each", scale.measured_ms));
     say("    customers   orders shipped   times one     median        p99");
     let mut single_customer_rate = None;
@@ -65,10 +76,18 @@ pub(crate) async fn run(scale: Scale) {
         let times_one = rate / *single_customer_rate.get_or_insert(rate);
         let at = |share: usize| times.get(times.len() * share / 100).copied().unwrap_or_default();
         let ms = |time: Duration| time.as_secs_f64() * 1_000.0;
-        let (median, p99) = (ms(at(50)), ms(at(99)));
+        let median = ms(at(50));
+        let p99 = ms(at(99));
         say(&format!("    {customers:>9} {rate:>14.1}/s {times_one:>11.1} {median:>7.1} ms {p99:>7.1} ms"));
     }
     watch.abort();
+}
+
+fn start_dev(broker: &NatsServer, services: &Services, dir: &Path) -> Process {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_cloudlysis"));
+    command.args(["dev", SHOP, "--listen", "127.0.0.1:0", "--broker", &broker.url()]);
+    command.arg("--data").arg(dir.join("data")).args(services.arguments());
+    Process::spawn("dev", &mut command, dir)
 }
 
 fn sku(customer: usize) -> String {

@@ -1,9 +1,9 @@
 //! Arguments that select an application: its folder, variables and time zones.
 
-use crate::settings::layers::environment;
-use crate::time_zones::TimeZones;
 use clap::Args;
 use cloudlysis_core::manifest::Overrides;
+use cloudlysis_process::settings::layers::environment;
+use cloudlysis_process::time_zones::TimeZones;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]

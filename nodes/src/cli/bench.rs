@@ -2,6 +2,8 @@
 
 use super::{BrokerAccess, DispatchArgument};
 use clap::{Args, Subcommand, ValueEnum};
+use cloudlysis_bench::gateway::BenchGatewayArguments;
+use cloudlysis_bench::view::BenchViewArguments;
 use cloudlysis_io_nats::address::Address;
 use std::path::PathBuf;
 
@@ -18,25 +20,6 @@ pub enum Bench {
     /// Run the plain HTTP service that the other benchmarks start.
     #[command(hide = true)]
     Service,
-}
-
-#[derive(Debug, Args)]
-pub struct BenchGatewayArguments {
-    /// Numbers of connections.
-    #[arg(long, default_value = "1,32,256", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=3_000))]
-    pub connections: Vec<u16>,
-    /// Duration of each measurement, in milliseconds.
-    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
-    pub time_ms: u64,
-    /// Number of measurements for each row; the median is printed.
-    #[arg(long, default_value_t = 3)]
-    pub rounds: usize,
-    /// Instead, send 1,000 requests a second to a separate gateway, and print its memory every minute.
-    #[arg(long, value_name = "MINUTES")]
-    pub soak_minutes: Option<u32>,
-    /// Print JSON.
-    #[arg(long)]
-    pub json: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -117,28 +100,6 @@ pub struct BenchBrokerArguments {
     /// Measure only rows whose name contains this text.
     #[arg(long, default_value = "")]
     pub only: String,
-    /// Print JSON.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct BenchViewArguments {
-    /// Number of events; four make a row.
-    #[arg(long, default_value_t = 400_000, value_parser = clap::value_parser!(u64).range(400..=100_000_000))]
-    pub events: u64,
-    /// Number of queries in each measurement.
-    #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
-    pub queries: u64,
-    /// Number of measurements for each row; the median is printed.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
-    pub rounds: u16,
-    /// Executable of a real nats-server, in place of the embedded broker.
-    #[arg(long, env = "CLOUDLYSIS_NATS_SERVER")]
-    pub nats_server: Option<PathBuf>,
-    /// Executable of SQLite; without it, its row is left out.
-    #[arg(long, default_value = "sqlite3")]
-    pub sqlite3: PathBuf,
     /// Print JSON.
     #[arg(long)]
     pub json: bool,

@@ -98,6 +98,7 @@ pub struct DispatchArgument {
 }
 
 impl DispatchArgument {
+    /// The value of `--dispatch` or of its earlier name, or the default.
     #[must_use]
     pub fn get(&self) -> Dispatch {
         self.dispatch.or(self.hand_over).unwrap_or(Dispatch::Commit)

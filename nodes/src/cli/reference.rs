@@ -156,6 +156,7 @@ pub(crate) fn command() -> Command {
     with_exit_codes(Cli::command(), &format!("Exit codes:\n{}", codes.join("\n")))
 }
 
+/// Adds the text `codes` to the help of a command and of all its subcommands.
 fn with_exit_codes(mut command: Command, codes: &str) -> Command {
     let names: Vec<String> = command.get_subcommands().map(|sub| sub.get_name().to_owned()).collect();
     for name in names {
@@ -183,20 +184,23 @@ pub fn markdown() -> String {
     for (code, meaning) in EXIT_CODES {
         out.push_str(&format!("| {code} | {meaning} |\n"));
     }
+
     out.push_str(
         "\n`cloudlysis dev` and `cloudlysis serve` end with 0 after SIGTERM if no work was in flight, and with 1 otherwise.\n\n\
          ## Common options\n\nCommands that send requests to a running node have these options:\n\n| option | description |\n\
          |---|---|\n",
     );
+
+    // `saga ls` serves as an example of a command with the common options.
     let common = root.find_subcommand("saga").and_then(|saga| saga.find_subcommand("ls"));
-    common
-        .iter()
-        .flat_map(|ls| ls.get_arguments())
-        .filter(|arg| is_common(arg))
-        .for_each(|arg| row(arg, &mut out));
+    if let Some(ls) = common {
+        ls.get_arguments().filter(|arg| is_common(arg)).for_each(|arg| row(arg, &mut out));
+    }
+
     for sub in root.get_subcommands().filter(|sub| sub.get_name() != "help") {
         describe(sub, sub.get_name(), &mut out);
     }
+
     out.push_str("\n## JSON output\n\nWith `--json`, commands print these fields:\n\n| command | fields |\n|---|---|\n");
     for (name, fields) in JSON {
         out.push_str(&format!("| `{name}` | {fields} |\n"));
@@ -208,6 +212,7 @@ fn is_common(arg: &Arg) -> bool {
     arg.get_help_heading() == Some(COMMON)
 }
 
+/// Appends the section of a command: those of its subcommands, or a table of its own arguments. `path` is its full name.
 fn describe(command: &Command, path: &str, out: &mut String) {
     let level = if path.contains(' ') { "###" } else { "##" };
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
@@ -218,6 +223,7 @@ fn describe(command: &Command, path: &str, out: &mut String) {
         }
         return;
     }
+
     let own =
         command.get_arguments().filter(|arg| !is_common(arg) && !arg.is_hide_set() && arg.get_id() != "help");
     let mut own = own.peekable();
@@ -232,6 +238,7 @@ fn sentence(text: &str) -> String {
     if text.ends_with(['.', '?', '!']) || text.is_empty() { text.to_owned() } else { format!("{text}.") }
 }
 
+/// Appends an argument as a row of a Markdown table.
 fn row(arg: &Arg, out: &mut String) {
     let values = arg.get_value_names().unwrap_or_default().join(" ");
     let takes_value = arg.get_action().takes_values();
@@ -240,6 +247,7 @@ fn row(arg: &Arg, out: &mut String) {
         Some(long) => format!("--{long}"),
         None => values,
     };
+
     let mut text = sentence(&arg.get_help().map(ToString::to_string).unwrap_or_default());
     let choices: Vec<String> =
         arg.get_possible_values().iter().map(|value| format!("`{}`", value.get_name())).collect();
@@ -256,6 +264,7 @@ fn row(arg: &Arg, out: &mut String) {
     if let Some(variable) = arg.get_env() {
         text.push_str(&format!(" Variable: `{}`.", variable.to_string_lossy()));
     }
+
     out.push_str(&format!("| `{name}` | {} |\n", text.replace('\n', " ").replace('|', "\\|")));
 }
 
@@ -327,7 +336,8 @@ mod tests {
         all.push(("README.md".to_owned(), fs::read_to_string(root.join("README.md")).expect("a page")));
         let (mut checked, mut invalid) = (0, Vec::new());
         for (page, text) in &all {
-            for block in text.split("```").skip(1).step_by(2).map(|block| block.replace("\\\n", " ")) {
+            let blocks = text.split("```").skip(1).step_by(2).filter(|block| !block.starts_with("mermaid"));
+            for block in blocks.map(|block| block.replace("\\\n", " ")) {
                 for line in block.lines().map(|line| line.strip_prefix("$ ").unwrap_or(line).trim_start()) {
                     let line = line
                         .strip_prefix("cargo run -- ")

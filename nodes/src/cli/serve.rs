@@ -3,9 +3,9 @@
 //! A flag has the name of its setting. `--set` changes settings that have no flag.
 
 use super::{ApplicationArguments, BrokerArguments};
-use crate::settings::layers::environment;
-use crate::settings::{Key, SettingSources};
 use clap::{Args, Subcommand};
+use cloudlysis_process::settings::layers::environment;
+use cloudlysis_process::settings::{Key, SettingSources};
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
@@ -209,6 +209,8 @@ pub trait Flags {
     /// All sources of settings: the file, the environment and the flags.
     fn sources(&self) -> SettingSources {
         let node = self.node();
+
+        // The last value applies, so a setting's own flag overrides `--set`.
         let flags = node.set.iter().cloned().chain(self.pairs().into_iter().flatten());
         SettingSources { file: node.config.clone(), env: environment(), flags: flags.collect() }
     }

@@ -3,7 +3,7 @@
 use super::ApplicationArguments;
 use clap::{Args, ValueEnum, value_parser};
 use cloudlysis_core::program::contract::after_ms;
-use cloudlysis_testing::simulation::Profile;
+use cloudlysis_simulator::simulation::Profile;
 use std::ops::Range;
 use std::path::PathBuf;
 
@@ -66,6 +66,7 @@ pub enum FaultProfile {
 }
 
 impl SimulateArguments {
+    /// The seeds of the worlds to run: only `--seed`, if it is set.
     #[must_use]
     pub fn seeds(&self) -> Range<u64> {
         self.seed.map_or(self.first_seed..self.first_seed + self.seeds, |seed| seed..seed + 1)

@@ -1,14 +1,16 @@
 //! `runner.admin.v1.RunnerAdmin`: operators control sagas, schedules, effects and dead letters over gRPC.
 
 use crate::timers::ALARM;
-use crate::world::shop::Command;
-use crate::world::{Node, SOON, World, eventually};
+use crate::world::{Node, World};
 use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::headers::Headers;
-use cloudlysis_nodes::proto::admin::runner_admin_client::RunnerAdminClient;
-use cloudlysis_nodes::proto::admin::runner_admin_server::SERVICE_NAME;
-use cloudlysis_nodes::proto::admin::schedule::asked::What as RequestKind;
-use cloudlysis_nodes::proto::admin::{self as wire, waits_for::What};
+use cloudlysis_proto::admin as wire;
+use cloudlysis_proto::admin::runner_admin_client::RunnerAdminClient;
+use cloudlysis_proto::admin::runner_admin_server::SERVICE_NAME;
+use cloudlysis_proto::admin::schedule::asked::What as RequestKind;
+use cloudlysis_proto::admin::waits_for::What;
+use cloudlysis_testkit::shop::Command;
+use cloudlysis_testkit::{PATIENCE, eventually};
 use futures_util::stream;
 use serde_json::{Value, json};
 use std::fs;
@@ -84,7 +86,7 @@ async fn health(node: &Node, service: &str) -> Result<ServingStatus, Status> {
 /// Waits until the health service reports this status.
 async fn health_becomes(node: &Node, service: &str, status: ServingStatus) {
     let what = format!("the health of `{service}` becomes {status:?}");
-    eventually(&what, SOON, async || match health(node, service).await {
+    eventually(&what, async || match health(node, service).await {
         Ok(current) if current == status => Ok(()),
         other => Err(format!("{other:?}")),
     })
@@ -129,7 +131,7 @@ pub(crate) async fn operators_can_use_grpc(world: World) {
     let watch = HealthClient::new(channel(&node).await).watch(HealthCheckRequest::default()).await;
     let mut watch = watch.expect("a stream").into_inner();
     let mut next = async || {
-        let message = tokio::time::timeout(SOON, watch.message()).await.expect("a change, or the end");
+        let message = tokio::time::timeout(PATIENCE, watch.message()).await.expect("a change, or the end");
         message.expect("no error").map(|health| health.status())
     };
     assert_eq!(next().await, Some(ServingStatus::Serving));
@@ -151,7 +153,7 @@ async fn a_saga_is_shown_paused_and_cancelled(node: &Node, operator: &mut Admin)
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
     shop.accepted(&Command::place("acme", "o-1")).await;
     let of_alarm = wire::ListSagasRequest { saga: "alarm".into(), open: true, ..Default::default() };
-    let listed = eventually("the alarm is set", SOON, async || {
+    let listed = eventually("the alarm is set", async || {
         let page = operator.clone().list_sagas(of_alarm.clone()).await;
         let mut instances = page.map_err(|status| status.to_string())?.into_inner().instances;
         instances.pop().ok_or_else(|| "none".to_owned())
@@ -261,7 +263,7 @@ async fn dead_letters_are_found_and_discarded(world: &World, operator: &mut Admi
         let stored = broker.publish(SUBJECT.into(), &Headers::default(), "this is no event".into()).await;
         assert!(matches!(stored, PublishAnswer::Acked { .. }), "{stored:?}");
     }
-    let key = eventually("the runner has a blocked key", SOON, async || {
+    let key = eventually("the runner has a blocked key", async || {
         let request = wire::ListDeadLettersRequest { tenant_id: Some("acme".into()), ..Default::default() };
         let page = operator.clone().list_dead_letters(request).await;
         let keys = page.map_err(|status| status.to_string())?.into_inner().keys;
@@ -316,7 +318,7 @@ async fn dead_letters_are_found_and_discarded(world: &World, operator: &mut Admi
     assert_eq!(refusal(answer), expected(Code::InvalidArgument, "invalid_per_second"));
     let discard = wire::DiscardSelectionRequest { selection: selection.clone(), ..Default::default() };
     operator.discard_selection(discard).await.expect("begun");
-    eventually("the message is discarded", SOON, async || {
+    eventually("the message is discarded", async || {
         let request = wire::ShowSelectionRequest { selection: selection.clone(), ..Default::default() };
         let shown = operator.clone().show_selection(request).await.map_err(|status| status.to_string())?;
         let shown = shown.into_inner().selection.unwrap_or_default();
@@ -352,7 +354,7 @@ pub(crate) async fn operators_can_control_schedules_over_grpc(world: World) {
     let key = |name: &str| Some(wire::ScheduleKey { tenant_id: "acme".into(), schedule: name.into() });
     let beats = || key("beats");
     let reason = || "a bad deploy".to_owned();
-    let last = eventually("the schedule fires", SOON, async || {
+    let last = eventually("the schedule fires", async || {
         let page = operator.clone().list_schedules(wire::ListSchedulesRequest::default()).await;
         let schedules = page.map_err(|status| status.to_string())?.into_inner().schedules;
         let schedule = schedules.iter().find(|schedule| schedule.key == beats());
@@ -369,7 +371,7 @@ pub(crate) async fn operators_can_control_schedules_over_grpc(world: World) {
     let answer = operator.trigger_schedule(trigger.clone()).await;
     assert_eq!(refusal(answer), expected(Code::InvalidArgument, "invalid_idempotency_key"));
     let trigger = wire::TriggerScheduleRequest { idempotency_key: Some("once".into()), ..trigger };
-    let first = eventually("the current run has ended", SOON, async || {
+    let first = eventually("the current run has ended", async || {
         let done = operator.clone().trigger_schedule(trigger.clone()).await;
         done.map(tonic::Response::into_inner).map_err(|status| status.to_string())
     })

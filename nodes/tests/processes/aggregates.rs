@@ -1,9 +1,10 @@
 //! Aggregates with missing events, or with events that no manifest defines.
 
-use crate::world::shop::Command;
-use crate::world::{LATER, Node, SOON, World, cloudlysis, eventually};
+use crate::world::{Node, World, cloudlysis};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -11,7 +12,7 @@ const EVENTS: &str = PlatformStream::AggregateEvents.name();
 
 async fn stop(mut node: Node) {
     node.terminate();
-    node.exit(SOON).await;
+    node.exit().await;
 }
 
 /// Deletes one message of an aggregate, as if the broker had lost it.
@@ -48,7 +49,7 @@ pub(crate) async fn missing_events_delay_orders_until_the_gap_is_accepted(world:
     assert_eq!((answer.status, answer.problem()), (500, "aggregate_unreadable"), "{answer:?}");
     assert!(answer.body["detail"].as_str().is_some_and(|detail| detail.contains("accept-gap")), "{answer:?}");
     shop.accepted(&Command::place("acme", "o-1")).await;
-    eventually("the saga retries its command for the tea", LATER, async || {
+    eventually("the saga retries its command for the tea", async || {
         let commands = shop.metric("cloudlysis_commands_unreadable_total").await?;
         if commands >= 3.0 { Ok(()) } else { Err(format!("{commands} commands")) }
     })
@@ -66,12 +67,12 @@ pub(crate) async fn missing_events_delay_orders_until_the_gap_is_accepted(world:
     assert_eq!((code, output.trim()), (Some(0), "stock tea continues without the missing events"));
     let (code, output) = node.run_for_acme(&world, "aggregate", &accept).await;
     assert!(code == Some(0) && output.contains("already accepted"), "{output}");
-    eventually("the order is shipped", LATER, async || {
+    eventually("the order is shipped", async || {
         let row = shop.row("acme", "order_summary", "o-1").await?.unwrap_or_default();
         if row["status"] == "shipped" { Ok(()) } else { Err(row.to_string()) }
     })
     .await;
-    eventually("the view continues too", SOON, async || {
+    eventually("the view continues too", async || {
         let row = shop.row("acme", "stock_level", "tea").await?;
         let expected = json!({ "on_hand": 6, "reserved": 0, "sold": 2 });
         if row.as_ref() == Some(&expected) { Ok(()) } else { Err(format!("{row:?}")) }
@@ -107,7 +108,7 @@ pub(crate) async fn unknown_events_are_reported_until_a_manifest_renames_them(wo
 
     write_manifests(&folder, "paid_in", &format!("paid_in: {{ {PAID_IN} }}"));
     let node = world.dev_of(&folder, "data").await;
-    eventually("the log names the event", SOON, async || {
+    eventually("the log names the event", async || {
         let log = node.log();
         let is_reported =
             log.lines().any(|line| line.contains("no manifest defines") && line.contains("deposited"));
@@ -120,7 +121,7 @@ pub(crate) async fn unknown_events_are_reported_until_a_manifest_renames_them(wo
         let arguments = [&["validate", &bank, "--broker", &url][..], extra].concat();
         let arguments: Vec<String> = arguments.into_iter().map(str::to_owned).collect();
         let mut process = cloudlysis("validate", &arguments, world.dir());
-        (process.exit(SOON).await.code(), process.out())
+        (process.exit().await.code(), process.out())
     };
     let (code, output) = validate(&[]).await;
     assert!(

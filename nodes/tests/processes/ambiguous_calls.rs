@@ -1,9 +1,10 @@
 //! A call times out, and the service refuses the retry. The first attempt may have been carried out, so it is compensated or
 //! needs manual action.
 
-use crate::world::shop::Command;
-use crate::world::{LATER, World, eventually};
+use crate::world::World;
 use async_nats::{HeaderMap, Message, Subscriber};
+use cloudlysis_testkit::shop::Command;
+use cloudlysis_testkit::{PATIENCE, eventually};
 use futures_util::StreamExt;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -35,7 +36,7 @@ retry: { backoff_ms: 20, backoff_ms_max: 50 }
 ";
 
 async fn next(requests: &mut Subscriber) -> Message {
-    timeout(LATER, requests.next()).await.expect("in time").expect("a request")
+    timeout(PATIENCE, requests.next()).await.expect("in time").expect("a request")
 }
 
 pub(crate) async fn ambiguous_calls_are_compensated_or_need_manual_action(world: World) {
@@ -80,7 +81,7 @@ pub(crate) async fn ambiguous_calls_are_compensated_or_need_manual_action(world:
     next(&mut parcels).await;
     answer(&next(&mut parcels).await, "404").await;
     let listed = ["ls", "--stage", "parked", "--json"];
-    let parcel: Value = eventually("the parcel needs manual action", LATER, async || {
+    let parcel: Value = eventually("the parcel needs manual action", async || {
         let (_, output) = node.run_for_acme(&world, "effect", &listed).await;
         serde_json::from_str(output.trim()).map_err(|_| output)
     })

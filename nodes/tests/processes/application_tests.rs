@@ -1,7 +1,9 @@
 //! `cloudlysis test`: exit codes, the JUnit file, and `--watch`.
 
 use crate::manifests::shop_with;
-use crate::world::{Process, SOON, cloudlysis, eventually};
+use crate::world::cloudlysis;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::process::Process;
 use tempfile::TempDir;
 
 fn test(app: &TempDir, extra: &[&str]) -> Process {
@@ -20,7 +22,7 @@ async fn the_exit_code_says_whether_tests_failed_or_files_are_invalid() {
         let app = shop_with("tests/checkout.yaml", from, to);
         let junit = app.path().join("junit.xml");
         let mut process = test(&app, &["--junit", junit.to_str().expect("text")]);
-        assert_eq!(process.exit(SOON).await.code(), Some(code), "{}", process.log());
+        assert_eq!(process.exit().await.code(), Some(code), "{}", process.log());
         assert!(process.out().contains(out), "{}", process.out());
         assert!(process.log().contains(log), "{}", process.log());
         assert_eq!(junit.exists(), code < 2);
@@ -32,12 +34,8 @@ async fn a_saved_file_runs_the_tests_again() {
     let app = shop_with("tests/checkout.yaml", "status: shipped", "status: sent");
     let process = test(&app, &["--watch", "--filter", "paid, shipped"]);
     let until = async |text: &str| {
-        eventually(
-            text,
-            SOON,
-            async || if process.out().contains(text) { Ok(()) } else { Err(process.out()) },
-        )
-        .await;
+        eventually(text, async || if process.out().contains(text) { Ok(()) } else { Err(process.out()) })
+            .await;
     };
     until("tests/checkout.yaml: 0 passed, 1 failed").await;
     let path = app.path().join("tests/checkout.yaml");
@@ -58,7 +56,7 @@ async fn the_tests_of_the_examples_pass_and_reach_every_case() {
         let folder = tempfile::tempdir().expect("a folder");
         let arguments = ["test".to_owned(), example];
         let mut process = cloudlysis("test", &arguments, folder.path());
-        assert_eq!(process.exit(SOON).await.code(), Some(0), "{}{}", process.out(), process.log());
+        assert_eq!(process.exit().await.code(), Some(0), "{}{}", process.out(), process.log());
         let coverage = process.out().lines().last().unwrap_or_default().to_owned();
         let counts: Vec<&str> = coverage.split(' ').filter(|word| word.parse::<u32>().is_ok()).collect();
         assert!(counts.len() == 2 && counts[0] == counts[1], "{name}: {coverage}");

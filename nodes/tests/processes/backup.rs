@@ -1,7 +1,8 @@
 //! `cloudlysis backup` and `restore`: everything is lost after a backup that was made with orders in flight.
 
-use crate::world::shop::{Command, Shop};
-use crate::world::{Fleet, LATER, Node, SHOP, World, cloudlysis, eventually};
+use crate::world::{Fleet, Node, SHOP, World, cloudlysis};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::{Command, Shop};
 use futures_util::{StreamExt, stream};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ on_event:
 pub(crate) async fn run(world: &World, arguments: &[&str]) -> (i32, String) {
     let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
     let mut process = cloudlysis(&arguments[0], &arguments, world.dir());
-    let code = process.exit(LATER).await.code().expect("an exit code");
+    let code = process.exit().await.code().expect("an exit code");
     (code, process.out() + &process.log())
 }
 
@@ -53,12 +54,18 @@ async fn count(shop: &Shop, filter: &str) -> Result<u64, String> {
     }
 }
 
+/// Waits until a metric has this value. That may take any time, as long as the value changes.
 async fn until_reaches(node: &Node, metric: &str, wanted: u64) {
-    eventually(metric, 4 * LATER, async || match node.shop().metric(metric).await? {
-        value if value == wanted as f64 => Ok(()),
-        value => Err(value.to_string()),
-    })
-    .await;
+    let shop = node.shop();
+    let mut last = None;
+    while last != Some(wanted as f64) {
+        let what = format!("{metric} moves towards {wanted}");
+        let changed = eventually(&what, async || {
+            let value = shop.metric(metric).await?;
+            if Some(value) == last { Err(format!("it stays at {value}")) } else { Ok(value) }
+        });
+        last = Some(changed.await);
+    }
 }
 
 async fn start(world: &World, modes: &[&str]) -> (Fleet, Vec<Node>) {
@@ -69,7 +76,9 @@ async fn start(world: &World, modes: &[&str]) -> (Fleet, Vec<Node>) {
         1,
     );
     let app = world.application_with(&[("sagas/checkout.yaml", &checkout), ("sagas/gift.yaml", GIFT)]);
-    let (fleet, mut runners) = (Fleet::start(world).await, Vec::new());
+
+    let fleet = Fleet::start(world).await;
+    let mut runners = Vec::new();
     for mode in modes {
         runners.push(fleet.runner_of(&app.to_string_lossy(), world, &["--mode", mode]).await);
     }
@@ -133,7 +142,7 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     let (fleet, runners) = start(&world, modes).await;
     let (shop, ledger) = (fleet.gateway.shop(), &runners[runners.len() - 1]);
     let is_open = "status in ['placed', 'paid'] && sku != 'gift-card'";
-    let restored = eventually("the charges of all open orders wait for a decision", LATER, async || {
+    let restored = eventually("the charges of all open orders wait for a decision", async || {
         let (open, parked) =
             (count(&shop, is_open).await?, ledger.shop().metric("cloudlysis_effects_parked").await?);
         if open >= 20 && parked == open as f64 {
@@ -145,7 +154,7 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     .await;
     assert_eq!(requests(&world).await, before, "INV-EFF-11: no service is called");
 
-    eventually("the operator has retried charges and parcels", LATER, async || {
+    eventually("the operator has retried charges and parcels", async || {
         // The receipts are not retried: their service knows no keys.
         for effect in ["charge_card", "ship_parcel"] {
             ledger
@@ -174,9 +183,8 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     assert_eq!(done.keys().filter(|(kind, _)| kind == "charge").count() as u64, finished + 101);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_after_ten_thousand_sagas_charges_nobody_twice() {
-    lose_everything_and_restore(World::on(crate::world::original()).await, 10_000, &["combined"]).await;
+pub(crate) async fn a_restore_after_ten_thousand_sagas_charges_nobody_twice(world: World) {
+    lose_everything_and_restore(world, 10_000, &["combined"]).await;
 }
 
 pub(crate) async fn a_restore_of_separate_runners_charges_nobody_twice(world: World) {

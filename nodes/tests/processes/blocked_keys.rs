@@ -1,9 +1,10 @@
 //! A problem with one order does not affect other orders.
 
-use crate::world::shop::{Command, Shop};
-use crate::world::{Node, SOON, World, cloudlysis, eventually};
+use crate::world::{Node, World, cloudlysis};
 use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::{Command, Shop};
 use serde_json::{Value, json};
 
 pub(crate) async fn a_failed_charge_releases_the_stock_and_cancels_the_order(world: World) {
@@ -14,7 +15,7 @@ pub(crate) async fn a_failed_charge_releases_the_stock_and_cancels_the_order(wor
     shop.accepted(&Command::place("acme", "o-1").with(declined)).await;
     let row = shop.order_becomes("acme", "o-1", "cancelled").await;
     assert_eq!(row["reason"], "payment_failed");
-    eventually("the stock is released", SOON, async || {
+    eventually("the stock is released", async || {
         let row = shop.row("acme", "stock_level", "tea").await?;
         let released = json!({ "on_hand": 10, "reserved": 0, "sold": 0 });
         if row.as_ref() == Some(&released) { Ok(()) } else { Err(format!("{row:?}")) }
@@ -29,7 +30,7 @@ pub(crate) async fn a_failed_charge_releases_the_stock_and_cancels_the_order(wor
 /// Waits until a node has blocked keys, and each of them has this number of messages. Returns the keys.
 async fn wait_for_blocked_keys(shop: &Shop, node: &str, messages: u64) -> Vec<Value> {
     let what = format!("{node} has blocked keys with {messages} message(s)");
-    eventually(&what, SOON, async || {
+    eventually(&what, async || {
         let (_, body) = shop.get(&format!("/admin/{node}/dlq")).await?;
         let keys = body["keys"].as_array().cloned().unwrap_or_default();
         let as_expected = !keys.is_empty() && keys.iter().all(|key| key["messages"] == messages);
@@ -44,7 +45,7 @@ async fn dlq(world: &World, node: &Node, arguments: &[&str]) -> (Option<i32>, Ve
     let target = ["--node", &url, "--json"];
     let arguments = ["dlq"].iter().chain(arguments).chain(&target).map(|word| (*word).to_owned());
     let mut process = cloudlysis("dlq", &arguments.collect::<Vec<_>>(), world.dir());
-    let code = process.exit(SOON).await.code();
+    let code = process.exit().await.code();
     let output = process.out() + &process.log();
     let line = |line: &str| serde_json::from_str(line).unwrap_or_else(|_| Value::String(line.to_owned()));
     (code, output.lines().map(line).collect())
@@ -52,7 +53,7 @@ async fn dlq(world: &World, node: &Node, arguments: &[&str]) -> (Option<i32>, Ve
 
 /// The command line finds dead letters by their reason and by their key, and shows them.
 async fn the_command_line_finds_dead_letters(world: &World, node: &Node, subject: &str) {
-    let groups = eventually("each consumer has one group", SOON, async || {
+    let groups = eventually("each consumer has one group", async || {
         let (code, groups) = dlq(world, node, &["groups"]).await;
         let one_each = groups.iter().all(|group| group["keys"] == 1 && group["messages"] == 1);
         let has_group_of = |node: &str| groups.iter().any(|group| group["node"] == node);
@@ -177,7 +178,7 @@ async fn an_operator_releases_the_messages(world: &World, node: &Node) {
     let (_, keys) = dlq(world, node, &["ls", "--of", "runner"]).await;
     assert_eq!(keys, [Value::Null; 0], "no key is blocked");
     // The aggregate of the order is still unreadable. That is not a refusal, so the checkout waits.
-    eventually("the checkout of o-poison waits for its order", SOON, async || {
+    eventually("the checkout of o-poison waits for its order", async || {
         let (_, sagas) = node.shop().get("/admin/runner/sagas?saga=checkout").await?;
         let is_waiting = |saga: &Value| saga["correlation"] == "o-poison" && saga["status"] == "running";
         let all = sagas["instances"].as_array().cloned().unwrap_or_default();

@@ -1,10 +1,11 @@
 //! The broker is killed under load and started again with the same store.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
 use crate::world::fleet::STREAM_SIZES;
-use crate::world::shop::Shop;
-use crate::world::{SHOP, SOON, World, cloudlysis, eventually, note};
+use crate::world::{SHOP, World, cloudlysis};
+use cloudlysis_testkit::process::Signal;
+use cloudlysis_testkit::shop::Shop;
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{eventually, note, seeded_rng};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -16,18 +17,17 @@ const AWAY: Duration = Duration::from_secs(3);
 const LOG_LINES_MAX: usize = 60;
 
 pub(crate) async fn a_node_waits_quietly_for_its_broker_and_continues(mut world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let workload = Workload::roll(ORDERS, &mut dice);
+    let mut rng = seeded_rng();
+    let workload = Workload::random(ORDERS, &mut rng);
     let node = world.dev("data").await;
     let shop = node.shop();
     workload.add_stock_for_all(&shop).await;
     let (placed, mut placed_count) = watch::channel(0);
     let outage = async {
-        let at_least = 10 + usize::try_from(dice.roll(20)).expect("an index");
+        let at_least = 10 + usize::try_from(rng.below(20)).expect("an index");
         placed_count.wait_for(|placed| *placed >= at_least).await.expect("orders are being placed");
         world.broker_process().kill();
-        eventually("the node is not ready", SOON, async || {
+        eventually("the node is not ready", async || {
             let (status, body) = shop.get("/ready").await?;
             let has_reason = body["reasons"].to_string().contains("broker_disconnected");
             if status == 503 && has_reason { Ok(()) } else { Err(body.to_string()) }
@@ -51,7 +51,7 @@ pub(crate) async fn a_node_waits_quietly_for_its_broker_and_continues(mut world:
         world.broker_process().restart().await;
     };
     let (repeated, ()) = tokio::join!(workload.place(&shop, CUSTOMERS, &placed), outage);
-    let final_state = FinalState::read(&world, &node).await;
+    let final_state = world.final_state(&node).await;
     note(&format!("{repeated} answers repeated; {final_state}"));
     final_state.assert_consistent(&workload);
 }
@@ -64,7 +64,7 @@ pub(crate) async fn a_node_answers_probes_before_it_has_a_broker(mut world: Worl
     let arguments = world.with_addresses(&[&listen[..], &STREAM_SIZES].concat());
     for broker_starts in [false, true] {
         let mut process = cloudlysis("aggregate", &arguments, world.dir());
-        let url = eventually("the log contains the address", SOON, async || {
+        let url = eventually("the log contains the address", async || {
             let log = process.log();
             let waiting_line = log.lines().find(|line| line.contains("waiting for the broker"));
             let port = waiting_line.and_then(|line| line.split_once("127.0.0.1:"));
@@ -83,15 +83,15 @@ pub(crate) async fn a_node_answers_probes_before_it_has_a_broker(mut world: Worl
         assert_eq!((status, &body["code"], &body["retryable"]), (503, &"starting".into(), &true.into()));
         if broker_starts {
             world.broker_process().restart().await;
-            eventually("the node is ready", SOON * 3, async || {
+            eventually("the node is ready", async || {
                 let (status, body) = shop.get("/ready").await?;
                 if status == 200 { Ok(()) } else { Err(body.to_string()) }
             })
             .await;
             assert_eq!(shop.get("/admin/anything").await.map(|(status, _)| status), Ok(404));
         }
-        process.signal("TERM");
-        let status = process.exit(SOON).await;
+        process.signal(Signal::TERM);
+        let status = process.exit().await;
         assert!(status.success(), "{status}\n{}", process.log());
     }
 }

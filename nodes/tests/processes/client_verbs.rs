@@ -1,9 +1,11 @@
 //! The commands `command`, `query`, `event` and `completions` of the command line.
 
-use crate::world::shop::Command;
-use crate::world::{Node, Process, SOON, World, cloudlysis, eventually};
+use crate::world::{Node, World, cloudlysis};
 use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::process::{Process, Signal};
+use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::process::Stdio;
@@ -13,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 /// Runs `cloudlysis` with these arguments for a node. Returns the exit code, standard output and standard error.
 async fn run(world: &World, node: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
     let mut process = start(world, node, arguments);
-    let code = process.exit(SOON).await.code();
+    let code = process.exit().await.code();
     (code, process.out(), process.log())
 }
 
@@ -79,7 +81,7 @@ pub(crate) async fn commands_and_queries_work_on_the_command_line(world: World) 
         shop.accepted(&Command::add_stock("acme", sku, 5)).await;
     }
     let row = json!({ "on_hand": 14, "reserved": 0, "sold": 0 });
-    eventually("the view shows all", SOON, async || {
+    eventually("the view shows all", async || {
         let (_, out, _) =
             run(&world, &url, &["query", "stock_level", "--all", "--json", "--tenant", "acme"]).await;
         let rows = json_lines(&out);
@@ -104,7 +106,7 @@ pub(crate) async fn commands_and_queries_work_on_the_command_line(world: World) 
 async fn run_alone(world: &World, arguments: &[&str]) -> (Option<i32>, String, String) {
     let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
     let mut process = cloudlysis(&arguments[0], &arguments, world.dir());
-    let code = process.exit(SOON).await.code();
+    let code = process.exit().await.code();
     (code, process.out(), process.log())
 }
 
@@ -200,20 +202,20 @@ pub(crate) async fn events_are_listed_shown_and_followed(world: World) {
         assert_eq!((code, out.as_str()), (Some(3), ""), "{log}");
     }
 
-    eventually("the tail has all events", SOON, async || {
+    eventually("the tail has all events", async || {
         let lines = json_lines(&tail.out());
         if lines == of_acme { Ok(()) } else { Err(tail.out()) }
     })
     .await;
     shop.accepted(&Command::add_stock("acme", "mate", 3)).await;
-    eventually("the tail has the next event", SOON, async || {
+    eventually("the tail has the next event", async || {
         let lines = json_lines(&tail.out());
         if lines.len() == of_acme.len() + 1 { Ok(()) } else { Err(tail.out()) }
     })
     .await;
     // Not SIGINT: a shell that starts the tests in the background makes all their processes ignore it.
-    tail.signal("TERM");
-    tail.exit(SOON).await;
+    tail.signal(Signal::TERM);
+    tail.exit().await;
     // A process that nobody reads ends by itself.
     let piped = ["event", "tail", "--node", &url, "--since", "10m"];
     let mut unread = std::process::Command::new(env!("CARGO_BIN_EXE_cloudlysis"))
@@ -222,7 +224,7 @@ pub(crate) async fn events_are_listed_shown_and_followed(world: World) {
         .spawn()
         .expect("started");
     drop(unread.stdout.take());
-    eventually("it ends", SOON, async || {
+    eventually("it ends", async || {
         let ended = unread.try_wait().map_err(|error| error.to_string())?;
         ended.map(drop).ok_or_else(|| "it is still running".to_owned())
     })

@@ -1,13 +1,13 @@
 //! The published client async-nats uses the broker of a running shop.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
-use crate::world::{SOON, World, note};
+use crate::world::World;
 use async_nats::HeaderMap;
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, PullConsumer, pull, push};
 use async_nats::jetstream::kv::{self, Operation, Store};
 use async_nats::jetstream::stream::{Config, Stream};
 use async_nats::jetstream::{AckKind, Context};
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{PATIENCE, note, seeded_rng};
 use futures_util::{StreamExt, TryStreamExt};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -22,9 +22,8 @@ const HISTORY: i64 = 3;
 const ACK_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn async_nats_works_with_the_broker_of_a_running_shop(world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let workload = Workload::roll(ORDERS, &mut dice);
+    let mut rng = seeded_rng();
+    let workload = Workload::random(ORDERS, &mut rng);
     let node = world.dev("data").await;
     let shop = node.shop();
     workload.add_stock_for_all(&shop).await;
@@ -40,12 +39,12 @@ pub(crate) async fn async_nats_works_with_the_broker_of_a_running_shop(world: Wo
         key_values(&context).await;
     };
     let (repeated, ()) = tokio::join!(workload.place(&shop, CUSTOMERS, &placed), client_work);
-    let final_state = FinalState::read(&world, &node).await;
+    let final_state = world.final_state(&node).await;
     note(&format!("{repeated} answers repeated; {final_state}"));
     final_state.assert_consistent(&workload);
 
     // The events of the shop arrive at subscribers, and can be read from the beginning.
-    let event = timeout(SOON, placements.next()).await.expect("in time").expect("an event");
+    let event = timeout(PATIENCE, placements.next()).await.expect("in time").expect("an event");
     assert_eq!(kind(&event.payload), "order_placed");
     assert_eq!(count_events(&context, "order_placed").await, ORDERS);
 }
@@ -97,7 +96,7 @@ async fn consume(stream: &Stream) {
                 break info;
             }
         }
-        let message = timeout(SOON, messages.next()).await.expect("in time").expect("a message");
+        let message = timeout(PATIENCE, messages.next()).await.expect("in time").expect("a message");
         let message = message.expect("a message, and no error");
         let info = message.info().expect("the metadata of a delivery");
         let seq = info.stream_sequence;
@@ -147,7 +146,7 @@ async fn key_values(context: &Context) {
     let mut updates = Vec::new();
     while updates.len() < 5 {
         let entry =
-            timeout(SOON, watched.next()).await.expect("in time").expect("an entry").expect("no error");
+            timeout(PATIENCE, watched.next()).await.expect("in time").expect("an entry").expect("no error");
         updates.push((entry.key, entry.revision, entry.operation));
     }
     let colour = |revision, operation| ("shop.colour".to_owned(), revision, operation);
@@ -183,7 +182,7 @@ async fn count_events(context: &Context, event_type: &str) -> usize {
     let mut messages = consumer.messages().await.expect("deliveries");
     let mut count = 0;
     loop {
-        let message = timeout(SOON, messages.next()).await.expect("in time").expect("a message");
+        let message = timeout(PATIENCE, messages.next()).await.expect("in time").expect("a message");
         let message = message.expect("a message, and no error");
         count += usize::from(kind(&message.payload) == event_type);
         if message.info().expect("the metadata of a delivery").stream_sequence == last {

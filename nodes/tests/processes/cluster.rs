@@ -6,12 +6,14 @@
 //!
 //! Each order is charged once, and no node halts.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
 use crate::world::cluster::{Cluster, SERVERS};
-use crate::world::{Fleet, World, note};
+use crate::world::{Fleet, World};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_testkit::audit::FinalState;
+use cloudlysis_testkit::process::Signal;
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{note, seeded_rng};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -68,9 +70,9 @@ impl Failure {
             }
             Self::Freeze => {
                 let leader = cluster.leader(broker, PlatformStream::AggregateEvents).await;
-                cluster.signal(leader, "STOP");
+                cluster.signal(leader, Signal::STOP);
                 tokio::time::sleep(FROZEN).await;
-                cluster.signal(leader, "CONT");
+                cluster.signal(leader, Signal::CONT);
             }
             Self::KillAll => {
                 (0..SERVERS).for_each(|at| cluster.kill(at));
@@ -84,16 +86,15 @@ impl Failure {
 }
 
 pub(crate) async fn each_order_is_charged_once_despite_server_failures(mut world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let workload = Workload::roll(ORDERS_PER_FAILURE * FAILURES.len(), &mut dice);
+    let mut rng = seeded_rng();
+    let workload = Workload::random(ORDERS_PER_FAILURE * FAILURES.len(), &mut rng);
     let fleet = Fleet::start(&world).await;
     let runner = fleet.runner(&world, &[]).await;
     let (shop, broker) = (fleet.gateway.shop(), world.broker().await);
     workload.add_stock_for_all(&shop).await;
     for (failure, orders) in FAILURES.into_iter().zip(workload.orders.chunks(ORDERS_PER_FAILURE)) {
         let (placed, mut placed_count) = watch::channel(0);
-        let at_least = usize::try_from(dice.roll(ORDERS_PER_FAILURE as u64 / 2)).expect("an index");
+        let at_least = usize::try_from(rng.below(ORDERS_PER_FAILURE as u64 / 2)).expect("an index");
         let started = Instant::now();
         let cluster = world.cluster();
         let failing = async {
@@ -107,8 +108,13 @@ pub(crate) async fn each_order_is_charged_once_despite_server_failures(mut world
         ));
     }
     let (views, sagas) = (fleet.projection.shop(), runner.shop());
-    let final_state =
-        FinalState::read_from(&world, &broker, &shop, &[("projection", &views), ("runner", &sagas)]).await;
+    let final_state = FinalState::read(
+        world.services.client(),
+        &broker,
+        &shop,
+        &[("projection", &views), ("runner", &sagas)],
+    )
+    .await;
     note(&format!("{final_state}"));
     final_state.assert_consistent(&workload);
     for node in [&fleet.aggregate, &fleet.projection, &runner] {

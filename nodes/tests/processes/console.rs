@@ -1,9 +1,10 @@
 //! The verbs that the console is made of, on the command line and over gRPC. `nodes/console/e2e` tests the console itself.
 
 use crate::admin::admin;
-use crate::world::shop::Command;
-use crate::world::{Fleet, LATER, Node, World, eventually};
-use cloudlysis_nodes::proto::admin as wire;
+use crate::world::{Fleet, Node, World};
+use cloudlysis_proto::admin as wire;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
 
 const CHARGE: &str = "
@@ -15,7 +16,7 @@ retry: { attempts_max: 2, backoff_ms: 1, backoff_ms_max: 1 }
 /// Repeats a command until its output contains a text.
 async fn output(world: &World, node: &Node, line: &str, expected: &str) -> String {
     let words: Vec<&str> = line.split(' ').collect();
-    eventually(line, LATER, async || match node.run_for_acme(world, words[0], &words[1..]).await {
+    eventually(line, async || match node.run_for_acme(world, words[0], &words[1..]).await {
         (Some(0), output) if output.contains(expected) => Ok(output),
         (_, output) => Err(output),
     })
@@ -98,7 +99,7 @@ on_event:
   stock.stock_added: { work: [{ name: ship, command: { aggregate: order, id: none, name: ship } }] }
   ship.accepted: { complete: true }
 ";
-    let world = World::without_broker().await;
+    let world = World::without_broker();
     let app = world.application_with(&[("sagas/probe.yaml", SAGA)]);
     let node = world.dev_of(&app, "data").await;
     node.shop().accepted(&Command::add_stock("acme", "tea", 10)).await;

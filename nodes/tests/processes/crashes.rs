@@ -5,10 +5,11 @@
 //! on luck. The process is the normal binary. After the test, the final state must be consistent. A service may get a call
 //! more than once only if the audit of effects says that this is possible.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
-use crate::world::shop::Shop;
-use crate::world::{Direction, Node, SOON, World, cloudlysis, eventually, note};
+use crate::world::{Direction, Node, World, cloudlysis};
+use cloudlysis_io_sim::rng::Rng;
+use cloudlysis_testkit::shop::Shop;
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{PATIENCE, env_number, eventually, note, seeded_rng};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 const ORDERS: usize = 60;
 const CUSTOMERS: usize = 8;
 const KILLS: usize = 3;
-/// Timeout for the dangerous moment. If it does not come, all work was already finished, and the kill is an ordinary one.
+/// Timeout for the dangerous moment of the later kills. If it does not come, all work was already finished, and the kill is an ordinary one.
 const MOMENT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The maximal delay before the second kill, so that deliveries are in progress.
 const DELAY_MS_MAX: u64 = 60;
@@ -47,12 +48,10 @@ pub(crate) async fn killed_during_redelivery(world: World) {
 }
 
 async fn run(mut world: World, moment: Moment) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let configured = std::env::var("CLOUDLYSIS_SAGAS").ok().and_then(|count| count.parse().ok());
-    let orders: usize = configured.unwrap_or(ORDERS);
+    let mut rng = seeded_rng();
+    let orders = env_number("CLOUDLYSIS_SAGAS", ORDERS);
     let started = Instant::now();
-    let workload = Workload::roll(orders, &mut dice);
+    let workload = Workload::random(orders, &mut rng);
     world.link().await;
     let mut node = world.start_dev("data", &["--hand-over", "broker"]).await;
     node.ready().await;
@@ -64,12 +63,14 @@ async fn run(mut world: World, moment: Moment) {
         for kill in 1..=KILLS {
             let at_least = orders * kill / (KILLS + 1);
             placed_count.wait_for(|placed| *placed >= at_least).await.expect("orders are being placed");
-            moments_met += usize::from(kill_at(&world, &mut node, moment, &mut dice).await);
+            // One kill must come at the moment, however slow the machine is.
+            let limit = if moments_met == 0 { PATIENCE } else { MOMENT_TIMEOUT };
+            moments_met += usize::from(kill_at(&world, &mut node, moment, limit, &mut rng).await);
         }
         moments_met
     };
     let (repeated, moments_met) = tokio::join!(workload.place(&shop, CUSTOMERS, &placed), kills);
-    let final_state = FinalState::read(&world, &node).await;
+    let final_state = world.final_state(&node).await;
     final_state.assert_consistent(&workload);
     let (ambiguous, called_twice) = audit(&world, &node).await;
     note(&format!(
@@ -80,17 +81,17 @@ async fn run(mut world: World, moment: Moment) {
     assert!(moments_met > 0, "no kill came at the dangerous moment");
 }
 
-/// Creates the moment, kills the node and starts it again. Returns whether the moment came before the timeout.
-async fn kill_at(world: &World, node: &mut Node, moment: Moment, dice: &mut Dice) -> bool {
+/// Creates the moment, kills the node and starts it again. Returns whether the moment came within `limit`.
+async fn kill_at(world: &World, node: &mut Node, moment: Moment, limit: Duration, rng: &mut Rng) -> bool {
     let shop = node.shop();
     // The services do not answer yet, so there is a call in flight. Its result must be sent later.
     world.services.pause();
-    let met = wait_until_positive(&shop, "cloudlysis_effects_in_flight").await
+    let met = wait_until_positive(&shop, "cloudlysis_effects_in_flight", limit).await
         && match moment {
             Moment::CommittedNotSent | Moment::Redelivery => {
-                block_and_wait_for_work(world, &shop, Direction::ToBroker).await
+                block_and_wait_for_work(world, &shop, Direction::ToBroker, limit).await
             }
-            Moment::SentNotAnswered => block_and_wait_for_work(world, &shop, Direction::ToNodes).await,
+            Moment::SentNotAnswered => block_and_wait_for_work(world, &shop, Direction::ToNodes, limit).await,
             Moment::CallInFlight => true,
         };
     node.kill();
@@ -100,7 +101,7 @@ async fn kill_at(world: &World, node: &mut Node, moment: Moment, dice: &mut Dice
     if moment == Moment::Redelivery {
         // Messages whose acks were lost are delivered again now.
         node.ready().await;
-        tokio::time::sleep(Duration::from_millis(dice.roll(DELAY_MS_MAX))).await;
+        tokio::time::sleep(Duration::from_millis(rng.below(DELAY_MS_MAX))).await;
         node.kill();
         node.restart().await;
     }
@@ -108,15 +109,15 @@ async fn kill_at(world: &World, node: &mut Node, moment: Moment, dice: &mut Dice
 }
 
 /// Blocks a direction, lets the services answer, and waits until the node tries to send work.
-async fn block_and_wait_for_work(world: &World, shop: &Shop, direction: Direction) -> bool {
+async fn block_and_wait_for_work(world: &World, shop: &Shop, direction: Direction, limit: Duration) -> bool {
     world.link_to_broker().block(direction);
     world.services.resume();
-    wait_until_positive(shop, "cloudlysis_outbox_in_flight").await
+    wait_until_positive(shop, "cloudlysis_outbox_in_flight", limit).await
 }
 
-async fn wait_until_positive(shop: &Shop, gauge: &str) -> bool {
+async fn wait_until_positive(shop: &Shop, gauge: &str, limit: Duration) -> bool {
     let started = Instant::now();
-    while started.elapsed() < MOMENT_TIMEOUT {
+    while started.elapsed() < limit {
         if shop.metric(gauge).await.is_ok_and(|value| value > 0.0) {
             return true;
         }
@@ -130,9 +131,9 @@ async fn wait_until_positive(shop: &Shop, gauge: &str) -> bool {
 async fn audit(world: &World, node: &Node) -> (u64, u64) {
     let arguments: Vec<String> =
         ["audit", "effects", "--json", "--node", &node.url()].map(str::to_owned).into();
-    let audit: Value = eventually("the audit is clean", SOON, async || {
+    let audit: Value = eventually("the audit is clean", async || {
         let mut process = cloudlysis("audit", &arguments, world.dir());
-        assert_eq!(process.exit(SOON).await.code(), Some(0), "{}", process.log());
+        assert_eq!(process.exit().await.code(), Some(0), "{}", process.log());
         let audit: Value = serde_json::from_str(&process.out()).expect("JSON");
         let clean = audit["stream"]["unknown"] == 0 && sum(&audit, "open") == 0;
         if clean { Ok(audit) } else { Err(audit.to_string()) }

@@ -2,7 +2,8 @@
 //! contains a password.
 
 use crate::world::fleet::STREAM_SIZES;
-use crate::world::{SOON, World, cloudlysis, eventually};
+use crate::world::{World, cloudlysis};
+use cloudlysis_testkit::eventually;
 
 const PASSWORD: &str = "s3cret";
 
@@ -10,7 +11,7 @@ const PASSWORD: &str = "s3cret";
 async fn run_command(world: &World, arguments: &[&str]) -> (Option<i32>, String) {
     let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
     let mut process = cloudlysis("command", &arguments, world.dir());
-    let code = process.exit(SOON).await.code();
+    let code = process.exit().await.code();
     (code, process.out() + &process.log())
 }
 
@@ -49,7 +50,7 @@ pub(crate) async fn credentials_are_used_and_never_printed(world: World) {
             .collect()
     };
     let mut refused = cloudlysis("aggregate", &node(&invalid), world.dir());
-    assert_eq!(refused.exit(SOON).await.code(), Some(5), "{}", refused.log());
+    assert_eq!(refused.exit().await.code(), Some(5), "{}", refused.log());
     let log = refused.log();
     assert!(
         log.contains("refused the credentials, or requires some") && log.contains("nats://***@"),
@@ -57,7 +58,7 @@ pub(crate) async fn credentials_are_used_and_never_printed(world: World) {
     );
     assert!(!log.contains(PASSWORD), "{log}");
     let mut served = cloudlysis("aggregate", &node(&valid), world.dir());
-    eventually("a node is served", SOON, async || {
+    eventually("a node is served", async || {
         assert_eq!(served.ended(), None, "{}", served.log());
         if served.out().contains("http://") { Ok(()) } else { Err(served.log()) }
     })

@@ -1,7 +1,8 @@
 //! Commands without an answer become dead letters. Operators replay or discard them.
 
-use crate::world::shop::Command;
-use crate::world::{Fleet, LATER, Node, SOON, World, cloudlysis, eventually};
+use crate::world::{Fleet, Node, World, cloudlysis};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::Value;
 
 /// Settings with which a runner gives up within seconds.
@@ -21,7 +22,7 @@ async fn run_command(world: &World, node: &Node, arguments: &[&str]) -> (Option<
     let arguments: Vec<String> =
         [arguments, &["--node", &url]].concat().into_iter().map(str::to_owned).collect();
     let mut process = cloudlysis("command", &arguments, world.dir());
-    let code = process.exit(LATER).await.code();
+    let code = process.exit().await.code();
     (code, process.out() + &process.log())
 }
 
@@ -34,7 +35,7 @@ pub(crate) async fn an_unanswered_command_is_a_dead_letter_until_it_is_replayed(
 
     let mut runner = fleet.runner(&world, &SHORT_RETRIES).await;
     let runner_shop = runner.shop();
-    let key = eventually("the command is a dead letter", LATER, async || {
+    let key = eventually("the command is a dead letter", async || {
         let (_, body) = runner_shop.get("/admin/runner/dlq").await?;
         body["keys"].as_array().and_then(|keys| keys.first().cloned()).ok_or_else(|| body.to_string())
     })
@@ -71,7 +72,7 @@ pub(crate) async fn an_unanswered_command_is_a_dead_letter_until_it_is_replayed(
         world.services.operations().await.into_iter().filter(|operation| operation.kind == "charge").count();
     assert_eq!(charges, 1);
     runner.terminate();
-    assert!(runner.exit(SOON).await.success(), "{}", runner.log());
+    assert!(runner.exit().await.success(), "{}", runner.log());
 }
 
 pub(crate) async fn discarded_dead_letters_are_deleted_and_the_operation_is_recorded(world: World) {
@@ -84,7 +85,7 @@ pub(crate) async fn discarded_dead_letters_are_deleted_and_the_operation_is_reco
     fleet.aggregate.kill();
     let mut runner = fleet.runner(&world, &SHORT_RETRIES).await;
     let runner_shop = runner.shop();
-    eventually("both commands are dead letters", LATER, async || {
+    eventually("both commands are dead letters", async || {
         let (_, body) = runner_shop.get("/admin/runner/dlq").await?;
         if body["keys"].as_array().is_some_and(|keys| keys.len() == 2) {
             Ok(())
@@ -133,7 +134,7 @@ pub(crate) async fn a_replay_continues_after_its_process_was_killed(world: World
     fleet.aggregate.kill();
     let mut runner = fleet.runner(&world, &SHORT_RETRIES).await;
     let runner_shop = runner.shop();
-    eventually("all commands are dead letters", LATER, async || {
+    eventually("all commands are dead letters", async || {
         let (_, body) = runner_shop.get("/admin/runner/dlq").await?;
         let keys = body["keys"].as_array().map_or(0, Vec::len);
         if keys == ORDERS.len() { Ok(()) } else { Err(body.to_string()) }
@@ -150,7 +151,7 @@ pub(crate) async fn a_replay_continues_after_its_process_was_killed(world: World
         let last = answer["selections"].as_array().and_then(|all| all.last()).cloned();
         last.ok_or_else(|| answer.to_string())
     };
-    eventually("the first message is applied", LATER, async || {
+    eventually("the first message is applied", async || {
         let answer = selection(&runner).await?;
         if answer["applied"].as_u64() >= Some(1) { Ok(()) } else { Err(answer.to_string()) }
     })
@@ -160,7 +161,7 @@ pub(crate) async fn a_replay_continues_after_its_process_was_killed(world: World
     let answer = selection(&runner).await.expect("it is durable");
     assert_ne!(answer["state"], "ended", "the replay was interrupted: {answer}");
     runner.ready().await;
-    let answer = eventually("the selection has ended", LATER, async || {
+    let answer = eventually("the selection has ended", async || {
         let answer = selection(&runner).await?;
         if answer["state"] == "ended" { Ok(answer) } else { Err(answer.to_string()) }
     })

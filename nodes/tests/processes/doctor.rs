@@ -1,27 +1,17 @@
 //! `cloudlysis doctor` and `cloudlysis health`, with real nodes.
 
+use crate::access::openssl;
 use crate::backup::run;
 use crate::world::fleet::STREAM_SIZES;
-use crate::world::{Fleet, SOON, World, eventually};
+use crate::world::{Fleet, World};
+use cloudlysis_testkit::eventually;
 use serde_json::Value;
 
 pub(crate) async fn doctor_finds_the_nodes_behind_a_gateway_and_their_problems(world: World) {
     let mut fleet = Fleet::start(&world).await;
-    let (key, certificate) = (world.data("node.key"), world.data("node.crt"));
-    let mut openssl = std::process::Command::new("openssl");
-    openssl
-        .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -days 3".split(' '));
-    assert!(
-        openssl
-            .arg("-keyout")
-            .arg(key)
-            .arg("-out")
-            .arg(&certificate)
-            .output()
-            .expect("openssl")
-            .status
-            .success()
-    );
+    let certificate = world.data("node.crt");
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -days 3";
+    openssl(&world, &format!("{request} -keyout node.key -out node.crt"));
     let mut runner =
         fleet.runner(&world, &["--set", &format!("upstream.ca_file={}", certificate.display())]).await;
     let upstreams = [
@@ -35,7 +25,7 @@ pub(crate) async fn doctor_finds_the_nodes_behind_a_gateway_and_their_problems(w
     let gateway = world.serve_gateway(&upstreams).await;
     let (gateway_url, runner_url) = (gateway.url(), runner.url());
     let finds = async |code: i32, checks: &[&str]| {
-        eventually("the findings", SOON, async || {
+        eventually("the findings", async || {
             let (found, output) = run(&world, &["doctor", "--json", "--node", &gateway_url]).await;
             let report: Value = serde_json::from_str(output.lines().next().unwrap_or_default())
                 .map_err(|_| output.clone())?;

@@ -9,7 +9,8 @@
 //! `cloudlysis dev` runs until the next one starts, as the pages say. Queries are repeated until their output matches, because
 //! views and sagas need a moment. Addresses on port 8080 are replaced by those of the test.
 
-use crate::world::{Node, SOON, World, eventually, note};
+use crate::world::{Node, World};
+use cloudlysis_testkit::{eventually, needs, note};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -24,6 +25,8 @@ struct Reader<'w> {
 
 impl Reader<'_> {
     async fn read(&mut self, page: &str) {
+        needs::program("curl");
+
         let mut lines = page.lines();
         while let Some(line) = lines.next() {
             let Some(language) = line.strip_prefix("```").filter(|language| !language.is_empty()) else {
@@ -49,7 +52,7 @@ impl Reader<'_> {
     async fn wait_for_output(&self, block: &[&str]) {
         let node = self.node.as_ref().expect("a running program");
         for expected in block {
-            eventually(expected, SOON, async || {
+            eventually(expected, async || {
                 let out = node.out();
                 if out.lines().any(|line| matches(expected, line)) { Ok(()) } else { Err(out) }
             })
@@ -76,34 +79,45 @@ impl Reader<'_> {
         } else if command == EXAMPLE {
             self.node = Some(self.world.dev("data").await);
         } else if let Some(options) = command.strip_prefix("cloudlysis dev .") {
-            if let Some(mut node) = self.node.take() {
-                node.terminate();
-                node.exit(SOON).await;
-            }
-            let data = self.folder.join(".cloudlysis");
-            let paths = [&self.folder, &data].map(|path| path.to_str().expect("a path that is text"));
-            let mut arguments = vec!["dev", paths[0], "--data", paths[1]];
-            arguments.extend(["--listen", "127.0.0.1:0", "--broker-listen", "127.0.0.1:0"]);
-            let options = options.replace("./", &format!("{}/", paths[0]));
-            arguments.extend(options.split_whitespace());
-            let arguments: Vec<String> = arguments.into_iter().map(str::to_owned).collect();
-            let mut node = Node::start("dev", &arguments, self.world.dir()).await;
-            node.ready().await;
-            self.node = Some(node);
+            self.restart_dev(options).await;
+        } else if command.contains("POST") || command.contains(" command ") {
+            // It changes something, so it cannot be repeated.
+            self.compare(command, expected).unwrap_or_else(|output| panic!("{command}: {output}"));
         } else {
-            let repeats = !command.contains("POST") && !command.contains(" command ");
-            eventually(command, if repeats { SOON } else { std::time::Duration::ZERO }, async || {
-                let output = self.output(command);
-                if matches(expected, output.trim_end()) { Ok(()) } else { Err(output) }
-            })
-            .await;
+            eventually(command, async || self.compare(command, expected)).await;
         }
+    }
+
+    async fn restart_dev(&mut self, options: &str) {
+        if let Some(mut node) = self.node.take() {
+            node.terminate();
+            node.exit().await;
+        }
+
+        let folder = self.folder.to_str().expect("a path that is text");
+        let data = format!("{folder}/.cloudlysis");
+        let options = options.replace("./", &format!("{folder}/"));
+        let mut arguments = vec!["dev", folder, "--data", &data];
+        arguments.extend(["--listen", "127.0.0.1:0", "--broker-listen", "127.0.0.1:0"]);
+        arguments.extend(options.split_whitespace());
+        let arguments: Vec<String> = arguments.into_iter().map(str::to_owned).collect();
+
+        let mut node = Node::start("dev", &arguments, self.world.dir()).await;
+        node.ready().await;
+        self.node = Some(node);
+    }
+
+    /// Runs a command. The error is its output, if that is not the expected one.
+    fn compare(&self, command: &str, expected: &str) -> Result<(), String> {
+        let output = self.output(command);
+        if matches(expected, output.trim_end()) { Ok(()) } else { Err(output) }
     }
 
     fn output(&self, command: &str) -> String {
         let url = self.node.as_ref().map_or_else(String::new, Node::url);
         let command = command.replace("localhost:8080", url.trim_start_matches("http://"));
         let command = command.replace("cargo run -- ", "cloudlysis ");
+
         let programs = Path::new(env!("CARGO_BIN_EXE_cloudlysis")).parent().expect("a folder");
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
         let output = Command::new("sh")
@@ -132,31 +146,35 @@ fn an_ellipsis_matches_any_text() {
 }
 
 async fn execute(page: &str) {
-    let world = World::without_broker().await;
+    let world = World::without_broker();
     let folder = world.data("reader");
     std::fs::create_dir_all(&folder).expect("created");
     Reader { world: &world, folder, node: None }.read(page).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs curl"]
 async fn the_tutorial_works_as_written() {
     execute(include_str!("../../../docs/tutorial.md")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs curl"]
 async fn the_tutorial_on_access_works_as_written() {
     execute(include_str!("../../../docs/tutorial-access.md")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs curl"]
 async fn the_commands_of_the_readme_work() {
     execute(include_str!("../../../README.md")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs curl"]
 async fn the_commands_in_the_readme_of_a_new_application_work() {
     for template in ["shop", "minimal", "payment"] {
-        let world = World::without_broker().await;
+        let world = World::without_broker();
         let folder = world.data(template);
         let new = Command::new(env!("CARGO_BIN_EXE_cloudlysis"))
             .args(["new", "--template", template])
@@ -170,11 +188,13 @@ async fn the_commands_in_the_readme_of_a_new_application_work() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs curl"]
 async fn the_examples_of_the_api_page_work() {
     execute(include_str!("../../../docs/api.md")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs curl"]
 async fn the_examples_of_the_pages_on_views_work() {
     execute(include_str!("../../../docs/queries.md")).await;
     execute(include_str!("../../../docs/views.md")).await;

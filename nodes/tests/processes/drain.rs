@@ -1,9 +1,9 @@
 //! SIGTERM and `/admin/drain`: a node finishes the work in flight and ends successfully. The next process continues.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
-use crate::world::shop::Command;
-use crate::world::{Node, SOON, World, cloudlysis, eventually, note};
+use crate::world::{Node, World, cloudlysis};
+use cloudlysis_testkit::shop::Command;
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{eventually, note, seeded_rng};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -11,9 +11,8 @@ const ORDERS: usize = 40;
 const CUSTOMERS: usize = 8;
 
 pub(crate) async fn a_terminated_process_drains_and_the_next_one_continues(world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let workload = Workload::roll(ORDERS, &mut dice);
+    let mut rng = seeded_rng();
+    let workload = Workload::random(ORDERS, &mut rng);
     let mut node = world.dev("data").await;
     let shop = node.shop();
     workload.add_stock_for_all(&shop).await;
@@ -21,7 +20,7 @@ pub(crate) async fn a_terminated_process_drains_and_the_next_one_continues(world
     let stop = async {
         placed_count.wait_for(|placed| *placed >= ORDERS / 3).await.expect("orders are being placed");
         node.terminate();
-        let status = node.exit(SOON).await;
+        let status = node.exit().await;
         let log = node.log();
         assert!(status.success(), "{status}");
         let drained: Vec<&str> = log.lines().filter(|line| line.contains("drained")).collect();
@@ -30,7 +29,7 @@ pub(crate) async fn a_terminated_process_drains_and_the_next_one_continues(world
         node.restart().await;
     };
     let (repeated, ()) = tokio::join!(workload.place(&shop, CUSTOMERS, &placed), stop);
-    let final_state = FinalState::read(&world, &node).await;
+    let final_state = world.final_state(&node).await;
     note(&format!("{repeated} answers repeated; {final_state}"));
     final_state.assert_consistent(&workload);
 }
@@ -55,12 +54,15 @@ pub(crate) async fn a_drain_waits_for_a_call_in_flight(world: World) {
     let mut node = dev_with_a_call_in_flight(&world).await;
     let shop = node.shop();
     node.terminate();
-    eventually("the node drains", SOON, async || {
-        if node.log().contains("draining") { Ok(()) } else { Err(node.log()) }
-    })
+    eventually(
+        "the node drains",
+        async || {
+            if node.log().contains("draining") { Ok(()) } else { Err(node.log()) }
+        },
+    )
     .await;
     world.services.resume();
-    let status = node.exit(SOON).await;
+    let status = node.exit().await;
     assert!(status.success(), "{status}");
     node.restart().await;
     shop.order_becomes("acme", "o-1", "shipped").await;
@@ -76,14 +78,13 @@ async fn drain(world: &World, node: &Node, extra: &[&str]) -> (Option<i32>, Valu
     let arguments = [&["node", "drain", "--json", "--node", &url][..], extra].concat();
     let arguments: Vec<String> = arguments.into_iter().map(str::to_owned).collect();
     let mut process = cloudlysis("node drain", &arguments, world.dir());
-    let code = process.exit(SOON).await.code();
+    let code = process.exit().await.code();
     (code, serde_json::from_str(process.out().trim()).unwrap_or_else(|_| json!(process.log())))
 }
 
 pub(crate) async fn a_drained_process_runs_until_it_is_terminated(world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let workload = Workload::roll(ORDERS, &mut dice);
+    let mut rng = seeded_rng();
+    let workload = Workload::random(ORDERS, &mut rng);
     let mut node = world.dev("data").await;
     let shop = node.shop();
     workload.add_stock_for_all(&shop).await;
@@ -109,12 +110,12 @@ pub(crate) async fn a_drained_process_runs_until_it_is_terminated(world: World) 
             "a second drain returns the same report"
         );
         node.terminate();
-        let status = node.exit(SOON).await;
+        let status = node.exit().await;
         assert!(status.success(), "{status}\n{}", node.log());
         node.restart().await;
     };
     let (repeated, ()) = tokio::join!(workload.place(&shop, CUSTOMERS, &placed), stop);
-    let final_state = FinalState::read(&world, &node).await;
+    let final_state = world.final_state(&node).await;
     note(&format!("{repeated} answers repeated; {final_state}"));
     final_state.assert_consistent(&workload);
 }
@@ -139,9 +140,9 @@ pub(crate) async fn a_drain_ends_at_its_deadline_and_reports_open_work(world: Wo
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dev_does_not_warn_when_it_stops_its_own_broker() {
-    let world = World::without_broker().await;
+    let world = World::without_broker();
     let mut node = world.dev("data").await;
     node.terminate();
-    assert!(node.exit(SOON).await.success());
+    assert!(node.exit().await.success());
     assert!(!node.log().contains("the connection to the broker was lost"), "{}", node.log());
 }

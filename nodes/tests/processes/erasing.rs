@@ -1,12 +1,14 @@
 //! A tenant is erased while it places orders. All its data is removed, and another tenant loses nothing.
 
 use crate::world::fleet::STREAM_SIZES;
-use crate::world::shop::{Command, Shop};
-use crate::world::{Fleet, LATER, Process, SOON, World, cloudlysis, eventually, note};
+use crate::world::{Fleet, World, cloudlysis};
 use cloudlysis_core::Table;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
+use cloudlysis_testkit::process::Process;
+use cloudlysis_testkit::shop::{Command, Shop};
+use cloudlysis_testkit::{eventually, note};
 use serde_json::Value;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -26,7 +28,7 @@ fn start_erase(world: &World, broker: &str, arguments: &[&str]) -> Process {
 }
 
 async fn wait_for_result(mut process: Process) -> (Option<i32>, Value) {
-    let code = process.exit(LATER).await.code();
+    let code = process.exit().await.code();
     let out = process.out();
     let answer = out.lines().find_map(|line| serde_json::from_str(line).ok());
     (code, answer.unwrap_or_else(|| Value::String(process.log())))
@@ -146,7 +148,7 @@ pub(crate) async fn erasing_a_tenant_removes_its_data_and_nothing_else(world: Wo
     let erasing = async {
         // When the erasure is recorded, the command is killed, and then the nodes.
         let mut first = start_erase(&world, &url, &[&[ERASED][..], &CONFIRMATION].concat());
-        eventually("the erasure is recorded", SOON, async || {
+        eventually("the erasure is recorded", async || {
             if first.log().contains("on record") { Ok(()) } else { Err(first.log()) }
         })
         .await;
@@ -187,13 +189,13 @@ pub(crate) async fn erasing_a_tenant_removes_its_data_and_nothing_else(world: Wo
 
     // After a restart, the nodes check the streams again. They must accept the gaps of the erased tenant.
     node.terminate();
-    assert_eq!(node.exit(LATER).await.code(), Some(0), "{}", node.log());
+    assert_eq!(node.exit().await.code(), Some(0), "{}", node.log());
     node.restart().await;
     node.ready().await;
     shop.accepted(&Command::place(OTHER, "o-after")).await;
     shop.order_becomes(OTHER, "o-after", "shipped").await;
     node.terminate();
-    assert_eq!(node.exit(LATER).await.code(), Some(0), "{}", node.log());
+    assert_eq!(node.exit().await.code(), Some(0), "{}", node.log());
     for store in ["aggregate", "projection", "runner"] {
         assert_eq!(rows_of_erased(&world.data("data").join(store)), [""; 0], "{store}");
     }

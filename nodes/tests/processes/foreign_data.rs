@@ -1,10 +1,11 @@
 //! Streams and data directories that do not belong together: a node refuses them and changes nothing.
 
-use crate::world::shop::{Command, Shop};
-use crate::world::{Node, SHOP, SOON, World, cloudlysis, eventually};
+use crate::world::{Node, SHOP, World, cloudlysis};
 use cloudlysis_core::wire::jetstream::{Discard, StreamConfig, StreamInfo};
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::{Command, Shop};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -23,13 +24,13 @@ async fn run_dev(world: &World, data: &str) -> (Option<i32>, String) {
     let data = data.to_str().expect("a path that is text");
     let arguments = world.with_addresses(&["dev", SHOP, "--data", data, "--listen", "127.0.0.1:0"]);
     let mut process = cloudlysis("dev", &arguments, world.dir());
-    let status = process.exit(SOON).await;
+    let status = process.exit().await;
     (status.code(), process.log())
 }
 
 /// Waits until a node reports that it has halted, with this reason.
 async fn wait_until_halted(shop: &Shop, reason: &str) {
-    eventually(&format!("the node halts: {reason}"), SOON, async || {
+    eventually(&format!("the node halts: {reason}"), async || {
         let (status, body) = shop.get("/ready").await?;
         let has_reason = body["reasons"].to_string().contains(reason);
         // `/ready` gives the reason before it is confirmed. `/health` fails only after that.
@@ -41,7 +42,7 @@ async fn wait_until_halted(shop: &Shop, reason: &str) {
 
 async fn stop(mut node: Node) {
     node.terminate();
-    assert!(node.exit(SOON).await.success(), "{}", node.log());
+    assert!(node.exit().await.success(), "{}", node.log());
 }
 
 pub(crate) async fn a_stream_that_can_lose_messages_is_refused_and_not_changed(world: World) {
@@ -93,7 +94,7 @@ pub(crate) async fn a_data_directory_refuses_a_new_stream_with_an_old_name(world
         wait_until_halted(&shop, &format!("{partition}: halted: stream ")).await;
     }
     wait_until_halted(&shop, "is not the one that this data directory was built from").await;
-    eventually("the terminal shows the reason too", SOON, async || {
+    eventually("the terminal shows the reason too", async || {
         if node.out().contains("is not the one that this data directory was built from") {
             Ok(())
         } else {

@@ -1,7 +1,8 @@
 //! Ids and payloads that are just allowed, and others that are refused.
 
-use crate::world::shop::Command;
-use crate::world::{SOON, World, eventually};
+use crate::world::World;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -78,7 +79,7 @@ pub(crate) async fn a_payload_over_the_limit_is_refused(world: World) {
         let detail = answer.body["detail"].as_str().unwrap_or_default();
         assert!(detail.contains("payload") && detail.contains("262144"), "{detail}");
     }
-    eventually("the node is ready", SOON, async || {
+    eventually("the node is ready", async || {
         let (status, body) = shop.get("/ready").await?;
         if status == 200 { Ok(()) } else { Err(body.to_string()) }
     })

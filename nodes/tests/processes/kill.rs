@@ -1,8 +1,8 @@
 //! SIGKILL of a process that runs all nodes, at random moments.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
-use crate::world::{World, note};
+use crate::world::World;
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{note, seeded_rng};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -13,14 +13,13 @@ const KILLS: usize = 5;
 const DELAY_MS_MAX: u64 = 120;
 
 pub(crate) async fn repeated_kills_lose_and_repeat_nothing(world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
+    let mut rng = seeded_rng();
     let started = Instant::now();
-    let workload = Workload::roll(ORDERS, &mut dice);
+    let workload = Workload::random(ORDERS, &mut rng);
     let mut moments: Vec<(usize, Duration)> = (0..KILLS)
         .map(|_| {
-            let placed = usize::try_from(dice.roll(ORDERS as u64)).expect("an index");
-            (placed, Duration::from_millis(dice.roll(DELAY_MS_MAX)))
+            let placed = usize::try_from(rng.below(ORDERS as u64)).expect("an index");
+            (placed, Duration::from_millis(rng.below(DELAY_MS_MAX)))
         })
         .collect();
     moments.sort_unstable();
@@ -38,7 +37,7 @@ pub(crate) async fn repeated_kills_lose_and_repeat_nothing(world: World) {
         }
     };
     let (repeated, ()) = tokio::join!(workload.place(&shop, CUSTOMERS, &placed), kills);
-    let final_state = FinalState::read(&world, &node).await;
+    let final_state = world.final_state(&node).await;
     note(&format!(
         "killed after {moments:?}; {repeated} answers repeated; {final_state}; {:?}",
         started.elapsed()

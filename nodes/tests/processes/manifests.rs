@@ -1,6 +1,7 @@
 //! `cloudlysis validate` reports errors in manifests with their file, line and field.
 
-use crate::world::{Process, SHOP, SOON, cloudlysis, copy_folder};
+use crate::world::{SHOP, cloudlysis, copy_folder};
+use cloudlysis_testkit::process::Process;
 use serde_json::Value;
 use std::path::Path;
 use tempfile::TempDir;
@@ -21,7 +22,7 @@ async fn validate(app: &TempDir, extra: &[&str]) -> (Option<i32>, Process) {
     let arguments: Vec<String> =
         ["validate", path].iter().chain(extra).map(|word| (*word).to_owned()).collect();
     let mut process = cloudlysis("validate", &arguments, app.path());
-    (process.exit(SOON).await.code(), process)
+    (process.exit().await.code(), process)
 }
 
 #[tokio::test]
@@ -81,6 +82,6 @@ async fn a_node_does_not_start_with_invalid_manifests() {
     let path = app.path().to_str().expect("a path that is text");
     let arguments = ["dev", path, "--data", path, "--listen", "127.0.0.1:0"].map(str::to_owned);
     let mut process = cloudlysis("dev", &arguments, app.path());
-    assert_eq!(process.exit(SOON).await.code(), Some(1));
+    assert_eq!(process.exit().await.code(), Some(1));
     assert!(process.log().contains("unknown field `timeout`"), "{}", process.log());
 }

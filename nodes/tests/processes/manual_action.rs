@@ -2,10 +2,11 @@
 
 use crate::admin;
 use crate::timers::saga;
-use crate::world::shop::Command;
-use crate::world::{LATER, Node, World, eventually};
+use crate::world::{Node, World};
 use async_nats::Message;
-use cloudlysis_nodes::proto::admin as wire;
+use cloudlysis_proto::admin as wire;
+use cloudlysis_testkit::shop::Command;
+use cloudlysis_testkit::{PATIENCE, eventually};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -44,7 +45,7 @@ async fn effect(world: &World, node: &Node, arguments: &[&str]) -> (Option<i32>,
 /// Waits until exactly one effect with this name needs manual action, and returns it.
 async fn needing_attention(world: &World, node: &Node, name: &str) -> Value {
     let listed = ["ls", "--stage", "parked", "--effect", name, "--json"];
-    eventually(&format!("{name} needs manual action"), LATER, async || {
+    eventually(&format!("{name} needs manual action"), async || {
         let (code, output) = effect(world, node, &listed).await;
         let lines: Vec<&str> = output.lines().collect();
         match (code, &lines[..]) {
@@ -93,7 +94,7 @@ pub(crate) async fn effects_that_need_manual_action_are_retried_or_settled(world
     let mut mail = client.subscribe("mail.*").await.expect("subscribed");
     client.flush().await.expect("known to the broker");
     let next = async |requests: &mut async_nats::Subscriber| {
-        timeout(LATER, requests.next()).await.expect("in time").expect("a request")
+        timeout(PATIENCE, requests.next()).await.expect("in time").expect("a request")
     };
     let answer = async |message: &Message, body: &str| {
         let reply = message.reply.clone().expect("a reply subject");

@@ -1,7 +1,8 @@
 //! `/metrics` contains exactly the metrics that `docs/operations/metrics.md` describes.
 
-use crate::world::shop::Command;
-use crate::world::{SOON, World, eventually};
+use crate::world::World;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Metrics that only schedules and separate nodes have.
@@ -54,7 +55,7 @@ pub(crate) async fn the_metrics_match_their_documentation(world: World) {
     shop.accepted(&Command::place("acme", "o-1")).await;
     shop.order_becomes("acme", "o-1", "shipped").await;
     let mut documented = documented();
-    let text = eventually("all metrics are exported", SOON, async || {
+    let text = eventually("all metrics are exported", async || {
         let (_, text) = shop.get("/metrics").await?;
         let text = text.as_str().expect("text").to_owned();
         let missing: Vec<&String> =

@@ -1,9 +1,10 @@
 //! Effects that are not HTTP calls: requests to NATS services, and built-in effects that need no service.
 
-use crate::world::shop::Command;
-use crate::world::{SOON, World, cloudlysis, eventually};
+use crate::world::{World, cloudlysis};
 use async_nats::jetstream::{self, stream::Config};
 use async_nats::{HeaderMap, Message};
+use cloudlysis_testkit::shop::Command;
+use cloudlysis_testkit::{PATIENCE, eventually};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -59,7 +60,7 @@ async fn effects_call_services(world: World, dispatch: &str) {
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
     shop.accepted(&Command::place("acme", "o-1")).await;
     // The service has no subscription yet. A request without a receiver is retried.
-    eventually("an attempt is made", SOON, async || {
+    eventually("an attempt is made", async || {
         let attempts = shop.metric("cloudlysis_effect_attempts_total").await?;
         if attempts >= 2.0 { Ok(()) } else { Err(attempts.to_string()) }
     })
@@ -68,7 +69,7 @@ async fn effects_call_services(world: World, dispatch: &str) {
     let client = async_nats::connect(world.broker_url()).await.expect("any client may join");
     let mut requests = client.subscribe("payments.*").await.expect("subscribed");
     let next = async |requests: &mut async_nats::Subscriber| {
-        timeout(SOON, requests.next()).await.expect("in time").expect("a request")
+        timeout(PATIENCE, requests.next()).await.expect("in time").expect("a request")
     };
     let first = next(&mut requests).await;
     assert_eq!(first.subject.as_str(), "payments.charge");
@@ -119,7 +120,7 @@ async fn effects_call_services(world: World, dispatch: &str) {
     let (url, arguments) = (node.url(), ["audit", "effects", "--json", "--node"]);
     let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).chain([url]).collect();
     let mut process = cloudlysis("audit", &arguments, world.dir());
-    assert_eq!(process.exit(SOON).await.code(), Some(0), "{}", process.log());
+    assert_eq!(process.exit().await.code(), Some(0), "{}", process.log());
     let audit: Value = serde_json::from_str(&process.out()).expect("JSON");
     assert_eq!(
         audit["counts"]["charge_card"],

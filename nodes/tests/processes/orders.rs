@@ -1,7 +1,8 @@
 //! One order from its command to its parcel, and the answers to the client.
 
-use crate::world::shop::Command;
-use crate::world::{SOON, World, eventually};
+use crate::world::World;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::json;
 
 pub(crate) async fn an_order_is_placed_and_shipped(world: World) {
@@ -17,7 +18,7 @@ pub(crate) async fn an_order_is_placed_and_shipped(world: World) {
 
     let row = shop.order_becomes("acme", "o-1", "shipped").await;
     assert_eq!((&row["sku"], &row["qty"], &row["cents"]), (&json!("tea"), &json!(2), &json!(900)));
-    eventually("the stock is sold", SOON, async || {
+    eventually("the stock is sold", async || {
         let row = shop.row("acme", "stock_level", "tea").await?;
         let sold = json!({ "on_hand": 8, "reserved": 0, "sold": 2 });
         if row.as_ref() == Some(&sold) { Ok(()) } else { Err(format!("{row:?}")) }
@@ -50,7 +51,7 @@ pub(crate) async fn an_order_cancelled_while_its_card_is_charged_is_refunded(wor
     shop.accepted(&Command::new("acme", "order", "o-1", "cancel")).await;
     shop.order_becomes("acme", "o-1", "cancelled").await;
     world.services.resume();
-    eventually("the charge is refunded and the stock released", SOON, async || {
+    eventually("the charge is refunded and the stock released", async || {
         let stock = shop.row("acme", "stock_level", "tea").await?.unwrap_or_default();
         let operations = world.services.operations().await;
         let done: Vec<_> =
@@ -107,7 +108,7 @@ pub(crate) async fn lists_are_paginated(world: World) {
         shop.accepted(&Command::add_stock("acme", sku, 1)).await;
         shop.accepted(&Command::add_stock("globex", sku, 1)).await;
     }
-    eventually("the view has three rows", SOON, async || {
+    eventually("the view has three rows", async || {
         let rows = shop.rows("acme", "stock_level").await?;
         if rows.len() == 3 { Ok(()) } else { Err(format!("{rows:?}")) }
     })

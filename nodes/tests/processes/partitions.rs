@@ -1,10 +1,11 @@
 //! Tenants in two partitions. Each partition has its own processes and data directories.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, TENANTS, Workload};
 use crate::world::fleet::STREAM_SIZES;
-use crate::world::shop::{Command, Shop};
-use crate::world::{Fleet, Node, SOON, World, cloudlysis, eventually, note};
+use crate::world::{Fleet, Node, World, cloudlysis};
+use cloudlysis_testkit::audit::FinalState;
+use cloudlysis_testkit::shop::{Command, Shop};
+use cloudlysis_testkit::workload::{TENANTS, Workload};
+use cloudlysis_testkit::{env_number, eventually, note, seeded_rng};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -17,7 +18,7 @@ async fn tenant(world: &World, arguments: &[&str]) -> (Option<i32>, String) {
     let arguments = [&["tenant"][..], arguments, &["--broker", &url]].concat();
     let mut process =
         cloudlysis("tenant", &arguments.into_iter().map(str::to_owned).collect::<Vec<_>>(), world.dir());
-    let status = process.exit(SOON).await;
+    let status = process.exit().await;
     (status.code(), process.out() + &process.log())
 }
 
@@ -35,11 +36,9 @@ async fn sagas_of(runner: &Shop, tenant: &str) -> usize {
 /// All tenants send orders from the beginning. One tenant after the other is placed in a partition while nodes run and are
 /// killed. In the end nothing is missing, and no tenant is in both partitions partitions.
 pub(crate) async fn tenants_are_placed_in_two_partitions_under_load(world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let configured = std::env::var("CLOUDLYSIS_SAGAS").ok().and_then(|count| count.parse().ok());
-    let orders: usize = configured.unwrap_or(ORDERS);
-    let workload = Workload::roll(orders, &mut dice);
+    let mut rng = seeded_rng();
+    let orders = env_number("CLOUDLYSIS_SAGAS", ORDERS);
+    let workload = Workload::random(orders, &mut rng);
     let mut aggregate =
         world.serve("aggregate", "data", &[&["--bootstrap"][..], &STREAM_SIZES].concat()).await;
     aggregate.ready().await;
@@ -90,7 +89,7 @@ pub(crate) async fn tenants_are_placed_in_two_partitions_under_load(world: World
     let (repeated, ()) = tokio::join!(workload.place(&shop, CUSTOMERS, &placed), placements);
     let runner_shops: Vec<Shop> = runners.iter().map(Node::shop).collect();
     for (name, partition) in TENANTS.iter().zip([0, 1, 0]) {
-        eventually("the tenant has its sagas", SOON, async || {
+        eventually("the tenant has its sagas", async || {
             match sagas_of(&runner_shops[partition], name).await {
                 0 => Err("none yet".to_owned()),
                 _ => Ok(()),
@@ -104,7 +103,7 @@ pub(crate) async fn tenants_are_placed_in_two_partitions_under_load(world: World
         .map(|shop| ("projection", shop))
         .chain(runner_shops.iter().map(|shop| ("runner", shop)))
         .collect();
-    let final_state = FinalState::read_from(&world, &world.broker().await, &shop, &nodes).await;
+    let final_state = FinalState::read(world.services.client(), &world.broker().await, &shop, &nodes).await;
     note(&format!("{repeated} answers repeated; {final_state}"));
     final_state.assert_consistent(&workload);
     for (name, partition) in TENANTS.iter().zip([0, 1, 0]) {
@@ -124,7 +123,7 @@ pub(crate) async fn tenants_are_placed_in_two_partitions_under_load(world: World
 }
 
 async fn wait_until_halted(node: &Node, reason: &str) {
-    eventually(&format!("the node halts: {reason}"), SOON, async || {
+    eventually(&format!("the node halts: {reason}"), async || {
         let (status, body) = node.shop().get("/ready").await?;
         if status == 503 && body["reasons"].to_string().contains(reason) {
             Ok(())

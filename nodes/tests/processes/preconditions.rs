@@ -1,7 +1,8 @@
 //! Preconditions and idempotency keys in the headers of commands.
 
-use crate::world::shop::{Answer, Shop};
-use crate::world::{LATER, SOON, World, eventually};
+use crate::world::World;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::{Answer, Shop};
 use serde_json::json;
 
 /// Adds stock of an article, with these headers.
@@ -12,7 +13,7 @@ async fn add(shop: &Shop, sku: &str, qty: u64, headers: &[(&str, &str)]) -> Answ
 
 /// Like [`add`], but retries while the answer says that the command is retryable.
 async fn add_until_known(shop: &Shop, sku: &str, qty: u64, headers: &[(&str, &str)]) -> Answer {
-    eventually("the outcome is known", LATER, async || {
+    eventually("the outcome is known", async || {
         let answer = add(shop, sku, qty, headers).await;
         if answer.body["retryable"] == true { Err(format!("{answer:?}")) } else { Ok(answer) }
     })
@@ -44,7 +45,7 @@ pub(crate) async fn a_command_is_carried_out_only_for_the_expected_version(world
         "{wrong:?}"
     );
 
-    let shown = eventually("the view shows both", SOON, async || {
+    let shown = eventually("the view shows both", async || {
         let row = shop.answer("/v1/query/stock_level/tea").await?;
         if tag(&row) == "\"2\"" { Ok(row) } else { Err(format!("{row:?}")) }
     })

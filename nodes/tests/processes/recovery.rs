@@ -1,12 +1,13 @@
 //! The procedures of the operating guide for a lost disk of a runner and for lost messages of a stream. Nobody is charged or
 //! refunded twice, and no cancelled order is shipped.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
-use crate::world::shop::{Command, Shop};
-use crate::world::{Fleet, LATER, Node, SOON, World, cloudlysis, eventually, note};
+use crate::world::{Fleet, Node, World, cloudlysis};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::ApiAnswer;
+use cloudlysis_testkit::audit::FinalState;
+use cloudlysis_testkit::shop::{Command, Shop};
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{eventually, note, seeded_rng};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
@@ -23,7 +24,7 @@ async fn run_command(world: &World, node: &Node, arguments: &[&str]) -> (Option<
     let arguments = [arguments, &["--node", &url]].concat();
     let arguments: Vec<String> = arguments.into_iter().map(str::to_owned).collect();
     let mut process = cloudlysis("operator", &arguments, world.dir());
-    let code = process.exit(SOON).await.code();
+    let code = process.exit().await.code();
     (code, process.out() + &process.log())
 }
 
@@ -58,9 +59,8 @@ fn half_of(all: &Workload, first: bool) -> Workload {
 }
 
 pub(crate) async fn a_runner_that_lost_its_disk_repeats_nothing(world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let workload = Workload::roll(ORDERS, &mut dice);
+    let mut rng = seeded_rng();
+    let workload = Workload::random(ORDERS, &mut rng);
     let (before, after) = (half_of(&workload, true), half_of(&workload, false));
     let fleet = Fleet::start(&world).await;
     let mut runner = fleet.runner(&world, &[]).await;
@@ -100,7 +100,8 @@ pub(crate) async fn a_runner_that_lost_its_disk_repeats_nothing(world: World) {
     let final_state = loop {
         decide(&world, &runner).await;
         rounds += 1;
-        let final_state = FinalState::read_from(&world, &world.broker().await, &shop, &nodes).await;
+        let final_state =
+            FinalState::read(world.services.client(), &world.broker().await, &shop, &nodes).await;
         if needing_attention(&world, &runner).await.is_empty() {
             break final_state;
         }
@@ -125,7 +126,7 @@ pub(crate) async fn a_runner_that_lost_its_disk_repeats_nothing(world: World) {
 /// Orders that were placed after the loss are shipped while other orders need manual action.
 async fn new_orders_are_shipped(shop: &Shop, orders: &Workload) {
     for order in orders.orders.iter().filter(|order| order.must_ship()) {
-        eventually("a new order is shipped", LATER, async || {
+        eventually("a new order is shipped", async || {
             let row = shop.row(order.tenant, "order_summary", &order.id).await?.unwrap_or_default();
             if row["status"] == "shipped" { Ok(()) } else { Err(format!("{order:?}: {row}")) }
         })
@@ -140,7 +141,7 @@ pub(crate) async fn a_halted_node_lists_what_lost_events_had_caused(world: World
     shop.accepted(&Command::place("acme", "o-1")).await;
     shop.order_becomes("acme", "o-1", "shipped").await;
     // The last event of the order changes its stock from reserved to sold.
-    eventually("the stock is sold", SOON, async || {
+    eventually("the stock is sold", async || {
         let row = shop.row("acme", "stock_level", "tea").await?.unwrap_or_default();
         if row["sold"].as_u64() > Some(0) { Ok(()) } else { Err(row.to_string()) }
     })
@@ -155,7 +156,7 @@ pub(crate) async fn a_halted_node_lists_what_lost_events_had_caused(world: World
     let delete = format!("STREAM.MSG.DELETE.{}", PlatformStream::AggregateEvents);
     let deleted: ApiAnswer<Value> = broker.api(&delete, &json!({ "seq": last })).await;
     assert!(matches!(deleted, ApiAnswer::Ok(_)), "{deleted:?}");
-    eventually("the runner stops", LATER, async || {
+    eventually("the runner stops", async || {
         let (_, ready) = shop.get("/ready").await?;
         if ready.to_string().contains("runner: halted") { Ok(()) } else { Err(ready.to_string()) }
     })
@@ -175,7 +176,7 @@ pub(crate) async fn a_halted_node_lists_what_lost_events_had_caused(world: World
 
     // The guide says: aggregates and views are built again, and the runner keeps its ledger.
     node.terminate();
-    node.exit(SOON).await;
+    node.exit().await;
     for folder in ["aggregate", "projection"] {
         std::fs::remove_dir_all(world.data("data").join(folder)).expect("a node's folder");
     }

@@ -3,10 +3,11 @@
 
 mod saved;
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
-use crate::world::shop::Command;
-use crate::world::{Fleet, Node, SOON, World, cloudlysis, eventually, note};
+use crate::world::{Fleet, Node, World, cloudlysis};
+use cloudlysis_testkit::audit::FinalState;
+use cloudlysis_testkit::shop::Command;
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{eventually, note, seeded_rng};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
@@ -22,7 +23,7 @@ async fn reload(world: &World, node: &Node) -> (Option<i32>, Value) {
     let url = node.url();
     let arguments = ["node", "reload", "--json", "--node", &url].map(str::to_owned);
     let mut process = cloudlysis("node reload", &arguments, world.dir());
-    let code = process.exit(SOON).await.code();
+    let code = process.exit().await.code();
     (code, serde_json::from_str(process.out().trim()).unwrap_or_else(|_| json!(process.log())))
 }
 
@@ -33,9 +34,8 @@ fn replace(file: &Path, from: &str, to: &str) {
 }
 
 pub(crate) async fn manifests_are_reloaded_under_load_or_not_at_all(world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let workload = Workload::roll(ORDERS, &mut dice);
+    let mut rng = seeded_rng();
+    let workload = Workload::random(ORDERS, &mut rng);
     let folder = world.application_with(&[]);
     let app = folder.to_str().expect("a path that is text");
     let fleet = Fleet::start(&world).await;
@@ -94,13 +94,13 @@ pub(crate) async fn manifests_are_reloaded_under_load_or_not_at_all(world: World
     let (repeated, ()) = tokio::join!(workload.place(&shop, CUSTOMERS, &placed), reloads);
     let views = fleet.projection.shop();
     let nodes = [("projection", &views), ("runner", &sagas)];
-    let final_state = FinalState::read_from(&world, &world.broker().await, &shop, &nodes).await;
+    let final_state = FinalState::read(world.services.client(), &world.broker().await, &shop, &nodes).await;
     note(&format!("{repeated} answers repeated; {final_state}"));
     final_state.assert_consistent(&workload);
     let (_, ledger) = sagas.get("/admin/runner/effects").await.expect("an answer");
     assert_eq!(ledger["doubtful"], json!([]), "no call was interrupted: {ledger}");
     runner.terminate();
-    assert!(runner.exit(SOON).await.success(), "{}", runner.log());
+    assert!(runner.exit().await.success(), "{}", runner.log());
 }
 
 /// Two checkouts wait for their charge while the manifest changes. One keeps its old definition, and the other is migrated
@@ -119,7 +119,7 @@ pub(crate) async fn a_running_instance_is_migrated_on_request(world: World) {
     world.services.pause();
     for order in ["o-1", "o-2"] {
         shop.accepted(&Command::place("acme", order)).await;
-        eventually("the saga waits for its charge", SOON, async || {
+        eventually("the saga waits for its charge", async || {
             let waits_for = instance(order).await["waits_for"].clone();
             if waits_for.to_string().contains("charge_card") { Ok(()) } else { Err(waits_for.to_string()) }
         })
@@ -150,7 +150,7 @@ pub(crate) async fn a_running_instance_is_migrated_on_request(world: World) {
         let arguments = [&["saga", "migrate", "checkout", "o-2"][..], &target].concat().into_iter();
         let arguments: Vec<String> = arguments.map(str::to_owned).collect();
         let mut process = cloudlysis("saga migrate", &arguments, world.dir());
-        assert_eq!(process.exit(SOON).await.code(), Some(0), "{}", process.log());
+        assert_eq!(process.exit().await.code(), Some(0), "{}", process.log());
         assert_eq!(process.out(), expected, "already: {already}");
     }
     for (order, is_current) in [("o-1", false), ("o-2", true)] {

@@ -1,8 +1,9 @@
 //! Compensated sagas are restarted, and old events are replayed for a saga that is new.
 
 use crate::timers::{ALARM, saga};
-use crate::world::shop::Command;
-use crate::world::{LATER, Node, SOON, World, eventually};
+use crate::world::{Node, World};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ async fn checkout(world: &World, node: &Node) -> Result<Value, String> {
 }
 
 async fn compensated_checkout(world: &World, node: &Node, restarts: u64) -> Value {
-    eventually("the checkout is compensated", LATER, async || {
+    eventually("the checkout is compensated", async || {
         let instance = checkout(world, node).await?;
         let is_compensated = instance["status"] == "compensated" && instance["restarts"] == restarts;
         if is_compensated { Ok(instance) } else { Err(instance.to_string()) }
@@ -49,7 +50,7 @@ pub(crate) async fn old_events_can_be_replayed_for_a_new_saga(world: World) {
         shop.order_becomes("acme", &format!("o-{order}"), "shipped").await;
     }
     old.terminate();
-    assert_eq!(old.exit(LATER).await.code(), Some(0), "{}", old.log());
+    assert_eq!(old.exit().await.code(), Some(0), "{}", old.log());
 
     let app = world.application_with(&[("sagas/alarm.yaml", ALARM)]);
     let mut node = world.dev_of(&app, "data").await;
@@ -121,7 +122,7 @@ pub(crate) async fn a_compensated_saga_can_be_restarted(world: World) {
     let before: BTreeSet<String> = work_items(&failed, "id").into_iter().collect();
     let after: BTreeSet<String> = work_items(&restarted, "id").into_iter().collect();
     assert!(before.is_disjoint(&after), "INV-SAGA-9: {before:?}, {after:?}");
-    eventually("the stock is released", SOON, async || {
+    eventually("the stock is released", async || {
         let row = node.shop().row("acme", "stock_level", "tea").await?.unwrap_or_default();
         let is_released = row["on_hand"] == 10 && row["reserved"] == 0;
         if is_released { Ok(()) } else { Err(row.to_string()) }

@@ -1,16 +1,14 @@
 //! Streams are lost and restored from a backup. Nodes recognise them by their content and continue.
 
-use crate::world::shop::Command;
-use crate::world::{SOON, World};
+use crate::world::World;
 use async_nats::Client;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_testkit::PATIENCE;
+use cloudlysis_testkit::shop::Command;
 use futures_util::StreamExt;
 use serde_json::{Value, json};
-use std::time::Duration;
 
-/// Timeout for the next part of a backup.
-const PATIENCE: Duration = Duration::from_secs(20);
 /// The size of a part of an archive. Servers allow larger ones.
 const PART_BYTES: usize = 64 << 10;
 
@@ -67,7 +65,7 @@ pub(crate) async fn nodes_continue_with_restored_streams(world: World) {
     shop.accepted(&Command::place("acme", "o-1")).await;
     shop.order_becomes("acme", "o-1", "shipped").await;
     node.terminate();
-    assert!(node.exit(SOON).await.success(), "{}", node.log());
+    assert!(node.exit().await.success(), "{}", node.log());
 
     let broker = world.broker().await;
     let client = async_nats::connect(world.broker_url()).await.expect("the broker is there");

@@ -3,9 +3,10 @@
 //!
 //! No call is interrupted, so nothing is lost and no effect is ambiguous.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
-use crate::world::{Fleet, Node, SOON, World, note};
+use crate::world::{Fleet, Node, World};
+use cloudlysis_testkit::audit::FinalState;
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{env_number, note, seeded_rng};
 use serde_json::json;
 use std::time::Instant;
 use tokio::sync::watch;
@@ -17,7 +18,7 @@ const CUSTOMERS: usize = 6;
 /// Terminates a process, checks that it has drained, and starts it again at the same address.
 async fn restart_gracefully(node: &mut Node) {
     node.terminate();
-    let status = node.exit(SOON).await;
+    let status = node.exit().await;
     let log = node.log();
     assert!(status.success(), "{status}\n{log}");
     assert!(!log.contains("clean=false"), "{log}");
@@ -36,11 +37,9 @@ async fn drain_and_kill(node: &mut Node) {
 }
 
 pub(crate) async fn a_rolling_restart_under_load_loses_nothing(world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let configured = std::env::var("CLOUDLYSIS_SAGAS").ok().and_then(|count| count.parse().ok());
-    let orders: usize = configured.unwrap_or(ORDERS);
-    let workload = Workload::roll(orders, &mut dice);
+    let mut rng = seeded_rng();
+    let orders = env_number("CLOUDLYSIS_SAGAS", ORDERS);
+    let workload = Workload::random(orders, &mut rng);
     let mut fleet = Fleet::start(&world).await;
     let mut sagas = fleet.runner(&world, &["--mode", "saga"]).await;
     let mut effects = fleet.runner(&world, &["--mode", "effect"]).await;
@@ -69,7 +68,7 @@ pub(crate) async fn a_rolling_restart_under_load_loses_nothing(world: World) {
     };
     let (repeated, ()) = tokio::join!(workload.place(&shop, CUSTOMERS, &placed), restarts);
     let nodes = [("projection", &views), ("runner", &sagas_shop), ("runner", &effects_shop)];
-    let final_state = FinalState::read_from(&world, &world.broker().await, &shop, &nodes).await;
+    let final_state = FinalState::read(world.services.client(), &world.broker().await, &shop, &nodes).await;
     note(&format!("{repeated} answers repeated; {final_state}; {:?}", started.elapsed()));
     final_state.assert_consistent(&workload);
 

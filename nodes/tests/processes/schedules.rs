@@ -1,7 +1,8 @@
 //! Recurring schedules: each occurrence has one effect, even if the process is killed. Operators pause, trigger and backfill
 //! schedules.
 
-use crate::world::{LATER, Node, SOON, World, cloudlysis, eventually, note};
+use crate::world::{Node, World, cloudlysis};
+use cloudlysis_testkit::{eventually, note};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -36,7 +37,7 @@ async fn wait_for_occurrences(node: &Node, count: usize) {
         ["beat", "round"].map(|schedule| effects.get(schedule).map_or(0, BTreeMap::len))
     };
     let before = count_of(&effects_by_schedule(node).await.unwrap_or_default());
-    eventually("new occurrences", LATER, async || {
+    eventually("new occurrences", async || {
         let now = count_of(&effects_by_schedule(node).await?);
         if now.iter().zip(before).all(|(now, before)| *now >= before + count) {
             Ok(())
@@ -53,7 +54,7 @@ async fn schedule(world: &World, node: &Node, arguments: &[&str]) -> (Option<i32
     let target = ["--node", &url, "--tenant", "acme"];
     let arguments = ["schedule"].iter().chain(arguments).chain(&target).map(|word| (*word).to_owned());
     let mut process = cloudlysis("schedule", &arguments.collect::<Vec<_>>(), world.dir());
-    let code = process.exit(SOON).await.code();
+    let code = process.exit().await.code();
     (code, process.out() + &process.log())
 }
 
@@ -64,7 +65,7 @@ pub(crate) async fn every_occurrence_has_one_effect_despite_kills(world: World) 
         wait_for_occurrences(&node, OCCURRENCES).await;
         node.kill();
         let killed_at = now_ms();
-        eventually("occurrences become due", SOON, async || {
+        eventually("occurrences become due", async || {
             if now_ms() >= killed_at + STOPPED_MS { Ok(()) } else { Err("not yet".to_owned()) }
         })
         .await;
@@ -125,7 +126,7 @@ pub(crate) async fn an_operator_pauses_triggers_and_backfills_a_schedule(world: 
         "{first}{repeated}"
     );
     let waiting_since = now_ms();
-    eventually("occurrences become due", SOON, async || {
+    eventually("occurrences become due", async || {
         if now_ms() >= waiting_since + STOPPED_MS { Ok(()) } else { Err("not yet".to_owned()) }
     })
     .await;
@@ -143,7 +144,7 @@ pub(crate) async fn an_operator_pauses_triggers_and_backfills_a_schedule(world: 
     let (code, output) = schedule(&world, &node, &["resume", "beats"]).await;
     assert!(code == Some(0) && output.contains("were due during the pause"), "{output}");
     let last_ms = cloudlysis_core::ns_of_rfc3339(&last).expect("a time") / 1_000_000;
-    eventually("the backfilled occurrence has its effect", LATER, async || {
+    eventually("the backfilled occurrence has its effect", async || {
         match effects_by_schedule(&node).await?["beat"].get(&last_ms) {
             Some(2) => Ok(()),
             times => Err(format!("{times:?}")),

@@ -1,11 +1,12 @@
 //! Secrets of effects reach their service. Files, logs, metrics and answers of a node never contain them.
 
-use crate::world::shop::Command;
-use crate::world::{SOON, World, cloudlysis, eventually};
+use crate::world::{World, cloudlysis};
 use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -65,14 +66,14 @@ retry: {{ backoff_ms: 50, backoff_ms_max: 200 }}
     let dir = secrets.path().to_str().expect("a path that is text");
 
     let mut validated = cloudlysis("validate", &["validate".into(), app.into()], world.dir());
-    assert_eq!(validated.exit(SOON).await.code(), Some(0), "{}", validated.log());
+    assert_eq!(validated.exit().await.code(), Some(0), "{}", validated.log());
     let secret_line = "effect charge_card, header authorization: secret payments_token";
     assert!(validated.out().contains(secret_line), "{}", validated.out());
     let data = world.data("data");
     let dev =
         ["dev", app, "--data", data.to_str().expect("text"), "--listen", "127.0.0.1:0", "--secrets-dir", dir];
     let mut without_secret = cloudlysis("dev", &world.with_addresses(&dev), world.dir());
-    assert_eq!(without_secret.exit(SOON).await.code(), Some(1), "{}", without_secret.log());
+    assert_eq!(without_secret.exit().await.code(), Some(1), "{}", without_secret.log());
     for word in ["charge_card", "authorization", "payments_token", "CLOUDLYSIS_SECRETS__PAYMENTS_TOKEN"] {
         assert!(without_secret.log().contains(word), "{word}: {}", without_secret.log());
     }
@@ -91,7 +92,7 @@ retry: {{ backoff_ms: 50, backoff_ms_max: 200 }}
 
     std::fs::write(secrets.path().join("payments_token"), SECOND).expect("written");
     let mut order_number = 1;
-    eventually("the new secret is used", SOON, async || {
+    eventually("the new secret is used", async || {
         order_number += 1;
         let order = format!("o-{order_number}");
         shop.accepted(&Command::place("acme", &order)).await;
@@ -103,13 +104,13 @@ retry: {{ backoff_ms: 50, backoff_ms_max: 200 }}
 
     let arguments = ["audit", "effects", "--json", "--node", &node.url()].map(str::to_owned);
     let mut audit = cloudlysis("audit", &arguments, world.dir());
-    assert_eq!(audit.exit(SOON).await.code(), Some(0), "{}", audit.log());
+    assert_eq!(audit.exit().await.code(), Some(0), "{}", audit.log());
     let counts: Value = serde_json::from_str(&audit.out()).expect("JSON");
     assert_eq!(counts["counts"]["charge_card"]["maybe_twice"], 1, "{counts}");
     let (_, metrics) = shop.get("/metrics").await.expect("metrics");
     assert!(!metrics.to_string().contains("tr0ub4dor"));
     node.terminate();
-    node.exit(SOON).await;
+    node.exit().await;
     world.stop_broker();
     let mut stored = Vec::new();
     files(world.dir(), &mut stored);

@@ -1,10 +1,11 @@
 //! Each node as a separate process.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
 use crate::world::fleet::STREAM_SIZES;
-use crate::world::shop::Command;
-use crate::world::{Fleet, SOON, World, cloudlysis, eventually, note};
+use crate::world::{Fleet, World, cloudlysis};
+use cloudlysis_testkit::audit::FinalState;
+use cloudlysis_testkit::shop::Command;
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{eventually, note, seeded_rng};
 use tokio::sync::watch;
 
 const ORDERS: usize = 60;
@@ -28,7 +29,7 @@ pub(crate) async fn four_processes_ship_an_order(world: World) {
     shop.order_becomes("acme", "o-2", "shipped").await;
     for mut node in [runner, fleet.gateway, fleet.projection, fleet.aggregate] {
         node.terminate();
-        let status = node.exit(SOON).await;
+        let status = node.exit().await;
         assert!(status.success(), "{status}\n{}", node.log());
     }
 }
@@ -36,9 +37,8 @@ pub(crate) async fn four_processes_ship_an_order(world: World) {
 /// One runner runs the sagas and another one the effects. Each is killed while orders are placed. Nothing is lost and
 /// nothing is repeated.
 pub(crate) async fn sagas_and_effects_run_in_two_processes(world: World) {
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let workload = Workload::roll(ORDERS, &mut dice);
+    let mut rng = seeded_rng();
+    let workload = Workload::random(ORDERS, &mut rng);
     let fleet = Fleet::start(&world).await;
     let mut sagas = fleet.runner(&world, &["--mode", "saga"]).await;
     let mut effects = fleet.runner(&world, &["--mode", "effect"]).await;
@@ -55,7 +55,7 @@ pub(crate) async fn sagas_and_effects_run_in_two_processes(world: World) {
     let (repeated, ()) = tokio::join!(workload.place(&shop, CUSTOMERS, &placed), kills);
     let (views, sagas_shop, effects_shop) = (fleet.projection.shop(), sagas.shop(), effects.shop());
     let nodes = [("projection", &views), ("runner", &sagas_shop), ("runner", &effects_shop)];
-    let final_state = FinalState::read_from(&world, &world.broker().await, &shop, &nodes).await;
+    let final_state = FinalState::read(world.services.client(), &world.broker().await, &shop, &nodes).await;
     note(&format!("{repeated} answers repeated; {final_state}"));
     final_state.assert_consistent(&workload);
 
@@ -80,7 +80,7 @@ pub(crate) async fn a_wrong_setting_is_refused_with_its_origin(world: World) {
     let file = file.to_str().expect("a path that is text");
     let wrong = ["serve", "runner", crate::world::SHOP, "--config", file, "--set", "mode=both"];
     let mut process = cloudlysis("runner", &world.with_addresses(&wrong), world.dir());
-    assert_eq!(process.exit(SOON).await.code(), Some(2), "{}", process.log());
+    assert_eq!(process.exit().await.code(), Some(2), "{}", process.log());
     for fault in [
         &format!("`consumer.batch` is 0 (file:{file}); expected a whole number from 1 to 10000"),
         &format!("unknown setting `gate.bach` of a runner node (file:{file}); did you mean `gate.batch`?"),
@@ -90,7 +90,7 @@ pub(crate) async fn a_wrong_setting_is_refused_with_its_origin(world: World) {
     }
     let shown = ["serve", "runner", "--set", "gate.batch=7", "--dump-config"];
     let mut process = cloudlysis("runner", &shown.map(str::to_owned), world.dir());
-    assert!(process.exit(SOON).await.success(), "{}", process.log());
+    assert!(process.exit().await.success(), "{}", process.log());
     let lines = process.out();
     let line = lines.lines().find(|line| line.starts_with("consumer.batch = 7")).unwrap_or_default();
     assert!(line.ends_with("# flag"), "{lines}");
@@ -104,7 +104,7 @@ pub(crate) async fn a_runner_cannot_change_its_mode(world: World) {
         let arguments = ["serve", "runner", crate::world::SHOP, "--data", data, "--mode", new_mode];
         let arguments = arguments.into_iter().chain(["--listen", "127.0.0.1:0"]).collect::<Vec<_>>();
         let mut process = cloudlysis("runner", &world.with_addresses(&arguments), world.dir());
-        assert_eq!(process.exit(SOON).await.code(), Some(4), "{}", process.log());
+        assert_eq!(process.exit().await.code(), Some(4), "{}", process.log());
         assert!(process.log().contains("of a runner in another mode"), "{}", process.log());
     }
 }
@@ -115,14 +115,14 @@ pub(crate) async fn a_node_waits_until_the_streams_exist(world: World) {
     let arguments = ["serve", "projection", crate::world::SHOP, "--data", data, "--listen", "127.0.0.1:0"];
     let arguments = [&arguments[..], &STREAM_SIZES].concat();
     let mut projection = cloudlysis("projection", &world.with_addresses(&arguments), world.dir());
-    eventually("it waits", SOON, async || {
+    eventually("it waits", async || {
         let log = projection.log();
         if log.contains("waiting for a node that creates it") { Ok(()) } else { Err(log) }
     })
     .await;
     let bootstrap = [&["--bootstrap"][..], &STREAM_SIZES].concat();
     let aggregate = world.serve("aggregate", "data", &bootstrap).await;
-    eventually("both go on", SOON, async || {
+    eventually("both go on", async || {
         assert_eq!(projection.ended(), None, "{}", projection.log());
         if projection.out().contains("http://") { Ok(()) } else { Err(aggregate.log()) }
     })
@@ -134,7 +134,7 @@ pub(crate) async fn streams_are_created_only_on_request(world: World) {
     let data = data.to_str().expect("a path that is text");
     let arguments = ["serve", "aggregate", crate::world::SHOP, "--data", data, "--listen", "127.0.0.1:0"];
     let mut process = cloudlysis("aggregate", &world.with_addresses(&arguments), world.dir());
-    assert_eq!(process.exit(SOON).await.code(), Some(3));
+    assert_eq!(process.exit().await.code(), Some(3));
     assert!(process.log().contains("stream AGGREGATE_EVENTS does not exist"), "{}", process.log());
     assert!(process.log().contains("--bootstrap"), "{}", process.log());
 }

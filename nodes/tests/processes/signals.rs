@@ -1,9 +1,10 @@
 //! Signals that clients send to the gateway: idempotency keys, errors, and runners in several partitions.
 
 use crate::timers::ALARM;
+use crate::world::World;
 use crate::world::fleet::STREAM_SIZES;
-use crate::world::shop::{Answer, Command, Shop};
-use crate::world::{SOON, World, eventually};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::{Answer, Command, Shop};
 use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
 
@@ -26,7 +27,7 @@ async fn stop(shop: &Shop, order: &str, key: &str, who: &str) -> Answer {
 async fn set_alarms(shop: &Shop, runner: &Shop, tenant: &str, orders: &[&str]) {
     for order in orders {
         shop.accepted(&Command::place(tenant, order)).await;
-        eventually("the alarm is set", SOON, async || {
+        eventually("the alarm is set", async || {
             let answer = runner.get_as(tenant, &format!("/admin/runner/sagas/alarm/{order}")).await?;
             if answer.status == 200 { Ok(()) } else { Err(answer.body.to_string()) }
         })
@@ -35,7 +36,7 @@ async fn set_alarms(shop: &Shop, runner: &Shop, tenant: &str, orders: &[&str]) {
 }
 
 async fn is_stopped_by(runner: &Shop, tenant: &str, order: &str, who: &str) {
-    eventually("the signal is applied", SOON, async || {
+    eventually("the signal is applied", async || {
         let instance = runner.get_as(tenant, &format!("/admin/runner/sagas/alarm/{order}")).await?.body;
         let is_stopped = instance["status"] == "completed" && instance["state"]["stopped_by"] == who;
         if is_stopped { Ok(()) } else { Err(instance.to_string()) }
@@ -139,7 +140,7 @@ pub(crate) async fn a_signal_reaches_the_runner_of_its_tenant(world: World) {
     assert_eq!((answer.status, answer.problem()), (404, "tenant_not_placed"), "{answer:?}");
 
     runners[1].kill();
-    eventually("the gateway knows that the runner is gone", SOON, async || {
+    eventually("the gateway knows that the runner is gone", async || {
         let answer = shop.post_as("globex", &path("o-1", "stop"), String::new()).await.expect("an answer");
         match (answer.status, answer.problem()) {
             (503, "busy") => Ok(()),

@@ -1,8 +1,9 @@
 //! `cloudlysis simulate`, and the histories that it gets from a running node.
 
 use crate::manifests::shop_with;
-use crate::world::shop::Command;
-use crate::world::{LATER, SHOP, SOON, World, cloudlysis, eventually};
+use crate::world::{SHOP, World, cloudlysis};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
@@ -16,13 +17,7 @@ async fn run(code: i32, arguments: &[&str]) -> (String, String) {
     let logs = tempfile::tempdir().expect("a folder");
     let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
     let mut process = cloudlysis("simulate", &arguments, logs.path());
-    assert_eq!(
-        process.exit(LATER).await.code(),
-        Some(code),
-        "{arguments:?}: {}{}",
-        process.out(),
-        process.log()
-    );
+    assert_eq!(process.exit().await.code(), Some(code), "{arguments:?}: {}{}", process.out(), process.log());
     (process.out(), process.log())
 }
 
@@ -78,7 +73,7 @@ async fn the_first_story_of_the_manual_is_what_the_program_prints() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_history_survives_a_kill_and_is_compared_with_changed_manifests() {
-    let world = World::without_broker().await;
+    let world = World::without_broker();
     let mut node = world.dev("data").await;
     let shop = node.shop();
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
@@ -95,7 +90,7 @@ async fn a_history_survives_a_kill_and_is_compared_with_changed_manifests() {
     world.services.resume();
     shop.accepted(&Command::place("globex", "o-2")).await;
     let url = node.url();
-    let table = eventually("both instances finish", SOON, async || {
+    let table = eventually("both instances finish", async || {
         let (table, _) = run(0, &["saga", "ls", "--node", &url]).await;
         if table.matches("compensated").count() == 2 { Ok(table) } else { Err(table) }
     })

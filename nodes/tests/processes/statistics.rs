@@ -1,6 +1,6 @@
 //! `cloudlysis bench` prints all its statistics, and they are consistent. The test does not check how fast it is.
 
-use crate::world::{LATER, World, cloudlysis};
+use crate::world::{World, cloudlysis};
 use serde_json::Value;
 
 const KEYS: [&str; 9] = [
@@ -28,7 +28,7 @@ pub(crate) async fn bench_saga_prints_statistics(world: World) {
         let command = ["bench", "saga", "--concurrency", "4", "--count", "40", "--json"];
         let arguments: Vec<String> = command.iter().chain(&extra).map(|word| (*word).to_owned()).collect();
         let mut process = cloudlysis("bench", &arguments, world.dir());
-        let code = process.exit(LATER).await.code();
+        let code = process.exit().await.code();
         let statistics: Value = serde_json::from_str(&process.out()).unwrap_or_default();
         assert_eq!(code, Some(0), "{extra:?}: {}", process.log());
         assert!(KEYS.iter().all(|key| !statistics[key].is_null()), "{statistics}");
@@ -41,7 +41,7 @@ pub(crate) async fn bench_saga_prints_statistics(world: World) {
     // A broker that already has streams is refused, because their messages would be measured too.
     let arguments = ["bench", "saga", "--count", "1", "--broker", &world.broker_url()].map(str::to_owned);
     let mut process = cloudlysis("bench", &arguments, world.dir());
-    assert_eq!(process.exit(LATER).await.code(), Some(1), "{}", process.log());
+    assert_eq!(process.exit().await.code(), Some(1), "{}", process.log());
     assert!(process.log().contains("a broker without streams"), "{}", process.log());
 }
 
@@ -51,7 +51,7 @@ async fn bench_gateway_prints_a_row_for_each_server_and_load() {
     let arguments =
         ["bench", "gateway", "--connections=2", "--time-ms=200", "--rounds=1", "--json"].map(str::to_owned);
     let mut process = cloudlysis("bench", &arguments, dir.path());
-    assert!(process.exit(LATER * 2).await.success(), "{}", process.log());
+    assert!(process.exit().await.success(), "{}", process.log());
     let rows: Vec<Value> = process.out().lines().map(|line| line.parse().expect("JSON")).collect();
     assert_eq!(rows.len(), 11);
     assert!(
@@ -66,7 +66,7 @@ async fn bench_view_compares_a_build_with_a_pull_loop() {
     let arguments =
         ["bench", "view", "--events=800", "--queries=20", "--rounds=1", "--json"].map(str::to_owned);
     let mut process = cloudlysis("bench", &arguments, dir.path());
-    assert!(process.exit(LATER * 2).await.success(), "{}", process.log());
+    assert!(process.exit().await.success(), "{}", process.log());
     let rows: Vec<Value> = process.out().lines().map(|line| line.parse().expect("JSON")).collect();
     assert!(rows.len() >= 6 && rows[..4].iter().all(|row| row["ratio"].as_f64() > Some(0.0)), "{rows:?}");
 }

@@ -1,10 +1,11 @@
 //! A tenant that uses much of the event stream or of the processor time does not stop the other tenants.
 
-use crate::world::shop::Command;
-use crate::world::{LATER, SOON, World, eventually};
+use crate::world::World;
 use cloudlysis_core::wire::jetstream::{StreamConfig, StreamInfo};
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
 use cloudlysis_io_nats::client::ApiAnswer;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::json;
 
 /// The size of the event stream: enough for about twenty large orders.
@@ -20,7 +21,7 @@ pub(crate) async fn a_tenant_cannot_fill_the_stream(world: World) {
     shop.accepted(&Command::add_stock("globex", "tea", 10)).await;
     let card = "x".repeat(200_000);
     let mut placed = 0;
-    eventually("the tenant is refused", LATER, async || {
+    eventually("the tenant is refused", async || {
         placed += 1;
         let order = json!({ "sku": "tea", "qty": 1, "cents": 1, "card": card });
         let place = Command::new("acme", "order", &format!("o-{placed}"), "place").with(order);
@@ -31,7 +32,7 @@ pub(crate) async fn a_tenant_cannot_fill_the_stream(world: World) {
     .await;
     shop.accepted(&Command::place("globex", "o-1")).await;
     shop.order_becomes("globex", "o-1", "shipped").await;
-    eventually("the node warns", SOON, async || {
+    eventually("the node warns", async || {
         let (_, ready) = shop.get("/ready").await?;
         if ready["warnings"].to_string().contains("AGGREGATE_EVENTS") {
             Ok(())
@@ -92,7 +93,7 @@ pub(crate) async fn slow_events_of_one_tenant_do_not_delay_the_others(world: Wor
     let add = Command::new("globex", "counter", "c-1", "add").with(json!({ "numbers": [1] }));
     shop.accepted(&add).await;
     let row = async |tenant, id: &str| Ok::<_, String>(shop.row(tenant, "slow", id).await?.is_some());
-    eventually("the other tenant sees its event", SOON, async || {
+    eventually("the other tenant sees its event", async || {
         if row("globex", "c-1").await? { Ok(()) } else { Err("not yet".into()) }
     })
     .await;
@@ -101,8 +102,11 @@ pub(crate) async fn slow_events_of_one_tenant_do_not_delay_the_others(world: Wor
         !row("acme", &last).await.expect("an answer"),
         "the other tenant did not wait for all these events"
     );
-    eventually("nothing is lost", LATER, async || {
-        if row("acme", &last).await? { Ok(()) } else { Err("not yet".into()) }
-    })
+    eventually(
+        "nothing is lost",
+        async || {
+            if row("acme", &last).await? { Ok(()) } else { Err("not yet".into()) }
+        },
+    )
     .await;
 }

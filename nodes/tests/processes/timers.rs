@@ -1,8 +1,9 @@
 //! Timers and signals of sagas: a timer survives a restart and fires once. Operators pause, resume, cancel and kill
 //! instances.
 
-use crate::world::shop::Command;
-use crate::world::{LATER, Node, SOON, World, eventually, note};
+use crate::world::{Node, World};
+use cloudlysis_testkit::shop::Command;
+use cloudlysis_testkit::{eventually, note};
 use serde_json::{Value, json};
 
 /// A saga whose timer `ring` fires once. It runs until the signal `stop`.
@@ -50,7 +51,7 @@ pub(crate) async fn a_timer_survives_a_restart_and_a_signal_is_applied_once(worl
     let shop = node.shop();
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
     shop.accepted(&Command::place("acme", "o-1")).await;
-    let instance = eventually("the timers are set", SOON, async || alarm(&world, &node).await).await;
+    let instance = eventually("the timers are set", async || alarm(&world, &node).await).await;
     // On a busy machine, `ring` has already fired. The first timer is then `patience`.
     let first = &instance["timers"][0];
     let timer = json!({ "kind": "timer", "name": first["name"], "due": first["due"] });
@@ -58,7 +59,7 @@ pub(crate) async fn a_timer_survives_a_restart_and_a_signal_is_applied_once(worl
     node.kill();
     node.restart().await;
 
-    let rung = eventually("the timer fires", LATER, async || {
+    let rung = eventually("the timer fires", async || {
         let instance = alarm(&world, &node).await?;
         if instance["state"]["rung"] == 1 { Ok(instance) } else { Err(instance.to_string()) }
     })
@@ -75,7 +76,7 @@ pub(crate) async fn a_timer_survives_a_restart_and_a_signal_is_applied_once(worl
         let answer: Value = serde_json::from_str(&output).unwrap_or_default();
         assert_eq!((code, &answer["duplicate"]), (Some(0), &json!(duplicate)), "{output}");
     }
-    eventually("the signal is applied", SOON, async || {
+    eventually("the signal is applied", async || {
         let instance = alarm(&world, &node).await?;
         let is_completed = instance["status"] == "completed" && instance["state"]["stopped_by"] == "me";
         let remaining =
@@ -107,7 +108,7 @@ pub(crate) async fn a_paused_saga_stores_its_messages_until_it_is_resumed(world:
     let shop = node.shop();
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
     shop.accepted(&Command::place("acme", "o-1")).await;
-    eventually("the alarm is set", SOON, async || alarm(&world, &node).await.map(drop)).await;
+    eventually("the alarm is set", async || alarm(&world, &node).await.map(drop)).await;
     let pause = ["pause", "alarm", "o-1", "--reason", "do not wake the baby"];
     for already in [false, true] {
         let (code, output) = saga(&world, &node, &pause).await;
@@ -121,8 +122,7 @@ pub(crate) async fn a_paused_saga_stores_its_messages_until_it_is_resumed(world:
         let instance = alarm(&world, node).await?;
         if instance["paused"]["messages"] == 2 { Ok(instance) } else { Err(instance.to_string()) }
     };
-    let instance =
-        eventually("the messages are stored", LATER, async || with_two_messages(&node).await).await;
+    let instance = eventually("the messages are stored", async || with_two_messages(&node).await).await;
     assert_eq!(
         (&instance["status"], &instance["state"]["rung"]),
         (&json!("running"), &json!(0)),
@@ -160,7 +160,7 @@ pub(crate) async fn a_killed_saga_stays_killed_and_a_cancelled_saga_is_compensat
     for order in ["o-1", "o-2"] {
         shop.accepted(&Command::place("acme", order)).await;
     }
-    eventually("the alarms are set", SOON, async || {
+    eventually("the alarms are set", async || {
         let (_, output) = saga(&world, &node, &["ls", "--saga", "alarm", "--open"]).await;
         if output.lines().count() == 3 { Ok(()) } else { Err(output) }
     })

@@ -1,6 +1,6 @@
 //! The admin token of a node: which requests need it, and what a node without a token refuses.
 
-use crate::world::{SOON, World, cloudlysis};
+use crate::world::{World, cloudlysis};
 use std::fs;
 
 const TOKEN: &str = "the-token-of-this-node";
@@ -32,7 +32,7 @@ pub(crate) async fn operators_need_a_token_and_probes_do_not(world: World) {
         let arguments = [&["saga", "ls", "--node", &node][..], extra].concat();
         let arguments: Vec<String> = arguments.into_iter().map(str::to_owned).collect();
         let mut process = cloudlysis("saga ls", &arguments, world.dir());
-        (process.exit(SOON).await.code(), process.log())
+        (process.exit().await.code(), process.log())
     };
     assert_eq!(list_sagas(&["--token-file", &file]).await.0, Some(0));
     for (extra, code) in [(&[][..], 5), (&["--token-file", &wrong], 5), (&["--token-file", "missing"], 2)] {
@@ -46,6 +46,6 @@ pub(crate) async fn a_public_listener_needs_a_token(world: World) {
     let data = data.to_str().expect("a path that is text");
     let open = ["serve", "runner", crate::world::SHOP, "--data", data, "--listen", "0.0.0.0:0"];
     let mut process = cloudlysis("runner", &world.with_addresses(&open), world.dir());
-    assert_eq!(process.exit(SOON).await.code(), Some(2), "{}", process.log());
+    assert_eq!(process.exit().await.code(), Some(2), "{}", process.log());
     assert!(process.log().contains("--admin-token-file"), "{}", process.log());
 }

@@ -1,26 +1,17 @@
 //! The procedure of docs/operations/upgrade.md: a running system goes from the last release to this one node by node, and back,
 //! with orders in flight all the time.
 
-use crate::audit::FinalState;
-use crate::workload::{Dice, Workload};
 use crate::world::fleet::STREAM_SIZES;
-use crate::world::{Node, SOON, World, eventually, note};
-use std::path::Path;
-use std::process::Command;
+use crate::world::{Node, World};
+use cloudlysis_testkit::audit::FinalState;
+use cloudlysis_testkit::workload::Workload;
+use cloudlysis_testkit::{eventually, needs, seeded_rng};
 use tokio::sync::watch;
 
 const ORDERS: usize = 270;
 const CUSTOMERS: usize = 4;
 const CURRENT: &str = env!("CARGO_BIN_EXE_cloudlysis");
 const OLD_SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/f90d9ff/examples/shop");
-
-/// `None` in a copy of the sources without their history.
-fn last_release() -> Option<String> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.ci/last-release");
-    let built = Command::new(script).output().expect("the script runs");
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    Some(String::from_utf8_lossy(&built.stdout).trim().to_owned()).filter(|path| !path.is_empty())
-}
 
 async fn start(world: &World, program: &str, kind: &str, extra: &[&str]) -> Node {
     let mut arguments = [&["serve", kind, OLD_SHOP, "--listen", "127.0.0.1:0"], extra].concat();
@@ -39,7 +30,7 @@ async fn start(world: &World, program: &str, kind: &str, extra: &[&str]) -> Node
 
 async fn replace(node: &mut Node, program: &str) {
     // Earlier releases do not process deferred messages.
-    eventually("no message is deferred", SOON, async || {
+    eventually("no message is deferred", async || {
         match node.shop().metric("cloudlysis_deferred_messages").await {
             Ok(count) if count > 0.0 => Err(count.to_string()),
             Ok(_) | Err(_) => Ok(()),
@@ -47,19 +38,19 @@ async fn replace(node: &mut Node, program: &str) {
     })
     .await;
     node.terminate();
-    assert!(node.exit(SOON * 2).await.success(), "{}", node.log());
+    assert!(node.exit().await.success(), "{}", node.log());
     node.use_program(program);
     node.restart().await;
     node.ready().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the last release"]
 async fn a_running_system_is_upgraded_from_the_last_release_and_goes_back() {
-    let Some(old) = last_release() else { return note("skipped: the commit of the last release is missing") };
-    let world = World::on(crate::world::original()).await;
-    let (seed, mut dice) = Dice::new();
-    note(&format!("CLOUDLYSIS_SEED={seed}"));
-    let workload = Workload::roll(ORDERS, &mut dice);
+    let old = needs::last_release().display().to_string();
+    let world = World::with_broker().await;
+    let mut rng = seeded_rng();
+    let workload = Workload::random(ORDERS, &mut rng);
     let aggregate = start(&world, &old, "aggregate", &["--bootstrap"]).await;
     let projection = start(&world, &old, "projection", &[]).await;
     let upstreams = ["--aggregate", &aggregate.url(), "--projection", &projection.url()];
@@ -87,5 +78,7 @@ async fn a_running_system_is_upgraded_from_the_last_release_and_goes_back() {
         replace(node, CURRENT).await;
     }
     let nodes = [("projection", &views), ("runner", &sagas)];
-    FinalState::read_from(&world, &world.broker().await, &shop, &nodes).await.assert_consistent(&workload);
+    FinalState::read(world.services.client(), &world.broker().await, &shop, &nodes)
+        .await
+        .assert_consistent(&workload);
 }

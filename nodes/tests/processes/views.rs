@@ -9,15 +9,16 @@ pub(crate) use replicas::a_replica_that_cannot_apply_events_reports_its_lag_and_
 pub(crate) use versions::queries_go_on_while_versions_change_and_replicas_are_killed;
 
 use crate::manifests::shop_with;
-use crate::world::shop::Command;
-use crate::world::{Node, SOON, World, eventually};
+use crate::world::{Node, World};
 use cloudlysis_core::wire::jetstream::ConsumerInfo;
 use cloudlysis_io_nats::client::ApiAnswer;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::Value;
 
 async fn stop(mut node: Node) {
     node.terminate();
-    assert!(node.exit(SOON).await.success(), "{}", node.log());
+    assert!(node.exit().await.success(), "{}", node.log());
 }
 
 /// Whether the broker has a consumer for a view.
@@ -47,19 +48,19 @@ pub(crate) async fn a_changed_view_is_rebuilt_and_a_removed_view_is_deleted(worl
     node.ready().await;
     let shop = node.shop();
     shop.order_becomes("acme", "o-1", "shipped").await;
-    eventually("the view is rebuilt", SOON, async || {
+    eventually("the view is rebuilt", async || {
         let answer = shop.get_as("acme", "/v1/query/stock_level/tea").await?;
         assert_eq!(answer.status, 200, "{answer:?}");
         let row = &answer.body["row"];
         if row["sold"] == 2 && row["lost"] == 0 { Ok(()) } else { Err(row.to_string()) }
     })
     .await;
-    eventually("the metric shows that the view is complete", SOON, async || {
+    eventually("the metric shows that the view is complete", async || {
         let complete = shop.metric("cloudlysis_view_complete{view=\"stock_level\"}").await?;
         if complete > 0.0 { Ok(()) } else { Err(format!("{complete}")) }
     })
     .await;
-    eventually("the consumer of the removed view is deleted", SOON, async || {
+    eventually("the consumer of the removed view is deleted", async || {
         if has_consumer(&world, "open_orders").await { Err("its consumer is there".into()) } else { Ok(()) }
     })
     .await;
@@ -70,7 +71,7 @@ pub(crate) async fn a_changed_view_is_rebuilt_and_a_removed_view_is_deleted(worl
     // With the original manifests, the retired version answers again, and the removed view starts from the first event.
     let node = world.dev("data").await;
     let shop = node.shop();
-    eventually("both views are complete again", SOON, async || {
+    eventually("both views are complete again", async || {
         let row = shop.row("acme", "stock_level", "tea").await?.unwrap_or_default();
         let open = shop.rows("acme", "open_orders").await?;
         if row["sold"] == 4 && row.get("lost").is_none() && open.is_empty() {

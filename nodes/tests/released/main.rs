@@ -4,11 +4,13 @@
 //! | in the folder | what it tests |
 //! |---|---|
 //! | `check.py`, `data-*.tar.xz`, `app/` | data directories of the release open without loss, and their work continues |
+//! | `backup.tar.xz`, from `a1f0132` on | a backup of the release is restored |
 //! | `surface.py`, `surface.json` | verbs, flags, settings, metrics and gRPC fields of the release still exist |
 //! | `examples/` | the example applications of the release are valid; `examples/native` builds and runs the native one |
 //!
 //! The files of a release are never changed, because users have the same files.
 
+use cloudlysis_testkit::needs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -25,6 +27,10 @@ fn releases() -> Vec<PathBuf> {
 
 /// Runs a script of every release with this build's binary.
 fn run_in_every_release(script: &str, arguments: &[&str]) {
+    for program in ["python3", "tar", "xz"] {
+        needs::program(program);
+    }
+
     for release in releases() {
         let output = Command::new("python3")
             .arg(release.join(script))
@@ -33,18 +39,21 @@ fn run_in_every_release(script: &str, arguments: &[&str]) {
             .env("PYTHONDONTWRITEBYTECODE", "1")
             .output()
             .expect("Python 3 is installed");
-        let (stdout, stderr) =
-            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}/{script}:\n{stdout}{stderr}", release.display());
     }
 }
 
 #[test]
+#[ignore = "needs Python, tar and xz"]
 fn data_of_earlier_releases_still_works() {
     run_in_every_release("check.py", &[]);
 }
 
 #[test]
+#[ignore = "needs Python, tar and xz"]
 fn interfaces_of_earlier_releases_still_exist() {
     run_in_every_release("surface.py", &[PROJECT]);
 }

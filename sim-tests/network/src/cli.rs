@@ -50,6 +50,7 @@ pub fn main<S: Simulator>() -> ExitCode {
     if let Arguments { child: true, scenario: Some(scenario), seed: Some(seed), .. } = arguments {
         crate::run::run::<S>(scenario, seed);
     }
+
     let scenarios = Scenario::value_variants()
         .iter()
         .filter(|scenario| arguments.scenario.is_none_or(|only| only == **scenario))
@@ -61,7 +62,10 @@ pub fn main<S: Simulator>() -> ExitCode {
         println!("nothing to run: there is no seed, or {} does not support the scenario", S::NAME);
         return ExitCode::FAILURE;
     }
-    let (next, failed, started) = (AtomicUsize::new(0), AtomicUsize::new(0), Instant::now());
+
+    let next = AtomicUsize::new(0);
+    let failed = AtomicUsize::new(0);
+    let started = Instant::now();
     let work = || {
         while let Some(&(scenario, seed)) = runs.get(next.fetch_add(1, Ordering::Relaxed)) {
             let shows_log = arguments.seed.is_some();
@@ -80,11 +84,13 @@ pub fn main<S: Simulator>() -> ExitCode {
             }
         }
     };
+
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(work);
         }
     });
+
     let failed = failed.into_inner();
     println!("{}: {} passed, {failed} failed, in {:.0?}", S::NAME, runs.len() - failed, started.elapsed());
     ExitCode::from(u8::from(failed > 0))
@@ -115,6 +121,7 @@ fn run_child(scenario: Scenario, seed: u64, shows_log: bool) -> Result<String, F
         .envs(std::env::vars_os().filter(|(name, _)| shows_log && kept.iter().any(|kept| name == kept)))
         .current_dir(&directory)
         .output()?;
+
     let log = String::from_utf8_lossy(&output.stderr).into_owned();
     if shows_log {
         print!("{log}");
@@ -122,6 +129,7 @@ fn run_child(scenario: Scenario, seed: u64, shows_log: bool) -> Result<String, F
     if output.status.success() {
         return Ok(log);
     }
+
     let lines: Vec<&str> = if shows_log { Vec::new() } else { log.lines().collect() };
     let last_lines = lines[lines.len().saturating_sub(LAST_LINES)..].join("\n");
     Err(Failure::Run { status: output.status, last_lines })

@@ -15,15 +15,19 @@ const TOTAL_BYTES: usize = 2 << 20;
 pub(crate) async fn run(world: &World, rng: &mut Rng) -> io::Result<()> {
     world.start(Node::Broker);
     world.ready(Node::Broker).await;
-    let (mut published, mut expected) = (String::new(), String::new());
+
+    let mut published = String::new();
+    let mut expected = String::new();
     while expected.len() < TOTAL_BYTES {
         let payload = rng.next_u64().to_string().repeat(rng.within(1_000, 5_000) as usize);
         published += &format!("PUB news {}\r\n{payload}\r\n", payload.len());
         expected += &format!("MSG news 1 {}\r\n{payload}\r\n", payload.len());
     }
+
     let mut subscriber = connect_and_send("SUB news 1\r\n").await?;
     connect_and_send(&published).await?;
     subscriber.shutdown().await?;
+
     let mut received = String::new();
     subscriber.take(expected.len() as u64).read_to_string(&mut received).await?;
     assert_eq!(received.len(), expected.len(), "the subscriber got too few bytes");

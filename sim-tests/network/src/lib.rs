@@ -14,7 +14,7 @@
 //! | `scenario`, `faults`, `half_close` | what happens in a run |
 //! | `stream` | connections that can be lost |
 //! | `node`, `world` | the processes, and their supervisor |
-//! | `workload`, `audit` | the orders and the oracles of the process tests |
+//! | `cloudlysis-testkit` | the orders and the oracles of the process tests |
 //! | `bin/turmoil`, `bin/madsim` | the two [`Simulator`]s: turmoil has the better TCP, madsim runs tasks in random order |
 //! | `../tokio` | replaces tokio, and so connects all libraries to the simulator |
 //!
@@ -26,9 +26,6 @@
 //! - All nodes share their static variables, and therefore their metrics.
 //! - No TLS, DNS or TCP keepalive. Linux only.
 
-#[path = "../../../nodes/tests/processes/audit.rs"]
-#[expect(dead_code, reason = "the process tests use the rest")]
-mod audit;
 mod cli;
 mod faults;
 mod half_close;
@@ -37,9 +34,6 @@ mod run;
 mod scenario;
 mod stream;
 mod system;
-#[path = "../../../nodes/tests/processes/workload.rs"]
-#[expect(dead_code, reason = "the process tests use the rest")]
-mod workload;
 mod world;
 
 pub use cli::main;

@@ -2,12 +2,12 @@
 //!
 //! As in the process tests, all addresses are ports of 127.0.0.1. The simulation routes each port to the host of its process.
 
-use crate::world::shop::Shop;
 use clap::Parser;
 use cloudlysis_io_nats::access::Access;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
 use cloudlysis_nodes::cli::Cli;
+use cloudlysis_testkit::shop::Shop;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 use tokio::net::TcpListener;
@@ -81,10 +81,11 @@ impl Node {
             ),
             Self::Services => return serve_services(services).await,
         };
+
         let line = format!("cloudlysis serve {} {options} --listen {}", self.name(), self.address());
         // The path is inserted last, because it may contain spaces.
         let words = line.split(' ').map(|word| if word == "SHOP" { SHOP } else { word });
-        cloudlysis_nodes::commands::run(Cli::parse_from(words)).await
+        cloudlysis_nodes::verbs::run(Cli::parse_from(words)).await
     }
 }
 

@@ -6,7 +6,7 @@
 use crate::scenario::Scenario;
 use crate::world::World;
 use crate::{CLIENT_IP, Node, Simulator};
-use cloudlysis_nodes::telemetry::{self, LogFormat};
+use cloudlysis_process::telemetry::{self, LogFormat};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::cell::RefCell;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -33,15 +33,18 @@ pub(crate) fn run<S: Simulator>(scenario: Scenario, seed: u64) -> ! {
         bind: |address| Box::pin(S::bind((Ipv4Addr::UNSPECIFIED, address.port()).into())),
         observe,
     });
+
     let (sender, actions) = std::sync::mpsc::channel();
     let client = async move || {
-        let (world, started) = (World::new(sender), Instant::now());
+        let world = World::new(sender);
+        let started = Instant::now();
         tokio::time::timeout(SIMULATED_TIME_MAX, scenario.run(&world, seed))
             .await
             .expect("the scenario ends");
         print_summary(started.elapsed());
         exit(0)
     };
+
     // The keys of hash maps are chosen once per thread. A new thread gets them from the seed.
     let simulate = move || S::run(seed, Box::new(|| Box::pin(client())), actions);
     std::thread::Builder::new().stack_size(STACK_BYTES).spawn(simulate).expect("a thread").join().ok();

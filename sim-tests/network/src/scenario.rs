@@ -3,13 +3,14 @@
 //! The shop runs in rounds. In each round customers place and query orders while some faults happen. Then all nodes must
 //! become ready again. After the last round, the oracles of the process tests check the final state.
 
-use crate::audit::FinalState;
 use crate::faults::{Fault, SLOW};
-use crate::workload::{Dice, Order, Workload};
-use crate::world::{LATER, World, eventually};
+use crate::world::World;
 use crate::{LinkFault, Node, half_close};
 use clap::ValueEnum;
 use cloudlysis_io_sim::rng::Rng;
+use cloudlysis_testkit::audit::FinalState;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::workload::{Order, Workload};
 use futures_util::future::join_all;
 use std::fmt;
 use std::process::ExitCode;
@@ -56,10 +57,12 @@ impl Scenario {
                 return half_close::run(world, rng).await.expect("the subscriber gets all messages");
             }
         };
-        let workload = Workload::roll(rounds.len() * ORDERS_PER_ROUND, &mut Dice::with_seed(rng.next_u64()));
+
+        let workload = Workload::random(rounds.len() * ORDERS_PER_ROUND, &mut Rng::new(rng.next_u64()));
         Node::ALL.into_iter().for_each(|node| world.start(node));
         wait_until_ready(world).await;
         workload.add_stock_for_all(world.client(Node::Gateway)).await;
+
         for (round, orders) in rounds.iter().zip(workload.orders.chunks(ORDERS_PER_ROUND)) {
             let faults = round.iter().map(|fault| fault.inject(world, Rng::new(rng.next_u64())));
             let customers =
@@ -74,9 +77,12 @@ impl Scenario {
             }
             wait_until_ready(world).await;
         }
+
         let nodes = [("projection", world.client(Node::Projection)), ("runner", world.client(Node::Runner))];
         let broker = Node::Broker.broker().await;
-        let state = FinalState::read_from(world, &broker, world.client(Node::Gateway), &nodes).await;
+        let state =
+            FinalState::read(world.client(Node::Services), &broker, world.client(Node::Gateway), &nodes)
+                .await;
         state.assert_consistent(&workload);
         tracing::info!("{state}");
     }
@@ -105,7 +111,7 @@ async fn customer(world: &World, order: &Order, delay: Duration) {
     let shop = world.client(Node::Gateway);
     tokio::time::sleep(delay).await;
     Workload::place_some(std::slice::from_ref(order), shop, 1, &watch::Sender::new(0)).await;
-    eventually("a query shows the order", LATER, async || {
+    eventually("a query shows the order", async || {
         shop.row(order.tenant, "order_summary", &order.id).await?.ok_or_else(|| format!("no row: {order:?}"))
     })
     .await;
@@ -117,5 +123,5 @@ async fn wait_until_ready(world: &World) {
     }
     // The readiness of a gateway says nothing about its connections.
     let gateway = world.client(Node::Gateway);
-    eventually("a query is answered", LATER, async || gateway.row("", "stock_level", "tea").await).await;
+    eventually("a query is answered", async || gateway.row("", "stock_level", "tea").await).await;
 }

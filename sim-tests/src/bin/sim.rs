@@ -16,7 +16,7 @@
 
 use clap::{Args, Parser, Subcommand};
 use cloudlysis_core::faults::InjectedFault;
-use sim_tests::grid;
+use cloudlysis_core::registry::faults;
 use sim_tests::plan::Scenario;
 use sim_tests::report::{self, Lines};
 use sim_tests::run::{Job, jobs};
@@ -158,8 +158,8 @@ fn scenario(name: &str) -> Result<Scenario, String> {
 }
 
 fn fault(name: &str) -> Result<InjectedFault, String> {
-    let found = InjectedFault::ALL.iter().find(|fault| format!("{fault:?}") == name);
-    found.copied().ok_or_else(|| "`sim mutants` lists them".to_owned())
+    let found = faults::all().find(|fault| fault.id() == name);
+    found.ok_or_else(|| "`sim mutants` lists them".to_owned())
 }
 
 fn scripts(out: &mut impl Write, files: &[PathBuf]) -> io::Result<bool> {
@@ -184,7 +184,7 @@ fn main() -> io::Result<ExitCode> {
         }
         Command::Grid { seeds: Seeds { seed, seeds } } => {
             let jobs = jobs(seed, seeds, &[Scenario::Disaster], None);
-            grid::disasters(&mut out, &jobs)?.0.failed.is_empty()
+            report::disasters(&mut out, &jobs)?.0.failed.is_empty()
         }
         Command::Crashes { seeds: Seeds { seed, seeds } } => {
             let summary = report::run(&mut out, &jobs(seed, seeds, &Scenario::CONTRACT, None))?;
@@ -214,5 +214,6 @@ fn main() -> io::Result<ExitCode> {
         }
         Command::Mutants { seed, only } => report::mutants(&mut out, seed, only.as_deref())?.is_empty(),
     };
+
     Ok(if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

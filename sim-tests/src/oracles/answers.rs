@@ -8,6 +8,7 @@ use cloudlysis_core::Invariant;
 use cloudlysis_core::aggregate::{AggregateKey, Reply};
 use cloudlysis_core::program::contract::{self, Decision, Refusal};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::Command;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,9 +41,9 @@ pub fn of_definite(reply: &Reply) -> Option<Definite> {
 /// The commands and their answers so far.
 #[derive(Clone, Debug)]
 pub struct Answers {
-    /// With two owners, each remembers its own refusals, unless they are recorded in the history.
+    /// With two owners, each remembers its own refusals, unless they are recorded in the timeline.
     single_owner: bool,
-    /// By command: the length of the aggregate's history when the command was first sent.
+    /// By command: the length of the aggregate's timeline when the command was first sent.
     first_sent: BTreeMap<String, usize>,
     refused: BTreeMap<String, Refusal>,
     /// How often each command was sent.
@@ -85,17 +86,21 @@ impl Answers {
         }
     }
 
+    /// Records an attempt of a command.
     pub(super) fn on_submitted(&mut self, command: &Command, logs: &Logs) {
-        let history = logs.history(&subject_of(&aggregate_of(command)));
+        let timeline = logs.timeline(&subject_of(&aggregate_of(command)));
         let name = name_of(command);
-        self.first_sent.entry(name.clone()).or_insert(history.map_or(0, |history| history.points.len()));
+        self.first_sent.entry(name.clone()).or_insert(timeline.map_or(0, |timeline| timeline.points.len()));
         *self.sent.entry(name.clone()).or_default() += 1;
-        let stored = history.is_some_and(|history| history.commands.contains_key(&command.command_id));
+
+        // A command that was "not done" may be stored from now on, but it must not be stored already.
+        let stored = timeline.is_some_and(|timeline| timeline.commands.contains_key(&command.command_id));
         if self.not_done.remove(&name) && stored {
             self.done_anyway.insert(name);
         }
     }
 
+    /// Checks INV-AGG-2: the answer of an aggregate node agrees with the log, and with earlier answers.
     pub(super) fn on_answered(
         &mut self,
         command: &Command,
@@ -103,8 +108,9 @@ impl Answers {
         logs: &Logs,
     ) -> Result<(), Violation> {
         let name = name_of(command);
-        let history = logs.history(&subject_of(&aggregate_of(command)));
-        let stored = history.and_then(|history| history.commands.get(&command.command_id).copied());
+        let timeline = logs.timeline(&subject_of(&aggregate_of(command)));
+        let stored = timeline.and_then(|timeline| timeline.commands.get(&command.command_id).copied());
+
         match of_definite(reply) {
             None if matches!(reply, Reply::Unreadable { .. }) => {
                 self.answered.insert(name);
@@ -121,11 +127,11 @@ impl Answers {
                 if stored != Some((seq, version)) {
                     let detail =
                         format!("accepted at {seq} as version {version}, but the log has {stored:?}");
-                    return Err(broken(Invariant::Agg2, command, &detail));
+                    return Err(broken(invariants::AGG_2, command, &detail));
                 }
                 if let Some(refusal) = self.refused.get(&name) {
                     let detail = format!("accepted at {seq} after it was refused: {refusal:?}");
-                    return Err(broken(Invariant::Agg2, command, &detail));
+                    return Err(broken(invariants::AGG_2, command, &detail));
                 }
                 self.answered.insert(name);
                 Ok(())
@@ -133,17 +139,23 @@ impl Answers {
             Some(Definite::Refused(refusal)) => {
                 if let Some((seq, _)) = stored {
                     let detail = format!("refused ({}), but stored at {seq}", refusal.code);
-                    return Err(broken(Invariant::Agg2, command, &detail));
+                    return Err(broken(invariants::AGG_2, command, &detail));
                 }
-                if matches!(reply, Reply::Refused(_)) {
+
+                // `Invalid` is no decision of a program: the command does not exist, or its program has failed.
+                let is_refused_by_program = matches!(reply, Reply::Refused(_));
+                if is_refused_by_program {
                     self.check_refusal(command, &refusal, logs)?;
                 }
+
                 let recorded =
-                    history.is_some_and(|history| history.refused.contains_key(&command.command_id));
-                if command.record_refusal && matches!(reply, Reply::Refused(_)) && !recorded {
+                    timeline.is_some_and(|timeline| timeline.refused.contains_key(&command.command_id));
+                if command.record_refusal && is_refused_by_program && !recorded {
                     let detail = format!("refused ({}), and that is not recorded", refusal.code);
-                    return Err(broken(Invariant::Agg2, command, &detail));
+                    return Err(broken(invariants::AGG_2, command, &detail));
                 }
+
+                // A second owner knows only the recorded refusals, so it may still accept the command.
                 if self.single_owner || recorded {
                     self.refused.insert(name.clone(), refusal);
                 }
@@ -158,6 +170,7 @@ impl Answers {
         let app = shop();
         let Some(definition) = app.aggregates.get(&command.aggregate) else { return Ok(()) };
         let Some(program) = definition.commands.get(&command.name) else { return Ok(()) };
+
         let input = json!({
             "name": command.name,
             "payload": command.payload,
@@ -169,31 +182,35 @@ impl Answers {
             let decision = contract::decide(program, state, &input, &mut Gas::new(GAS_MAX_DEFAULT));
             matches!(decision, Ok(Decision::Refused(other)) if other == *refusal)
         };
+
         let initial = [&definition.initial_state];
+
+        // The first state that counts is the one that was current when the command was first sent.
         let from = self.first_sent.get(&name_of(command)).map_or(0, |points| points.saturating_sub(1));
-        let is_explained = match logs.history(&subject_of(&aggregate_of(command))) {
+        let is_explained = match logs.timeline(&subject_of(&aggregate_of(command))) {
             None => initial.into_iter().any(is_refused_in),
-            Some(history) => history.points.iter().skip(from).map(|point| &point.state).any(is_refused_in),
+            Some(timeline) => timeline.points.iter().skip(from).map(|point| &point.state).any(is_refused_in),
         };
         if is_explained {
             return Ok(());
         }
         let detail = format!("{refusal:?} is not what any state since it was sent would give");
-        Err(broken(Invariant::Agg7, command, &detail))
+        Err(broken(invariants::AGG_7, command, &detail))
     }
 
+    /// Checks INV-AGG-2: a client that repeats a command gets the same final answer.
     pub(super) fn on_heard(&mut self, command: &Command, answer: Option<Definite>) -> Result<(), Violation> {
         let Some(answer) = answer else { return Ok(()) };
         match self.heard.insert(name_of(command), answer.clone()) {
             Some(earlier) if earlier != answer => {
                 let detail = format!("heard {earlier:?}, then {answer:?}");
-                Err(broken(Invariant::Agg2, command, &detail))
+                Err(broken(invariants::AGG_2, command, &detail))
             }
             Some(_) | None => Ok(()),
         }
     }
 
-    /// Records the answer, even if it is wrong.
+    /// Records an accepted command without any check. This goes on after a disaster, because the divergence check needs it.
     pub(super) fn on_replied(&mut self, command: &Command, reply: &Reply) {
         if matches!(reply, Reply::Accepted { .. }) {
             self.accepted.insert(name_of(command));
@@ -213,19 +230,20 @@ impl Answers {
     pub(super) fn check_end(&self, logs: &Logs) -> Result<(), Violation> {
         if let Some(name) = self.done_anyway.first() {
             let detail = format!("{name}: busy, and stored before it was sent again");
-            return Err(Violation::new(Invariant::Agg2, detail));
+            return Err(Violation::new(invariants::AGG_2, detail));
         }
-        for history in logs.histories() {
-            let subject = subject_of(&history.key);
-            for (command_id, (seq, _)) in &history.commands {
+
+        for timeline in logs.timelines() {
+            let subject = subject_of(&timeline.key);
+            for (command_id, (seq, _)) in &timeline.commands {
                 let name = format!("{subject}#{command_id}");
                 if self.not_done.contains(&name) {
                     let detail = format!("{name}: busy, never sent again, and stored at {seq}");
-                    return Err(Violation::new(Invariant::Agg2, detail));
+                    return Err(Violation::new(invariants::AGG_2, detail));
                 }
                 if let Some(refusal) = self.refused.get(&name) {
                     let detail = format!("{name}: refused ({}), and stored at {seq}", refusal.code);
-                    return Err(Violation::new(Invariant::Agg2, detail));
+                    return Err(Violation::new(invariants::AGG_2, detail));
                 }
             }
         }

@@ -3,17 +3,16 @@
 
 use super::Violation;
 use super::logs::{Logs, subject_of};
-use crate::world::bank::{ACCOUNTS, Bank, DEPOSIT_CENTS, Transfer};
-use cloudlysis_core::Invariant;
+use crate::workload::{ACCOUNTS, Bank, DEPOSIT_CENTS, Transfer};
 use cloudlysis_core::aggregate::AggregateKey;
-use cloudlysis_core::saga::{Instance, WorkState};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::{Instance, WorkState, keys};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_core::wire::keys;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks INV-CONS-1 for the money in accounts.
 pub(super) fn check(bank: &Bank, logs: &Logs, sagas: &BTreeMap<Vec<u8>, Instance>) -> Result<(), Violation> {
-    let broken = |detail| Err(Violation::new(Invariant::Cons1, detail));
+    let broken = |detail| Err(Violation::new(invariants::CONS_1, detail));
     let tenants: BTreeSet<&TenantId> = bank.deposits.iter().map(|deposit| &deposit.tenant).collect();
     for tenant in tenants {
         let mut total = 0;
@@ -24,6 +23,7 @@ pub(super) fn check(bank: &Bank, logs: &Logs, sagas: &BTreeMap<Vec<u8>, Instance
             }
             total += balance;
         }
+
         let deposited = i64::try_from(DEPOSIT_CENTS * ACCOUNTS.len() as u64).unwrap_or(i64::MAX);
         let transfers = bank.transfers.iter().filter(|transfer| transfer.tenant == *tenant);
         // If an operator ended a transfer with a step in flight, nobody knows whether that step was carried out.
@@ -49,6 +49,7 @@ fn in_transit(transfer: &Transfer, sagas: &BTreeMap<Vec<u8>, Instance>) -> Optio
     if instance.works.iter().any(|work| work.state == WorkState::InFlight) {
         return None;
     }
+
     let done = |name: &str| {
         instance.works.iter().any(|work| work.name.as_str() == name && work.state == WorkState::Done)
     };
@@ -61,6 +62,6 @@ fn in_transit(transfer: &Transfer, sagas: &BTreeMap<Vec<u8>, Instance>) -> Optio
 fn balance(logs: &Logs, tenant: &TenantId, account: &str) -> i64 {
     let id = EntityId::parse(account).expect("an id");
     let key = AggregateKey { tenant: tenant.clone(), kind: Name::parse("account").expect("a name"), id };
-    let last = logs.history(&subject_of(&key)).and_then(|history| history.points.last());
+    let last = logs.timeline(&subject_of(&key)).and_then(|timeline| timeline.points.last());
     last.and_then(|point| point.state["balance"].as_i64()).unwrap_or_default()
 }

@@ -4,11 +4,11 @@
 //! do not count as in flight. The rate, however, includes the calls of all processes.
 
 use super::Violation;
-use cloudlysis_core::effect::{Answered, Effect, NotSent};
+use cloudlysis_core::effect::{Answered, NotSent, Output, keys};
 use cloudlysis_core::manifest::EffectDef;
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
-use cloudlysis_core::wire::keys;
-use cloudlysis_core::{Invariant, Outcome, Table, Token};
+use cloudlysis_core::{Outcome, Table, Token};
 use cloudlysis_io_sim::store::Change;
 use std::collections::BTreeMap;
 
@@ -64,6 +64,7 @@ impl Calls {
         self.last.remove(key);
     }
 
+    /// A call is no longer in flight. Its `Retry-After` counts only if it arrives before the timeout.
     pub(super) fn on_returned(&mut self, now_ns: u64, token: Token, outcome: &Outcome<Answered, NotSent>) {
         if let Outcome::Done(Answered { retry_after_ms: Some(retry_after_ms), .. }) = outcome
             && let Some(last) = self.last.values_mut().find(|last| last.token == token)
@@ -76,21 +77,27 @@ impl Calls {
         }
     }
 
-    pub(super) fn on_execute(&mut self, now_ns: u64, effect: &Effect) -> Result<(), Violation> {
-        let Effect::Execute { effect: name, .. } = effect;
+    pub(super) fn on_execute(&mut self, now_ns: u64, output: &Output) -> Result<(), Violation> {
+        let Output::Execute { effect: name, .. } = output;
         let app = crate::app::shop();
         let Some(definition) = app.effects.get(name) else { return Ok(()) };
-        self.in_time(now_ns, effect, definition)?;
-        self.not_too_soon(now_ns, effect)?;
-        self.within_limits(now_ns, effect, definition)
+        self.check_total_time(now_ns, output, definition)?;
+        self.check_retry_after(now_ns, output)?;
+        self.check_limits(now_ns, output, definition)
     }
 
-    /// Checks INV-EFF-6.
-    fn in_time(&mut self, now_ns: u64, effect: &Effect, definition: &EffectDef) -> Result<(), Violation> {
-        let Effect::Execute { tenant, idempotency_key, .. } = effect;
+    /// Checks INV-EFF-6: no call begins after the total time of its effect. Jumps of the clock may extend that time.
+    fn check_total_time(
+        &mut self,
+        now_ns: u64,
+        output: &Output,
+        definition: &EffectDef,
+    ) -> Result<(), Violation> {
+        let Output::Execute { tenant, idempotency_key, .. } = output;
         let command = idempotency_key.strip_prefix(&format!("{}:", tenant.token()));
         // Another oracle checks keys without a command id.
         let Some(command) = command.and_then(CommandId::from_token) else { return Ok(()) };
+
         let requested_ns = *self.requested_ns.entry(keys::effect(tenant, &command)).or_insert(now_ns);
         let total_ms = definition.retry.total_ms_max;
         let passed_ms = (now_ns - requested_ns) / 1_000_000;
@@ -100,14 +107,15 @@ impl Calls {
         let detail = format!(
             "{idempotency_key} is called {passed_ms} ms after it was asked for, {total_ms} ms are its time"
         );
-        Err(Violation::new(Invariant::Eff6, detail))
+        Err(Violation::new(invariants::EFF_6, detail))
     }
 
     /// Checks INV-EFF-10 within one process. After a crash, the runner does not remember the `Retry-After`.
-    fn not_too_soon(&mut self, now_ns: u64, effect: &Effect) -> Result<(), Violation> {
-        let Effect::Execute { tenant, idempotency_key, token, timeout_ms, .. } = effect;
+    fn check_retry_after(&mut self, now_ns: u64, output: &Output) -> Result<(), Violation> {
+        let Output::Execute { tenant, idempotency_key, token, timeout_ms, .. } = output;
         let command = idempotency_key.strip_prefix(&format!("{}:", tenant.token()));
         let Some(command) = command.and_then(CommandId::from_token) else { return Ok(()) };
+
         let last = LastCall { token: *token, until_ns: now_ns + timeout_ms * 1_000_000, retry_at_ns: 0 };
         match self.last.insert(keys::effect(tenant, &command), last) {
             Some(previous)
@@ -115,21 +123,22 @@ impl Calls {
             {
                 let early_ms = (previous.retry_at_ns - now_ns) / 1_000_000;
                 let detail = format!("{idempotency_key} is called {early_ms} ms before its service wants it");
-                Err(Violation::new(Invariant::Eff10, detail))
+                Err(Violation::new(invariants::EFF_10, detail))
             }
             Some(_) | None => Ok(()),
         }
     }
 
-    /// Checks INV-EFF-8.
-    fn within_limits(
+    /// Checks INV-EFF-8: with this call, the calls in flight and those of the last second stay within their limits.
+    fn check_limits(
         &mut self,
         now_ns: u64,
-        effect: &Effect,
+        output: &Output,
         definition: &EffectDef,
     ) -> Result<(), Violation> {
-        let Effect::Execute { tenant, effect: name, token, timeout_ms, .. } = effect;
+        let Output::Execute { tenant, effect: name, token, timeout_ms, .. } = output;
         let Some(limits) = &definition.limits else { return Ok(()) };
+
         // These limits are in the manifests: one effect has limits for each tenant, and the other for all tenants together.
         let throttled_tenant = (name.as_str() == "ship_parcel").then(|| tenant.clone());
         let started = self.started.entry((name.clone(), throttled_tenant.clone())).or_default();
@@ -137,7 +146,9 @@ impl Calls {
         started.until_ns.insert(*token, now_ns + timeout_ms * 1_000_000);
         started.at_ns.retain(|at| at + SECOND_NS > now_ns);
         started.at_ns.push(now_ns);
-        let (at_once, in_a_second) = (started.until_ns.len() as u64, started.at_ns.len() as u64);
+
+        let at_once = started.until_ns.len() as u64;
+        let in_a_second = started.at_ns.len() as u64;
         let too_many = limits.each.in_flight_max.is_some_and(|most| at_once > most);
         let too_often = limits.each.rate.is_some_and(|rate| in_a_second >= rate.per_second + rate.burst);
         if !(too_many || too_often) {
@@ -147,6 +158,6 @@ impl Calls {
             "{at_once} calls of {name} for {throttled_tenant:?} are under way, {in_a_second} began in a second: {:?}",
             limits.each
         );
-        Err(Violation::new(Invariant::Eff8, detail))
+        Err(Violation::new(invariants::EFF_8, detail))
     }
 }

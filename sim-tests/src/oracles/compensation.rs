@@ -7,10 +7,10 @@ use super::logs::{Logs, subject_of};
 use super::rows::{broken, unreadable};
 use super::{Turn, Violation};
 use cloudlysis_core::aggregate::AggregateKey;
-use cloudlysis_core::saga::{Instance, Status};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::{Instance, Status, keys};
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::wire::keys;
-use cloudlysis_core::{Halt, Invariant, ReadTxn, Table};
+use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
 use serde_json::Value;
 
@@ -18,7 +18,10 @@ use serde_json::Value;
 pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change], logs: &Logs) -> Result<(), Violation> {
     for change in changes.iter().filter(|change| change.table == Table::Saga) {
         let Some((tenant, saga, order)) = keys::parse_saga(&change.key) else { continue };
-        let row = change.after.as_deref().filter(|_| saga.as_str() == "checkout");
+        if saga.as_str() != "checkout" {
+            continue;
+        }
+        let row = change.after.as_deref();
         let Some(instance) = row.map(Instance::decode).transpose().map_err(|halt| unreadable(&halt))? else {
             continue;
         };
@@ -27,18 +30,21 @@ pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change], logs: &Logs) -> Re
         {
             continue;
         }
+
+        // The state does not show a cancellation. That is wrong if there is such an event, and the instance has applied it.
         let kind = Name::parse("order").expect("a name");
         let key = AggregateKey { tenant: tenant.clone(), kind, id: order.clone() };
-        let history = logs.history(&subject_of(&key));
-        let cancelled = history
-            .and_then(|history| history.points.iter().find(|point| point.state["status"] == "cancelled"));
+        let timeline = logs.timeline(&subject_of(&key));
+        let cancelled = timeline
+            .and_then(|timeline| timeline.points.iter().find(|point| point.state["status"] == "cancelled"));
         let Some(version) = cancelled.map(|point| point.version) else { continue };
+
         let cause = format!("event/order/{}/{version}", order.token());
         let row = keys::saga_cause(&tenant, &saga, &order, &cause);
         let applied = turn.rows.get(Table::SagaCause, &row);
-        if applied.map_err(|fault| Violation::of_halt(turn.node, &Halt::Store(fault)))?.is_some() {
+        if applied.map_err(|error| Violation::of_halt(turn.node, &Halt::Store(error)))?.is_some() {
             let detail = format!("applied {cause} while it undid, and its state is {}", instance.state);
-            return Err(broken(Invariant::Saga12, turn, change, &detail));
+            return Err(broken(invariants::SAGA_12, turn, change, &detail));
         }
     }
     Ok(())

@@ -3,11 +3,11 @@
 use super::logs::Logs;
 use super::{Turn, Violation};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
-use cloudlysis_core::saga::Instance;
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::{Instance, keys};
 use cloudlysis_core::store::scan_prefix;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_core::wire::keys;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Halt, Invariant, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
@@ -32,14 +32,39 @@ fn number(row: &Value, field: &str) -> u64 {
     row[field].as_u64().unwrap_or_default()
 }
 
+/// Checks INV-DEAD-1 and INV-DEAD-4: dead letters leave their key from the front, and their selection counts them.
 pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
+    let mut by_selection = check_removals(turn, changes)?;
+    for change in changes.iter().filter(|change| change.table == Table::Redrive) {
+        check_selection(change, &mut by_selection)?;
+    }
+
+    // What is left belongs to selections whose rows have not changed.
+    match by_selection.into_iter().find(|(_, messages)| *messages > 0) {
+        Some((id, messages)) => {
+            Err(broken(invariants::DEAD_4, id.as_bytes(), &format!("forgets {messages} messages")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The positions of the dead letters that a turn has removed, by their blocked key.
+fn removed_positions(changes: &[Change]) -> BTreeMap<&[u8], Vec<u64>> {
     let mut removed: BTreeMap<&[u8], Vec<u64>> = BTreeMap::new();
     for change in changes.iter().filter(|change| change.table == Table::DeadLetter && change.after.is_none())
     {
+        // The row key is the blocked key, a colon, and the position in eight bytes.
         let (key, position) = change.key.split_at(change.key.len() - 8);
         let position = position.try_into().map_or(0, u64::from_be_bytes);
         removed.entry(&key[..key.len() - 1]).or_default().push(position);
     }
+    removed
+}
+
+/// Checks INV-DEAD-1: a key loses only its first dead letters, and its row changes with them. Returns how many were removed,
+/// by selection.
+fn check_removals(turn: &Turn<'_>, changes: &[Change]) -> Result<BTreeMap<String, u64>, Violation> {
+    let mut removed = removed_positions(changes);
     let mut by_selection: BTreeMap<String, u64> = BTreeMap::new();
     for change in changes.iter().filter(|change| change.table == Table::DeadLetterKey) {
         let before = read(change.before.as_ref());
@@ -47,31 +72,20 @@ pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Viol
         let first = number(&before, "next") - number(&before, "messages");
         if !positions.iter().copied().eq(first..first + positions.len() as u64) {
             let detail = format!("{positions:?} left, the first was {first}");
-            return Err(broken(Invariant::Dead1, &change.key, &detail));
+            return Err(broken(invariants::DEAD_1, &change.key, &detail));
         }
         if let Some(selection) = before["selection"].as_str() {
             *by_selection.entry(selection.to_owned()).or_default() += positions.len() as u64;
         }
         if change.after.is_none() {
-            is_empty(turn, &change.key)?;
+            check_no_dead_letters(turn, &change.key)?;
         }
     }
     if let Some((key, positions)) = removed.first_key_value() {
-        return Err(broken(
-            Invariant::Dead1,
-            key,
-            &format!("{positions:?} left, and the key does not say so"),
-        ));
+        let detail = format!("{positions:?} left, and the key does not say so");
+        return Err(broken(invariants::DEAD_1, key, &detail));
     }
-    for change in changes.iter().filter(|change| change.table == Table::Redrive) {
-        check_selection(change, &mut by_selection)?;
-    }
-    match by_selection.into_iter().find(|(_, messages)| *messages > 0) {
-        Some((id, messages)) => {
-            Err(broken(Invariant::Dead4, id.as_bytes(), &format!("forgets {messages} messages")))
-        }
-        None => Ok(()),
-    }
+    Ok(by_selection)
 }
 
 /// Checks INV-DEAD-1: no instance applies an event whose message is a dead letter.
@@ -84,29 +98,26 @@ pub(super) fn check_overtaken(turn: &Turn<'_>, changes: &[Change]) -> Result<(),
     if applied.is_empty() {
         return Ok(());
     }
+
     let of_halt = |halt: Halt| Violation::of_halt(turn.node, &halt);
     let blocked_keys =
         DeadLetters::list(&turn.rows, &KeyFilter::default(), "", usize::MAX).map_err(of_halt)?;
     for blocked in blocked_keys.items {
         let Some(key) = DeadLetterKey::parse(&blocked.key) else { continue };
         // Dead letters that changed in this turn are checked by other oracles.
-        let is_of_key = |change: &&Change| {
+        let is_of_key = |change: &Change| {
             change.table == Table::DeadLetter && change.key.starts_with(blocked.key.as_bytes())
         };
-        if !matches!(key.subject(), Some(Subject::Source { .. }))
-            || changes.iter().any(|change| is_of_key(&change))
-        {
+        if !matches!(key.subject(), Some(Subject::Source { .. })) || changes.iter().any(is_of_key) {
             continue;
         }
+
         for dead_letter in DeadLetters::messages(&turn.rows, &key, 0, usize::MAX).map_err(of_halt)? {
             if dead_letter.stream == PlatformStream::AggregateEvents.name()
                 && let Some(cause) = overtaken(turn, dead_letter.stream_seq, &applied)
             {
-                return Err(broken(
-                    Invariant::Dead1,
-                    blocked.key.as_bytes(),
-                    &format!("{cause} is parked and applied"),
-                ));
+                let detail = format!("{cause} is parked and applied");
+                return Err(broken(invariants::DEAD_1, blocked.key.as_bytes(), &detail));
             }
         }
     }
@@ -119,6 +130,7 @@ fn overtaken(turn: &Turn<'_>, stream_seq: u64, applied: &BTreeSet<&[u8]>) -> Opt
     let stored = turn.broker.log(stream, stream_seq).ok()?.into_iter().next()?;
     let headers = stored.headers.to_headers();
     let message = EventMessage::decode(&stored.subject, &headers, &stored.payload, "oracle").ok()?;
+
     let order_sagas = ["checkout", "alarm"].map(|saga| Name::parse(saga).expect("a name"));
     (message.version..).take(message.events.len()).find_map(|version| {
         let cause = format!("event/{}/{}/{version}", message.aggregate, message.id.token());
@@ -141,7 +153,7 @@ fn overtaken(turn: &Turn<'_>, stream_seq: u64, applied: &BTreeSet<&[u8]>) -> Opt
 }
 
 /// Checks INV-DEAD-1: a key that is no longer blocked has no dead letters.
-fn is_empty(turn: &Turn<'_>, key: &[u8]) -> Result<(), Violation> {
+fn check_no_dead_letters(turn: &Turn<'_>, key: &[u8]) -> Result<(), Violation> {
     let mut prefix = key.to_vec();
     prefix.push(b':');
     let mut rows = 0;
@@ -149,21 +161,27 @@ fn is_empty(turn: &Turn<'_>, key: &[u8]) -> Result<(), Violation> {
         rows += 1;
         ControlFlow::Continue(())
     });
-    scanned.map_err(|fault| Violation::of_halt(turn.node, &Halt::Store(fault)))?;
-    if rows == 0 { Ok(()) } else { Err(broken(Invariant::Dead1, key, &format!("is free and holds {rows}"))) }
+    scanned.map_err(|error| Violation::of_halt(turn.node, &Halt::Store(error)))?;
+    if rows == 0 {
+        Ok(())
+    } else {
+        Err(broken(invariants::DEAD_1, key, &format!("is free and holds {rows}")))
+    }
 }
 
 /// Checks INV-DEAD-4: the keys and the messages of a selection are counted correctly.
 fn check_selection(change: &Change, by_selection: &mut BTreeMap<String, u64>) -> Result<(), Violation> {
-    let (before, after) = (read(change.before.as_ref()), read(change.after.as_ref()));
+    let before = read(change.before.as_ref());
+    let after = read(change.after.as_ref());
+
+    // The row of a selection may be removed only after it has ended.
     if after.is_null() {
-        let is_finished = before["state"] == "ended";
-        return if is_finished {
-            Ok(())
-        } else {
-            Err(broken(Invariant::Dead4, &change.key, "is forgotten too soon"))
-        };
+        if before["state"] == "ended" {
+            return Ok(());
+        }
+        return Err(broken(invariants::DEAD_4, &change.key, "is forgotten too soon"));
     }
+
     let id = format!("s-{}", change.key[..].try_into().map_or(0, u64::from_be_bytes));
     let sum = |row: &Value, fields: &[&str]| fields.iter().map(|field| number(row, field)).sum::<u64>();
     let newly_counted = sum(&after, &REMOVED) - sum(&before, &REMOVED);
@@ -174,15 +192,12 @@ fn check_selection(change: &Change, by_selection: &mut BTreeMap<String, u64>) ->
         return Ok(());
     }
     let detail = format!("{removed} messages left by it: {before} became {after}");
-    Err(broken(Invariant::Dead4, id.as_bytes(), &detail))
+    Err(broken(invariants::DEAD_4, id.as_bytes(), &detail))
 }
 
 /// Whether an operator discarded a message of an instance. Then it is unknown what must be compensated, and compensations
 /// may be refused.
-fn has_discarded_message(
-    turn: &Turn<'_>,
-    (tenant, saga, correlation): (&TenantId, &Name, &EntityId),
-) -> bool {
+fn has_discarded_message(turn: &Turn<'_>, tenant: &TenantId, saga: &Name, correlation: &EntityId) -> bool {
     let row = turn.rows.get(Table::Saga, &keys::saga(tenant, saga, correlation)).ok().flatten();
     let instance = row.and_then(|row| Instance::decode(row).ok());
     instance.is_some_and(|instance| instance.works.iter().any(|work| work.by_hand.is_some()))
@@ -190,9 +205,11 @@ fn has_discarded_message(
 
 /// Checks that a key is blocked only for a message that an operator damaged.
 pub(super) fn check_blocked(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Result<(), Violation> {
+    // Only a newly blocked key is checked.
     if change.before.is_some() {
         return Ok(());
     }
+
     let key = String::from_utf8_lossy(&change.key).into_owned();
     match DeadLetterKey::parse(&key).and_then(|key| key.subject()) {
         // The outbox itself gave up this lane.
@@ -200,13 +217,16 @@ pub(super) fn check_blocked(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Re
         Some(Subject::Source { subject, .. }) if logs.is_poisoned(&subject) => return Ok(()),
         Some(Subject::Instance { tenant, saga, correlation })
             if read(change.after.as_ref())["cause"]["kind"] == "compensation_refused"
-                && has_discarded_message(turn, (&tenant, &saga, &correlation)) =>
+                && has_discarded_message(turn, &tenant, &saga, &correlation) =>
         {
             return Ok(());
         }
         Some(Subject::Source { .. } | Subject::Events { .. } | Subject::Instance { .. }) | None => {}
     }
+
     let row = String::from_utf8_lossy(change.after.as_deref().unwrap_or_default()).into_owned();
-    let invariant = if row.contains("version_gap") { Invariant::Consumer2 } else { Invariant::Dead1 };
+
+    // A gap in the versions means that a consumer has skipped a message.
+    let invariant = if row.contains("version_gap") { invariants::CONSUMER_2 } else { invariants::DEAD_1 };
     Err(broken(invariant, &change.key, &format!("a dead letter without a reason: {row}")))
 }

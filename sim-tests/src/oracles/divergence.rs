@@ -11,22 +11,20 @@ use super::outbox::{dead_letters_of_lane, position_of};
 use super::views::Views;
 use super::{Turn, Violation};
 use crate::app::shop;
-use crate::world::clients::OrderPlan;
-use crate::world::event::NodeId;
-use cloudlysis_core::aggregate::{AggregateKey, CommandRow, Record};
+use crate::node_id::NodeId;
+use crate::workload::OrderPlan;
+use cloudlysis_core::aggregate::{self, AggregateKey, CommandRow, Record};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
-use cloudlysis_core::effect::{LedgerRow, Phase};
+use cloudlysis_core::effect::{LedgerRow, Phase, keys};
 use cloudlysis_core::outbox::{Body, Destination, Row};
-use cloudlysis_core::program::contract;
-use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
-use cloudlysis_core::saga::{Instance, PendingTimer, WorkState};
-use cloudlysis_core::schedule::recurring::{self, Running};
+use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, contract};
+use cloudlysis_core::recurring::{self, Running};
+use cloudlysis_core::saga::{self, Instance, PendingTimer, WorkState};
 use cloudlysis_core::wire::envelope::{EventMessage, GapsAccepted};
-use cloudlysis_core::wire::id::{CommandId, Name};
-use cloudlysis_core::wire::keys;
+use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
-use cloudlysis_core::{ReadTxn, Table};
+use cloudlysis_core::{ReadTxn, Table, schedule};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::StoredMessage;
@@ -50,15 +48,13 @@ impl Acknowledged {
     pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change], answers: &Answers) {
         for change in changes.iter().filter(|change| change.table == Table::Outbox && change.after.is_none())
         {
-            let Some(Row { entry, .. }) = change.before.as_deref().and_then(|row| Row::decode(row).ok())
-            else {
-                continue;
-            };
-            if dead_letters_of_lane(turn, &entry)
-                .is_ok_and(|dead_letters| dead_letters.contains_key(&position_of(change)))
-            {
+            let row = change.before.as_deref().and_then(|row| Row::decode(row).ok());
+            let Some(Row { entry, .. }) = row else { continue };
+            let dead_letters = dead_letters_of_lane(turn, &entry);
+            if dead_letters.is_ok_and(|dead_letters| dead_letters.contains_key(&position_of(change))) {
                 continue;
             }
+
             match entry.body {
                 Body::Message { stream, subject, .. } => {
                     let stream = match stream {
@@ -83,7 +79,7 @@ impl Acknowledged {
 
 /// An aggregate, computed from the current log.
 #[derive(Debug, Default)]
-struct History {
+struct Timeline {
     /// The version and the state after each message.
     points: BTreeMap<u64, (u64, Value)>,
     /// The version and the state after a gap that no operator has accepted.
@@ -94,7 +90,7 @@ struct History {
 /// The logs as they are now.
 #[derive(Debug)]
 pub struct CurrentLogs {
-    histories: BTreeMap<String, (AggregateKey, History)>,
+    timelines: BTreeMap<String, (AggregateKey, Timeline)>,
     subjects: BTreeSet<(PlatformStream, String)>,
     /// The ids of the effect commands, and of the effect results.
     commands: BTreeSet<CommandId>,
@@ -109,13 +105,14 @@ impl CurrentLogs {
     #[must_use]
     pub fn read(broker: &SimulatedServer) -> Self {
         let mut logs = Self {
-            histories: BTreeMap::new(),
+            timelines: BTreeMap::new(),
             subjects: BTreeSet::new(),
             commands: BTreeSet::new(),
             results: BTreeSet::new(),
             first: BTreeMap::new(),
             last: BTreeMap::new(),
         };
+
         for stream in PlatformStream::ALL {
             let info = broker.engine().and_then(|engine| engine.stream(stream.name()));
             logs.first.insert(stream, info.map_or(0, |info| info.state.first_seq));
@@ -131,11 +128,9 @@ impl CurrentLogs {
         let kind = match Route::parse(&subject) {
             Some(Route::Aggregate { tenant, kind, id }) => {
                 let key = AggregateKey { tenant, kind: kind.clone(), id };
-                self.histories
-                    .entry(subject.clone())
-                    .or_insert_with(|| (key, History::default()))
-                    .1
-                    .add(&subject, message);
+                let (_, timeline) =
+                    self.timelines.entry(subject.clone()).or_insert_with(|| (key, Timeline::default()));
+                timeline.add(&subject, message);
                 kind.to_string()
             }
             Some(Route::Effect { command, .. }) => {
@@ -149,6 +144,7 @@ impl CurrentLogs {
             Some(Route::WorkflowEvent { .. }) => String::new(),
             None => return,
         };
+
         self.last.insert((stream, kind), message.seq);
         self.subjects.insert((stream, subject));
     }
@@ -159,24 +155,26 @@ impl CurrentLogs {
         self.last.get(&(stream, kind.to_owned())).copied().unwrap_or(0)
     }
 
-    fn history_of_row(&self, key: &[u8]) -> Option<&History> {
-        let row_key =
-            |aggregate: &AggregateKey| keys::aggregate(&aggregate.tenant, &aggregate.kind, &aggregate.id);
-        self.histories.values().find(|(aggregate, _)| row_key(aggregate) == key).map(|(_, history)| history)
+    fn timeline_of_row(&self, key: &[u8]) -> Option<&Timeline> {
+        let row_key = |aggregate: &AggregateKey| {
+            aggregate::keys::aggregate(&aggregate.tenant, &aggregate.kind, &aggregate.id)
+        };
+        self.timelines.values().find(|(aggregate, _)| row_key(aggregate) == key).map(|(_, timeline)| timeline)
     }
 
     fn command_of_row(&self, key: &[u8]) -> Option<(u64, u64)> {
-        self.histories.values().find_map(|(aggregate, history)| {
-            let row_key =
-                |id: &CommandId| keys::command(&aggregate.tenant, &aggregate.kind, &aggregate.id, id);
-            history.commands.iter().find(|(id, _)| row_key(id) == key).map(|(_, place)| *place)
+        self.timelines.values().find_map(|(aggregate, timeline)| {
+            let row_key = |id: &CommandId| {
+                aggregate::keys::command(&aggregate.tenant, &aggregate.kind, &aggregate.id, id)
+            };
+            timeline.commands.iter().find(|(id, _)| row_key(id) == key).map(|(_, place)| *place)
         })
     }
 
     #[must_use]
     pub fn status_of(&self, order: &OrderPlan) -> Option<String> {
-        let (_, history) = self.histories.get(&order_subject(order))?;
-        let (_, state) = history.points.values().next_back()?;
+        let (_, timeline) = self.timelines.get(&order_subject(order))?;
+        let (_, state) = timeline.points.values().next_back()?;
         Some(state["status"].as_str().unwrap_or_default().to_owned())
     }
 
@@ -186,12 +184,13 @@ impl CurrentLogs {
         let record = first_problem(rows, Table::Aggregate, |key, row| {
             let record = Record::decode(row).ok()?;
             let point =
-                self.history_of_row(key).and_then(|history| history.points.get(&record.last_seq)).cloned();
+                self.timeline_of_row(key).and_then(|timeline| timeline.points.get(&record.last_seq)).cloned();
             let is_fresh = (record.version, record.last_seq) == (0, 0);
             let agrees = is_fresh
                 || point.as_ref().is_some_and(|point| *point == (record.version, record.state.clone()));
-            (!agrees).then(|| format!("the row is {record:?}, the log says {point:?}"))
+            if agrees { None } else { Some(format!("the row is {record:?}, the log says {point:?}")) }
         });
+
         record.or_else(|| {
             first_problem(rows, Table::Command, |key, row| {
                 let CommandRow { seq, version, fingerprint: _ } = CommandRow::decode(row).ok()?;
@@ -210,29 +209,50 @@ impl CurrentLogs {
         acknowledged: &Acknowledged,
         orders: &[OrderPlan],
     ) -> Option<String> {
-        // If a message was applied and is missing only at the start of its stream, it may as well have expired.
-        let may_have_expired = |stream: &PlatformStream, subject: &str| {
-            self.first.get(stream).is_some_and(|first| *first > 1) && was_applied(rows, subject)
-        };
+        self.lost_output(rows, acknowledged)
+            .or_else(|| self.saga_without_order(rows, orders))
+            .or_else(|| self.effect_without_command(rows, acknowledged))
+    }
+
+    /// If a message was applied and is missing only at the start of its stream, it may as well have expired.
+    fn may_have_expired(&self, rows: &Committed<'_>, stream: PlatformStream, subject: &str) -> bool {
+        self.first.get(&stream).is_some_and(|first| *first > 1) && was_applied(rows, subject)
+    }
+
+    /// A message or a command of the runner that was acknowledged, but is not in the logs.
+    fn lost_output(&self, rows: &Committed<'_>, acknowledged: &Acknowledged) -> Option<String> {
         let mut lost = acknowledged.messages.difference(&self.subjects);
-        if let Some((stream, subject)) = lost.find(|(stream, subject)| !may_have_expired(stream, subject)) {
+        if let Some((stream, subject)) =
+            lost.find(|(stream, subject)| !self.may_have_expired(rows, *stream, subject))
+        {
             return Some(format!("{subject} was published, and {stream} does not hold it"));
         }
+
         let is_stored = |subject: &str, id: &CommandId| {
-            self.histories.get(subject).is_some_and(|(_, history)| history.commands.contains_key(id))
+            self.timelines.get(subject).is_some_and(|(_, timeline)| timeline.commands.contains_key(id))
         };
         if let Some((subject, id)) =
             acknowledged.commands.iter().find(|(subject, id)| !is_stored(subject, id))
         {
             return Some(format!("{id} was accepted, and {subject} does not hold it"));
         }
+        None
+    }
+
+    /// A checkout whose order has no event in the log.
+    fn saga_without_order(&self, rows: &Committed<'_>, orders: &[OrderPlan]) -> Option<String> {
         let checkout: Name = Name::parse("checkout").expect("a name");
         for order in orders {
-            let row = rows.get(Table::Saga, &keys::saga(&order.tenant, &checkout, &order.id));
-            if row.ok().flatten().is_some() && !self.histories.contains_key(&order_subject(order)) {
+            let row = rows.get(Table::Saga, &saga::keys::saga(&order.tenant, &checkout, &order.id));
+            if row.ok().flatten().is_some() && !self.timelines.contains_key(&order_subject(order)) {
                 return Some(format!("a saga for {:?}, of which nothing is there", order.id));
             }
         }
+        None
+    }
+
+    /// An effect in the ledger whose command should be in the log, but is not.
+    fn effect_without_command(&self, rows: &Committed<'_>, acknowledged: &Acknowledged) -> Option<String> {
         let dispatched_in_commit = dispatched_in_commit(rows);
         first_problem(rows, Table::Effect, |key, row| {
             let (_, command) = keys::parse_effect(key)?;
@@ -241,12 +261,15 @@ impl CurrentLogs {
             if by_schedule || dispatched_in_commit.contains(&command) {
                 return None;
             }
+
             let was_requested = |(stream, subject): &(PlatformStream, String)| {
                 let Some(Route::Effect { command: id, .. }) = Route::parse(subject) else { return false };
-                id == command && may_have_expired(stream, subject)
+                id == command && self.may_have_expired(rows, *stream, subject)
             };
-            (!self.commands.contains(&command) && !acknowledged.messages.iter().any(was_requested))
-                .then(|| format!("{command} is in the ledger, and was never asked for"))
+            if self.commands.contains(&command) || acknowledged.messages.iter().any(was_requested) {
+                return None;
+            }
+            Some(format!("{command} is in the ledger, and was never asked for"))
         })
     }
 
@@ -272,70 +295,83 @@ impl CurrentLogs {
     /// A saga that waits for something that will never happen, although the disaster does not explain it.
     #[must_use]
     pub fn stuck_saga(&self, rows: &Committed<'_>) -> Option<String> {
-        let ledger: BTreeMap<CommandId, LedgerRow> = {
-            let mut out = BTreeMap::new();
-            first_problem(rows, Table::Effect, |key, row| {
-                let (_, command) = keys::parse_effect(key)?;
-                out.insert(command, LedgerRow::decode(row).ok()?);
-                None
-            });
-            out
-        };
+        let mut ledger = BTreeMap::new();
+        for_each_row(rows, Table::Effect, |key, row| {
+            if let (Some((_, command)), Ok(row)) = (keys::parse_effect(key), LedgerRow::decode(row)) {
+                ledger.insert(command, row);
+            }
+        });
+
         first_problem(rows, Table::Saga, |key, row| {
             let instance = Instance::decode(row).ok()?;
             if instance.status.is_final() {
                 return None;
             }
-            let (tenant, saga, correlation) = keys::parse_saga(key)?;
-            let key_of_instance = DeadLetterKey::instance(&tenant, &saga, &correlation);
-            if key_of_instance.is_some_and(|key_of_instance| {
-                DeadLetters::find(rows, &key_of_instance).ok().flatten().is_some()
-            }) {
+
+            let (tenant, saga, correlation) = saga::keys::parse_saga(key)?;
+            let dead_letter_key = DeadLetterKey::instance(&tenant, &saga, &correlation);
+            if dead_letter_key.is_some_and(|key| matches!(DeadLetters::find(rows, &key), Ok(Some(_)))) {
                 // Its dead letter informs the operators: a message that returned after the disaster does not fit its state.
                 return None;
             }
+
             if !instance.timers.is_empty() {
-                let is_pending = |timer: &&PendingTimer| {
-                    rows.get(Table::Timer, &keys::timer(&tenant, &timer.id)).ok().flatten().is_some()
-                };
-                // A pending timer will still fire. If a reminder was lost with its log, the step that it would have caused
-                // is lost too. So a timer that is due much later may never become relevant.
-                let lost =
-                    instance.timers.iter().filter(|timer| !is_pending(timer)).map(|timer| timer.due).max();
-                let will_fire = |timer: &&PendingTimer| {
-                    lost.is_none_or(|lost| timer.due.as_ms() < lost.as_ms() + MUCH_LATER_MS)
-                };
-                let next = instance.timers.iter().filter(is_pending).find(will_fire);
-                return next.map(|timer| format!("waits for {}: {instance:?}", timer.name));
+                let next = next_timer(rows, &tenant, &instance)?;
+                return Some(format!("waits for {}: {instance:?}", next.name));
             }
-            let mut in_flight =
-                instance.works.iter().filter(|work| work.state == WorkState::InFlight).peekable();
-            if in_flight.peek().is_none() {
-                // A compensation was refused, and the saga's definition has no reaction to that. The runbook contains the
-                // reconciliation. Sagas that begin afterwards are checked for their final status separately.
-                let refused = instance.works.iter().any(|work| work.state == WorkState::NotDone);
-                return (!refused).then(|| format!("{instance:?}"));
-            }
-            let explained = in_flight.any(|work| match ledger.get(&work.id).map(|row| &row.phase) {
-                // An effect that was never in a log cannot have been lost with it.
-                None | Some(Phase::Settled { .. }) if work.handed_over => false,
-                None => !self.commands.contains(&work.id),
-                Some(Phase::Settled { .. }) => !self.results.contains(&work.id),
-                Some(Phase::NeedsAttention { .. }) => true,
-                Some(Phase::Open | Phase::Started { .. }) => false,
-            });
-            (!explained).then(|| format!("{instance:?}"))
+            if self.explains_waiting(&instance, &ledger) { None } else { Some(format!("{instance:?}")) }
+        })
+    }
+
+    /// Whether the disaster explains why an instance without timers has not finished.
+    fn explains_waiting(&self, instance: &Instance, ledger: &BTreeMap<CommandId, LedgerRow>) -> bool {
+        let mut in_flight = instance.works.iter().filter(|work| work.state == WorkState::InFlight).peekable();
+        if in_flight.peek().is_none() {
+            // A compensation was refused, and the saga's definition has no reaction to that. The runbook contains the
+            // reconciliation. Sagas that begin afterwards are checked for their final status separately.
+            return instance.works.iter().any(|work| work.state == WorkState::NotDone);
+        }
+
+        in_flight.any(|work| match ledger.get(&work.id).map(|row| &row.phase) {
+            // An effect that was never in a log cannot have been lost with it.
+            None | Some(Phase::Settled { .. }) if work.handed_over => false,
+            // Its command, or else its result, was lost with the log.
+            None => !self.commands.contains(&work.id),
+            Some(Phase::Settled { .. }) => !self.results.contains(&work.id),
+            Some(Phase::NeedsAttention { .. }) => true,
+            Some(Phase::Open | Phase::Started { .. }) => false,
         })
     }
 }
 
-impl History {
+/// A timer of the instance that will still fire.
+///
+/// If a reminder was lost with its log, the step that it would have caused is lost too. So a timer that is due much later may
+/// never become relevant.
+fn next_timer<'i>(
+    rows: &Committed<'_>,
+    tenant: &TenantId,
+    instance: &'i Instance,
+) -> Option<&'i PendingTimer> {
+    let is_pending = |timer: &&PendingTimer| {
+        matches!(rows.get(Table::Timer, &schedule::keys::timer(tenant, &timer.id)), Ok(Some(_)))
+    };
+    let lost = instance.timers.iter().filter(|timer| !is_pending(timer)).map(|timer| timer.due).max();
+
+    let will_fire =
+        |timer: &&PendingTimer| lost.is_none_or(|lost| timer.due.as_ms() < lost.as_ms() + MUCH_LATER_MS);
+    instance.timers.iter().filter(is_pending).find(will_fire)
+}
+
+impl Timeline {
+    /// Applies a message of the log. One that cannot be read or applied, or that repeats a version, changes nothing.
     fn add(&mut self, subject: &str, message: &StoredMessage) {
-        let (version, mut state) = match self.after_gap.as_ref().or_else(|| self.points.values().next_back())
-        {
+        let latest = self.after_gap.as_ref().or_else(|| self.points.values().next_back());
+        let (version, mut state) = match latest {
             Some((version, state)) => (*version, state.clone()),
             None => (0, Value::Null),
         };
+
         let headers = message.headers.to_headers();
         let Ok(decoded) = EventMessage::decode(subject, &headers, &message.payload, "oracle") else {
             return;
@@ -345,10 +381,11 @@ impl History {
         if decoded.version <= version {
             return;
         }
+
         if state.is_null() {
             state = definition.initial_state.clone();
         }
-        let is_behind = decoded.version > version + 1 || self.after_gap.is_some();
+        let is_behind_gap = decoded.version > version + 1 || self.after_gap.is_some();
         for (at, event) in decoded.events.iter().enumerate() {
             if decoded.refusal().is_some() {
                 continue;
@@ -364,12 +401,15 @@ impl History {
             };
             state = next;
         }
+
         let version = decoded.last_version();
-        if let Some(id) = decoded.command_id.clone().filter(|_| decoded.refusal().is_none()) {
+        if decoded.refusal().is_none()
+            && let Some(id) = decoded.command_id.clone()
+        {
             self.commands.insert(id, (message.seq, version));
         }
         // Accepting a gap accepts everything that is missing before it.
-        if is_behind && GapsAccepted::of(&decoded).is_none() {
+        if is_behind_gap && GapsAccepted::of(&decoded).is_none() {
             self.after_gap = Some((version, state));
         } else {
             self.after_gap = None;
@@ -379,17 +419,17 @@ impl History {
 }
 
 fn order_subject(order: &OrderPlan) -> String {
-    let (tenant, id) = (order.tenant.clone(), order.id.clone());
-    subject_of(&AggregateKey { tenant, kind: Name::parse("order").expect("a name"), id })
+    let kind = Name::parse("order").expect("a name");
+    subject_of(&AggregateKey { tenant: order.tenant.clone(), kind, id: order.id.clone() })
 }
 
 /// Effects that were dispatched inside a commit of the runner, and so were never in a log.
 fn dispatched_in_commit(rows: &Committed<'_>) -> BTreeSet<CommandId> {
     let mut out = BTreeSet::new();
-    first_problem(rows, Table::Saga, |_, row| {
-        let works = Instance::decode(row).ok()?.works;
-        out.extend(works.into_iter().filter(|work| work.handed_over).map(|work| work.id));
-        None
+    for_each_row(rows, Table::Saga, |_, row| {
+        if let Ok(instance) = Instance::decode(row) {
+            out.extend(instance.works.into_iter().filter(|work| work.handed_over).map(|work| work.id));
+        }
     });
     out
 }
@@ -402,31 +442,36 @@ fn was_applied(rows: &Committed<'_>, subject: &str) -> bool {
         }
         // This result belongs to a schedule, not to a saga.
         Some(Route::EffectResult { effect, command, .. }) if effect.as_str() == COUNT_EFFECT => {
-            let is_running = first_problem(rows, Table::Recurring, |_, row| {
-                let running = recurring::Row::decode(row)?.running;
-                (running == Some(Running::Work { id: command.clone() })).then(|| format!("{command} runs"))
-            });
-            is_running.is_none()
+            let running = Some(Running::Work { id: command });
+            !any_row(rows, Table::Recurring, |row| {
+                recurring::Row::decode(row).is_some_and(|row| row.running == running)
+            })
         }
-        Some(Route::EffectResult { command, .. }) => {
-            let is_finished = first_problem(rows, Table::Saga, |_, row| {
-                let instance = Instance::decode(row).ok()?;
-                let mut works = instance.works.iter();
-                works
-                    .any(|work| work.id == command && work.state != WorkState::InFlight)
-                    .then(|| format!("{command} ended"))
-            });
-            is_finished.is_some()
-        }
+        Some(Route::EffectResult { command, .. }) => any_instance(rows, |instance| {
+            instance.works.iter().any(|work| work.id == command && work.state != WorkState::InFlight)
+        }),
         Some(Route::WorkflowEvent { id, .. }) => {
-            let is_waiting = first_problem(rows, Table::Saga, |_, row| {
-                let instance = Instance::decode(row).ok()?;
-                instance.timers.iter().any(|timer| timer.id == id).then(|| format!("waits for {id}"))
-            });
-            is_waiting.is_none()
+            !any_instance(rows, |instance| instance.timers.iter().any(|timer| timer.id == id))
         }
         Some(Route::Aggregate { .. }) | None => false,
     }
+}
+
+fn any_instance(rows: &Committed<'_>, matches: impl Fn(Instance) -> bool) -> bool {
+    any_row(rows, Table::Saga, |row| Instance::decode(row).is_ok_and(&matches))
+}
+
+fn any_row(rows: &Committed<'_>, table: Table, matches: impl Fn(&[u8]) -> bool) -> bool {
+    first_problem(rows, table, |_, row| matches(row).then(String::new)).is_some()
+}
+
+/// Visits all rows of a table.
+fn for_each_row(rows: &Committed<'_>, table: Table, mut visit: impl FnMut(&[u8], &[u8])) {
+    // The scan of a simulated store never fails.
+    let _ = rows.scan(table, b"", &mut |key, row| {
+        visit(key, row);
+        ControlFlow::Continue(())
+    });
 }
 
 /// The first problem that `check` finds in the rows of a table.
@@ -443,5 +488,5 @@ fn first_problem(
         }
         None => ControlFlow::Continue(()),
     });
-    problem.or_else(|| scanned.err().map(|fault| fault.to_string()))
+    problem.or_else(|| scanned.err().map(|error| error.to_string()))
 }

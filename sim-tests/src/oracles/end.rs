@@ -1,21 +1,19 @@
 //! The checks at the end of a run: money and stock are correct, and everything requested was carried out exactly once.
 
-use super::Violation;
 use super::answers::Answers;
-use super::bank;
 use super::ledger::EffectRequests;
 use super::logs::{Logs, subject_of};
 use super::removed_rows::Forgotten;
+use super::{Violation, bank};
 use crate::plan::Plan;
-use crate::world::bank::Bank;
-use crate::world::clients::{GoodsIn, OrderPlan, SKUS};
+use crate::workload::{Bank, GoodsIn, OrderPlan, SKUS};
 use cloudlysis_core::aggregate::AggregateKey;
-use cloudlysis_core::effect::{LedgerRow, Phase};
+use cloudlysis_core::effect::{LedgerRow, Phase, keys};
 use cloudlysis_core::manifest::Delivery;
-use cloudlysis_core::saga::{Instance, Status, Work, WorkState};
-use cloudlysis_core::schedule::recurring::{Counts, Row, RowKey};
+use cloudlysis_core::recurring::{Counts, Row, RowKey};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::{self, Instance, Status, Work, WorkState};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
-use cloudlysis_core::wire::keys;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Invariant, ReadTxn, Table};
 use cloudlysis_io_sim::services::{Execution, Keys, Service};
@@ -91,6 +89,7 @@ fn sagas(end: &End<'_>, forgotten: &Forgotten) -> Result<BTreeMap<Vec<u8>, Insta
     let removed = forgotten.of(Table::Saga);
     let mut out: BTreeMap<Vec<u8>, Instance> =
         removed.filter_map(|(key, row)| Some((key.to_vec(), Instance::decode(row).ok()?))).collect();
+
     let mut broken = None;
     let scanned = end.runner.scan(Table::Saga, b"", &mut |key, row| {
         match Instance::decode(row) {
@@ -99,10 +98,11 @@ fn sagas(end: &End<'_>, forgotten: &Forgotten) -> Result<BTreeMap<Vec<u8>, Insta
         }
         ControlFlow::Continue(())
     });
+
     match (scanned, broken) {
         (Ok(()), None) => Ok(out),
-        (Err(fault), _) => Err(violation(Invariant::Drv2, fault.to_string())),
-        (_, Some(detail)) => Err(violation(Invariant::Drv2, detail)),
+        (Err(error), _) => Err(violation(invariants::DRV_2, error.to_string())),
+        (_, Some(detail)) => Err(violation(invariants::DRV_2, detail)),
     }
 }
 
@@ -113,6 +113,7 @@ fn ledger(rows: &Committed<'_>, forgotten: &Forgotten) -> Result<Ledger, Violati
     let removed = forgotten.of(Table::Effect);
     let mut out: Ledger =
         removed.filter_map(|(key, row)| keys::parse_effect(key).zip(LedgerRow::decode(row).ok())).collect();
+
     let mut broken = None;
     let scanned = rows.scan(Table::Effect, b"", &mut |key, row| {
         match (keys::parse_effect(key), LedgerRow::decode(row)) {
@@ -121,10 +122,11 @@ fn ledger(rows: &Committed<'_>, forgotten: &Forgotten) -> Result<Ledger, Violati
         }
         ControlFlow::Continue(())
     });
+
     match (scanned, broken) {
         (Ok(()), None) => Ok(out),
-        (Err(fault), _) => Err(violation(Invariant::Drv2, fault.to_string())),
-        (_, Some(detail)) => Err(violation(Invariant::Drv2, detail)),
+        (Err(error), _) => Err(violation(invariants::DRV_2, error.to_string())),
+        (_, Some(detail)) => Err(violation(invariants::DRV_2, detail)),
     }
 }
 
@@ -139,16 +141,17 @@ fn check_outcomes(
     let removed: BTreeSet<&[u8]> = forgotten.of(Table::Saga).map(|(key, _)| key).collect();
     let is_informed =
         |key: &[u8], instance: &Instance| instance.status != Status::Killed && !removed.contains(key);
+
     for (key, instance) in sagas.iter().filter(|(key, instance)| is_informed(key, instance)) {
-        let Some((tenant, saga, correlation)) = keys::parse_saga(key) else { continue };
+        let Some((tenant, saga, correlation)) = saga::keys::parse_saga(key) else { continue };
         for Work { id, name, state, .. } in &instance.works {
             let Some(row) = ledger.get(&(tenant.clone(), id.clone())) else { continue };
             let detail = || format!("to {saga} {correlation} {name} is {state:?}, its row says {row:?}");
             if *state == WorkState::InFlight && matches!(row.phase, Phase::Settled { .. }) {
-                return Err(violation(Invariant::Eff4, detail()));
+                return Err(violation(invariants::EFF_4, detail()));
             }
             if row.in_doubt && *state != WorkState::InDoubt {
-                return Err(violation(Invariant::Eff9, detail()));
+                return Err(violation(invariants::EFF_9, detail()));
             }
         }
     }
@@ -164,62 +167,83 @@ fn check_effects(
     ledger: Ledger,
     effect_requests: &EffectRequests,
 ) -> Result<(), Violation> {
+    for subject in logs.effect_commands() {
+        let Some(Route::Effect { tenant, command, .. }) = Route::parse(subject) else { continue };
+        if !ledger.contains_key(&(tenant, command)) {
+            let detail = format!("{subject} was stored, and has no row in the ledger");
+            return Err(violation(invariants::ONCE_1, detail));
+        }
+    }
+
     let requested: BTreeSet<&str> =
         sagas.values().flat_map(|instance| &instance.works).map(|work| work.id.as_str()).collect();
     let mut executed: BTreeMap<&str, u64> = BTreeMap::new();
     for execution in end.executions {
         *executed.entry(execution.key.as_str()).or_default() += 1;
     }
-    let app = crate::app::shop();
-    for subject in logs.effect_commands() {
-        let Some(Route::Effect { tenant, command, .. }) = Route::parse(subject) else { continue };
-        if !ledger.contains_key(&(tenant, command)) {
-            let detail = format!("{subject} was stored, and has no row in the ledger");
-            return Err(violation(Invariant::Once1, detail));
-        }
-    }
-    let mut ticks =
-        due_ticks(end)?.into_iter().map(|(tenant, due)| (tenant, -due)).collect::<BTreeMap<_, _>>();
+    // By tenant: the effects of the schedule in the ledger, minus those that were due.
+    let mut surplus: BTreeMap<_, _> =
+        due_ticks(end)?.into_iter().map(|(tenant, due)| (tenant, -due)).collect();
+
     for ((tenant, command), row) in ledger {
-        let (effect, subject) = (&row.effect, format!("{} of {tenant:?}", command.as_str()));
-        if effect.as_str() == COUNT_EFFECT {
-            *ticks.entry(tenant.clone()).or_default() += 1;
-        } else if !(requested.contains(command.as_str()) || row.attempts == 0 && row.is_settled_by_hand()) {
-            // An operator may discard an unreadable command. Then the ledger records that the effect is never executed.
-            let detail = format!("{subject} is in the ledger, and no saga asked for it");
-            return Err(violation(Invariant::Once1, detail));
+        // An operator may discard an unreadable command. Then the ledger records that the effect is never executed.
+        let is_discarded = row.attempts == 0 && row.is_settled_by_hand();
+        if row.effect.as_str() == COUNT_EFFECT {
+            *surplus.entry(tenant.clone()).or_default() += 1;
+        } else if !requested.contains(command.as_str()) && !is_discarded {
+            let detail =
+                format!("{} of {tenant:?} is in the ledger, and no saga asked for it", command.as_str());
+            return Err(violation(invariants::ONCE_1, detail));
         }
+
         let times = executed.remove(format!("{}:{}", tenant.token(), command.token()).as_str()).unwrap_or(0);
-        let at_most_once =
-            app.effects.get(effect).is_some_and(|definition| definition.delivery == Delivery::AtMostOnce);
-        let key = keys::effect(&tenant, &command);
-        if at_most_once && times > 1 && !effect_requests.may_repeat(&key) {
-            return Err(violation(Invariant::Eff5, format!("{subject} happened {times} times")));
-        }
-        let is_settled = matches!(row.phase, Phase::Settled { .. });
-        let keys = if at_most_once { Keys::Ignored } else { end.plan.keys };
-        let most = match keys {
-            Keys::Honoured => 1,
-            Keys::Lost | Keys::Ignored => 1 + u64::from(row.ambiguous),
-        };
-        if times > most || (is_settled && times == 0 && !row.is_settled_by_hand()) {
-            let detail = format!("{subject} happened {times} times, its row says {row:?}");
-            return Err(violation(Invariant::Once1, detail));
-        }
+        check_executions(end.plan, &tenant, &command, &row, times, effect_requests)?;
     }
-    if let Some((tenant, difference)) = ticks.into_iter().find(|(_, difference)| *difference != 0) {
+
+    if let Some((tenant, difference)) = surplus.into_iter().find(|(_, difference)| *difference != 0) {
         let detail = format!(
             "what a schedule of {tenant:?} asked for directly is in the ledger {difference:+} times too often"
         );
-        return Err(violation(Invariant::Once1, detail));
+        return Err(violation(invariants::ONCE_1, detail));
     }
-    match executed.into_iter().next() {
-        Some((key, times)) => Err(violation(
-            Invariant::Once1,
-            format!("{key} was executed {times} times, and nobody asked for it"),
-        )),
-        None => Ok(()),
+
+    // The loop above has removed the executions of all effects in the ledger.
+    if let Some((key, times)) = executed.first_key_value() {
+        let detail = format!("{key} was executed {times} times, and nobody asked for it");
+        return Err(violation(invariants::ONCE_1, detail));
     }
+    Ok(())
+}
+
+/// Checks that the row of one effect allows this number of executions.
+fn check_executions(
+    plan: &Plan,
+    tenant: &TenantId,
+    command: &CommandId,
+    row: &LedgerRow,
+    times: u64,
+    effect_requests: &EffectRequests,
+) -> Result<(), Violation> {
+    let subject = format!("{} of {tenant:?}", command.as_str());
+    let app = crate::app::shop();
+    let at_most_once =
+        app.effects.get(&row.effect).is_some_and(|definition| definition.delivery == Delivery::AtMostOnce);
+    if at_most_once && times > 1 && !effect_requests.may_repeat(&keys::effect(tenant, command)) {
+        return Err(violation(invariants::EFF_5, format!("{subject} happened {times} times")));
+    }
+
+    // A service that ignores or forgets keys may do the work once more for each attempt without an answer.
+    let keys = if at_most_once { Keys::Ignored } else { plan.keys };
+    let most = match keys {
+        Keys::Honoured => 1,
+        Keys::Lost | Keys::Ignored => 1 + u64::from(row.ambiguous),
+    };
+    let must_have_happened = matches!(row.phase, Phase::Settled { .. }) && !row.is_settled_by_hand();
+    if times > most || (must_have_happened && times == 0) {
+        let detail = format!("{subject} happened {times} times, its row says {row:?}");
+        return Err(violation(invariants::ONCE_1, detail));
+    }
+    Ok(())
 }
 
 /// For each tenant: how often the schedule has fired that requests an effect directly.
@@ -234,27 +258,28 @@ fn due_ticks(end: &End<'_>) -> Result<BTreeMap<TenantId, i64>, Violation> {
         }
         ControlFlow::Continue(())
     });
-    scanned.map(|()| out).map_err(|fault| violation(Invariant::Drv2, fault.to_string()))
+    scanned.map(|()| out).map_err(|error| violation(invariants::DRV_2, error.to_string()))
 }
 
-/// Checks INV-CONS-1 and INV-TEN-1 for the money of one order.
+/// Checks INV-CONS-1 for one order: its status and its payments match the outcome of its saga.
 fn check_order(
     end: &End<'_>,
     order: &OrderPlan,
     logs: &Logs,
     sagas: &BTreeMap<Vec<u8>, Instance>,
 ) -> Result<(), Violation> {
-    let OrderPlan { tenant, id, cents, victim, .. } = order;
-    let saga = sagas.get(&keys::saga(tenant, &name("checkout"), id));
+    let OrderPlan { tenant, id, victim, .. } = order;
+    let saga = checkout_of(order, sagas);
     let outcome = match saga.map(|instance| &instance.status) {
         None => SagaOutcome::Never,
         Some(Status::Completed) => SagaOutcome::Completed,
         Some(Status::Compensated) => SagaOutcome::Compensated,
         Some(Status::Killed) => SagaOutcome::Killed,
         Some(status @ (Status::Running | Status::Compensating { .. })) => {
-            return Err(violation(Invariant::Live1, format!("{tenant:?} {id:?} is still {status:?}")));
+            return Err(violation(invariants::LIVE_1, format!("{tenant:?} {id:?} is still {status:?}")));
         }
     };
+
     let status = order_status(logs, tenant, id);
     let agrees = match outcome {
         SagaOutcome::Never => status == "none",
@@ -266,19 +291,34 @@ fn check_order(
     let is_informed = saga.is_none_or(|instance| {
         instance.intervention.is_none() && instance.works.iter().all(|work| work.by_hand.is_none())
     });
+
+    // The order of a victim may be unreadable, so it may have missed the commands of its saga.
     if !agrees && !victim && is_informed {
         let detail = format!("order {tenant:?} {id:?} is {status}, its saga ended as {outcome:?}");
-        return Err(violation(Invariant::Cons1, detail));
+        return Err(violation(invariants::CONS_1, detail));
     }
+
+    check_payments(end, order, outcome)
+}
+
+fn checkout_of<'s>(order: &OrderPlan, sagas: &'s BTreeMap<Vec<u8>, Instance>) -> Option<&'s Instance> {
+    sagas.get(&saga::keys::saga(&order.tenant, &name("checkout"), &order.id))
+}
+
+/// Checks INV-CONS-1 and INV-TEN-1 for the money of one order.
+fn check_payments(end: &End<'_>, order: &OrderPlan, outcome: SagaOutcome) -> Result<(), Violation> {
+    let OrderPlan { tenant, id, cents, .. } = order;
+    let is_of_order =
+        |execution: &&Execution| execution.order == id.as_str() && execution.tenant == tenant.as_str();
+
+    // Keys are counted, not executions: `check_executions` judges the repetitions of one key.
     let mut paid = BTreeSet::new();
     let mut returned = BTreeSet::new();
-    for execution in end.executions.iter().filter(|execution| execution.order == id.as_str()) {
-        if execution.tenant != tenant.as_str() {
-            continue;
-        }
+    for execution in end.executions.iter().filter(is_of_order) {
+        // Each order has its own price, so another amount comes from the order with this id of another tenant.
         if execution.cents != *cents && execution.service != Service::Parcel {
             let detail = format!("{execution:?} for an order of {cents}");
-            return Err(violation(Invariant::Ten1, detail));
+            return Err(violation(invariants::TEN_1, detail));
         }
         match execution.service {
             Service::Charge if execution.done => drop(paid.insert(&execution.key)),
@@ -286,6 +326,7 @@ fn check_order(
             Service::Charge | Service::Refund | Service::Parcel | Service::Receipt | Service::Counter => {}
         }
     }
+
     let (charges, refunds) = match outcome {
         SagaOutcome::Never => (0, 0),
         SagaOutcome::Completed => (1, 0),
@@ -299,14 +340,14 @@ fn check_order(
             paid.len(),
             returned.len()
         );
-        return Err(violation(Invariant::Cons1, detail));
+        return Err(violation(invariants::CONS_1, detail));
     }
     Ok(())
 }
 
 fn order_status(logs: &Logs, tenant: &TenantId, id: &EntityId) -> String {
     let key = AggregateKey { tenant: tenant.clone(), kind: name("order"), id: id.clone() };
-    let last = logs.history(&subject_of(&key)).and_then(|history| history.points.last());
+    let last = logs.timeline(&subject_of(&key)).and_then(|timeline| timeline.points.last());
     last.and_then(|point| point.state["status"].as_str()).unwrap_or("none").to_owned()
 }
 
@@ -315,43 +356,46 @@ fn check_stock(end: &End<'_>, logs: &Logs, sagas: &BTreeMap<Vec<u8>, Instance>) 
     let tenants: BTreeSet<&TenantId> = end.goods.iter().map(|goods| &goods.tenant).collect();
     for tenant in tenants {
         for sku in SKUS {
-            let is_article = |other: &TenantId, article: &str| other == tenant && article == sku;
-            let added: u64 = end
-                .goods
-                .iter()
-                .filter(|goods| is_article(&goods.tenant, goods.sku))
-                .map(|goods| goods.qty)
-                .sum();
-            let completed = |order: &&OrderPlan| {
-                let saga = sagas.get(&keys::saga(&order.tenant, &name("checkout"), &order.id));
-                is_article(&order.tenant, order.sku)
-                    && saga.is_some_and(|instance| instance.status == Status::Completed)
-            };
-            // A killed instance compensates nothing, and operators mark some steps of a compensation as done by hand.
-            let is_manual = end.orders.iter().any(|order| {
-                let saga = sagas.get(&keys::saga(&order.tenant, &name("checkout"), &order.id));
-                let by_hand = |work: &Work| work.compensates && work.by_hand.is_some();
-                is_article(&order.tenant, order.sku)
-                    && saga.is_some_and(|instance| {
-                        instance.status == Status::Killed || instance.works.iter().any(by_hand)
-                    })
-            });
-            if is_manual {
-                continue;
-            }
-            let sold: u64 = end.orders.iter().filter(completed).map(|order| order.qty).sum();
-            let id = EntityId::parse(sku).expect("an id");
-            let key = AggregateKey { tenant: tenant.clone(), kind: name("stock"), id };
-            let state = logs.history(&subject_of(&key)).and_then(|history| history.points.last());
-            let state = state.map(|point| point.state.clone()).unwrap_or_default();
-            let number = |field: &str| state[field].as_u64().unwrap_or_default();
-            let reserved = state["reserved"].as_array().map_or(0, Vec::len);
-            if number("on_hand") + number("sold") != added || number("sold") != sold || reserved > 0 {
-                let detail =
-                    format!("{tenant:?} {sku}: {added} added, {sold} shipped, but the state is {state}");
-                return Err(violation(Invariant::Cons1, detail));
-            }
+            check_article(end, logs, sagas, tenant, sku)?;
         }
+    }
+    Ok(())
+}
+
+/// Checks the stock of one article of one tenant.
+fn check_article(
+    end: &End<'_>,
+    logs: &Logs,
+    sagas: &BTreeMap<Vec<u8>, Instance>,
+    tenant: &TenantId,
+    sku: &str,
+) -> Result<(), Violation> {
+    let deliveries = end.goods.iter().filter(|goods| goods.tenant == *tenant && goods.sku == sku);
+    let added: u64 = deliveries.map(|goods| goods.qty).sum();
+
+    let mut sold = 0;
+    for order in end.orders.iter().filter(|order| order.tenant == *tenant && order.sku == sku) {
+        let Some(instance) = checkout_of(order, sagas) else { continue };
+        // A killed instance compensates nothing, and operators mark some steps of a compensation as done by hand.
+        let by_hand = |work: &Work| work.compensates && work.by_hand.is_some();
+        if instance.status == Status::Killed || instance.works.iter().any(by_hand) {
+            return Ok(());
+        }
+        if instance.status == Status::Completed {
+            sold += order.qty;
+        }
+    }
+
+    let id = EntityId::parse(sku).expect("an id");
+    let key = AggregateKey { tenant: tenant.clone(), kind: name("stock"), id };
+    let last = logs.timeline(&subject_of(&key)).and_then(|timeline| timeline.points.last());
+    let state = last.map(|point| point.state.clone()).unwrap_or_default();
+
+    let number = |field: &str| state[field].as_u64().unwrap_or_default();
+    let reserved = state["reserved"].as_array().map_or(0, Vec::len);
+    if number("on_hand") + number("sold") != added || number("sold") != sold || reserved > 0 {
+        let detail = format!("{tenant:?} {sku}: {added} added, {sold} shipped, but the state is {state}");
+        return Err(violation(invariants::CONS_1, detail));
     }
     Ok(())
 }

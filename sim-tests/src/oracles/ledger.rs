@@ -1,14 +1,14 @@
 //! Checks the ledger of effects: finished effects do not change, and effects that need attention change only on request of
 //! an operator.
 
-use super::Violation;
 use super::removed_rows::Forgotten;
 use super::rows::{broken, unreadable};
-use super::{Context, Turn};
+use super::{Context, Turn, Violation};
 use cloudlysis_core::effect::operate::Verb;
 use cloudlysis_core::effect::{LedgerRow, Phase};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::EffectOutcome;
-use cloudlysis_core::{Invariant, ReadTxn, Table};
+use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
 use std::collections::BTreeMap;
 
@@ -54,26 +54,33 @@ impl EffectRequests {
     }
 }
 
-/// Checks INV-EFF-4, INV-EFF-9, INV-DRN-5 and INV-EFF-5. The last one means: if an attempt was in flight when the process
-/// crashed, the next change of the row counts it as ambiguous.
+/// Checks one change of a row of the ledger.
 pub(super) fn check_ledger(turn: &Turn<'_>, change: &Change, context: &Context<'_>) -> Result<(), Violation> {
     let decode = |row: &[u8]| LedgerRow::decode(row).map_err(|halt| unreadable(&halt));
     let after = change.after.as_deref().map(decode).transpose()?;
+
+    // INV-EFF-4: the index has exactly the effects that need attention.
     let needs_attention = after.as_ref().is_some_and(|row| matches!(row.phase, Phase::NeedsAttention { .. }));
     let indexed = turn.rows.get(Table::EffectNeedsAttention, &change.key).ok().flatten().is_some();
     if needs_attention != indexed {
         let detail = format!("is {after:?}, and indexed as parked: {indexed}");
-        return Err(broken(Invariant::Eff4, turn, change, &detail));
+        return Err(broken(invariants::EFF_4, turn, change, &detail));
     }
+
     let before = change.before.as_deref().map(decode).transpose()?;
+
+    // INV-DRN-5: a draining node starts no attempt.
     if turn.was_draining
         && let Some(after) = &after
         && matches!(after.phase, Phase::Started { .. })
         && before.as_ref().is_none_or(|before| before.attempts < after.attempts)
     {
-        return Err(broken(Invariant::Drn5, turn, change, "is called by a node that was stopped before"));
+        return Err(broken(invariants::DRN_5, turn, change, "is called by a node that was stopped before"));
     }
+
     let Some(before) = before else { return Ok(()) };
+
+    // INV-EFF-5: if an attempt was in flight when the process crashed, the next change counts it as ambiguous.
     let current_incarnation =
         turn.rows.get(Table::Meta, b"incarnation").ok().flatten().and_then(|row| row.first_chunk::<8>());
     if let (Phase::Started { incarnation }, Some(after), Some(current_incarnation)) =
@@ -82,8 +89,10 @@ pub(super) fn check_ledger(turn: &Turn<'_>, change: &Change, context: &Context<'
         && after.ambiguous <= before.ambiguous
     {
         let detail = format!("was under way in life {incarnation}, and changes to {after:?}");
-        return Err(broken(Invariant::Eff5, turn, change, &detail));
+        return Err(broken(invariants::EFF_5, turn, change, &detail));
     }
+
+    // INV-EFF-9: after an attempt without an answer, an effect fails only "in doubt", and only if it can be undone.
     if let Some(after) = &after
         && after.phase == (Phase::Settled { outcome: EffectOutcome::Failed })
         && !after.is_settled_by_hand()
@@ -91,15 +100,17 @@ pub(super) fn check_ledger(turn: &Turn<'_>, change: &Change, context: &Context<'
         && !(after.in_doubt && before.call.as_ref().is_some_and(|call| call.can_be_undone))
     {
         let detail = format!("has failed for good, though an attempt had no answer: {after:?}");
-        return Err(broken(Invariant::Eff9, turn, change, &detail));
+        return Err(broken(invariants::EFF_9, turn, change, &detail));
     }
+
     if may_follow(change, &before, after.as_ref(), context.forgotten, context.effect_requests) {
         return Ok(());
     }
     let detail = format!("{:?}, and changes to {after:?}", before.phase);
-    Err(broken(Invariant::Eff4, turn, change, &detail))
+    Err(broken(invariants::EFF_4, turn, change, &detail))
 }
 
+/// Whether the change of phase is allowed (INV-EFF-4): see the header.
 fn may_follow(
     change: &Change,
     before: &LedgerRow,

@@ -3,13 +3,12 @@
 use super::Violation;
 use super::upcast::converted;
 use crate::app::shop;
-use cloudlysis_core::aggregate::AggregateKey;
-use cloudlysis_core::program::contract;
-use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
+use cloudlysis_core::aggregate::{AggregateKey, keys};
+use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, contract};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::headers::TENANT_ID;
 use cloudlysis_core::wire::id::CommandId;
-use cloudlysis_core::wire::keys;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Halt, Invariant};
@@ -52,9 +51,9 @@ pub struct Point {
     pub state: Value,
 }
 
-/// The complete history of an aggregate.
+/// The complete timeline of an aggregate.
 #[derive(Clone, PartialEq, Debug)]
-pub struct History {
+pub struct Timeline {
     pub key: AggregateKey,
     /// The initial state, and the state after every message.
     pub points: Vec<Point>,
@@ -69,7 +68,7 @@ pub struct History {
 /// The logs as the broker stored them.
 #[derive(Clone, Debug, Default)]
 pub struct Logs {
-    histories: BTreeMap<String, History>,
+    timelines: BTreeMap<String, Timeline>,
     /// By row key of an aggregate: its subject.
     aggregate_rows: BTreeMap<Vec<u8>, String>,
     /// By row key of a command: the sequence of its events, and the version after them.
@@ -86,6 +85,7 @@ fn broken(invariant: Invariant, detail: String) -> Violation {
 }
 
 impl Logs {
+    /// Reads and checks the messages that the broker has stored since the last call.
     pub(super) fn on_published(&mut self, broker: &SimulatedServer) -> Result<(), Violation> {
         for stream in PlatformStream::ALL {
             let from = self.last_seq(stream, None) + 1;
@@ -104,49 +104,52 @@ impl Logs {
         if let Some(Route::Aggregate { kind, .. }) = Route::parse(&subject) {
             self.last_of_kind.insert(kind.to_string(), message.seq);
         }
+
+        // The messages of operators are recorded, but not checked. A copy changes no state.
         if let Some(what) = Injected::of(message) {
             self.injected.insert((stream, message.seq), (what, subject.clone()));
-            if let Some(history) = self.histories.get_mut(&subject) {
+            if let Some(timeline) = self.timelines.get_mut(&subject) {
                 match what {
-                    Injected::Poison => history.poisoned_at = history.poisoned_at.or(Some(message.seq)),
+                    Injected::Poison => timeline.poisoned_at = timeline.poisoned_at.or(Some(message.seq)),
                     Injected::Again => {
-                        let point = Point { seq: message.seq, ..last_point(history).clone() };
-                        history.points.push(point);
+                        let point = Point { seq: message.seq, ..last_point(timeline).clone() };
+                        timeline.points.push(point);
                     }
                 }
             }
             return Ok(());
         }
+
         let header_tenant = message.headers.text(TENANT_ID).unwrap_or_default();
         let subject_tenant = Route::parse(&subject).map(|route| route.tenant().token()).unwrap_or_default();
         if header_tenant != subject_tenant {
             let detail = format!("{subject}: header says {header_tenant:?}, subject {subject_tenant:?}");
-            return Err(broken(Invariant::Ten1, detail));
+            return Err(broken(invariants::TEN_1, detail));
         }
+
         match stream {
             PlatformStream::AggregateEvents => self.on_events(message, &subject),
             PlatformStream::WorkflowCommands | PlatformStream::WorkflowEvents => {
-                match self.workflow.insert((stream, subject.clone()), message.seq) {
-                    None => Ok(()),
-                    Some(earlier) => {
-                        let detail =
-                            format!("{subject} was stored at {earlier} and again at {}", message.seq);
-                        Err(broken(Invariant::Once1, detail))
-                    }
-                }
+                let Some(earlier) = self.workflow.insert((stream, subject.clone()), message.seq) else {
+                    return Ok(());
+                };
+                let detail = format!("{subject} was stored at {earlier} and again at {}", message.seq);
+                Err(broken(invariants::ONCE_1, detail))
             }
         }
     }
 
+    /// Adds a message to the timeline of its aggregate. Its version must be the next one (INV-AGG-1), and its command must
+    /// have no outcome yet (INV-AGG-2).
     fn on_events(&mut self, message: &StoredMessage, subject: &str) -> Result<(), Violation> {
         let decoded =
             EventMessage::decode(subject, &message.headers.to_headers(), &message.payload, "oracle")
-                .map_err(|error| broken(Invariant::Wir2, format!("stored at {}: {error}", message.seq)))?;
+                .map_err(|error| broken(invariants::WIR_2, format!("stored at {}: {error}", message.seq)))?;
         let app = shop();
         let definition = app.aggregates.get(&decoded.aggregate).ok_or_else(|| {
-            broken(Invariant::Agg1, format!("{subject}: no aggregate {}", decoded.aggregate))
+            broken(invariants::AGG_1, format!("{subject}: no aggregate {}", decoded.aggregate))
         })?;
-        let history = self.histories.entry(subject.to_owned()).or_insert_with(|| History {
+        let timeline = self.timelines.entry(subject.to_owned()).or_insert_with(|| Timeline {
             key: AggregateKey {
                 tenant: decoded.tenant.clone(),
                 kind: decoded.aggregate.clone(),
@@ -157,61 +160,68 @@ impl Logs {
             refused: BTreeMap::new(),
             poisoned_at: None,
         });
-        let mut point = last_point(history).clone();
+
+        let mut point = last_point(timeline).clone();
         if decoded.version != point.version + 1 {
             let detail = format!(
                 "{subject}: version {} was stored at {} after version {}",
                 decoded.version, message.seq, point.version
             );
-            return Err(broken(Invariant::Agg1, detail));
+            return Err(broken(invariants::AGG_1, detail));
         }
+
         for event in &decoded.events {
             point.version += 1;
+
+            // A recorded refusal takes a version, but changes no state.
             if decoded.refusal().is_some() {
                 continue;
             }
             let input = json!({ "type": event.kind, "payload": converted(event), "version": point.version });
             let program = definition.events.get(&event.kind).ok_or_else(|| {
-                broken(Invariant::Agg1, format!("{subject}: event {} is not declared", event.kind))
+                broken(invariants::AGG_1, format!("{subject}: event {} is not declared", event.kind))
             })?;
             point.state = contract::evolve(program, &point.state, &input, &mut Gas::new(GAS_MAX_DEFAULT))
-                .map_err(|error| broken(Invariant::Agg1, format!("{subject}: {error}")))?;
+                .map_err(|error| broken(invariants::AGG_1, format!("{subject}: {error}")))?;
         }
+
         point.seq = message.seq;
         let stored_at = (message.seq, point.version);
-        history.points.push(point);
-        let key = history.key.clone();
+        timeline.points.push(point);
+        let key = timeline.key.clone();
         let Some(command_id) = decoded.command_id.clone() else { return Ok(()) };
         self.aggregate_rows.insert(keys::aggregate(&key.tenant, &key.kind, &key.id), subject.to_owned());
-        let accepted_at = history.commands.get(&command_id).map(|(seq, _)| *seq);
-        if let Some(earlier) = accepted_at.or_else(|| history.refused.get(&command_id).copied()) {
+
+        let accepted_at = timeline.commands.get(&command_id).map(|(seq, _)| *seq);
+        if let Some(earlier) = accepted_at.or_else(|| timeline.refused.get(&command_id).copied()) {
             let detail =
                 format!("{subject}: command {command_id} has outcomes at {earlier} and at {}", message.seq);
-            return Err(broken(Invariant::Agg2, detail));
+            return Err(broken(invariants::AGG_2, detail));
         }
+
         if decoded.refusal().is_some() {
-            history.refused.insert(command_id, message.seq);
+            timeline.refused.insert(command_id, message.seq);
             return Ok(());
         }
-        history.commands.insert(command_id.clone(), stored_at);
+        timeline.commands.insert(command_id.clone(), stored_at);
         self.command_rows.insert(keys::command(&key.tenant, &key.kind, &key.id, &command_id), stored_at);
         Ok(())
     }
 
-    /// The history of an aggregate by subject.
+    /// The timeline of an aggregate by subject.
     #[must_use]
-    pub fn history(&self, subject: &str) -> Option<&History> {
-        self.histories.get(subject)
+    pub fn timeline(&self, subject: &str) -> Option<&Timeline> {
+        self.timelines.get(subject)
     }
 
-    pub fn histories(&self) -> impl Iterator<Item = &History> {
-        self.histories.values()
+    pub fn timelines(&self) -> impl Iterator<Item = &Timeline> {
+        self.timelines.values()
     }
 
-    /// The history of an aggregate by row key.
+    /// The timeline of an aggregate by row key.
     #[must_use]
-    pub fn history_of_row(&self, key: &[u8]) -> Option<&History> {
-        self.histories.get(self.aggregate_rows.get(key)?)
+    pub fn timeline_of_row(&self, key: &[u8]) -> Option<&Timeline> {
+        self.timelines.get(self.aggregate_rows.get(key)?)
     }
 
     /// The sequence of a command's events and the version after them, by row key.
@@ -256,8 +266,8 @@ impl Logs {
     }
 }
 
-fn last_point(history: &History) -> &Point {
-    history.points.last().expect("a history begins with a point")
+fn last_point(timeline: &Timeline) -> &Point {
+    timeline.points.last().expect("a timeline begins with a point")
 }
 
 #[must_use]

@@ -5,7 +5,8 @@
 //! | [`logs`] | every message that the broker stores | INV-AGG-1, INV-AGG-2, INV-ONCE-1, INV-TEN-1 |
 //! | [`answers`] | every answer to a command | INV-AGG-2, INV-AGG-7 |
 //! | [`rows`] | every row that a node commits | INV-AGG-6, INV-CONSUMER-1, INV-CONSUMER-2, INV-CONSUMER-8, INV-DRN-1 |
-//! | | | INV-SAGA-1 to 3, 6 and 7, INV-EFF-1, 2, 4, INV-OUT-2, INV-DEAD-1 |
+//! | | | INV-EFF-1, 2, 4, INV-OUT-2, INV-DEAD-1 |
+//! | `sagas` | every row of a saga instance | INV-SAGA-1 to 3, 6 to 8, 13 |
 //! | [`dead_letters`] | every dead letter that is removed | INV-DEAD-1, INV-DEAD-4 |
 //! | `publishes` | every publish of a node, and its outcome | INV-ANS-1, INV-AGG-3, INV-OUT-3, INV-OUT-6 |
 //! | `drain` | the end of every drain | INV-DRN-3, INV-DRN-4 |
@@ -47,6 +48,7 @@ mod publishes;
 pub mod recurring;
 pub mod removed_rows;
 pub mod rows;
+mod sagas;
 pub mod timers;
 mod upcast;
 pub mod views;
@@ -56,19 +58,21 @@ pub use divergence::{Acknowledged, CurrentLogs};
 pub use end::End;
 pub use logs::Injected;
 
+use crate::node_id::NodeId;
 use crate::plan::Plan;
 use crate::trace::EventId;
-use crate::world::event::NodeId;
 use answers::Answers;
 use calls::Calls;
 use cloudlysis_core::aggregate::{self, Reply};
 use cloudlysis_core::effect::operate::Verb;
 use cloudlysis_core::effect::{self, Answered, NotSent};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Halt, Invariant, Outcome, Token};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::store::{Change, Committed};
+use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
 use ledger::EffectRequests;
 use logs::Logs;
 use publishes::Publishes;
@@ -101,7 +105,7 @@ impl Violation {
         let invariant = match halt {
             Halt::Broken(broken) => broken.invariant,
             // No machine may stop for these reasons, because no stream is replaced and no row is damaged.
-            Halt::Store(_) | Halt::Corrupt { .. } | Halt::Fenced(_) => Invariant::Live1,
+            Halt::Store(_) | Halt::Corrupt { .. } | Halt::Fenced(_) => invariants::LIVE_1,
         };
         Self::new(invariant, format!("{node} stopped: {halt}"))
     }
@@ -111,7 +115,7 @@ impl Violation {
     pub fn of_broker(halt: &Halt, at_ns: u64) -> Self {
         let invariant = match halt {
             Halt::Broken(broken) => broken.invariant,
-            Halt::Store(_) | Halt::Corrupt { .. } | Halt::Fenced(_) => Invariant::Brk1,
+            Halt::Store(_) | Halt::Corrupt { .. } | Halt::Fenced(_) => jetstream_registry::invariants::BRK_1,
         };
         Self { at_ns, ..Self::new(invariant, format!("the broker stopped: {halt}")) }
     }
@@ -169,8 +173,9 @@ pub struct Oracles {
     effect_requests: EffectRequests,
     views: Views,
     acknowledged: Acknowledged,
-    /// After a disaster the recorded logs are no longer valid, so only divergence can be checked.
+    /// How long the outbox retries an entry, in milliseconds.
     retry_ms_max: u64,
+    /// After a disaster the recorded logs are no longer valid, so only divergence can be checked.
     suspended: bool,
 }
 
@@ -202,16 +207,20 @@ impl Oracles {
         if turn.node == NodeId::DuplicateRunner {
             return Ok(());
         }
+
+        // This goes on after a disaster, because the divergence check needs it.
         if turn.node.is_runner() {
             self.acknowledged.on_changes(turn, changes, &self.answers);
         }
         if self.suspended {
             return Ok(());
         }
+
         if turn.node.is_runner() {
             self.calls.on_changes(turn.now_ns, changes);
             self.forgotten.on_changes(turn, changes)?;
         }
+
         let context = Context {
             logs: &self.logs,
             publishes: &self.publishes,
@@ -238,12 +247,12 @@ impl Oracles {
         if self.suspended { Ok(()) } else { self.logs.on_published(broker) }
     }
 
-    /// Called before an effect of an aggregate node is carried out.
+    /// Called before an output of an aggregate node is carried out.
     ///
     /// # Errors
     /// The invariant that does not hold.
-    pub fn on_aggregate_effect(&mut self, node: NodeId, effect: &aggregate::Effect) -> Result<(), Violation> {
-        if self.suspended { Ok(()) } else { self.publishes.on_aggregate_effect(node, effect) }
+    pub fn on_aggregate_output(&mut self, node: NodeId, output: &aggregate::Output) -> Result<(), Violation> {
+        if self.suspended { Ok(()) } else { self.publishes.on_aggregate_output(node, output) }
     }
 
     /// Called when a command is sent, also when it is repeated.
@@ -277,13 +286,13 @@ impl Oracles {
         now_ns: u64,
         rows: &Committed<'_>,
         sagas: &Committed<'_>,
-        effect: &effect::Effect,
+        output: &effect::Output,
     ) -> Result<(), Violation> {
         if self.suspended {
             return Ok(());
         }
-        self.calls.on_execute(now_ns, effect)?;
-        self.rows.on_execute(rows, sagas, effect, &self.effect_requests)
+        self.calls.on_execute(now_ns, output)?;
+        self.rows.on_execute(rows, sagas, output, &self.effect_requests)
     }
 
     /// Called before an operator sends a request about an effect.
@@ -346,7 +355,7 @@ impl Oracles {
 
     #[must_use]
     pub fn has_events(&self, subject: &str) -> bool {
-        self.logs.history(subject).is_some_and(|history| history.points.len() > 1)
+        self.logs.timeline(subject).is_some_and(|timeline| timeline.points.len() > 1)
     }
 
     /// The last sequence of a stream, or of the events of one aggregate type.

@@ -4,28 +4,32 @@
 
 use super::rows::{broken, unreadable};
 use super::{Turn, Violation};
-use cloudlysis_core::saga::Instance;
-use cloudlysis_core::wire::keys;
-use cloudlysis_core::{Halt, Invariant, ReadTxn, Table};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
 use std::ops::ControlFlow;
 
-/// Checks INV-SAGA-16 for each instance that a turn has written.
+/// Checks INV-SAGA-16 for each instance that a turn has written: it has rows of causes exactly while it is open.
 pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
     for change in changes.iter().filter(|change| change.table == Table::Saga) {
         let (Some((tenant, saga, id)), Some(row)) = (keys::parse_saga(&change.key), &change.after) else {
             continue;
         };
         let Instance { status, .. } = Instance::decode(row).map_err(|halt| unreadable(&halt))?;
-        let (prefix, mut has_causes) = (keys::saga_cause_prefix(&tenant, &saga, &id), false);
+
+        let prefix = keys::saga_cause_prefix(&tenant, &saga, &id);
+        let mut has_causes = false;
         let scanned = turn.rows.scan(Table::SagaCause, &prefix, &mut |key, _| {
             has_causes = key.starts_with(&prefix);
             ControlFlow::Break(())
         });
-        scanned.map_err(|fault| Violation::of_halt(turn.node, &Halt::Store(fault)))?;
-        if has_causes == status.is_final() {
+        scanned.map_err(|error| Violation::of_halt(turn.node, &Halt::Store(error)))?;
+
+        let is_open = !status.is_final();
+        if has_causes != is_open {
             let detail = format!("is {}, and has causes: {has_causes}", status.as_str());
-            return Err(broken(Invariant::Saga16, turn, change, &detail));
+            return Err(broken(invariants::SAGA_16, turn, change, &detail));
         }
     }
     Ok(())

@@ -2,11 +2,11 @@
 
 use super::rows::{broken, unreadable};
 use super::{Context, Turn, Violation};
+use cloudlysis_core::Halt;
 use cloudlysis_core::dead_letters::{DeadLetter, DeadLetterKey, DeadLetters};
-use cloudlysis_core::outbox::{Body, Destination, Entry, Row};
-use cloudlysis_core::wire::keys;
+use cloudlysis_core::outbox::{Body, Destination, Entry, Row, keys};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Halt, Invariant};
 use cloudlysis_io_sim::store::Change;
 use std::collections::BTreeMap;
 
@@ -40,27 +40,32 @@ pub(super) fn check_outbox(turn: &Turn<'_>, change: &Change, context: &Context<'
     let Context { logs, answers, retry_ms_max, .. } = *context;
     let (Some(before), None) = (&change.before, &change.after) else { return Ok(()) };
     let Row { entry, enqueued_at } = Row::decode(before).map_err(|halt| unreadable(&halt))?;
+
     let dead_letters = dead_letters_of_lane(turn, &entry).map_err(|halt| unreadable(&halt))?;
-    if let Some((_, dead_letter)) =
-        dead_letters.iter().find(|(position, _)| **position == position_of(change))
-    {
+    if let Some(dead_letter) = dead_letters.get(&position_of(change)) {
         // Only the first dead letter was tried. The entries behind it have no cause.
         let tried_ms = dead_letter.cause.as_ref().map(|_| dead_letter.parked_at.ms_since(enqueued_at));
         return match tried_ms.filter(|tried_ms| *tried_ms < retry_ms_max) {
             None => Ok(()),
             Some(tried_ms) => {
                 let detail = format!("is given up on after {tried_ms} ms of {retry_ms_max}");
-                Err(broken(Invariant::Out9, turn, change, &detail))
+                Err(broken(invariants::OUT_9, turn, change, &detail))
             }
         };
     }
     if !dead_letters.is_empty() {
-        return Err(broken(Invariant::Out8, turn, change, "leaves while something of its lane is parked"));
+        return Err(broken(invariants::OUT_8, turn, change, "leaves while something of its lane is parked"));
     }
+
     let is_delivered = match &entry.body {
         Body::Command(command) => answers.was_answered(command),
         Body::Message { subject, .. } if context.publishes.has_unread_conflict(subject) => {
-            return Err(broken(Invariant::Out6, turn, change, "is removed after a conflict without a read"));
+            return Err(broken(
+                invariants::OUT_6,
+                turn,
+                change,
+                "is removed after a conflict without a read",
+            ));
         }
         Body::Message { stream, subject, .. } => {
             let stream = match stream {
@@ -74,10 +79,6 @@ pub(super) fn check_outbox(turn: &Turn<'_>, change: &Change, context: &Context<'
     if is_delivered {
         return Ok(());
     }
-    Err(broken(
-        Invariant::Out2,
-        turn,
-        change,
-        &format!("is removed without having arrived: {:?}", entry.body),
-    ))
+    let detail = format!("is removed without having arrived: {:?}", entry.body);
+    Err(broken(invariants::OUT_2, turn, change, &detail))
 }

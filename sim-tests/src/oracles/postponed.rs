@@ -1,16 +1,16 @@
 //! Messages that were received but not applied yet: their saga is paused, or their tenant has used up its time slice.
 
 use super::{Turn, Violation};
-use cloudlysis_core::fairness;
-use cloudlysis_core::saga::Instance;
+use cloudlysis_core::fairness::{self, keys};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::{self, Instance};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
-use cloudlysis_core::wire::keys;
-use cloudlysis_core::{Halt, Invariant, ReadTxn, Table};
+use cloudlysis_core::{Halt, ReadTxn, Table};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 fn unreadable(halt: &Halt) -> Violation {
-    Violation::new(Invariant::Drv2, halt.to_string())
+    Violation::new(invariants::DRV_2, halt.to_string())
 }
 
 /// Whether a row with this key prefix contains this id.
@@ -21,7 +21,7 @@ fn contains_id(turn: &Turn<'_>, table: Table, prefix: &[u8], id: &CommandId) -> 
         is_found |= has_prefix && String::from_utf8_lossy(row).contains(id.as_str());
         if has_prefix && !is_found { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
-    scanned.map_err(|fault| unreadable(&Halt::Store(fault)))?;
+    scanned.map_err(|error| unreadable(&Halt::Store(error)))?;
     Ok(is_found)
 }
 
@@ -29,18 +29,20 @@ fn contains_id(turn: &Turn<'_>, table: Table, prefix: &[u8], id: &CommandId) -> 
 pub(super) fn is_postponed(
     turn: &Turn<'_>,
     tenant: &TenantId,
-    (saga, correlation): (&Name, &EntityId),
+    saga: &Name,
+    correlation: &EntityId,
     instance: &Instance,
     id: &CommandId,
 ) -> Result<bool, Violation> {
-    let prefix = keys::saga_waiting_input_prefix(tenant, saga, correlation);
+    let prefix = saga::keys::saga_waiting_input_prefix(tenant, saga, correlation);
     let is_stored = instance.paused.is_some() && contains_id(turn, Table::SagaHeld, &prefix, id)?;
     Ok(is_stored || contains_id(turn, Table::Deferred, &keys::deferred_prefix(tenant, saga), id)?)
 }
 
 /// The sequences of the events that are deferred for a view.
 pub(super) fn deferred_for(turn: &Turn<'_>, view: &Name) -> Result<BTreeSet<u64>, Violation> {
-    let (mut found, mut failed) = (BTreeSet::new(), None);
+    let mut found = BTreeSet::new();
+    let mut failed = None;
     let scanned = turn.rows.scan(Table::Deferred, b"", &mut |key, row| {
         if keys::parse_deferred(key).is_some_and(|(_, name, _)| name == *view) {
             match fairness::parse(row) {
@@ -50,6 +52,7 @@ pub(super) fn deferred_for(turn: &Turn<'_>, view: &Name) -> Result<BTreeSet<u64>
         }
         ControlFlow::Continue(())
     });
+
     let failed = failed.or_else(|| scanned.err().map(Halt::Store));
     failed.map_or(Ok(found), |halt| Err(unreadable(&halt)))
 }

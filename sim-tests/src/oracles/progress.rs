@@ -1,12 +1,12 @@
 //! How far a consumer has applied a stream, for each tenant.
 
 use super::{Turn, Violation};
-use cloudlysis_core::consumer::Members;
+use cloudlysis_core::consumer::{Members, keys};
 use cloudlysis_core::placement::Tenants;
-use cloudlysis_core::wire::keys;
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::stream::ConsumerName;
 use cloudlysis_core::wire::subject::tenant_of;
-use cloudlysis_core::{Invariant, ReadTxn, Table};
+use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
 
 /// The sequence in a checkpoint row.
@@ -37,6 +37,7 @@ impl Progress {
         if !changes.iter().any(|change| matches!(change.table, Table::Checkpoint | Table::Meta)) {
             return Ok(None);
         }
+
         let rows = [
             (Table::Checkpoint, keys::checkpoint(consumer)),
             (Table::Meta, keys::tenants(consumer)),
@@ -48,6 +49,7 @@ impl Progress {
         if rows.iter().all(|(table, key)| change_of(*table, key).is_none()) {
             return Ok(None);
         }
+
         let before = Self::read(consumer, |table, key| match change_of(table, key) {
             Some(change) => change.before.as_deref(),
             None => turn.rows.get(table, key).ok().flatten(),
@@ -60,17 +62,19 @@ impl Progress {
         row: impl Fn(Table, &[u8]) -> Option<&'r [u8]>,
     ) -> Result<Self, Violation> {
         let seq = checkpoint_seq(row(Table::Checkpoint, &keys::checkpoint(consumer)));
-        let (tenants, catch_up) =
-            (row(Table::Meta, &keys::tenants(consumer)), row(Table::Meta, &keys::catch_up(consumer)));
+        let tenants = row(Table::Meta, &keys::tenants(consumer));
+        let catch_up = row(Table::Meta, &keys::catch_up(consumer));
         let members = Members::decode(consumer, tenants, catch_up);
-        let members = members.map_err(|halt| Violation::new(Invariant::Consumer8, halt.to_string()))?;
+        let members = members.map_err(|halt| Violation::new(invariants::CONSUMER_8, halt.to_string()))?;
         Ok(Self { seq, members: members.unwrap_or_default() })
     }
 
     /// Whether the message was applied, or belongs to another partition.
     pub(super) fn has(&self, subject: &str, seq: u64) -> bool {
-        tenant_of(subject)
-            .map_or(seq <= self.seq, |tenant| seq <= self.members.applied_up_to(&tenant, self.seq))
+        match tenant_of(subject) {
+            Some(tenant) => seq <= self.members.applied_up_to(&tenant, self.seq),
+            None => seq <= self.seq,
+        }
     }
 
     /// Whether the message belongs to this partition and was not applied.
@@ -79,7 +83,8 @@ impl Progress {
         is_ours && !self.has(subject, seq)
     }
 
-    /// The last sequence up to which everything was applied before, for all tenants that `after` has.
+    /// The sequence up to which everything was applied, also for the tenants that only `after` has. What is new in `after`
+    /// comes behind it.
     pub(super) fn common(&self, after: &Self) -> u64 {
         match &after.members.tenants {
             Tenants::All => self.seq,

@@ -1,12 +1,13 @@
 //! Checks what nodes publish, and what they conclude from the answers.
 
 use super::Violation;
-use crate::world::event::NodeId;
+use crate::node_id::NodeId;
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::answer::PublishRefused;
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
-use cloudlysis_core::{Invariant, Outcome, Token, aggregate, outbox};
-use cloudlysis_io_sim::edge::{Fact, Publisher};
-use cloudlysis_nats_core::jetstream::Effect;
+use cloudlysis_core::{Outcome, Token, aggregate, outbox};
+use cloudlysis_io_sim::client::{Fact, Publisher};
+use cloudlysis_nats_core::jetstream::Output;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What is known about the message of one outbox entry.
@@ -33,38 +34,38 @@ pub(crate) struct Publishes {
 
 impl Publishes {
     /// Checks INV-AGG-3: between two appends of one command, the stream is read.
-    pub(crate) fn on_aggregate_effect(
+    pub(crate) fn on_aggregate_output(
         &mut self,
         node: NodeId,
-        effect: &aggregate::Effect,
+        output: &aggregate::Output,
     ) -> Result<(), Violation> {
-        match effect {
-            aggregate::Effect::Append { token, subject, .. } => {
+        match output {
+            aggregate::Output::Append { token, subject, .. } => {
                 let earlier = self.appends.insert((node, subject.clone()), *token);
                 if earlier.is_some_and(|earlier| earlier.incarnation == token.incarnation) {
                     let detail = format!("{node} appends to {subject} again without reading it");
-                    return Err(Violation::new(Invariant::Agg3, detail));
+                    return Err(Violation::new(invariants::AGG_3, detail));
                 }
             }
-            aggregate::Effect::Load { subject, .. } => drop(self.appends.remove(&(node, subject.clone()))),
+            aggregate::Output::Load { subject, .. } => drop(self.appends.remove(&(node, subject.clone()))),
             // A reply does not name its aggregate, so any command of the node may have ended.
-            aggregate::Effect::Reply { .. } => self.appends.retain(|(other, _), _| *other != node),
-            aggregate::Effect::Inspect { .. } | aggregate::Effect::Drained(_) => {}
+            aggregate::Output::Reply { .. } => self.appends.retain(|(other, _), _| *other != node),
+            aggregate::Output::Inspect { .. } | aggregate::Output::Drained(_) => {}
         }
         Ok(())
     }
 
-    pub(crate) fn on_outbox_effect(&mut self, node: NodeId, effect: &outbox::Effect) {
-        match effect {
-            outbox::Effect::Publish { token, subject, headers, .. } => {
+    pub(crate) fn on_outbox_output(&mut self, node: NodeId, output: &outbox::Output) {
+        match output {
+            outbox::Output::Publish { token, subject, headers, .. } => {
                 self.attempts.insert((node, *token), subject.clone());
                 let id = headers.get(NATS_MSG_ID).map(str::to_owned);
                 self.messages.entry(subject.clone()).or_default().ids.insert(id);
             }
-            outbox::Effect::ReadMessage { subject, .. } => {
+            outbox::Output::ReadMessage { subject, .. } => {
                 self.messages.entry(subject.clone()).or_default().is_verified = true;
             }
-            outbox::Effect::Submit { .. } => {}
+            outbox::Output::Submit { .. } => {}
         }
     }
 
@@ -74,8 +75,8 @@ impl Publishes {
     }
 
     /// Whether this is such an answer.
-    pub(crate) fn was_carried_out(&self, answer: &Effect) -> bool {
-        matches!(answer, Effect::Reply { to, .. } if self.carried_out.contains(to))
+    pub(crate) fn was_carried_out(&self, answer: &Output) -> bool {
+        matches!(answer, Output::Reply { to, .. } if self.carried_out.contains(to))
     }
 
     /// Checks INV-ANS-1: a publish that was carried out does not count as refused.
@@ -88,7 +89,7 @@ impl Publishes {
         let Fact::Published(publisher, token, outcome) = fact else { return Ok(()) };
         if was_carried_out && matches!(outcome, Outcome::Refused(_)) {
             let detail = format!("a publish of {node} was carried out, but its outcome is {outcome:?}");
-            return Err(Violation::new(Invariant::Ans1, detail));
+            return Err(Violation::new(invariants::ANS_1, detail));
         }
         if *publisher == Publisher::Outbox
             && let Some(subject) = self.attempts.remove(&(node, *token))
@@ -110,7 +111,7 @@ impl Publishes {
     pub(super) fn check_ids(&self) -> Result<(), Violation> {
         match self.messages.iter().find(|(_, message)| message.ids.len() > 1) {
             Some((subject, Message { ids, .. })) => {
-                Err(Violation::new(Invariant::Out3, format!("{subject} was sent with the ids {ids:?}")))
+                Err(Violation::new(invariants::OUT_3, format!("{subject} was sent with the ids {ids:?}")))
             }
             None => Ok(()),
         }

@@ -2,8 +2,9 @@
 
 use super::{Turn, Violation};
 use cloudlysis_core::effect::{LedgerRow, Phase};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::Instance;
-use cloudlysis_core::{Invariant, ReadTxn, Table};
+use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::store::{Change, Committed};
 use std::collections::BTreeMap;
 
@@ -38,40 +39,46 @@ impl Forgotten {
     /// instance does not start again.
     pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
         for change in changes.iter().filter(|change| matches!(change.table, Table::Saga | Table::Effect)) {
-            let key = (change.table, change.key.clone());
             match (&change.before, &change.after) {
-                (_, Some(after)) => {
-                    if is_finished(change.table, after) {
-                        self.finished.entry(key.clone()).or_insert((turn.now_ns, self.jumped_ms));
-                    } else {
-                        self.finished.remove(&key);
-                    }
-                    if self.removed.remove(&key).is_some() && change.table == Table::Saga {
-                        let key = String::from_utf8_lossy(&change.key).into_owned();
-                        let detail = format!("{key} was there, ended and is forgotten, and begins again");
-                        return Err(Violation::new(Invariant::Saga10, detail));
-                    }
-                }
-                (Some(before), None) => {
-                    let since = self.finished.remove(&key);
-                    let kept_ms = since.map(|(at_ns, jumped_ms)| {
-                        (turn.now_ns - at_ns) / 1_000_000 + (self.jumped_ms - jumped_ms)
-                    });
-                    // The wall clock has a resolution of one millisecond.
-                    if kept_ms.is_none_or(|kept_ms| kept_ms + 1 < self.retention_ms) {
-                        let detail = format!(
-                            "{} {} is removed after {kept_ms:?} ms of {}",
-                            change.table,
-                            String::from_utf8_lossy(&change.key),
-                            self.retention_ms
-                        );
-                        return Err(Violation::new(Invariant::Keep1, detail));
-                    }
-                    self.removed.insert(key, before.clone());
-                }
+                (_, Some(after)) => self.on_written(turn, change, after)?,
+                (Some(before), None) => self.on_removed(turn, change, before)?,
                 (None, None) => {}
             }
         }
+        Ok(())
+    }
+
+    fn on_written(&mut self, turn: &Turn<'_>, change: &Change, row: &[u8]) -> Result<(), Violation> {
+        let key = (change.table, change.key.clone());
+        if is_finished(change.table, row) {
+            self.finished.entry(key.clone()).or_insert((turn.now_ns, self.jumped_ms));
+        } else {
+            self.finished.remove(&key);
+        }
+
+        if self.removed.remove(&key).is_some() && change.table == Table::Saga {
+            let key = String::from_utf8_lossy(&change.key);
+            let detail = format!("{key} was there, ended and is forgotten, and begins again");
+            return Err(Violation::new(invariants::SAGA_10, detail));
+        }
+        Ok(())
+    }
+
+    fn on_removed(&mut self, turn: &Turn<'_>, change: &Change, row: &[u8]) -> Result<(), Violation> {
+        let key = (change.table, change.key.clone());
+        let since = self.finished.remove(&key);
+        let kept_ms =
+            since.map(|(at_ns, jumped_ms)| (turn.now_ns - at_ns) / 1_000_000 + (self.jumped_ms - jumped_ms));
+
+        // The wall clock has a resolution of one millisecond.
+        if kept_ms.is_none_or(|kept_ms| kept_ms + 1 < self.retention_ms) {
+            let key = String::from_utf8_lossy(&change.key);
+            let detail =
+                format!("{} {key} is removed after {kept_ms:?} ms of {}", change.table, self.retention_ms);
+            return Err(Violation::new(invariants::KEEP_1, detail));
+        }
+
+        self.removed.insert(key, row.to_vec());
         Ok(())
     }
 

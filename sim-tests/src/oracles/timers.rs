@@ -5,10 +5,10 @@
 //! because the instance cannot react now. INV-SCH-3 (no timer fires early) is checked where timers fire.
 
 use super::{Turn, Violation};
-use cloudlysis_core::saga::Instance;
-use cloudlysis_core::schedule::Timer;
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::schedule::{self, Timer};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
-use cloudlysis_core::wire::keys;
 use cloudlysis_core::{Invariant, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
 use std::collections::BTreeSet;
@@ -46,28 +46,32 @@ impl Timers {
                 (Some(_), Some(_)) | (None, None) => {}
             }
         }
+
+        // A timer that its saga no longer waits for must have left the schedule.
         for change in changes.iter().filter(|change| change.table == Table::Saga) {
             let Some((tenant, ..)) = keys::parse_saga(&change.key) else { continue };
             let awaited = awaited_timers(change.after.as_ref());
             for id in awaited_timers(change.before.as_ref()).difference(&awaited) {
-                if turn.rows.get(Table::Timer, &keys::timer(&tenant, id)).ok().flatten().is_some() {
+                if turn.rows.get(Table::Timer, &schedule::keys::timer(&tenant, id)).ok().flatten().is_some() {
                     let detail = format!("timer {id} is to fire, and its saga does not wait for it");
-                    return Err(Violation::new(Invariant::Sch2, detail));
+                    return Err(Violation::new(invariants::SCH_2, detail));
                 }
             }
         }
         Ok(())
     }
 
+    /// Checks that no timer is set again after it has left the schedule.
     fn check_new(&self, turn: &Turn<'_>, new: &Timer) -> Result<(), Violation> {
         if !self.removed.contains(&(new.tenant.clone(), new.id.clone())) {
             return Ok(());
         }
+
         let key = keys::saga(&new.tenant, &new.saga, &new.correlation);
         let row = turn.rows.get(Table::Saga, &key).ok().flatten();
         let instance = row.and_then(|row| Instance::decode(row).ok());
         let is_restarted = instance.is_some_and(|instance| instance.restarts > 0);
-        let invariant = if is_restarted { Invariant::Saga9 } else { Invariant::Sch2 };
+        let invariant = if is_restarted { invariants::SAGA_9 } else { invariants::SCH_2 };
         Err(broken(invariant, new, "is set after it has fired"))
     }
 }
@@ -77,6 +81,8 @@ fn check_removed(turn: &Turn<'_>, changes: &[Change], timer: &Timer) -> Result<(
     let key = keys::saga(&timer.tenant, &timer.saga, &timer.correlation);
     let row = turn.rows.get(Table::Saga, &key).ok().flatten().map(<[u8]>::to_vec);
     let id = timer.id.as_str().as_bytes();
+
+    // The event can be stored in several tables, so the other rows of this commit are searched for the id of the timer.
     let is_stored = || {
         let other_changes =
             changes.iter().filter(|change| !matches!(change.table, Table::Saga | Table::Timer));
@@ -85,7 +91,7 @@ fn check_removed(turn: &Turn<'_>, changes: &[Change], timer: &Timer) -> Result<(
             .any(|row| row.windows(id.len()).any(|part| part == id))
     };
     if awaited_timers(row.as_ref()).contains(&timer.id) && !is_stored() {
-        return Err(broken(Invariant::Sch2, timer, "vanishes while its saga waits for it"));
+        return Err(broken(invariants::SCH_2, timer, "vanishes while its saga waits for it"));
     }
     Ok(())
 }

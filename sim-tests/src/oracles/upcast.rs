@@ -2,7 +2,7 @@
 
 use super::rows::broken;
 use super::{Turn, Violation};
-use cloudlysis_core::Invariant;
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::Event;
 use cloudlysis_io_sim::store::Change;
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ pub(super) fn converted(event: &Event) -> Value {
 /// Checks INV-AGG-9: no account has applied a deposit without a currency.
 pub(super) fn check(turn: &Turn<'_>, change: &Change, state: &Value) -> Result<(), Violation> {
     if state["currency"] == "missing" {
-        return Err(broken(Invariant::Agg9, turn, change, "a deposit was applied without its currency"));
+        return Err(broken(invariants::AGG_9, turn, change, "a deposit was applied without its currency"));
     }
     Ok(())
 }

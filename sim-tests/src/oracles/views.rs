@@ -15,12 +15,12 @@ use super::{Turn, Violation};
 use crate::app::{next_edition, shop};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::manifest::ProjectionDef;
-use cloudlysis_core::program::contract::{self, Projected};
+use cloudlysis_core::program::contract::{self, RowChange};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
-use cloudlysis_core::projection::{self, ViewRow, ViewState};
+use cloudlysis_core::projection::{self, ViewRow, ViewState, keys};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::{EventMessage, GapsAccepted};
 use cloudlysis_core::wire::id::{EntityId, Name};
-use cloudlysis_core::wire::keys;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Halt, Invariant, ReadTxn, Table};
@@ -31,6 +31,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+/// The sequence of the last message that changed a row, and its value.
+type ExpectedRow = (u64, Value);
+
 /// The expected state of one view.
 #[derive(Clone, Debug)]
 struct Fold {
@@ -40,7 +43,7 @@ struct Fold {
     consumer: ConsumerName,
     /// The messages that are applied so far.
     reach: Progress,
-    rows: BTreeMap<Vec<u8>, (u64, Value)>,
+    rows: BTreeMap<Vec<u8>, ExpectedRow>,
     /// The state of every source aggregate.
     sources: BTreeMap<String, Source>,
     /// Blocked sources, with the messages that must be dead letters.
@@ -71,6 +74,7 @@ fn text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }
 
+/// Whether this is the key of a row of the view.
 fn is_of(view: &Name, key: &[u8]) -> bool {
     text(key).split(':').nth(2) == Some(view.as_str())
 }
@@ -130,6 +134,7 @@ impl Fold {
         if self.definition.as_ref().is_some_and(|definition| definition.hash == hash) {
             return Ok(false);
         }
+
         let editions = [shop(), next_edition()];
         let definition = editions
             .iter()
@@ -152,27 +157,31 @@ impl Fold {
             Some(ViewState::Building { until, .. }) => until.unwrap_or(0),
             Some(ViewState::Complete { .. } | ViewState::Clearing) | None => 0,
         };
+
         let stream = PlatformStream::AggregateEvents.name();
         let messages = turn.broker.log(stream, 1).map_err(|halt| Violation::of_broker(&halt, turn.now_ns))?;
         for message in messages.iter().take_while(|message| message.seq <= until) {
             if self.reads(&message.subject) && self.reach.lacks(&message.subject, message.seq) {
                 let detail = format!("it is said to be complete, and {} is not applied", message.seq);
-                return Err(broken(Invariant::Prj4, self, &detail));
+                return Err(broken(invariants::PRJ_4, self, &detail));
             }
         }
+
+        // A view may be complete while messages are deferred, but only if a row marks it as late up to the same sequence.
         let late = turn.rows.get(Table::Meta, format!("late:view:{}", self.name).as_bytes()).ok().flatten();
         if let Some(seq) = self.deferred.keys().find(|seq| **seq <= until)
             && late.and_then(keys::parse_position) != Some(until)
         {
             let detail = format!("it is said to be complete for all, and {seq} is deferred");
-            return Err(broken(Invariant::Prj4, self, &detail));
+            return Err(broken(invariants::PRJ_4, self, &detail));
         }
+
         let mut keys = BTreeSet::new();
         let scanned = turn.rows.scan(Table::View, b"", &mut |key, _| {
             keys.insert(key.to_vec());
             ControlFlow::Continue(())
         });
-        scanned.map_err(|fault| broken(Invariant::Prj4, self, &fault.to_string()))?;
+        scanned.map_err(|error| broken(invariants::PRJ_4, self, &error.to_string()))?;
         keys.iter().try_for_each(|key| self.compare(key, &turn.rows))
     }
 
@@ -188,13 +197,13 @@ impl Fold {
             return Ok(());
         }
         let still_deferred = deferred_for(turn, &self.name)?;
-        let (deferred, released) =
+        let (deferred, released): (_, BTreeMap<_, _>) =
             std::mem::take(&mut self.deferred).into_iter().partition(|(seq, _)| still_deferred.contains(seq));
         self.deferred = deferred;
-        let released: BTreeMap<u64, StoredMessage> = released;
         released.values().try_for_each(|message| self.apply(message, touched))
     }
 
+    /// Applies or defers the messages that are new in `to`. `touched` collects the keys of the rows that they concern.
     fn advance(
         &mut self,
         to: Progress,
@@ -206,8 +215,10 @@ impl Fold {
         let messages = turn.broker.log(stream, self.reach.common(&to) + 1).map_err(unreadable)?;
         // A gap before such a message no longer blocks the source.
         self.accepted.extend(messages.iter().filter(|message| message.seq <= to.seq).filter_map(accepted_by));
+
         let deferred = deferred_for(turn, &self.name)?;
         for message in messages.into_iter().take_while(|message| message.seq <= to.seq) {
+            // Only a message that was not applied before, and is now.
             if self.reach.has(&message.subject, message.seq) || !to.has(&message.subject, message.seq) {
                 continue;
             }
@@ -221,6 +232,7 @@ impl Fold {
         Ok(())
     }
 
+    /// Applies a message, or expects it as a dead letter if that fails or its source is blocked.
     fn apply(&mut self, message: &StoredMessage, touched: &mut BTreeSet<Vec<u8>>) -> Result<(), Violation> {
         let subject = message.subject.to_string();
         if !self.reads(&subject) {
@@ -243,45 +255,60 @@ impl Fold {
     ) -> Result<(), Violation> {
         for (subject, blocked) in std::mem::take(&mut self.blocked) {
             let dead_letters = self.dead_letters(&subject, &turn.rows)?;
-            let released = blocked.len().checked_sub(dead_letters.len());
-            let agrees = released.filter(|released| {
-                blocked[*released..].iter().map(|message| message.seq).eq(dead_letters.iter().copied())
-            });
-            let Some(released) = agrees else {
-                let seqs: Vec<u64> = blocked.iter().map(|message| message.seq).collect();
+            let seqs: Vec<u64> = blocked.iter().map(|message| message.seq).collect();
+            if !seqs.ends_with(&dead_letters) {
                 let detail =
                     format!("{seqs:?} of {subject} should be held back, and {dead_letters:?} are parked");
-                return Err(broken(Invariant::Dead1, self, &detail));
-            };
-            if released > 0 && is_new {
-                // The messages were released before this check began, so it is unknown which of them were discarded.
-                self.unknown.extend(self.row_of(&subject));
+                return Err(broken(invariants::DEAD_1, self, &detail));
             }
-            let source = self.source_of(&subject, &turn.rows)?;
-            let before = self.sources.get(&subject).copied().unwrap_or_default();
-            let if_discarded = blocked[..released].iter().fold(before, Source::without);
-            if released > 0 && if_discarded == source {
-                self.sources.insert(subject.clone(), if_discarded);
-            } else if released > 0 {
-                let applied = blocked[..released]
-                    .iter()
-                    .map(|message| self.project(message, touched))
-                    .collect::<Result<Vec<_>, _>>()?;
-                let state = self.sources.get(&subject).copied().unwrap_or_default();
-                if !is_new && (applied.contains(&false) || state != source) {
-                    let detail =
-                        format!("{released} messages of {subject} left; it says {source:?}, was {before:?}");
-                    // A message that the checkpoint has only just passed was not released: it was never stored.
-                    let invariant =
-                        if blocked[0].seq > seq_before { Invariant::Dead2 } else { Invariant::Prj3 };
-                    return Err(broken(invariant, self, &detail));
-                }
-                self.sources.insert(subject.clone(), source);
-            }
-            if !dead_letters.is_empty() {
-                self.blocked.insert(subject, blocked[released..].to_vec());
+
+            let (released, still_blocked) = blocked.split_at(blocked.len() - dead_letters.len());
+            self.follow_release(turn, &subject, released, is_new, seq_before, touched)?;
+            if !still_blocked.is_empty() {
+                self.blocked.insert(subject, still_blocked.to_vec());
             }
         }
+        Ok(())
+    }
+
+    /// Discards or applies the released messages of a source, as its row says that the node did.
+    fn follow_release(
+        &mut self,
+        turn: &Turn<'_>,
+        subject: &str,
+        released: &[StoredMessage],
+        is_new: bool,
+        seq_before: u64,
+        touched: &mut BTreeSet<Vec<u8>>,
+    ) -> Result<(), Violation> {
+        let source = self.source_of(subject, &turn.rows)?;
+        let Some(first) = released.first() else { return Ok(()) };
+        if is_new {
+            // The messages were released before this check began, so it is unknown which of them were discarded.
+            self.unknown.extend(self.row_of(subject));
+        }
+
+        let before = self.sources.get(subject).copied().unwrap_or_default();
+        let were_discarded = released.iter().fold(before, Source::without) == source;
+        if !were_discarded {
+            let mut all_applied = true;
+            for message in released {
+                all_applied &= self.project(message, touched)?;
+            }
+
+            let state = self.sources.get(subject).copied().unwrap_or_default();
+            if !is_new && (!all_applied || state != source) {
+                let detail = format!(
+                    "{} messages of {subject} left; it says {source:?}, was {before:?}",
+                    released.len()
+                );
+                // A message that the checkpoint has only just passed was not released: it was never stored.
+                let invariant = if first.seq > seq_before { invariants::DEAD_2 } else { invariants::PRJ_3 };
+                return Err(broken(invariant, self, &detail));
+            }
+        }
+
+        self.sources.insert(subject.to_owned(), source);
         Ok(())
     }
 
@@ -291,7 +318,7 @@ impl Fold {
         };
         let row = rows.get(Table::ViewSource, &keys::view_source(&tenant, &self.name, &kind, &id));
         let source = row.ok().flatten().map_or(Ok(projection::Source::default()), projection::Source::decode);
-        let source = source.map_err(|halt| broken(Invariant::Prj3, self, &halt.to_string()))?;
+        let source = source.map_err(|halt| broken(invariants::PRJ_3, self, &halt.to_string()))?;
         Ok(Source { version: source.version, dropped: source.dropped, open: source.open })
     }
 
@@ -310,13 +337,19 @@ impl Fold {
         let subject = message.subject.to_string();
         let Some(definition) = self.definition.clone() else { return Ok(true) };
         let Some(decoded) = decode(message) else { return Ok(false) };
+
         let is_accepted = self.accepted.contains(&subject);
         let state = self.sources.entry(subject.clone()).or_default();
-        let (source_before, mut before) = (*state, Vec::new());
+        let source_before = *state;
+
+        // A repeated message changes nothing.
         if decoded.last_version() <= state.version {
             return Ok(true);
         }
+
+        // Events from other programs have no version.
         if decoded.version > 0 {
+            // A gap blocks the source, unless an operator has discarded an unreadable message in it or accepted it.
             if decoded.version > state.version + 1 && !state.open && !is_accepted {
                 return Ok(false);
             }
@@ -324,6 +357,8 @@ impl Fold {
             *state =
                 Source { version: decoded.last_version(), dropped: state.dropped + skipped, open: false };
         }
+
+        let mut rows_before = Vec::new();
         for (at, event) in decoded.events.iter().enumerate() {
             let trigger = (decoded.aggregate.clone(), event.kind.clone());
             let Some(source) = definition.on.get(&trigger) else { continue };
@@ -336,39 +371,49 @@ impl Fold {
                 "tenant_id": decoded.tenant,
                 "timestamp": decoded.timestamp,
             });
+
             let mut gas = Gas::new(GAS_MAX_DEFAULT);
             let Ok(id) = source.view_id.run(&[("event", &event)], &mut gas) else { return Ok(false) };
             let Some(id) = id.as_str().and_then(|id| EntityId::parse(id).ok()) else { continue };
             let key = keys::view(&decoded.tenant, &self.name, &id);
             touched.insert(key.clone());
+
             let row = self.rows.get(&key).map_or(Value::Null, |(_, row)| row.clone());
             let Ok(projected) = contract::project(&source.project, &row, (&event, None), &mut gas) else {
                 // The whole message is not applied. This happens, for example, if the first event of a row was lost.
-                before.into_iter().rev().for_each(|(key, row)| match row {
-                    Some(row) => drop(self.rows.insert(key, row)),
-                    None => drop(self.rows.remove(&key)),
-                });
+                self.restore(rows_before);
                 self.sources.insert(subject, source_before);
                 return Ok(false);
             };
-            before.push((key.clone(), self.rows.get(&key).cloned()));
+
+            rows_before.push((key.clone(), self.rows.get(&key).cloned()));
             match projected {
-                Projected::Row(row) => {
+                RowChange::Row(row) => {
                     let last = self.rows.get(&key).map_or(0, |(seq, _)| *seq);
                     self.rows.insert(key, (message.seq.max(last), row));
                 }
-                Projected::Deleted => drop(self.rows.remove(&key)),
-                Projected::Unchanged => {}
+                RowChange::Deleted => drop(self.rows.remove(&key)),
+                RowChange::Unchanged => {}
             }
         }
         Ok(true)
+    }
+
+    /// Undoes changes of rows, the last one first.
+    fn restore(&mut self, rows_before: Vec<(Vec<u8>, Option<ExpectedRow>)>) {
+        for (key, row) in rows_before.into_iter().rev() {
+            match row {
+                Some(row) => self.rows.insert(key, row),
+                None => self.rows.remove(&key),
+            };
+        }
     }
 
     /// The sequences of a source's dead letters, in order.
     fn dead_letters(&self, subject: &str, rows: &Committed<'_>) -> Result<Vec<u64>, Violation> {
         let Some(key) = DeadLetterKey::source(self.consumer.as_str(), subject) else { return Ok(Vec::new()) };
         let messages = DeadLetters::messages(rows, &key, 0, usize::MAX);
-        let messages = messages.map_err(|halt| broken(Invariant::Dead1, self, &halt.to_string()))?;
+        let messages = messages.map_err(|halt| broken(invariants::DEAD_1, self, &halt.to_string()))?;
         Ok(messages.into_iter().map(|message| message.stream_seq).collect())
     }
 
@@ -378,8 +423,9 @@ impl Fold {
             return Ok(());
         }
         let row = rows.get(Table::View, key).ok().flatten().map(ViewRow::decode).transpose();
-        let row = row.map_err(|halt| broken(Invariant::Prj2, self, &halt.to_string()))?;
+        let row = row.map_err(|halt| broken(invariants::PRJ_2, self, &halt.to_string()))?;
         let expected = self.rows.get(key);
+
         let agrees = match (&row, expected) {
             (Some(row), Some((seq, value))) => row.seq == *seq && row.value == *value,
             (None, None) => true,
@@ -389,6 +435,6 @@ impl Fold {
             return Ok(());
         }
         let detail = format!("row {} is {row:?}, the log says {expected:?}", text(key));
-        Err(broken(Invariant::Prj2, self, &detail))
+        Err(broken(invariants::PRJ_2, self, &detail))
     }
 }

@@ -1,17 +1,18 @@
 //! The network between nodes and broker: delays and losses of requests and answers, lost connections, and crashes of the
 //! broker.
 
-use super::event::{Event, NodeId};
+use super::event::Event;
 use super::{MS, World};
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
+use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::trace::EventId;
 use cloudlysis_core::wire::jetstream::{ApiError, StreamConfig, err_code};
 use cloudlysis_core::wire::stream::{INCARNATION_METADATA, PlatformStream, StreamCapacity};
-use cloudlysis_io_sim::edge::{Edge, Next};
+use cloudlysis_io_sim::client::{Next, Outgoing, SimClient};
 use cloudlysis_io_sim::rng::Rng;
-use cloudlysis_nats_core::jetstream::{Answer, Effect, Input, Request};
+use cloudlysis_nats_core::jetstream::{Answer, Input, Output, Publish, Request};
 
 /// The shortest and the longest time until a node reconnects.
 const RECONNECT_NS: (u64, u64) = (10 * MS, 2_000 * MS);
@@ -33,6 +34,41 @@ enum WrongAnswer {
     DoneButNotAvailable,
 }
 
+impl WrongAnswer {
+    const fn is_carried_out(self) -> bool {
+        matches!(self, Self::InProcess | Self::DoneButNotAvailable)
+    }
+
+    fn answer(self) -> Answer {
+        let err_code = match self {
+            Self::NoResponders => return Answer::NoResponders { subject: String::new() },
+            Self::NotAvailable | Self::DoneButNotAvailable => err_code::NOT_AVAILABLE,
+            Self::InFlight => err_code::WRONG_LAST_SEQUENCE_IN_FLIGHT,
+            Self::InProcess => err_code::DUPLICATE_IN_PROCESS,
+        };
+        Answer::Failed(ApiError { code: 503, err_code, description: format!("simulated {err_code}") })
+    }
+}
+
+/// The subject on which the sender of a publish or a request expects the answer.
+fn reply_subject(input: &Input) -> Option<String> {
+    if let Input::Published(Publish { reply: Some(reply), .. }) | Input::Requested { reply, .. } = input {
+        Some(reply.clone())
+    } else {
+        None
+    }
+}
+
+/// The same input, but its answer reaches nobody.
+fn without_reply(mut input: Input) -> Input {
+    if let Input::Published(publish) = &mut input {
+        publish.reply = None;
+    } else if let Input::Requested { reply, .. } = &mut input {
+        "nobody".clone_into(reply);
+    }
+    input
+}
+
 impl World {
     /// Creates the streams, as `--bootstrap` does.
     pub(super) fn make_streams(&mut self) -> Result<(), Violation> {
@@ -51,15 +87,16 @@ impl World {
         self.broker_turn(Input::Requested { reply: "nobody".to_owned(), request })
     }
 
-    /// Sends a request, with a timeout for its answer.
-    pub(super) fn send_request(&mut self, id: NodeId, connection: u64, (conversation, input): (u64, Input)) {
-        let timeout = self.plan.request_timeout_ms * MS;
-        self.after(timeout, Event::RequestTimedOut { node: id, connection, conversation });
-        self.send(id, connection, input);
-    }
+    /// Sends a message of a node to the broker. A request gets a timeout for its answer.
+    pub(super) fn send(&mut self, id: NodeId, message: Outgoing) {
+        let Outgoing { conversation, input } = message;
+        let connection = self.client(id).connection();
+        if let Some(conversation) = conversation {
+            let timeout = self.plan.request_timeout_ms * MS;
+            self.after(timeout, Event::RequestTimedOut { node: id, connection, conversation });
+        }
 
-    /// Sends a message that has no answer, or that belongs to an open request.
-    pub(super) fn send(&mut self, id: NodeId, connection: u64, input: Input) {
+        // The request is lost, and the node learns that only from the timeout above.
         if !self.is_connected(id) || !self.broker.is_up() {
             return;
         }
@@ -67,6 +104,7 @@ impl World {
             self.note(|| format!("lost on the way to the broker: {input:?}"));
             return;
         }
+
         let link = format!("{id}.{connection}>");
         let at = self.network.arrival(&link, self.now_ns, &mut self.chance.at(id).network);
         self.at(at, Event::ToBroker { node: Some(id), life: self.broker_life, input: Box::new(input) });
@@ -90,51 +128,36 @@ impl World {
         life: u64,
         input: Input,
     ) -> Result<(), Violation> {
+        // What was on its way when the broker crashed is lost.
         if life != self.broker_life || !self.broker.is_up() {
             return Ok(());
         }
-        if let Some(id) = node {
-            self.draw_faults_of_request(id);
-            if self.broker.is_up() {
-                self.draw_cluster_faults(id)?;
-            }
-            if !self.broker.is_up() {
-                return Ok(());
-            }
+        match node {
+            Some(id) => self.on_message_of_node(id, input),
+            None => self.broker_turn(input),
         }
-        let input = if let Some(id) = node {
-            let Some(input) = self.route_through_cluster(id, input)? else { return Ok(()) };
-            if matches!(input, Input::Pulled { .. }) && self.draw_fault(FaultKind::AnswerWrong, id).is_some()
-            {
-                self.refuse(input);
-                return Ok(());
-            }
-            input
-        } else {
-            input
-        };
-        let reply = match &input {
-            Input::Published(publish) => publish.reply.clone(),
-            Input::Requested { reply, .. } => Some(reply.clone()),
-            Input::Pulled { .. }
-            | Input::Acked { .. }
-            | Input::InboxInterestLost { .. }
-            | Input::InboxInterestGained { .. }
-            | Input::InterestGained { .. }
-            | Input::InterestLost { .. }
-            | Input::FlowControlled { .. }
-            | Input::DeliveriesDue
-            | Input::CopiesDue
-            | Input::IndexDue
-            | Input::ArchivesDue
-            | Input::SnapshotAcked { .. }
-            | Input::RestoreChunk { .. }
-            | Input::Stopping
-            | Input::Faulted(_)
-            | Input::Tick(_) => None,
-        };
-        if let Some(id) = node
-            && let Some(reply) = reply
+    }
+
+    /// Gives the message of a node to the broker, unless one of the faults that are drawn for it interferes.
+    fn on_message_of_node(&mut self, id: NodeId, input: Input) -> Result<(), Violation> {
+        self.draw_faults_of_request(id);
+
+        // Each of the two draws may crash the broker.
+        if self.broker.is_up() {
+            self.draw_cluster_faults(id)?;
+        }
+        if !self.broker.is_up() {
+            return Ok(());
+        }
+
+        let Some(input) = self.route_through_cluster(id, input)? else { return Ok(()) };
+
+        // A pull has no reply subject. Its only wrong answer is "no responders".
+        if matches!(input, Input::Pulled { .. }) && self.draw_fault(FaultKind::AnswerWrong, id).is_some() {
+            self.refuse(input);
+            return Ok(());
+        }
+        if let Some(reply) = reply_subject(&input)
             && let Some(rng) = &mut self.draw_fault(FaultKind::AnswerWrong, id)
         {
             return self.answer_wrongly(reply, input, rng);
@@ -142,75 +165,48 @@ impl World {
         self.broker_turn(input)
     }
 
+    /// Answers a request with a random error. For some errors the request is carried out all the same.
     fn answer_wrongly(&mut self, reply: String, input: Input, rng: &mut Rng) -> Result<(), Violation> {
         let mut candidates =
             vec![WrongAnswer::NoResponders, WrongAnswer::NotAvailable, WrongAnswer::DoneButNotAvailable];
         if matches!(input, Input::Published(_)) {
             candidates.extend([WrongAnswer::InProcess, WrongAnswer::InFlight]);
         }
-        let answer_kind = *rng.pick(&candidates);
-        self.note(|| format!("the broker answers {answer_kind:?}"));
-        let without_reply = match input {
-            Input::Published(publish) => {
-                Input::Published(cloudlysis_nats_core::jetstream::Publish { reply: None, ..publish })
-            }
-            Input::Requested { request, .. } => Input::Requested { reply: "nobody".to_owned(), request },
-            other @ (Input::Pulled { .. }
-            | Input::Acked { .. }
-            | Input::InboxInterestLost { .. }
-            | Input::InboxInterestGained { .. }
-            | Input::InterestGained { .. }
-            | Input::InterestLost { .. }
-            | Input::FlowControlled { .. }
-            | Input::DeliveriesDue
-            | Input::CopiesDue
-            | Input::IndexDue
-            | Input::ArchivesDue
-            | Input::SnapshotAcked { .. }
-            | Input::RestoreChunk { .. }
-            | Input::Stopping
-            | Input::Faulted(_)
-            | Input::Tick(_)) => other,
-        };
-        let failed = |err_code: u32| {
-            let description = format!("simulated {err_code}");
-            Answer::Failed(ApiError { code: 503, err_code, description })
-        };
-        let (done, answer) = match answer_kind {
-            WrongAnswer::NoResponders => (false, Answer::NoResponders { subject: String::new() }),
-            WrongAnswer::NotAvailable => (false, failed(err_code::NOT_AVAILABLE)),
-            WrongAnswer::InFlight => (false, failed(err_code::WRONG_LAST_SEQUENCE_IN_FLIGHT)),
-            WrongAnswer::InProcess => (true, failed(err_code::DUPLICATE_IN_PROCESS)),
-            WrongAnswer::DoneButNotAvailable => (true, failed(err_code::NOT_AVAILABLE)),
-        };
-        if done {
+        let wrong = *rng.pick(&candidates);
+        self.note(|| format!("the broker answers {wrong:?}"));
+
+        if wrong.is_carried_out() {
             self.oracles.publishes.on_carried_out(&reply);
-            self.broker_turn(without_reply)?;
+            self.broker_turn(without_reply(input))?;
         }
-        self.deliver(Effect::Reply { to: reply, answer });
+        self.deliver(Output::Reply { to: reply, answer: wrong.answer() });
         Ok(())
     }
 
     /// Runs one turn of the broker.
     pub(super) fn broker_turn(&mut self, input: Input) -> Result<(), Violation> {
         let published = matches!(input, Input::Published(_));
-        let effects = self
+        let outputs = self
             .broker
             .handle(self.now_ns, input)
             .map_err(|halt| Violation::of_broker(&halt, self.now_ns))?;
         if published {
             self.oracles.on_published(&self.broker)?;
         }
-        for effect in effects {
-            self.deliver(effect);
+
+        for output in outputs {
+            self.deliver(output);
         }
         self.record_extents();
         self.wake_broker();
         Ok(())
     }
 
+    /// Schedules a turn of the broker for its deadline, unless an earlier one is still to come.
     fn wake_broker(&mut self) {
         let Some(deadline) = self.broker.deadline_ns() else { return };
+
+        // At least a microsecond later, so that time moves even if the deadline has passed.
         let due = deadline.max(self.now_ns + 1_000) + self.lateness_ns();
         if self.broker_turn_at.is_none_or(|at| due < at || at <= self.now_ns) {
             self.broker_turn_at = Some(due);
@@ -219,6 +215,7 @@ impl World {
     }
 
     pub(super) fn on_broker_turn(&mut self, cause: EventId) -> Result<(), Violation> {
+        // Events cannot be taken from the queue. This one was replaced by another turn, or the broker has crashed.
         if self.broker_turn_at != Some(self.now_ns) {
             return Ok(());
         }
@@ -228,45 +225,39 @@ impl World {
         self.broker_turn(Input::Tick(cloudlysis_core::Tick))
     }
 
-    /// Sends an effect of the broker to its node.
-    pub(super) fn deliver(&mut self, effect: Effect) {
-        let to = match &effect {
-            Effect::Reply { to, .. } => to,
-            Effect::Deliver(delivery) => &delivery.inbox,
-            Effect::Status { inbox, .. } => inbox,
-            // No node subscribes to these.
-            Effect::Advise { .. }
-            | Effect::Republish { .. }
-            | Effect::Chunk { .. }
-            | Effect::SnapshotEnded { .. } => return,
-        };
-        let Some((number, connection)) = Edge::owner_of(to) else { return };
+    /// Sends an output of the broker to its node.
+    pub(super) fn deliver(&mut self, output: Output) {
+        let Some((number, connection)) = SimClient::recipient(&output) else { return };
         let Some(node) = NodeId::of_number(number) else { return };
-        let effect = self.outdated_answer(effect);
-        if self.is_dropped(node, &effect) {
+
+        let output = self.outdated_answer(output);
+        if self.is_dropped(node, &output) {
             return;
         }
         if self.draw_fault(FaultKind::AnswerLost, node).is_some() {
-            self.note(|| format!("lost on the way from the broker: {effect:?}"));
+            self.note(|| format!("lost on the way from the broker: {output:?}"));
             return;
         }
+
         let link = format!("{node}.{connection}<");
         let at = self.network.arrival(&link, self.now_ns, &mut self.chance.at(node).network);
-        self.at(at, Event::FromBroker { node, connection, effect: Box::new(effect) });
+        self.at(at, Event::FromBroker { node, connection, output: Box::new(output) });
     }
 
     pub(super) fn on_from_broker(
         &mut self,
         id: NodeId,
         connection: u64,
-        effect: Effect,
+        output: Output,
     ) -> Result<(), Violation> {
-        if self.edge(id).connection() != connection || !self.is_connected(id) {
+        // What was sent over a lost connection does not arrive.
+        if self.client(id).connection() != connection || !self.is_connected(id) {
             return Ok(());
         }
-        let was_carried_out = self.oracles.publishes.was_carried_out(&effect);
-        match self.edge(id).received(effect) {
-            Next::Ask(conversation, input) => self.send_request(id, connection, (conversation, input)),
+
+        let was_carried_out = self.oracles.publishes.was_carried_out(&output);
+        match self.client(id).received(output) {
+            Next::Ask(request) => self.send(id, request),
             Next::Done(fact) => {
                 self.oracles.publishes.on_fact(id, &fact, was_carried_out)?;
                 self.push_fact_to(id, fact);
@@ -277,21 +268,22 @@ impl World {
     }
 
     pub(super) fn on_request_timed_out(&mut self, id: NodeId, connection: u64, conversation: u64) {
-        if self.edge(id).connection() != connection {
+        // A lost connection has already ended its conversations.
+        if self.client(id).connection() != connection {
             return;
         }
-        if let Some(fact) = self.edge(id).timed_out(conversation) {
+        if let Some(fact) = self.client(id).timed_out(conversation) {
             self.note(|| format!("{id} waits no longer"));
             self.push_fact_to(id, fact);
         }
     }
 
-    pub(super) fn edge(&mut self, id: NodeId) -> &mut Edge {
+    pub(super) fn client(&mut self, id: NodeId) -> &mut SimClient {
         match id {
-            NodeId::Aggregate(number) => &mut self.nodes.aggregates[usize::from(number)].edge,
-            NodeId::Projection => &mut self.nodes.projection.edge,
+            NodeId::Aggregate(number) => &mut self.nodes.aggregates[usize::from(number)].client,
+            NodeId::Projection => &mut self.nodes.projection.client,
             NodeId::Runner | NodeId::Effects | NodeId::DuplicateRunner => {
-                &mut self.nodes.runner_of_mut(id).edge
+                &mut self.nodes.runner_of_mut(id).client
             }
         }
     }
@@ -307,12 +299,13 @@ impl World {
     pub(super) fn reconnect_later(&mut self, id: NodeId) {
         let (shortest, longest) = RECONNECT_NS;
         let pause = self.chance.at(id).recovery.within(shortest, longest);
-        let connection = self.edge(id).connection();
+        let connection = self.client(id).connection();
         self.after(pause, Event::Reconnected { node: id, connection });
     }
 
     pub(super) fn on_reconnected(&mut self, id: NodeId, connection: u64) {
-        if self.is_connected(id) || self.edge(id).connection() != connection {
+        // A later connection has overtaken this attempt.
+        if self.is_connected(id) || self.client(id).connection() != connection {
             return;
         }
         // The machine may just have been dropped while its process continues. Then nothing else would reconnect.
@@ -330,17 +323,21 @@ impl World {
         self.broker.crash();
         self.broker_life += 1;
         self.broker_turn_at = None;
+
+        // The fault that hit the broker also decides how each node recovers.
         let mut rng = Rng::new(self.chance.at(Place::Broker).recovery.next_u64());
         for id in self.node_ids() {
             self.chance.hit(id, &mut rng.fork(&id.to_string()));
             self.disconnect_node(id);
         }
+
         let (shortest, longest) = BROKER_RESTART_NS;
         let pause = rng.within(shortest, longest);
         self.after(pause, Event::BrokerStarted);
     }
 
     pub(super) fn on_broker_started(&mut self) -> Result<(), Violation> {
+        // The end of the faults may have started it already.
         if self.broker.is_up() {
             return Ok(());
         }

@@ -13,52 +13,68 @@ use serde_json::json;
 /// The shortest and the longest delay of a request or its answer.
 const CALL_NS: (u64, u64) = (MS, 300 * MS);
 
+/// What happens to a call on its way to the service.
+enum Sending {
+    Arrives(CallFate),
+    /// It never arrives, and the runner gets this outcome.
+    Fails {
+        after_ns: u64,
+        outcome: Outcome<Answered, NotSent>,
+    },
+}
+
 impl World {
     fn call_delay(&mut self) -> u64 {
         self.chance.at(Place::Services).network.within(CALL_NS.0, CALL_NS.1)
     }
 
     /// Makes the call of an effect.
-    pub(super) fn call(&mut self, call: effect::Effect) {
-        let effect::Effect::Execute { token, idempotency_key: key, request, timeout_ms, .. } = call;
-        let life = self.nodes.of_effects().deaths;
+    pub(super) fn call(&mut self, call: effect::Output) {
+        let effect::Output::Execute { token, idempotency_key: key, request, timeout_ms, .. } = call;
+        let life = self.hosts[self.nodes.effects_id()].deaths;
         let delay = self.call_delay();
-        let mut fate = CallFate::Answered;
-        // Drawn for every call, so that its moments do not depend on the other fault.
-        let late = self.draw_fault(FaultKind::AnswerLate, Place::Services);
-        if let Some(rng) = &mut self.draw_fault(FaultKind::CallFails, Place::Services) {
-            match rng.below(7) {
-                0 => {
-                    let outcome =
-                        Outcome::Refused(NotSent { detail: "connection refused".into(), forbidden: false });
-                    self.after(delay, Event::CallReturned { life, token, outcome });
-                    return;
-                }
-                1 => {
-                    let outcome = Outcome::Unknown;
-                    self.after(timeout_ms * MS, Event::CallReturned { life, token, outcome });
-                    return;
-                }
-                2 => {
-                    let retry_after_ms = rng.one_in(2).then(|| rng.within(1, 3) * 1_000);
-                    fate = CallFate::Unavailable { status: *rng.pick(&[429, 503]), retry_after_ms };
-                }
-                3 => fate = CallFate::FailsAfterwards,
-                4 => fate = CallFate::AnswerLost,
-                // The service closed the idle connection while the request was being sent.
-                5 => {
-                    self.after(delay, Event::CallReturned { life, token, outcome: Outcome::Unknown });
-                    return;
-                }
-                _ => fate = CallFate::Slow { takes_ms: rng.within(timeout_ms, 3 * timeout_ms) },
+
+        match self.draw_call(delay, timeout_ms) {
+            Sending::Arrives(fate) => {
+                let request = Box::new(request);
+                self.after(delay, Event::CallArrived { life, token, key, request, fate, timeout_ms });
             }
-        } else if let Some(mut rng) = late {
-            fate = CallFate::Late { late_ms: rng.within(1, 8_000) };
+            Sending::Fails { after_ns, outcome } => {
+                self.after(after_ns, Event::CallReturned { life, token, outcome })
+            }
         }
-        let request = Box::new(request);
-        self.after(delay, Event::CallArrived { life, token, key, request, fate, timeout_ms });
     }
 
+    /// Draws what happens to a call: nothing, a late answer, or one of seven failures.
+    fn draw_call(&mut self, delay_ns: u64, timeout_ms: u64) -> Sending {
+        // Drawn for every call, so that its moments do not depend on the other fault.
+        let late = self.draw_fault(FaultKind::AnswerLate, Place::Services);
+        let Some(mut rng) = self.draw_fault(FaultKind::CallFails, Place::Services) else {
+            return Sending::Arrives(match late {
+                Some(mut rng) => CallFate::Late { late_ms: rng.within(1, 8_000) },
+                None => CallFate::Answered,
+            });
+        };
+
+        match rng.below(7) {
+            0 => {
+                let refused = NotSent { detail: "connection refused".into(), forbidden: false };
+                Sending::Fails { after_ns: delay_ns, outcome: Outcome::Refused(refused) }
+            }
+            1 => Sending::Fails { after_ns: timeout_ms * MS, outcome: Outcome::Unknown },
+            2 => {
+                let retry_after_ms = rng.one_in(2).then(|| rng.within(1, 3) * 1_000);
+                Sending::Arrives(CallFate::Unavailable { status: *rng.pick(&[429, 503]), retry_after_ms })
+            }
+            3 => Sending::Arrives(CallFate::FailsAfterwards),
+            4 => Sending::Arrives(CallFate::AnswerLost),
+            // The service closed the idle connection while the request was being sent.
+            5 => Sending::Fails { after_ns: delay_ns, outcome: Outcome::Unknown },
+            _ => Sending::Arrives(CallFate::Slow { takes_ms: rng.within(timeout_ms, 3 * timeout_ms) }),
+        }
+    }
+
+    /// A call reaches its service. Its fate decides whether it is carried out, and what the runner gets.
     pub(super) fn on_call_arrived(
         &mut self,
         life: u64,
@@ -76,8 +92,10 @@ impl World {
             self.after(answer_delay, Event::CallReturned { life, token, outcome });
             return;
         }
+
         let takes_ms = if let CallFate::Slow { takes_ms } = fate { takes_ms } else { 0 };
         let answer = Outcome::Done(self.services.call(self.now_ns, takes_ms * MS, request, key));
+
         let mut returns =
             |after_ns, outcome| self.after(after_ns, Event::CallReturned { life, token, outcome });
         match fate {
@@ -92,9 +110,10 @@ impl World {
     }
 
     pub(super) fn on_call_returned(&mut self, life: u64, token: Token, outcome: Outcome<Answered, NotSent>) {
-        let caller = self.nodes.of_effects();
-        if caller.deaths == life {
-            let id = caller.id;
+        let id = self.nodes.effects_id();
+
+        // The result of a call of an earlier process reaches nobody.
+        if self.hosts[id].deaths == life {
             self.oracles.on_returned(self.now_ns, token, &outcome);
             let input = Input::Effect(effect::Input::Returned { token, outcome, why: None });
             self.push::<Runner>(id, input);

@@ -4,13 +4,13 @@
 //! A client repeats a command with the same id until it gets a definite answer. It ignores answers to earlier attempts. Some
 //! clients repeat a command even after its answer.
 
-use super::bank::{Bank, DEPOSIT_CENTS, Deposit, Transfer};
 use super::event::{Caller, Event};
 use super::{MS, World};
 use crate::oracles::{Violation, of_definite};
 use crate::plan::Plan;
-use cloudlysis_core::Invariant;
+use crate::workload::{Bank, DEPOSIT_CENTS, Deposit, GoodsIn, OrderPlan, SKUS, Transfer, tenant};
 use cloudlysis_core::aggregate::Reply;
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
@@ -20,9 +20,6 @@ use std::collections::BTreeMap;
 
 /// The shortest and the longest pause before a client retries.
 const RETRY_NS: (u64, u64) = (20 * MS, 2_000 * MS);
-
-/// The articles that all shops sell.
-pub const SKUS: [&str; 3] = ["tea", "mug", "unshippable"];
 
 /// An action of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,34 +49,6 @@ pub enum Step {
     },
 }
 
-/// A delivery of articles to the stock.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GoodsIn {
-    pub tenant: TenantId,
-    pub sku: &'static str,
-    pub qty: u64,
-}
-
-/// An order, as its customer plans it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct OrderPlan {
-    pub tenant: TenantId,
-    /// The tenants use the same ids.
-    pub id: EntityId,
-    pub sku: &'static str,
-    /// The quantity. Zero is refused.
-    pub qty: u64,
-    /// The price. It is unique among all orders.
-    pub cents: u64,
-    pub card: &'static str,
-    /// Whether unreadable messages may be published on its subject.
-    pub victim: bool,
-    /// The customer cancels the order after this time, in milliseconds.
-    pub cancelled_after_ms: Option<u64>,
-    /// The customer repeats the command after this time, in milliseconds.
-    pub repeated_after_ms: Option<u64>,
-}
-
 /// A command that needs a definite answer.
 #[derive(Clone, PartialEq, Debug)]
 struct Call {
@@ -101,13 +70,8 @@ pub struct Clients {
     scheduled_steps: usize,
 }
 
-/// The id of a tenant. The first tenant is the default one, with an empty id.
-pub(super) fn tenant(number: u64) -> TenantId {
-    let raw = if number == 0 { String::new() } else { format!("t{number}") };
-    TenantId::parse(&raw).expect("a tenant id")
-}
-
 impl Clients {
+    /// Draws the deliveries and the orders of a plan. Some orders are meant to fail: see [`OrderPlan`].
     #[must_use]
     pub fn of(plan: &Plan) -> Self {
         let mut rng = Rng::new(plan.seed).fork("orders");
@@ -119,6 +83,7 @@ impl Clients {
                 }
             }
         }
+
         let orders = (0..plan.orders)
             .map(|number| OrderPlan {
                 tenant: tenant(number % plan.tenants),
@@ -168,6 +133,7 @@ fn command(
 }
 
 impl World {
+    /// Schedules all deliveries and orders, and then the end of the faults or the disaster.
     pub(super) fn begin_workload(&mut self) {
         let mut at_ns = 0;
         for delivery in 0..self.clients.goods.len() {
@@ -178,8 +144,11 @@ impl World {
             at_ns += self.random.clients.below(2 * self.plan.pause_ms * MS + 1);
             self.step_later(at_ns, Step::Place { order });
         }
+
         let longest_ms = if self.plan.scenario == crate::plan::Scenario::Calm { 2_000 } else { 40_000 };
         let end_ns = at_ns + self.random.clients.within(1_000, longest_ms) * MS;
+
+        // A disaster ends the faults by itself.
         if self.plan.disaster.is_some() {
             let disaster_ns = self.random.clients.within(500 * MS, at_ns + 10_000 * MS);
             self.after(disaster_ns, Event::DisasterStarted);
@@ -193,6 +162,7 @@ impl World {
         self.after(delay_ns, Event::Client(step));
     }
 
+    /// A client takes its next step: it makes the command, and sends the first attempt.
     pub(super) fn on_client(&mut self, step: Step) {
         self.clients.scheduled_steps -= 1;
         let command = match step {
@@ -224,17 +194,20 @@ impl World {
                 None => return,
             },
         };
+
         let number = self.clients.next_call;
         self.clients.next_call += 1;
         self.clients.calls.insert(number, Call { step, command, attempt: 0, done: false });
         self.send_call(number);
     }
 
+    /// Sends the next attempt of a command, unless it has its definite answer.
     pub(super) fn send_call(&mut self, call: u64) {
         let Some(pending) = self.clients.calls.get_mut(&call).filter(|pending| !pending.done) else { return };
         pending.attempt += 1;
-        let (attempt, command) = (pending.attempt, pending.command.clone());
-        self.submit(Caller::Client { call, attempt }, command);
+        let caller = Caller::Client { call, attempt: pending.attempt };
+        let command = pending.command.clone();
+        self.submit(caller, command);
     }
 
     pub(super) fn on_client_timed_out(&mut self, call: u64, attempt: u32) {
@@ -245,6 +218,7 @@ impl World {
         }
     }
 
+    /// A client gets an answer, or `None` if the connection broke. Without a definite answer it tries again later.
     pub(super) fn on_client_answered(
         &mut self,
         call: u64,
@@ -255,7 +229,9 @@ impl World {
         if pending.done || pending.attempt != attempt {
             return Ok(());
         }
-        let (step, command) = (pending.step, pending.command.clone());
+        let step = pending.step;
+        let command = pending.command.clone();
+
         let accepted = match reply {
             // The clients of these worlds never set a precondition.
             None | Some(Reply::Unknown | Reply::Busy { .. } | Reply::PreconditionFailed { .. }) => {
@@ -266,14 +242,9 @@ impl World {
                 return Ok(());
             }
             Some(Reply::Unreadable { detail }) => {
-                let is_victim = match step {
-                    Step::Place { order } | Step::Cancel { order } => self.clients.orders[order].victim,
-                    Step::Add { .. } | Step::Deposit { .. } | Step::Transfer { .. } => false,
-                    Step::Repeat { .. } => true,
-                };
-                if !is_victim && !self.had_disaster() {
+                if !self.may_be_unreadable(step) {
                     let detail = format!("the history of {} cannot be read: {detail}", command.id);
-                    return Err(Violation::new(Invariant::Agg5, detail));
+                    return Err(Violation::new(invariants::AGG_5, detail));
                 }
                 false
             }
@@ -282,17 +253,34 @@ impl World {
                 matches!(reply, Reply::Accepted { .. })
             }
         };
-        let Some(pending) = self.clients.calls.get_mut(&call) else { return Ok(()) };
-        pending.done = true;
-        if let Step::Place { order } = step {
-            let OrderPlan { cancelled_after_ms, repeated_after_ms, .. } = self.clients.orders[order];
-            if let Some(after_ms) = cancelled_after_ms.filter(|_| accepted) {
-                self.step_later(after_ms * MS, Step::Cancel { order });
-            }
-            if let Some(after_ms) = repeated_after_ms {
-                self.step_later(after_ms * MS, Step::Repeat { call });
-            }
-        }
+
+        self.finish_call(call, accepted);
         Ok(())
+    }
+
+    /// Whether the aggregate of a step may be unreadable: a fault may damage it, or there was a disaster.
+    fn may_be_unreadable(&self, step: Step) -> bool {
+        let is_victim = match step {
+            Step::Place { order } | Step::Cancel { order } => self.clients.orders[order].victim,
+            Step::Add { .. } | Step::Deposit { .. } | Step::Transfer { .. } => false,
+            // The step does not say which order it repeats.
+            Step::Repeat { .. } => true,
+        };
+        is_victim || self.had_disaster()
+    }
+
+    /// Ends a command that has a definite answer, and schedules what its customer does next.
+    fn finish_call(&mut self, call: u64, accepted: bool) {
+        let Some(pending) = self.clients.calls.get_mut(&call) else { return };
+        pending.done = true;
+
+        let Step::Place { order } = pending.step else { return };
+        let OrderPlan { cancelled_after_ms, repeated_after_ms, .. } = self.clients.orders[order];
+        if accepted && let Some(after_ms) = cancelled_after_ms {
+            self.step_later(after_ms * MS, Step::Cancel { order });
+        }
+        if let Some(after_ms) = repeated_after_ms {
+            self.step_later(after_ms * MS, Step::Repeat { call });
+        }
     }
 }

@@ -18,17 +18,18 @@
 //! buckets), `advisory_drop` (no node reads advisories), `deliver_twice_concurrently` (each durable consumer has one client,
 //! and the consumer's owner is checked).
 
-use super::event::{Event, NodeId};
+use super::event::Event;
 use super::{MS, World};
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
+use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::wire::jetstream::{ApiError, err_code};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Filter;
 use cloudlysis_io_sim::replicas::{Extent, Leader};
 use cloudlysis_io_sim::rng::Rng;
-use cloudlysis_nats_core::jetstream::{Answer, Effect, Fault, Input, Publish, PullStatus, Request};
+use cloudlysis_nats_core::jetstream::{Answer, Fault, Input, Output, Publish, PullStatus, Request};
 
 /// The shortest and the longest time without a leader.
 const ELECTION_NS: (u64, u64) = (200 * MS, 9_000 * MS);
@@ -100,6 +101,12 @@ pub(super) fn stream_of(input: &Input) -> Option<PlatformStream> {
     }
 }
 
+/// The names of the durable consumers of a stream.
+pub(super) fn consumers_of(stream: PlatformStream) -> Vec<String> {
+    let consumers = crate::app::consumers().into_iter();
+    consumers.filter(|(other, _)| *other == stream).map(|(_, consumer)| consumer.to_string()).collect()
+}
+
 fn failed(err_code: u32) -> ApiError {
     ApiError { code: 503, err_code, description: format!("simulated {err_code}") }
 }
@@ -117,28 +124,34 @@ impl World {
             }
             self.lose_leader(stream, self.now_ns + pause, rng)?;
         }
+
         if let Some(rng) = &mut self.draw_fault(FaultKind::StoreFull, sender) {
             let until = self.now_ns + rng.within(MS, FULL_NS);
             let codes = [err_code::STREAM_STORE_FAILED, err_code::RESOURCES_EXCEEDED];
             self.full = Some((until, *rng.pick(&codes)));
             self.note(|| "nothing fits any more".to_owned());
         }
+
         // Without a gap, two such servers in a row would look like one that never notices.
-        let is_out_of_time = self.outdated.is_none_or(|(until, _)| until + STALE_GAP_NS < self.now_ns);
+        let has_gap = self.outdated.is_none_or(|(until, _)| until + STALE_GAP_NS < self.now_ns);
         if let Some(rng) = &mut self.draw_fault(FaultKind::InfoStale, sender)
-            && is_out_of_time
+            && has_gap
         {
-            let (until, lag) = (self.now_ns + rng.within(MS, STALE_NS), rng.within(MS, STALE_NS));
+            let until = self.now_ns + rng.within(MS, STALE_NS);
+            let lag = rng.within(MS, STALE_NS);
             self.outdated = Some((until, lag));
             self.note(|| "a server that lost its cluster answers".to_owned());
         }
+
         if let Some(rng) = &mut self.draw_fault(FaultKind::ServerStop, sender) {
             self.note(|| "the broker stops in good order".to_owned());
             self.broker_turn(Input::Stopping)?;
             self.chance.hit(Place::Broker, rng);
             self.crash_broker();
         }
+
         if let Some(rng) = &mut self.draw_fault(FaultKind::BrokerClock, sender) {
+            // Up to two minutes in either direction.
             let by = i64::try_from(rng.below(240_000)).unwrap_or_default() - 120_000;
             self.note(|| format!("the broker's clock jumps by {by} ms"));
             self.broker.jump_clock(by);
@@ -146,13 +159,15 @@ impl World {
         Ok(())
     }
 
+    /// Moves a random consumer of the stream past some messages that it never delivered.
     fn skip_messages(&mut self, stream: PlatformStream, rng: &mut Rng) -> Result<(), Violation> {
-        let consumers: Vec<_> =
-            super::random_faults::consumers().into_iter().filter(|(other, _)| *other == stream).collect();
-        let (_, consumer) = rng.pick(&consumers).clone();
+        let consumer = rng.pick(&consumers_of(stream)).clone();
         let by = rng.within(0, 6);
-        let (stream, consumer) = (stream.name().to_owned(), consumer.to_string());
-        self.broker_turn(Input::Faulted(Fault::ConsumerAhead { stream, consumer, by }))
+        self.broker_turn(Input::Faulted(Fault::ConsumerAhead {
+            stream: stream.name().to_owned(),
+            consumer,
+            by,
+        }))
     }
 
     /// Removes the leader of a stream until a given time. The pull requests of its consumers are lost, with or without a
@@ -166,12 +181,14 @@ impl World {
         self.note(|| format!("nobody leads {stream} until {} ms", until_ns / MS));
         let refuses = rng.one_in(2);
         self.replicas.lose_leader(stream.name(), until_ns, refuses);
-        for (other, consumer) in super::random_faults::consumers() {
-            if other == stream {
-                let told = rng.one_in(2).then_some(PullStatus::LeadershipChange);
-                let (stream, consumer) = (stream.name().to_owned(), consumer.to_string());
-                self.broker_turn(Input::Faulted(Fault::PullsLost { stream, consumer, status: told }))?;
-            }
+
+        for consumer in consumers_of(stream) {
+            let status = rng.one_in(2).then_some(PullStatus::LeadershipChange);
+            self.broker_turn(Input::Faulted(Fault::PullsLost {
+                stream: stream.name().to_owned(),
+                consumer,
+                status,
+            }))?;
         }
         Ok(())
     }
@@ -195,6 +212,8 @@ impl World {
                 return Ok(None);
             }
         }
+
+        // The other faults concern only publishes.
         let Input::Published(publish) = input else { return Ok(Some(input)) };
         if let Some((until, err_code)) = self.full
             && self.now_ns < until
@@ -206,6 +225,7 @@ impl World {
             self.not_published(stream, publish, err_code);
             return Ok(None);
         }
+
         if let Some(rng) = &mut self.draw_fault(FaultKind::QuorumSlow, sender) {
             self.note(|| "the quorum is slow".to_owned());
             let pause = rng.within(QUORUM_NS.0, QUORUM_NS.1);
@@ -221,10 +241,10 @@ impl World {
         let subject = String::new();
         match input {
             Input::Published(Publish { reply: Some(to), .. }) | Input::Requested { reply: to, .. } => {
-                self.deliver(Effect::Reply { to, answer: Answer::NoResponders { subject } });
+                self.deliver(Output::Reply { to, answer: Answer::NoResponders { subject } });
             }
             Input::Pulled { inbox, .. } => {
-                self.deliver(Effect::Status { inbox, status: PullStatus::NoResponders });
+                self.deliver(Output::Status { inbox, status: PullStatus::NoResponders });
             }
             Input::Published(_)
             | Input::Acked { .. }
@@ -245,11 +265,12 @@ impl World {
         }
     }
 
+    /// Refuses a publish with this error.
     fn not_published(&mut self, stream: PlatformStream, publish: Publish, err_code: u32) {
         self.note(|| format!("refused with {err_code}"));
         if let Some(to) = publish.reply {
             let answer = Answer::NotPublished { stream: stream.name().to_owned(), error: failed(err_code) };
-            self.deliver(Effect::Reply { to, answer });
+            self.deliver(Output::Reply { to, answer });
         }
     }
 
@@ -282,6 +303,8 @@ impl World {
             };
             let extent = Extent { messages: state.state.messages, last_seq: state.state.last_seq };
             self.replicas.committed(stream.name(), self.now_ns, extent);
+
+            // The disk is synced only now and then, so that a power loss has something to lose.
             if self.random.cluster.one_in(4) {
                 self.replicas.synced(stream.name(), extent.last_seq);
             }
@@ -289,25 +312,26 @@ impl World {
     }
 
     /// The answer of a server that lost its cluster: it describes an earlier state.
-    pub(super) fn outdated_answer(&self, effect: Effect) -> Effect {
-        let Some((_, lag)) = self.outdated.filter(|(until, _)| self.now_ns < *until) else { return effect };
-        let Effect::Reply { to, answer: Answer::StreamDescribed { mut info, subjects } } = effect else {
-            return effect;
+    pub(super) fn outdated_answer(&self, output: Output) -> Output {
+        let Some((_, lag)) = self.outdated.filter(|(until, _)| self.now_ns < *until) else { return output };
+        let Output::Reply { to, answer: Answer::StreamDescribed { mut info, subjects } } = output else {
+            return output;
         };
         if let Some(extent) = self.replicas.stale(&info.config.name, self.now_ns, lag) {
             info.state.messages = extent.messages;
             info.state.last_seq = extent.last_seq;
         }
-        Effect::Reply { to, answer: Answer::StreamDescribed { info, subjects } }
+        Output::Reply { to, answer: Answer::StreamDescribed { info, subjects } }
     }
 
     /// Whether a message to a node is lost: a heartbeat, or a delivery to a slow node, which is disconnected too.
-    pub(super) fn is_dropped(&mut self, node: NodeId, effect: &Effect) -> bool {
-        match effect {
-            Effect::Status { status: PullStatus::IdleHeartbeat { .. }, .. } => {
+    pub(super) fn is_dropped(&mut self, node: NodeId, output: &Output) -> bool {
+        match output {
+            Output::Status { status: PullStatus::IdleHeartbeat { .. }, .. } => {
                 self.draw_fault(FaultKind::HeartbeatLost, node).is_some()
             }
-            Effect::Deliver(_) => {
+            Output::Deliver(_) => {
+                // Counts the deliveries that go to one node at one time.
                 let burst = match self.burst {
                     Some((at, to, count)) if at == self.now_ns && to == node => count + 1,
                     Some(_) | None => 1,
@@ -323,12 +347,12 @@ impl World {
                 }
                 false
             }
-            Effect::Status { .. }
-            | Effect::Reply { .. }
-            | Effect::Advise { .. }
-            | Effect::Chunk { .. }
-            | Effect::SnapshotEnded { .. }
-            | Effect::Republish { .. } => false,
+            Output::Status { .. }
+            | Output::Reply { .. }
+            | Output::Advise { .. }
+            | Output::Chunk { .. }
+            | Output::SnapshotEnded { .. }
+            | Output::Republish { .. } => false,
         }
     }
 

@@ -14,9 +14,10 @@
 //! step that was never carried out cannot be compensated. Then the compensation is refused, and the operators retry it or
 //! mark it as done by hand (INV-SAGA-11).
 
-use super::event::{Event, NodeId};
-use super::operators::IRREVERSIBLE;
+use super::event::Event;
+use super::operators::{IRREVERSIBLE, PendingRequest};
 use super::{MS, World};
+use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::RETRY_MS_LONG;
 use cloudlysis_core::dead_letters::operate::{DeadLetterResult, Operation as DeadLetterOperation, Verb};
@@ -25,17 +26,15 @@ use cloudlysis_core::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, KeyF
 use cloudlysis_core::operator::{Reason, Refusal};
 use cloudlysis_core::outbox::{Entry, Origin};
 use cloudlysis_core::projection::{self, Projection};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Operation, OperationResult};
 use cloudlysis_core::runner::{Input, Runner};
-use cloudlysis_core::saga::{self, Instance, Status};
-use cloudlysis_core::wire::keys;
-use cloudlysis_core::{Halt, Invariant, ReadTxn, Table};
+use cloudlysis_core::saga::{self, Instance, Status, keys};
+use cloudlysis_core::{Halt, ReadTxn, Table};
 use std::collections::BTreeMap;
 
 /// The shortest and the longest time between two requests.
 const PAUSE_NS: (u64, u64) = (200 * MS, 3_000 * MS);
-/// How long an operator waits for an answer.
-const ANSWER_TIMEOUT_NS: u64 = 5_000 * MS;
 /// An event that replaces an unreadable one.
 const REPLACEMENT: &[u8] = br#"{"event_type":"order_noted","version":0,"payload":{}}"#;
 /// Rates of a replay, in messages per second.
@@ -43,8 +42,8 @@ const PER_SECOND: [u32; 3] = [2, 50, 1_000];
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct DeadLetterOperators {
-    /// The request without an answer: its number, its node, and when it was sent.
-    waiting: Option<(u64, NodeId, u64)>,
+    /// The request without an answer, and its node.
+    waiting: Option<(PendingRequest, NodeId)>,
     /// The row of the saga instance whose command is being discarded.
     discarding: Option<Vec<u8>>,
     /// Instances whose commands were discarded, certainly (`true`) or perhaps. They must be cancelled.
@@ -68,7 +67,10 @@ fn is_instance(blocked: &BlockedKey) -> bool {
 
 /// The request that marks a refused compensation as done by hand.
 fn by_hand(blocked: &BlockedKey, rows: &dyn ReadTxn) -> Option<Verb> {
-    let key = DeadLetterKey::parse(&blocked.key).filter(|_| is_instance(blocked))?;
+    if !is_instance(blocked) {
+        return None;
+    }
+    let key = DeadLetterKey::parse(&blocked.key)?;
     let position = DeadLetters::messages(rows, &key, 0, 1).ok()?.first()?.position;
     Some(Verb::Skip { key, position, reason: reason() })
 }
@@ -76,7 +78,10 @@ fn by_hand(blocked: &BlockedKey, rows: &dyn ReadTxn) -> Option<Verb> {
 /// If the first message of a lane is a command of a checkout that can be compensated completely: the request to discard that
 /// command, and the row of the instance.
 fn discardable(blocked: &BlockedKey, rows: &dyn ReadTxn) -> Option<(Verb, Vec<u8>)> {
-    let key = DeadLetterKey::parse(&blocked.key).filter(|_| is_lane(blocked))?;
+    if !is_lane(blocked) {
+        return None;
+    }
+    let key = DeadLetterKey::parse(&blocked.key)?;
     let first = DeadLetters::messages(rows, &key, 0, 1).ok()?.pop()?;
     let entry: Entry = serde_json::from_value(first.payload).ok()?;
     let Origin::Command(work) = entry.origin else { return None };
@@ -92,13 +97,19 @@ impl Overview {
         self.keys.iter().filter(|blocked| blocked.selection.is_none())
     }
 
-    /// The next request after the faults have ended.
+    /// The next request after the faults have ended: refused compensations are marked as done, and lanes are replayed.
     fn last_request(&self, rows: &dyn ReadTxn) -> Option<Verb> {
         let by_hand = self.unselected().find_map(|blocked| by_hand(blocked, rows));
         if by_hand.is_some() {
             return by_hand;
         }
-        self.keys.iter().find(|blocked| is_lane(blocked) || is_instance(blocked))?;
+
+        // Other dead letters keep nothing from finishing, so they may stay.
+        if !self.keys.iter().any(|blocked| is_lane(blocked) || is_instance(blocked)) {
+            return None;
+        }
+
+        // A replay takes two requests: first the lane is selected, then the selection is replayed.
         if let Some(selection) = self.waiting.first().copied() {
             return Some(Verb::Replay { selection, per_second: 1_000, migrate: false });
         }
@@ -113,7 +124,9 @@ impl Overview {
 
 impl World {
     pub(super) fn begin_dead_letter_operators(&mut self) {
-        if self.plan.operators || self.plan.outbox.retry_ms_max < RETRY_MS_LONG {
+        // An outbox that gives up lanes needs these operators in every world: otherwise the sagas could not finish.
+        let may_give_up_lanes = self.plan.outbox.retry_ms_max < RETRY_MS_LONG;
+        if self.plan.operators || may_give_up_lanes {
             self.wake_dead_letter_operator_later();
         }
     }
@@ -134,15 +147,18 @@ impl World {
         Ok(Overview { keys, waiting: selections_with(false), in_progress: selections_with(true) })
     }
 
+    /// A random request: about a selection if there is one, or else about a key that is in none.
     fn draw_dead_letter_verb(&mut self, id: NodeId, overview: &Overview) -> Option<Verb> {
         let random = &mut self.random.dead_letter_operators;
         if !overview.in_progress.is_empty() && random.below(4) == 0 {
             return Some(Verb::Unselect { selection: *random.pick(&overview.in_progress) });
         }
+
         if !overview.waiting.is_empty() {
             let selection = *random.pick(&overview.waiting);
             return Some(match random.below(8) {
                 0 => Verb::Unselect { selection },
+                // Lanes are never discarded as a whole: nobody would cancel the sagas of their commands.
                 1 | 2 if !overview.keys.iter().any(is_lane) => Verb::Discard { selection },
                 _ => Verb::Replay {
                     selection,
@@ -151,70 +167,92 @@ impl World {
                 },
             });
         }
+
         let unselected: Vec<&BlockedKey> = overview.unselected().collect();
         if unselected.is_empty() {
             return None;
         }
         let blocked = *random.pick(&unselected);
+        self.draw_verb_for_key(id, blocked)
+    }
+
+    /// A request about a key that is in no selection: its first message is discarded or edited, or a selection is made.
+    fn draw_verb_for_key(&mut self, id: NodeId, blocked: &BlockedKey) -> Option<Verb> {
         let key = DeadLetterKey::parse(&blocked.key)?;
-        let choice = random.below(6);
-        if choice < 3
-            && id != NodeId::Projection
-            && let Some((verb, row)) = discardable(blocked, &self.nodes.runner_of(id).store.committed())
-        {
+        let choice = self.random.dead_letter_operators.below(6);
+        let handles_first_message = choice < 3 && id != NodeId::Projection;
+
+        if handles_first_message && let Some((verb, row)) = discardable(blocked, &self.rows_of(id)) {
+            // Until the answer comes, the command is only perhaps discarded.
             self.dead_letter_operators.discarded.entry(row.clone()).or_default();
             self.dead_letter_operators.discarding = Some(row);
             return Some(verb);
         }
-        if choice < 3 && !is_lane(blocked) && id != NodeId::Projection {
-            let rows = self.rows_of(id);
-            let first = DeadLetters::messages(&rows, &key, 0, 1).ok()?.first()?.position;
+
+        if handles_first_message && !is_lane(blocked) {
+            let position = DeadLetters::messages(&self.rows_of(id), &key, 0, 1).ok()?.first()?.position;
             // An unreadable message becomes an event that no saga waits for.
-            let is_edit = choice < 2 && blocked.key.contains(".aggregate.order.");
-            return Some(match is_edit {
-                true => Verb::Edit { key, position: first, payload: REPLACEMENT.to_vec(), reason: reason() },
-                false => Verb::Skip { key, position: first, reason: reason() },
-            });
+            if choice < 2 && blocked.key.contains(".aggregate.order.") {
+                return Some(Verb::Edit { key, position, payload: REPLACEMENT.to_vec(), reason: reason() });
+            }
+            return Some(Verb::Skip { key, position, reason: reason() });
         }
-        let key = (random.below(2) == 0).then_some(key);
+
+        let key = (self.random.dead_letter_operators.below(2) == 0).then_some(key);
         let which = KeyFilter { key, ..KeyFilter::default() };
         Some(Verb::Select { which, after: String::new(), reason: reason() })
     }
 
     pub(super) fn on_dead_letter_operator_acted(&mut self) -> Result<(), Violation> {
-        let is_waiting = self
-            .dead_letter_operators
-            .waiting
-            .is_some_and(|(_, _, since)| self.now_ns < since + ANSWER_TIMEOUT_NS);
-        let halves = self.nodes.effects.is_some() && self.random.dead_letter_operators.one_in(4);
-        let id = if halves { NodeId::Effects } else { NodeId::Runner };
         self.cancel_discarded_sagas();
-        let id = if self.faults_ended_at.is_none() && self.random.dead_letter_operators.one_in(3) {
-            NodeId::Projection
-        } else {
-            id
-        };
+
+        let id = self.draw_dead_letter_node();
+        let waiting = self.dead_letter_operators.waiting;
+        let is_waiting = waiting.is_some_and(|(pending, _)| pending.is_awaited(self.now_ns));
         if !is_waiting && self.is_up(id) {
-            self.dead_letter_operators.discarding = None;
-            let overview = self.dead_letters_of(id).map_err(|halt| Violation::of_halt(id, &halt))?;
-            let verb = match self.faults_ended_at {
-                None => self.draw_dead_letter_verb(id, &overview),
-                Some(_) => overview.last_request(&self.nodes.runner_of(id).store.committed()),
-            };
-            if let Some(verb) = verb {
-                let ticket = self.operators.draw_ticket();
-                self.dead_letter_operators.waiting = Some((ticket, id, self.now_ns));
-                let operation = DeadLetterOperation { tenant: None, verb };
-                if id == NodeId::Projection {
-                    let input = projection::Input::OperatorRequest { ticket, operation: Box::new(operation) };
-                    self.push::<Projection>(id, input);
-                } else {
-                    let operation = Box::new(Operation::DeadLetters(operation));
-                    self.push::<Runner>(id, Input::OperatorRequest { ticket, operation });
-                }
-            }
+            self.work_on_dead_letters(id)?;
         }
+
         self.wake_dead_letter_operator_later();
+        Ok(())
+    }
+
+    /// The node at whose dead letters the operator looks.
+    fn draw_dead_letter_node(&mut self) -> NodeId {
+        let random = &mut self.random.dead_letter_operators;
+        let is_effects = self.nodes.effects.is_some() && random.one_in(4);
+        let is_projection = self.faults_ended_at.is_none() && random.one_in(3);
+        if is_projection {
+            NodeId::Projection
+        } else if is_effects {
+            NodeId::Effects
+        } else {
+            NodeId::Runner
+        }
+    }
+
+    /// Sends the next request about the dead letters of a node, if there is something to do.
+    fn work_on_dead_letters(&mut self, id: NodeId) -> Result<(), Violation> {
+        self.dead_letter_operators.discarding = None;
+        let overview = self.dead_letters_of(id).map_err(|halt| Violation::of_halt(id, &halt))?;
+        let verb = match self.faults_ended_at {
+            None => self.draw_dead_letter_verb(id, &overview),
+            Some(_) => overview.last_request(&self.rows_of(id)),
+        };
+        let Some(verb) = verb else { return Ok(()) };
+
+        let pending = self.operators.open_request(self.now_ns);
+        self.dead_letter_operators.waiting = Some((pending, id));
+
+        let ticket = pending.ticket;
+        let operation = DeadLetterOperation { tenant: None, verb };
+        if id == NodeId::Projection {
+            let input = projection::Input::OperatorRequest { ticket, operation: Box::new(operation) };
+            self.push::<Projection>(id, input);
+        } else {
+            let operation = Box::new(Operation::DeadLetters(operation));
+            self.push::<Runner>(id, Input::OperatorRequest { ticket, operation });
+        }
         Ok(())
     }
 
@@ -227,6 +265,8 @@ impl World {
                 rows.get(Table::Saga, row).ok().flatten().and_then(|row| Instance::decode(row).ok());
             instance.filter(|instance| instance.status == Status::Running)
         };
+
+        // Instances that no longer run are forgotten. One of the others is cancelled, if its command is surely discarded.
         let mut next = None;
         let mut discarded = std::mem::take(&mut self.dead_letter_operators.discarded);
         discarded.retain(|row, is_certain| {
@@ -249,22 +289,23 @@ impl World {
         operation: &DeadLetterOperation,
         answer: &Result<OperationResult, Refusal>,
     ) -> Result<(), Violation> {
-        let Some((_, id, _)) =
-            self.dead_letter_operators.waiting.take_if(|(pending, _, _)| *pending == ticket)
-        else {
-            return Ok(());
-        };
+        let waiting = self.dead_letter_operators.waiting.take_if(|(pending, _)| pending.ticket == ticket);
+        let Some((_, id)) = waiting else { return Ok(()) };
+
+        // This answer makes it certain that the command is discarded.
         if let Some(row) = self.dead_letter_operators.discarding.take()
             && matches!(answer, Ok(OperationResult::DeadLetters(DeadLetterResult::Key { changed: true, .. })))
         {
             self.dead_letter_operators.discarded.insert(row, true);
         }
+
         let Ok(OperationResult::DeadLetters(DeadLetterResult::Selection {
             id: selection_id, selection, ..
         })) = answer
         else {
             return Ok(());
         };
+
         let rows = self.rows_of(id);
         let stored = DeadLetters::selections(&rows).map_err(|halt| Violation::of_halt(id, &halt))?;
         let stored = stored.get(selection_id);
@@ -278,7 +319,7 @@ impl World {
         }
         let detail =
             format!("{operation:?} is answered {selection_id} {selection:?}, the row says {stored:?}");
-        Err(Violation::new(Invariant::Dead4, detail))
+        Err(Violation::new(invariants::DEAD_4, detail))
     }
 }
 

@@ -10,8 +10,10 @@
 //! While a log is replaced, it has no leader for longer than the time between two audits of a node. Detection relies on this
 //! assumption (docs/operations/recovery.md). Holes in a log appear without any sign.
 
-use super::event::{Event, NodeId};
+use super::event::Event;
 use super::{MS, World};
+use crate::disaster::Disaster;
+use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Event as DomainEvent, EventMessage};
@@ -29,52 +31,6 @@ const WINDOW_NS: (u64, u64) = (20_000 * MS, 30_000 * MS);
 const NOTICED_NS: u64 = 120_000 * MS;
 /// The maximum number of messages that are lost at the end of a log.
 const SUFFIX_MAX: u64 = 6;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Disaster {
-    SuffixLost,
-    /// The end of a log is lost and replaced by other messages.
-    SuffixReplaced,
-    /// Messages in the middle of a log are lost.
-    Hole,
-    /// A stream is deleted.
-    StreamGone,
-    /// A stream is deleted and created again, empty.
-    StreamRecreated,
-    /// A stream is restored to an earlier state, and gets new messages.
-    StreamRestored,
-    /// One message is removed that some node has not received yet.
-    MessageRemoved,
-    /// The power of a single server fails: the unsynced end of every log is lost.
-    PowerLost,
-}
-
-impl Disaster {
-    pub const ALL: [Self; 8] = [
-        Self::SuffixLost,
-        Self::SuffixReplaced,
-        Self::Hole,
-        Self::StreamGone,
-        Self::StreamRecreated,
-        Self::StreamRestored,
-        Self::MessageRemoved,
-        Self::PowerLost,
-    ];
-
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::SuffixLost => "log_suffix_lost",
-            Self::SuffixReplaced => "log_suffix_replaced",
-            Self::Hole => "log_hole",
-            Self::StreamGone => "stream_gone",
-            Self::StreamRecreated => "stream_recreated",
-            Self::StreamRestored => "stream_restored",
-            Self::MessageRemoved => "msg_removed_unacked",
-            Self::PowerLost => "power_lost",
-        }
-    }
-}
 
 /// The progress of a disaster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -109,18 +65,24 @@ impl World {
         engine.and_then(|engine| engine.stream(stream.name())).map_or(0, |info| info.state.last_seq)
     }
 
+    /// Begins the disaster: suspends the oracles, keeps some nodes down, and takes the leader from the stream.
     pub(super) fn on_disaster_started(&mut self) -> Result<(), Violation> {
         let Some(mut disaster_state) = self.disaster_state else { return Ok(()) };
+
+        // A disaster needs a running broker, so it waits for the restart.
         if !self.broker.is_up() {
             self.after(100 * MS, Event::DisasterStarted);
             return Ok(());
         }
+
+        // An empty stream has nothing to lose.
         if self.last_of(disaster_state.stream) == 0 {
             disaster_state.stream = PlatformStream::AggregateEvents;
         }
         disaster_state.stage = Stage::Struck;
         self.disaster_state = Some(disaster_state);
         self.oracles.suspend();
+
         let window = self.random.disaster.within(WINDOW_NS.0, WINDOW_NS.1);
         let until = self.now_ns + window;
         self.note(|| format!("{disaster_state:?}"));
@@ -130,9 +92,12 @@ impl World {
                 self.keep_down(id, until + longer)?;
             }
         }
+
         match disaster_state.disaster {
             Disaster::SuffixLost | Disaster::SuffixReplaced | Disaster::StreamRestored => {
                 self.lose_leader(disaster_state.stream, until, &mut self.random.disaster.fork("leader"))?;
+
+                // The log changes just before the leader is back.
                 self.after(window - 1, Event::LogReplaced);
             }
             Disaster::StreamRecreated => {
@@ -142,6 +107,7 @@ impl World {
             }
             Disaster::Hole | Disaster::MessageRemoved | Disaster::StreamGone => return self.replace_log(),
             Disaster::PowerLost => {
+                // The messages are lost when the broker starts again: see `lose_unsynced_messages`.
                 self.crash_broker();
                 self.after(NOTICED_NS, Event::ReactionsChecked);
             }
@@ -169,10 +135,13 @@ impl World {
     /// Changes the log. From now on there are no other faults, and all nodes have time to notice.
     pub(super) fn replace_log(&mut self) -> Result<(), Violation> {
         let Some(DisasterState { disaster, stream, .. }) = self.disaster_state else { return Ok(()) };
+
+        // Only a running broker can change its log, so this waits for the restart.
         if !self.broker.is_up() {
             self.after(100 * MS, Event::LogReplaced);
             return Ok(());
         }
+
         self.end_faults();
         let last = self.last_of(stream);
         match disaster {
@@ -188,12 +157,9 @@ impl World {
             Disaster::StreamRestored => {
                 let to = self.random.disaster.within(0, last.saturating_sub(1));
                 let new_messages = self.random.disaster.within(0, last - to + 2);
-                for (other, consumer) in super::random_faults::consumers() {
-                    if other == stream {
-                        let (stream, consumer) = (stream.name().to_owned(), consumer.to_string());
-                        let request = Request::ConsumerDelete { stream, consumer };
-                        self.broker_turn(Input::Requested { reply: "nobody".to_owned(), request })?;
-                    }
+                for consumer in super::cluster::consumers_of(stream) {
+                    let request = Request::ConsumerDelete { stream: stream.name().to_owned(), consumer };
+                    self.broker_turn(Input::Requested { reply: "nobody".to_owned(), request })?;
                 }
                 self.replace(stream, to, to + new_messages)?;
             }
@@ -215,6 +181,7 @@ impl World {
             Disaster::StreamRecreated => self.make_stream(stream, "again")?,
             Disaster::PowerLost => {}
         }
+
         self.after(NOTICED_NS, Event::ReactionsChecked);
         Ok(())
     }
@@ -224,9 +191,12 @@ impl World {
         let is_power_loss = |disaster: DisasterState| {
             disaster.disaster == Disaster::PowerLost && disaster.stage == Stage::Struck
         };
+
+        // Only the first start of the broker after the power loss loses messages.
         if !self.disaster_state.is_some_and(is_power_loss) || self.power_lost {
             return Ok(());
         }
+
         self.power_lost = true;
         self.end_faults();
         for stream in PlatformStream::ALL {
@@ -243,27 +213,27 @@ impl World {
         self.broker_turn(Input::Faulted(Fault::LogTruncated { stream, last_seq }))
     }
 
-    /// Replaces the end of a log: some of the old messages return at other sequences, and others are replaced by invented
-    /// ones.
+    /// Replaces the end of a log after `keep_to`, and fills it up to `until`: some of the old messages return at other
+    /// sequences, and others are replaced by invented ones.
     fn replace(&mut self, stream: PlatformStream, keep_to: u64, until: u64) -> Result<(), Violation> {
         let lost: Vec<StoredMessage> = self.broker.log(stream.name(), keep_to + 1).unwrap_or_default();
         self.truncate(stream, keep_to)?;
+
         let mut dropped = BTreeSet::new();
         for message in &lost {
             // Later events of an aggregate are useless without the earlier ones.
-            if !dropped.contains(&message.subject)
-                && self.last_of(stream) < until
-                && self.random.disaster.one_in(2)
-            {
+            let can_return = !dropped.contains(&message.subject) && self.last_of(stream) < until;
+            if can_return && self.random.disaster.one_in(2) {
                 let headers = message.headers.to_headers();
                 let without_expectations =
                     headers.iter().filter(|(name, _)| !name.starts_with("Nats-Expected"));
-                let (headers, payload) = (without_expectations.collect(), message.payload.clone());
-                self.store(&message.subject, headers, payload)?;
+                self.store(&message.subject, without_expectations.collect(), message.payload.clone())?;
             } else {
                 dropped.insert(message.subject.clone());
             }
         }
+
+        // In reverse, so that the first lost message of each subject remains.
         let mut conflicting: BTreeMap<_, _> = lost
             .iter()
             .rev()
@@ -280,6 +250,7 @@ impl World {
         Ok(())
     }
 
+    /// Appends a message to the stream of its subject.
     fn store(&mut self, subject: &str, headers: Headers, payload: bytes::Bytes) -> Result<(), Violation> {
         // The message must be stored even if its id is already known.
         let ids = headers.get(NATS_MSG_ID).map(str::to_owned).into_iter().collect();

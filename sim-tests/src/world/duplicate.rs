@@ -14,15 +14,17 @@
 //! not exist while its owner is binding. If the second runner gets the consumers, the run ends there: then operators must
 //! decide which runner should own them.
 
-use super::event::{Event, NodeId};
+use super::event::Event;
 use super::{MS, World, runner};
+use crate::node_id::NodeId;
 use crate::oracles::Violation;
+use cloudlysis_core::Outcome;
 use cloudlysis_core::consumer::{
-    ConsumerFacts, ConsumerStatus, Effect as ConsumerEffect, Input as ConsumerInput,
+    ConsumerFacts, ConsumerStatus, Input as ConsumerInput, Output as ConsumerOutput,
 };
 use cloudlysis_core::halt::Fence;
-use cloudlysis_core::runner::{Effect, Input};
-use cloudlysis_core::{Invariant, Outcome};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::runner::{Input, Output};
 
 /// The shortest and the longest time until the second runner starts. If the first runner is not bound then, it waits again.
 const START_NS: (u64, u64) = (500 * MS, 8_000 * MS);
@@ -39,15 +41,16 @@ impl World {
         self.after(pause, Event::DuplicateStarted);
     }
 
+    /// Starts the second runner, but only when the first one owns all its consumers.
     pub(super) fn on_duplicate_started(&mut self) -> Result<(), Violation> {
-        let life = self.nodes.runner.life.as_ref();
-        let is_bound = life.is_some_and(|life| {
-            life.driver.machine().consumers().all(|(_, consumer)| consumer.status() == ConsumerStatus::Bound)
+        let is_bound = self.nodes.runner.running().is_some_and(|runner| {
+            runner.consumers().all(|(_, consumer)| consumer.status() == ConsumerStatus::Bound)
         });
         if !is_bound {
             self.schedule_duplicate();
             return Ok(());
         }
+
         self.nodes.duplicate = self.plan.duplicate.map(|partition| runner::duplicate(&self.plan, partition));
         self.on_node_started(NodeId::DuplicateRunner)
     }
@@ -57,11 +60,13 @@ impl World {
         if id != NodeId::DuplicateRunner {
             return;
         }
+
         let node = self.nodes.runner_of(id);
         let has_other_owner = |consumer: &ConsumerFacts| {
             consumer.owner.as_ref().is_some_and(|owner| *owner != node.config.store_id)
         };
-        let incarnation = node.life.as_ref().map(|life| life.driver.incarnation());
+        let incarnation = node.driver().map(|driver| driver.incarnation());
+
         for input in inputs {
             if let Input::Consumer { source, input: ConsumerInput::Inspected { token, outcome: Outcome::Done(facts) } } =
                 input
@@ -74,35 +79,37 @@ impl World {
         }
     }
 
-    /// Checks INV-CONSUMER-7.
-    pub(super) fn check_duplicate(&self, id: NodeId, effect: &Effect) -> Result<(), Violation> {
+    /// Checks INV-CONSUMER-7: the second runner may only inspect a consumer that it knows to be another's, and it sends
+    /// nothing unless it owns them all.
+    pub(super) fn check_duplicate(&self, id: NodeId, output: &Output) -> Result<(), Violation> {
         if id != NodeId::DuplicateRunner {
             return Ok(());
         }
-        let is_forbidden = match effect {
-            Effect::Consumer { effect: ConsumerEffect::Inspect { .. }, .. } => false,
-            Effect::Consumer { source, .. } => self.foreign_consumers.contains(source),
-            Effect::Outbox(_) | Effect::Effect(_) => {
+
+        let is_forbidden = match output {
+            Output::Consumer { output: ConsumerOutput::Inspect { .. }, .. } => false,
+            Output::Consumer { source, .. } => self.foreign_consumers.contains(source),
+            Output::Outbox(_) | Output::Effect(_) => {
                 !self.foreign_consumers.is_empty() || !self.owns_all_consumers()
             }
-            Effect::EntryEnded(_)
-            | Effect::Finished(_)
-            | Effect::KeyBlocked(_)
-            | Effect::Answered(_)
-            | Effect::Drained(_) => false,
+            Output::EntryEnded(_)
+            | Output::Finished(_)
+            | Output::KeyBlocked(_)
+            | Output::Answered(_)
+            | Output::Drained(_) => false,
         };
         if !is_forbidden {
             return Ok(());
         }
-        let detail = format!("{id} met the owner of {:?}, and goes on: {effect:?}", self.foreign_consumers);
-        Err(Violation::new(Invariant::Consumer7, detail))
+        let detail = format!("{id} met the owner of {:?}, and goes on: {output:?}", self.foreign_consumers);
+        Err(Violation::new(invariants::CONSUMER_7, detail))
     }
 
     /// Whether the second runner found no owner for any of its consumers.
     fn owns_all_consumers(&self) -> bool {
-        let life = self.nodes.duplicate.as_ref().and_then(|node| node.life.as_ref());
-        life.is_some_and(|life| {
-            life.driver.machine().consumers().all(|(_, consumer)| consumer.checkpoint().incarnation.is_some())
+        let duplicate = self.nodes.duplicate.as_ref().and_then(|node| node.running());
+        duplicate.is_some_and(|runner| {
+            runner.consumers().all(|(_, consumer)| consumer.checkpoint().incarnation.is_some())
         })
     }
 
@@ -127,9 +134,12 @@ impl World {
         self.ended = id.is_runner();
     }
 
+    /// A second runner that has met the owner of its consumers must stop before the run ends.
     pub(super) fn unfinished_duplicate(&self) -> Option<String> {
-        let is_there = self.nodes.duplicate.as_ref().is_some_and(|node| node.life.is_some());
-        (is_there && !self.foreign_consumers.is_empty())
-            .then(|| format!("the duplicate knows {:?} to be others'", self.foreign_consumers))
+        let is_running = self.nodes.duplicate.as_ref().is_some_and(|node| node.is_up());
+        if !is_running || self.foreign_consumers.is_empty() {
+            return None;
+        }
+        Some(format!("the duplicate knows {:?} to be others'", self.foreign_consumers))
     }
 }

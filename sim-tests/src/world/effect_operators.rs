@@ -13,26 +13,25 @@
 //! the effect is retried. This also happens after the faults have ended, in all worlds except disasters: otherwise the
 //! waiting sagas could not finish.
 
-use super::event::{Event, NodeId};
+use super::event::Event;
+use super::operators::PendingRequest;
 use super::{MS, World};
 use crate::oracles::Violation;
 use crate::oracles::end::COUNT_EFFECT;
 use cloudlysis_core::effect::operate::{Operation as EffectOperation, Verb};
-use cloudlysis_core::effect::{Answered, LedgerRow, Phase};
+use cloudlysis_core::effect::{Answered, LedgerRow, Phase, keys};
 use cloudlysis_core::operator::{Reason, Refusal};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Operation, OperationResult};
 use cloudlysis_core::runner::{Input, Runner};
 use cloudlysis_core::wire::envelope::EffectOutcome;
-use cloudlysis_core::wire::keys;
-use cloudlysis_core::{Invariant, ReadTxn, Table};
+use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::services::Known;
 use serde_json::json;
 use std::ops::ControlFlow;
 
 /// The shortest and the longest time between two requests.
 const PAUSE_NS: (u64, u64) = (100 * MS, 2_000 * MS);
-/// How long an operator waits for an answer.
-const ANSWER_TIMEOUT_NS: u64 = 5_000 * MS;
 /// Effects whose outcome may be set without asking the service.
 const HARMLESS: [&str; 2] = [RECEIPT, COUNT_EFFECT];
 /// No saga waits for a receipt, and operators do not ask about it.
@@ -40,8 +39,8 @@ const RECEIPT: &str = "send_receipt";
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct EffectOperators {
-    /// The request without an answer: its number, and when it was sent.
-    waiting: Option<(u64, u64)>,
+    /// The request without an answer.
+    waiting: Option<PendingRequest>,
     /// The last request.
     last: Option<EffectOperation>,
 }
@@ -61,7 +60,8 @@ impl World {
     /// The harmless effects that are not finished, in the order of their keys: first those that need attention, then the
     /// others.
     fn unsettled(&self) -> [Vec<Vec<u8>>; 2] {
-        let (mut needs_attention, mut open) = (Vec::new(), Vec::new());
+        let mut needs_attention = Vec::new();
+        let mut open = Vec::new();
         let rows = self.nodes.of_effects().store.committed();
         let scanned = rows.scan(Table::Effect, b"", &mut |key, row| {
             if let Ok(LedgerRow { phase, effect, .. }) = LedgerRow::decode(row)
@@ -90,11 +90,13 @@ impl World {
         scanned.ok().and(found)
     }
 
+    /// The operation that follows from what the service knows of an effect; `None` for a receipt, or while it is busy.
     fn ask_service_about(&self, rows: &dyn ReadTxn, key: &[u8]) -> Option<EffectOperation> {
         let row = LedgerRow::decode(rows.get(Table::Effect, key).ok()??).ok()?;
         if row.effect.as_str() == RECEIPT {
             return None;
         }
+
         let (tenant, command_id) = keys::parse_effect(key)?;
         let idempotency_key = format!("{}:{}", tenant.token(), command_id.token());
         let settle = |outcome, payload| Verb::Settle { outcome, payload, reason: reason() };
@@ -111,6 +113,7 @@ impl World {
         Some(EffectOperation { tenant, command_id, verb })
     }
 
+    /// A guess about a harmless effect, with the key of its row. Sometimes it is the last request again.
     fn draw_effect_operation(&mut self) -> Option<(Vec<u8>, EffectOperation)> {
         let [needs_attention, open] = self.unsettled();
         let random = &mut self.random.effect_operators;
@@ -119,13 +122,16 @@ impl World {
         {
             return Some((keys::effect(&last.tenant, &last.command_id), last.clone()));
         }
-        let use_first = open.is_empty() || (!needs_attention.is_empty() && !random.one_in(4));
-        let candidates = if use_first { needs_attention } else { open };
+
+        // If there are both kinds, three of four guesses are about an effect that needs attention.
+        let takes_waiting = open.is_empty() || (!needs_attention.is_empty() && !random.one_in(4));
+        let candidates = if takes_waiting { needs_attention } else { open };
         if candidates.is_empty() {
             return None;
         }
         let key = random.pick(&candidates).clone();
         let (tenant, command_id) = keys::parse_effect(&key)?;
+
         let settle =
             |outcome| Verb::Settle { outcome, payload: json!({ "id": "by hand" }), reason: reason() };
         let verb = match random.below(8) {
@@ -139,18 +145,21 @@ impl World {
 
     pub(super) fn on_effect_operator_acted(&mut self) {
         self.wake_effect_operator_later();
-        let id = if self.nodes.effects.is_some() { NodeId::Effects } else { NodeId::Runner };
-        let is_waiting =
-            self.effect_operators.waiting.is_some_and(|(_, since)| self.now_ns < since + ANSWER_TIMEOUT_NS);
+
+        let id = self.nodes.effects_id();
+        let is_waiting = self.effect_operators.waiting.is_some_and(|pending| pending.is_awaited(self.now_ns));
         if is_waiting || !self.is_up(id) {
             return;
         }
+
         let may_guess = self.plan.operators && self.faults_ended_at.is_none();
         let next =
             self.ask_services().or_else(|| if may_guess { self.draw_effect_operation() } else { None });
         let Some((key, operation)) = next else { return };
-        let ticket = self.operators.draw_ticket();
-        self.effect_operators.waiting = Some((ticket, self.now_ns));
+
+        let pending = self.operators.open_request(self.now_ns);
+        let ticket = pending.ticket;
+        self.effect_operators.waiting = Some(pending);
         self.effect_operators.last = Some(operation.clone());
         self.oracles.on_effect_requested(key, &operation.verb);
         let operation = Box::new(Operation::Effect(operation));
@@ -164,10 +173,12 @@ impl World {
         operation: &EffectOperation,
         answer: &Result<OperationResult, Refusal>,
     ) -> Result<(), Violation> {
-        if self.effect_operators.waiting.take_if(|(pending, _)| *pending == ticket).is_none() {
+        // The answer to an earlier request is too late: the row may have changed since.
+        if self.effect_operators.waiting.take_if(|pending| pending.ticket == ticket).is_none() {
             return Ok(());
         }
         let Ok(OperationResult::Effect(done)) = answer else { return Ok(()) };
+
         let rows = self.nodes.of_effects().store.committed();
         let key = keys::effect(&operation.tenant, &operation.command_id);
         let row = rows.get(Table::Effect, &key).ok().flatten().and_then(|row| LedgerRow::decode(row).ok());
@@ -180,7 +191,7 @@ impl World {
             return Ok(());
         }
         let detail = format!("{operation:?} is answered {done:?}, the row says {row:?}");
-        Err(Violation::new(Invariant::Eff4, detail))
+        Err(Violation::new(invariants::EFF_4, detail))
     }
 }
 

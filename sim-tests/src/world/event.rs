@@ -1,80 +1,17 @@
 //! The events of the simulated world, as data.
 
+use crate::action::Action;
 use crate::chance::Place;
+use crate::node_id::NodeId;
 use crate::world::clients::Step;
 use crate::world::placement::Placing;
-use crate::world::scripted::Action;
-use cloudlysis_core::Outcome;
-use cloudlysis_core::Token;
 use cloudlysis_core::aggregate::Reply;
 use cloudlysis_core::effect::{Answered, NotSent};
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::{Outcome, Token};
 use cloudlysis_nats_core::jetstream;
-use std::fmt;
-
-/// The maximum number of aggregate nodes.
-pub const AGGREGATES_MAX: u8 = 2;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum NodeId {
-    Aggregate(u8),
-    Projection,
-    /// The runner, or only its part for sagas.
-    Runner,
-    /// The part of the runner for effects, if it runs in its own process.
-    Effects,
-    /// A second runner with its own disk, which is started by mistake beside the first one.
-    DuplicateRunner,
-}
-
-impl NodeId {
-    /// Its number in reply subjects.
-    #[must_use]
-    pub const fn number(self) -> u8 {
-        match self {
-            Self::Aggregate(number) => number,
-            Self::Projection => AGGREGATES_MAX,
-            Self::Runner => AGGREGATES_MAX + 1,
-            Self::Effects => AGGREGATES_MAX + 2,
-            Self::DuplicateRunner => AGGREGATES_MAX + 3,
-        }
-    }
-
-    /// Whether it is a runner, but not the second one that was started by mistake.
-    #[must_use]
-    pub const fn is_runner(self) -> bool {
-        match self {
-            Self::Runner | Self::Effects => true,
-            Self::Aggregate(_) | Self::Projection | Self::DuplicateRunner => false,
-        }
-    }
-
-    #[must_use]
-    pub const fn of_number(number: u8) -> Option<Self> {
-        match number {
-            0..AGGREGATES_MAX => Some(Self::Aggregate(number)),
-            AGGREGATES_MAX => Some(Self::Projection),
-            3 => Some(Self::Runner),
-            4 => Some(Self::Effects),
-            5 => Some(Self::DuplicateRunner),
-            6.. => None,
-        }
-    }
-}
-
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Aggregate(number) => write!(f, "aggregate{number}"),
-            Self::Projection => f.write_str("projection"),
-            Self::Runner => f.write_str("runner"),
-            Self::Effects => f.write_str("effects"),
-            Self::DuplicateRunner => f.write_str("duplicate"),
-        }
-    }
-}
 
 /// The sender of a command, who waits for its answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -154,8 +91,8 @@ pub enum Event {
         life: u64,
         input: Box<jetstream::Input>,
     },
-    /// An effect of the broker arrives at a node.
-    FromBroker { node: NodeId, connection: u64, effect: Box<jetstream::Effect> },
+    /// An output of the broker arrives at a node.
+    FromBroker { node: NodeId, connection: u64, output: Box<jetstream::Output> },
     /// A request of a node to the broker reached its timeout.
     RequestTimedOut { node: NodeId, connection: u64, conversation: u64 },
     /// A command arrives at an aggregate node.

@@ -37,6 +37,7 @@ pub mod submit;
 use crate::chance::Chance;
 use crate::crashes::Crashes;
 use crate::fault_kinds::Faults;
+use crate::node_id::NodeId;
 use crate::oracles::{Oracles, Violation};
 use crate::plan::Plan;
 use crate::trace::{EventId, Keep, Trace};
@@ -47,6 +48,7 @@ use cloudlysis_core::runner::{Runner, Source};
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::{MarkCounts, Token};
 use cloudlysis_io_sim::network::Network;
+use cloudlysis_io_sim::node::{Fate, SimNode};
 use cloudlysis_io_sim::replicas::Replicas;
 use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_io_sim::server::SimulatedServer;
@@ -54,8 +56,8 @@ use cloudlysis_io_sim::services::Services;
 use dead_letter_operators::DeadLetterOperators;
 use disaster::{DisasterState, Stage};
 use effect_operators::EffectOperators;
-use event::{Caller, Event, NodeId};
-use node::{Fate, Node};
+use event::{Caller, Event};
+use node::Hosts;
 use operators::Operators;
 use placement::Placed;
 use runbook::Aftermath;
@@ -74,29 +76,45 @@ struct Scheduled {
 #[derive(Clone, Debug)]
 pub struct Nodes {
     /// One node, or two that do not know of each other.
-    pub aggregates: Vec<Node<Aggregate>>,
+    pub aggregates: Vec<SimNode<Aggregate>>,
     /// The projection node.
-    pub projection: Node<Projection>,
+    pub projection: SimNode<Projection>,
     /// The runner, or only its part for sagas.
-    pub runner: Node<Runner>,
+    pub runner: SimNode<Runner>,
     /// The part for effects, if it runs in its own process.
-    pub effects: Option<Node<Runner>>,
+    pub effects: Option<SimNode<Runner>>,
     /// A second runner for the same partition, started by mistake.
-    pub duplicate: Option<Node<Runner>>,
+    pub duplicate: Option<SimNode<Runner>>,
 }
 
 impl Nodes {
+    fn new(plan: &Plan) -> Self {
+        Self {
+            aggregates: (0..plan.owners).map(|number| aggregate::node(plan, number)).collect(),
+            projection: projection::node(plan),
+            runner: runner::node(plan),
+            effects: plan.halves.then(|| runner::effects_node(plan)),
+            duplicate: None,
+        }
+    }
+
+    /// The id of the runner that executes effects.
+    const fn effects_id(&self) -> NodeId {
+        if self.effects.is_some() { NodeId::Effects } else { NodeId::Runner }
+    }
+
     /// The runner that executes effects.
     #[must_use]
-    pub fn of_effects(&self) -> &Node<Runner> {
+    pub fn of_effects(&self) -> &SimNode<Runner> {
         self.effects.as_ref().unwrap_or(&self.runner)
     }
 
+    /// The runner with this id.
     ///
     /// # Panics
     /// If there is no runner with this id.
     #[must_use]
-    pub fn runner_of(&self, id: NodeId) -> &Node<Runner> {
+    pub fn runner_of(&self, id: NodeId) -> &SimNode<Runner> {
         let node = match id {
             NodeId::Runner => Some(&self.runner),
             NodeId::Effects => self.effects.as_ref(),
@@ -110,7 +128,7 @@ impl Nodes {
     ///
     /// # Panics
     /// If there is no runner with this id.
-    pub fn runner_of_mut(&mut self, id: NodeId) -> &mut Node<Runner> {
+    pub fn runner_of_mut(&mut self, id: NodeId) -> &mut SimNode<Runner> {
         let node = match id {
             NodeId::Runner => Some(&mut self.runner),
             NodeId::Effects => self.effects.as_mut(),
@@ -121,8 +139,13 @@ impl Nodes {
     }
 
     /// The runners, without the second one that was started by mistake.
-    pub fn runners(&self) -> impl Iterator<Item = &Node<Runner>> {
+    pub fn runners(&self) -> impl Iterator<Item = &SimNode<Runner>> {
         std::iter::once(&self.runner).chain(&self.effects)
+    }
+
+    /// The ids of [`Nodes::runners`].
+    fn runner_ids(&self) -> impl Iterator<Item = NodeId> {
+        std::iter::once(NodeId::Runner).chain(self.effects.is_some().then_some(NodeId::Effects))
     }
 }
 
@@ -149,6 +172,24 @@ pub struct RandomSources {
     pub effect_operators: Rng,
     /// What a cluster writes to disk, and when.
     pub cluster: Rng,
+}
+
+impl RandomSources {
+    fn new(seed: u64) -> Self {
+        let random = Rng::new(seed);
+        Self {
+            disaster: random.fork("disaster"),
+            clients: random.fork("clients"),
+            bank: random.fork("transfers"),
+            operators: random.fork("operators"),
+            dead_letter_operators: random.fork("dead_letter_operators"),
+            deployments: random.fork("deployments"),
+            placement: random.fork("placed"),
+            schedule_operators: random.fork("schedule_operators"),
+            effect_operators: random.fork("effect_operators"),
+            cluster: random.fork("cluster"),
+        }
+    }
 }
 
 /// Statistics of a run.
@@ -202,6 +243,7 @@ pub struct World {
     network: Network,
     services: Services,
     nodes: Nodes,
+    hosts: Hosts,
     /// Commands at aggregate nodes that have no answer yet, with their callers.
     requests: BTreeMap<(NodeId, RequestId), (Caller, Box<Command>)>,
     next_request: u64,
@@ -241,14 +283,6 @@ impl World {
     /// # Errors
     /// If the broker cannot start.
     pub fn new(plan: Plan, keep: Keep) -> Result<Self, Violation> {
-        let random = Rng::new(plan.seed);
-        let nodes = Nodes {
-            aggregates: (0..plan.owners).map(|number| aggregate::node(&plan, number)).collect(),
-            projection: projection::node(&plan),
-            runner: runner::node(&plan),
-            effects: plan.halves.then(|| runner::effects_node(&plan)),
-            duplicate: None,
-        };
         let broker = SimulatedServer::start(0).map_err(|halt| Violation::of_broker(&halt, 0))?;
         let mut world = Self {
             faults: plan.faults,
@@ -257,18 +291,7 @@ impl World {
             next_event: 1,
             queue: BTreeMap::new(),
             trace: Trace::new(keep),
-            random: RandomSources {
-                disaster: random.fork("disaster"),
-                clients: random.fork("clients"),
-                bank: random.fork("transfers"),
-                operators: random.fork("operators"),
-                dead_letter_operators: random.fork("dead_letter_operators"),
-                deployments: random.fork("deployments"),
-                placement: random.fork("placed"),
-                schedule_operators: random.fork("schedule_operators"),
-                effect_operators: random.fork("effect_operators"),
-                cluster: random.fork("cluster"),
-            },
+            random: RandomSources::new(plan.seed),
             chance: Chance::new(plan.seed, plan.random_faults.clone()),
             broker,
             broker_life: 1,
@@ -279,7 +302,8 @@ impl World {
             burst: None,
             network: Network::new(plan.delays),
             services: Services::new(plan.keys, plan.busy_status),
-            nodes,
+            nodes: Nodes::new(&plan),
+            hosts: Hosts::default(),
             requests: BTreeMap::new(),
             next_request: 1,
             submits: BTreeSet::new(),
@@ -308,27 +332,33 @@ impl World {
             stats: Stats::default(),
             plan,
         };
+
         world.make_streams()?;
-        for id in world.node_ids() {
-            world.after(0, Event::NodeStarted(id));
-        }
-        world.begin_workload();
-        world.begin_bank();
-        world.begin_operators();
-        world.begin_dead_letter_operators();
-        world.begin_schedule_operators();
-        world.begin_effect_operators();
-        world.begin_duplicate();
-        world.begin_placement();
-        world.begin_script();
+        world.schedule_first_events();
         Ok(world)
+    }
+
+    fn schedule_first_events(&mut self) {
+        for id in self.node_ids() {
+            self.after(0, Event::NodeStarted(id));
+        }
+
+        self.begin_workload();
+        self.begin_bank();
+        self.begin_operators();
+        self.begin_dead_letter_operators();
+        self.begin_schedule_operators();
+        self.begin_effect_operators();
+        self.begin_duplicate();
+        self.begin_placement();
+        self.begin_script();
     }
 
     #[must_use]
     pub fn node_ids(&self) -> Vec<NodeId> {
         let aggregates = (0..self.plan.owners).map(NodeId::Aggregate);
-        let runners = self.nodes.runners().chain(&self.nodes.duplicate).map(|node| node.id);
-        aggregates.chain([NodeId::Projection]).chain(runners).collect()
+        let duplicate = self.nodes.duplicate.is_some().then_some(NodeId::DuplicateRunner);
+        aggregates.chain([NodeId::Projection]).chain(self.nodes.runner_ids()).chain(duplicate).collect()
     }
 
     /// Runs until everything has finished.
@@ -349,12 +379,16 @@ impl World {
             return Ok(false);
         }
         let Some(((at, id), Scheduled { cause, event })) = self.queue.pop_first() else { return Ok(false) };
+
         self.now_ns = at;
         self.current = id;
         self.stats.events += 1;
+
+        // Turns trace themselves, with their inputs. The checks for the end would only fill the trace.
         if !matches!(event, Event::Turn(_) | Event::BrokerTurn | Event::EndChecked) {
             self.trace.event(id, cause, at, || format!("{event:?}"));
         }
+
         self.handle(cause, event).map_err(|violation| violation.at(self.now_ns, self.current))?;
         Ok(!self.ended)
     }
@@ -366,78 +400,51 @@ impl World {
 
     fn handle(&mut self, cause: EventId, event: Event) -> Result<(), Violation> {
         match event {
-            Event::Turn(NodeId::Aggregate(number)) => {
-                self.turn::<Aggregate>(NodeId::Aggregate(number), cause)
-            }
-            Event::Turn(NodeId::Projection) => self.turn::<Projection>(NodeId::Projection, cause),
+            Event::Turn(id @ NodeId::Aggregate(_)) => self.turn::<Aggregate>(id, cause)?,
+            Event::Turn(id @ NodeId::Projection) => self.turn::<Projection>(id, cause)?,
             Event::Turn(id @ (NodeId::Runner | NodeId::Effects | NodeId::DuplicateRunner)) => {
-                self.turn::<Runner>(id, cause)
+                self.turn::<Runner>(id, cause)?;
             }
-            Event::NodeStarted(id) => self.on_node_started(id),
-            Event::DrainedEnded { node, life } => self.on_drained_ended(node, life),
-            Event::Reconnected { node, connection } => {
-                self.on_reconnected(node, connection);
-                Ok(())
+            Event::NodeStarted(id) => self.on_node_started(id)?,
+            Event::DrainedEnded { node, life } => self.on_drained_ended(node, life)?,
+            Event::Reconnected { node, connection } => self.on_reconnected(node, connection),
+
+            Event::BrokerTurn => self.on_broker_turn(cause)?,
+            Event::BrokerStarted => self.on_broker_started()?,
+            Event::QuorumDecided { stream, is_lost } => self.on_quorum_decided(stream, is_lost)?,
+            Event::ToBroker { node, life, input } => self.on_to_broker(node, life, *input)?,
+            Event::FromBroker { node, connection, output } => {
+                self.on_from_broker(node, connection, *output)?
             }
-            Event::BrokerTurn => self.on_broker_turn(cause),
-            Event::BrokerStarted => self.on_broker_started(),
-            Event::QuorumDecided { stream, is_lost } => self.on_quorum_decided(stream, is_lost),
-            Event::ToBroker { node, life, input } => self.on_to_broker(node, life, *input),
-            Event::FromBroker { node, connection, effect } => self.on_from_broker(node, connection, *effect),
             Event::RequestTimedOut { node, connection, conversation } => {
                 self.on_request_timed_out(node, connection, conversation);
-                Ok(())
             }
-            Event::Submitted { caller, target, command } => {
-                self.on_submitted(caller, target, command);
-                Ok(())
-            }
-            Event::Replied { caller, reply } => self.on_replied(caller, reply.map(|reply| *reply)),
-            Event::SubmitTimedOut(caller) => {
-                self.on_submit_timed_out(caller);
-                Ok(())
-            }
+
+            Event::Submitted { caller, target, command } => self.on_submitted(caller, target, command),
+            Event::Replied { caller, reply } => self.on_replied(caller, reply.map(|reply| *reply))?,
+            Event::SubmitTimedOut(caller) => self.on_submit_timed_out(caller),
             Event::CallArrived { life, token, key, request, fate, timeout_ms } => {
                 self.on_call_arrived(life, token, &key, &request, fate, timeout_ms);
-                Ok(())
             }
-            Event::CallReturned { life, token, outcome } => {
-                self.on_call_returned(life, token, outcome);
-                Ok(())
-            }
-            Event::Client(step) => {
-                self.on_client(step);
-                Ok(())
-            }
-            Event::ClientRetried { call } => {
-                self.send_call(call);
-                Ok(())
-            }
-            Event::OperatorActed => {
-                self.on_operator_acted();
-                Ok(())
-            }
-            Event::DeadLetterOperatorActed => self.on_dead_letter_operator_acted(),
-            Event::ScheduleOperatorActed => {
-                self.on_schedule_operator_acted();
-                Ok(())
-            }
-            Event::EffectOperatorActed => {
-                self.on_effect_operator_acted();
-                Ok(())
-            }
-            Event::Scripted(action) => self.on_scripted(action),
-            Event::Placing(placing) => {
-                self.on_placing(placing);
-                Ok(())
-            }
-            Event::DuplicateStarted => self.on_duplicate_started(),
-            Event::DisasterStarted => self.on_disaster_started(),
-            Event::LogReplaced => self.replace_log(),
-            Event::ReactionsChecked => self.on_reactions_checked(),
-            Event::FaultsEnded => self.on_faults_ended(),
-            Event::EndChecked => self.on_end_checked(),
+            Event::CallReturned { life, token, outcome } => self.on_call_returned(life, token, outcome),
+
+            Event::Client(step) => self.on_client(step),
+            Event::ClientRetried { call } => self.send_call(call),
+            Event::OperatorActed => self.on_operator_acted(),
+            Event::DeadLetterOperatorActed => self.on_dead_letter_operator_acted()?,
+            Event::ScheduleOperatorActed => self.on_schedule_operator_acted(),
+            Event::EffectOperatorActed => self.on_effect_operator_acted(),
+
+            Event::Scripted(action) => self.on_scripted(action)?,
+            Event::Placing(placing) => self.on_placing(placing),
+            Event::DuplicateStarted => self.on_duplicate_started()?,
+            Event::DisasterStarted => self.on_disaster_started()?,
+            Event::LogReplaced => self.replace_log()?,
+            Event::ReactionsChecked => self.on_reactions_checked()?,
+            Event::FaultsEnded => self.on_faults_ended()?,
+            Event::EndChecked => self.on_end_checked()?,
         }
+        Ok(())
     }
 
     /// Schedules an event, with the current event as its cause.
@@ -451,6 +458,7 @@ impl World {
         self.queue.insert((at_ns, id), Scheduled { cause: self.current, event });
     }
 
+    /// Adds a detail to the current event in the trace.
     fn note(&mut self, text: impl FnOnce() -> String) {
         self.trace.add(self.current, text);
     }
@@ -483,12 +491,12 @@ impl World {
     /// The coverage marks that were hit so far.
     #[must_use]
     pub fn marks(&self) -> MarkCounts {
-        let mut out = self.nodes.projection.all_marks();
+        let mut out = self.nodes.projection.marks();
         for node in self.nodes.runners().chain(&self.nodes.duplicate) {
-            out.add(&node.all_marks());
+            out.add(&node.marks());
         }
         for node in &self.nodes.aggregates {
-            out.add(&node.all_marks());
+            out.add(&node.marks());
         }
         out
     }

@@ -6,17 +6,18 @@
 //! They read committed rows, and send their requests to the runner's machine as `nodes::admin` does. If an answer is
 //! missing, its result is unknown, and they send another request. After the faults have ended they resume everything.
 
-use super::event::{Event, NodeId};
+use super::event::Event;
 use super::{MS, World};
+use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::operator::{Reason, Refusal};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Answered, Operation, OperationResult, Replay, Restart};
 use cloudlysis_core::runner::{Input, Runner};
-use cloudlysis_core::saga::{self, Instance, Verb};
+use cloudlysis_core::saga::{self, Instance, Verb, keys};
 use cloudlysis_core::wire::envelope::EventMessage;
-use cloudlysis_core::wire::keys;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Invariant, ReadTxn, Table};
+use cloudlysis_core::{ReadTxn, Table};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -48,16 +49,30 @@ struct InstanceState {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Operators {
     next_ticket: u64,
-    /// The requests without an answer, by instance: their numbers, and when they were sent.
-    waiting: BTreeMap<Vec<u8>, (u64, u64)>,
+    /// The requests without an answer, by instance.
+    waiting: BTreeMap<Vec<u8>, PendingRequest>,
+}
+
+/// A request of an operator that has no answer yet.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) struct PendingRequest {
+    pub(super) ticket: u64,
+    sent_ns: u64,
+}
+
+impl PendingRequest {
+    /// Whether the operator still waits for the answer.
+    pub(super) const fn is_awaited(&self, now_ns: u64) -> bool {
+        now_ns < self.sent_ns + ANSWER_TIMEOUT_NS
+    }
 }
 
 impl Operators {
-    /// The number of the next request. All operators share these numbers.
-    pub(super) fn draw_ticket(&mut self) -> u64 {
+    /// Numbers a request that is sent now. All operators share these numbers.
+    pub(super) fn open_request(&mut self, now_ns: u64) -> PendingRequest {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        ticket
+        PendingRequest { ticket, sent_ns: now_ns }
     }
 }
 
@@ -75,9 +90,10 @@ impl World {
 
     /// Every instance that is not finished, in the order of keys.
     fn open_instances(&self) -> Vec<(Vec<u8>, InstanceState)> {
-        let mut open = Vec::new();
         let sagas = &self.nodes.runner.config.sagas;
         let current: BTreeSet<&str> = sagas.values().map(|saga| saga.hash.as_str()).collect();
+
+        let mut open = Vec::new();
         let rows = self.nodes.runner.store.committed();
         let scanned = rows.scan(Table::Saga, b"", &mut |key, row| {
             if let Ok(instance) = Instance::decode(row)
@@ -98,7 +114,8 @@ impl World {
 
     /// Only paused instances are cancelled or killed. While an instance runs, it could start an irreversible step at the
     /// same time.
-    fn draw_verb(&mut self, InstanceState { paused, is_irreversible, is_old }: InstanceState) -> Verb {
+    fn draw_verb(&mut self, instance: InstanceState) -> Verb {
+        let InstanceState { paused, is_irreversible, is_old } = instance;
         if is_old && self.random.operators.one_in(2) {
             return Verb::Migrate { reason: reason() };
         }
@@ -110,6 +127,7 @@ impl World {
         }
     }
 
+    /// The operator restarts an alarm, replays an event, or operates an open instance. After the faults, only resumes.
     pub(super) fn on_operator_acted(&mut self) {
         let open = self.open_instances();
         if self.faults_ended_at.is_some() {
@@ -125,6 +143,7 @@ impl World {
         {
             self.ask_runner_for(REPLAY.to_vec(), Operation::Replay(Box::new(replay)));
         } else if !open.is_empty() {
+            // Instances of an older edition are preferred, because only they can be migrated.
             let old: Vec<_> = open.iter().filter(|(_, state)| state.is_old).cloned().collect();
             let candidates = if old.is_empty() || self.random.operators.one_in(2) { open } else { old };
             let (key, state) = self.random.operators.pick(&candidates).clone();
@@ -146,9 +165,9 @@ impl World {
                 && instance.restarts < RESTARTS_MAX
                 && let Some(first_event) = instance.began_with
             {
-                let (reason, restarts) = (reason(), instance.restarts);
-                let dry_run = false;
-                let instance = saga::Restart { tenant, saga, correlation, reason, restarts, dry_run };
+                let restarts = instance.restarts;
+                let instance =
+                    saga::Restart { tenant, saga, correlation, reason: reason(), restarts, dry_run: false };
                 finished.push((key.to_vec(), instance, first_event.stream_seq));
             }
             ControlFlow::Continue(())
@@ -157,6 +176,7 @@ impl World {
         if finished.is_empty() {
             return None;
         }
+
         let (key, instance, stream_seq) = self.random.operators.pick(&finished).clone();
         let stream = PlatformStream::AggregateEvents.name();
         let message = self.broker.log(stream, stream_seq).ok()?.into_iter().next()?;
@@ -174,6 +194,7 @@ impl World {
         let from = random.within(1, last.max(1));
         let saga = (*random.pick(&["checkout", ALARM])).parse().ok()?;
         let dry_run = random.one_in(4);
+
         let is_of_order = |subject: &str| subject.contains(".aggregate.order.");
         let log = self.broker.log(stream.name(), from).ok()?;
         let stored = log.into_iter().find(|message| is_of_order(&message.subject))?;
@@ -184,20 +205,22 @@ impl World {
         Some(Replay { saga, message, stream_seq, may_repeat: false, dry_run, reason: reason() })
     }
 
+    /// Requests an operation on the instance with this row key.
     pub(super) fn ask_runner(&mut self, key: Vec<u8>, verb: Verb) {
         let Some((tenant, saga, correlation)) = keys::parse_saga(&key) else { return };
         self.ask_runner_for(key, Operation::Saga(saga::Operation { tenant, saga, correlation, verb }));
     }
 
+    /// Sends a request, unless the runner is down or the last request with this key still waits for its answer.
     fn ask_runner_for(&mut self, key: Vec<u8>, operation: Operation) {
         let pending = self.operators.waiting.get(&key);
-        if pending.is_some_and(|(_, since)| self.now_ns < since + ANSWER_TIMEOUT_NS)
-            || !self.is_up(NodeId::Runner)
-        {
+        if pending.is_some_and(|pending| pending.is_awaited(self.now_ns)) || !self.is_up(NodeId::Runner) {
             return;
         }
-        let ticket = self.operators.draw_ticket();
-        self.operators.waiting.insert(key, (ticket, self.now_ns));
+
+        let pending = self.operators.open_request(self.now_ns);
+        let ticket = pending.ticket;
+        self.operators.waiting.insert(key, pending);
         self.push::<Runner>(
             NodeId::Runner,
             Input::OperatorRequest { ticket, operation: Box::new(operation) },
@@ -233,19 +256,21 @@ impl World {
         key: Vec<u8>,
         answer: &Result<OperationResult, Refusal>,
     ) -> Result<(), Violation> {
-        if self.operators.waiting.get(&key).is_none_or(|(pending, _)| *pending != ticket) {
+        // The answer to an earlier request is too late: the row may have changed since.
+        if self.operators.waiting.get(&key).is_none_or(|pending| pending.ticket != ticket) {
             return Ok(());
         }
         self.operators.waiting.remove(&key);
         let Ok(OperationResult::Saga(done)) = answer else { return Ok(()) };
-        let row = self.nodes.runner.store.committed();
-        let row = row.get(Table::Saga, &key).ok().flatten().and_then(|row| Instance::decode(row).ok());
+
+        let rows = self.nodes.runner.store.committed();
+        let row = rows.get(Table::Saga, &key).ok().flatten().and_then(|row| Instance::decode(row).ok());
         let paused = row.as_ref().map(|instance| instance.paused.is_some());
         if paused == Some(done.paused) {
             return Ok(());
         }
         let detail = format!("an operator is answered {done:?}, the row says {row:?}");
-        Err(Violation::new(Invariant::Saga6, detail))
+        Err(Violation::new(invariants::SAGA_6, detail))
     }
 }
 

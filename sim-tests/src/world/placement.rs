@@ -3,9 +3,10 @@
 //! Nodes notice a new tenant at different times. As in `nodes::partition`, a node is drained and then restarted with the new
 //! placement. A node that crashes in between starts with the current placement.
 
-use super::clients::tenant;
-use super::event::{Event, NodeId};
+use super::event::Event;
 use super::{MS, World};
+use crate::node_id::NodeId;
+use crate::workload::tenant;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::id::TenantId;
 
@@ -31,10 +32,12 @@ pub(super) struct Placed {
 }
 
 impl World {
+    /// Places the first tenant and some others at once, and schedules when the rest join.
     pub(super) fn begin_placement(&mut self) {
         if !self.plan.placement {
             return;
         }
+
         let mut tenants = vec![tenant(0)];
         let mut ahead = 0;
         for number in 1..self.plan.tenants {
@@ -62,16 +65,19 @@ impl World {
         }
     }
 
+    /// A tenant joins the partition. Each node that reads the streams notices it some time later.
     fn on_placed(&mut self, joining: TenantId) {
         self.note(|| format!("tenant {joining:?} is placed"));
-        let readers: Vec<NodeId> =
-            self.nodes.runners().map(|node| node.id).chain([NodeId::Projection]).collect();
+        let readers: Vec<NodeId> = self.nodes.runner_ids().chain([NodeId::Projection]).collect();
         if let Some(Placed { tenants, ahead }) = &mut self.placed
             && let Tenants::Of(placed) = &*tenants
         {
             *tenants = placed.iter().cloned().chain([joining]).collect();
+
+            // This step is done, and each reader adds one.
             *ahead = *ahead - 1 + readers.len() as u64;
         }
+
         for id in readers {
             let delay = self.random.placement.within(0, HEARD_MS_MAX) * MS;
             self.after(delay, Event::Placing(Placing::Heard(id)));

@@ -1,41 +1,32 @@
-//! The projection node in the simulated world: carries out its effects as `nodes::projection` does in production.
+//! The projection node in the simulated world: its configuration, and what the oracles see of its outputs.
 
-use super::event::NodeId;
-use super::node::Node;
 use super::shell::Shell;
 use super::{Nodes, World};
 use crate::app::{next_edition, shop};
+use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::{DEAD_LETTERS_MAX, Plan};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
-use cloudlysis_core::projection::{Config, Effect, Input, Projection};
-use cloudlysis_core::runner::operate::OperationResult;
+use cloudlysis_core::projection::{Config, Input, Output, Projection};
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_io_sim::edge::{ConsumerIndex, Fact, NO_CONSUMER};
+use cloudlysis_io_sim::node::{SimNode, Views};
 use cloudlysis_io_sim::rng::Rng;
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
 
 /// Number of rows that one commit removes from a changed view. It is small, so that crashes between two such commits are
 /// frequent.
 const REMOVED_AT_ONCE_MAX: usize = 3;
 
 /// The views of both editions, so that the number of a consumer does not depend on the deployed edition.
-static VIEWS: LazyLock<BTreeSet<Name>> =
-    LazyLock::new(|| shop().projections.keys().chain(next_edition().projections.keys()).cloned().collect());
-
-/// The first versions of all views come first, then the second ones.
-fn version_of(consumer: ConsumerIndex) -> Option<Name> {
-    let view = VIEWS.iter().nth(usize::from(consumer) % VIEWS.len())?;
-    match usize::from(consumer) / VIEWS.len() {
-        0 => Some(view.clone()),
-        earlier => format!("{view}-v{}", earlier + 1).parse().ok(),
-    }
+fn views() -> Views {
+    let names: BTreeSet<Name> =
+        shop().projections.keys().chain(next_edition().projections.keys()).cloned().collect();
+    names.into_iter().collect()
 }
 
-pub(super) fn node(plan: &Plan) -> Node<Projection> {
+pub(super) fn node(plan: &Plan) -> SimNode<Projection> {
     let config = Config {
         definitions: shop().projections.clone(),
         partition: 0,
@@ -56,16 +47,12 @@ pub(super) fn node(plan: &Plan) -> Node<Projection> {
         seed: plan.seed,
         faults: plan.injected,
     };
-    Node::new(NodeId::Projection, config, plan)
+    super::node::new(NodeId::Projection, config, plan).with_views(views())
 }
 
 impl Shell for Projection {
-    fn node(nodes: &mut Nodes, _: NodeId) -> &mut Node<Self> {
+    fn node(nodes: &mut Nodes, _: NodeId) -> &mut SimNode<Self> {
         &mut nodes.projection
-    }
-
-    fn connection_changed(connected: bool) -> Input {
-        Input::ConnectionChanged { connected }
     }
 
     fn stopped(deadline_ms: u64) -> Input {
@@ -81,40 +68,16 @@ impl Shell for Projection {
         config.definitions.clone_from(&app.projections);
     }
 
-    fn fact(_: &Config, fact: Fact) -> Option<Input> {
-        let view = version_of;
-        match fact {
-            Fact::Consumer(consumer, input) => Some(Input::Consumer { view: view(consumer)?, input }),
-            Fact::Delivered(consumer, delivery) => Some(Input::Delivered { view: view(consumer)?, delivery }),
-            Fact::Published(..) | Fact::MessageRead(..) | Fact::Loaded(..) => None,
-        }
-    }
-
     fn set_tenants(config: &mut Config, tenants: &Tenants) {
         config.tenants = tenants.clone();
     }
 
+    /// Views request nothing but messages, and those come again.
     fn in_flight(&self) -> usize {
         0
     }
 
-    fn perform(world: &mut World, id: NodeId, effect: Effect) -> Result<(), Violation> {
-        match effect {
-            Effect::Consumer { view, effect } => {
-                let consumer = (0..NO_CONSUMER)
-                    .find(|index| version_of(*index).as_ref() == Some(&view))
-                    .unwrap_or(NO_CONSUMER);
-                world.perform_consumer_effect(id, consumer, effect)
-            }
-            Effect::Answered(answered) => {
-                let answer = answered.answer.map(OperationResult::DeadLetters);
-                world.on_dead_letter_operator_answered(answered.ticket, &answered.operation, &answer)
-            }
-            Effect::ViewAnswered(_)
-            | Effect::RowChanged(_)
-            | Effect::Progressed { .. }
-            | Effect::KeyBlocked(_) => Ok(()),
-            Effect::Drained(report) => world.on_drained::<Self>(id, report),
-        }
+    fn observe(world: &mut World, id: NodeId, output: &Output) -> Result<(), Violation> {
+        if let Output::Consumer { output, .. } = output { world.check_ack(id, output) } else { Ok(()) }
     }
 }

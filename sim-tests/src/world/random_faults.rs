@@ -1,41 +1,24 @@
 //! Random faults of the broker, the nodes and the network that belong to no single message, and mistakes of operators.
 
-use super::clients::OrderPlan;
-use super::event::{Event, NodeId};
+use super::event::Event;
 use super::{MS, World};
-use crate::app::shop;
+use crate::app::consumers;
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
+use crate::node_id::NodeId;
 use crate::oracles::{Injected, Violation};
 use crate::plan::RETENTION_MS_LONG;
+use crate::workload::OrderPlan;
 use cloudlysis_core::outbox::{Body, Destination, Row};
-use cloudlysis_core::runner::Source;
-use cloudlysis_core::saga::Instance;
+use cloudlysis_core::saga::{Instance, keys};
 use cloudlysis_core::wire::headers::{Headers, NATS_MSG_ID};
 use cloudlysis_core::wire::id::CommandId;
-use cloudlysis_core::wire::keys;
-use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_nats_core::jetstream::{Fault, Input, PullStatus, Request, StoredMessage};
 use std::ops::ControlFlow;
-
-/// The durable consumers of the application.
-pub(crate) fn consumers() -> Vec<(PlatformStream, ConsumerName)> {
-    let app = shop();
-    let views = app.projections.keys().map(|view| {
-        let name = ConsumerName::new(ConsumerRole::Projection, Some(view), 0);
-        (PlatformStream::AggregateEvents, name)
-    });
-    let roles = [
-        (Source::Events.stream(), ConsumerRole::SagaEvents),
-        (Source::Results.stream(), ConsumerRole::SagaResults),
-        (Source::Commands.stream(), ConsumerRole::EffectCommands),
-    ];
-    let sources = roles.map(|(stream, role)| (stream, ConsumerName::new(role, None, 0)));
-    views.chain(sources).collect()
-}
 
 impl World {
     /// If a fault of this kind happens now, the source of its details. None happens after [`Event::FaultsEnded`].
@@ -50,6 +33,14 @@ impl World {
             self.crash_broker();
             return;
         }
+
+        self.draw_network_faults(sender);
+        self.draw_consumer_faults(sender);
+        self.draw_node_faults(sender);
+        self.draw_data_faults(sender);
+    }
+
+    fn draw_network_faults(&mut self, sender: NodeId) {
         if let Some(rng) = &mut self.draw_fault(FaultKind::ConnectionCut, sender) {
             let ids = self.node_ids();
             let id = *rng.pick(&ids);
@@ -63,6 +54,9 @@ impl World {
             self.note(|| format!("everything takes {factor} times as long"));
             self.network.slow_down(until, factor);
         }
+    }
+
+    fn draw_consumer_faults(&mut self, sender: NodeId) {
         if let Some(rng) = &mut self.draw_fault(FaultKind::BrokerMoves, sender) {
             let fault = self.draw_broker_fault(rng);
             self.send_as_operator(Input::Faulted(fault));
@@ -72,6 +66,9 @@ impl World {
             let request = Request::ConsumerDelete { stream, consumer };
             self.send_as_operator(Input::Requested { reply: "operator".to_owned(), request });
         }
+    }
+
+    fn draw_node_faults(&mut self, sender: NodeId) {
         if let Some(rng) = &mut self.draw_fault(FaultKind::NodeKill, sender) {
             self.with_random_node(rng, |world, id| drop(world.kill_between_turns(id)));
         }
@@ -80,10 +77,14 @@ impl World {
             self.with_random_node(rng, |world, id| world.drain_node(id, deadline_ms));
         }
         if let Some(rng) = &mut self.draw_fault(FaultKind::ClockJump, sender) {
+            // Up to ten minutes in either direction.
             let by = i64::try_from(rng.below(1_200_000)).unwrap_or_default() - 600_000;
             self.with_random_node(rng, |world, id| world.jump_clock(id, by));
         }
-        // After the retention, a repeated event would cause its effects again.
+    }
+
+    fn draw_data_faults(&mut self, sender: NodeId) {
+        // After the retention, a repeated event would cause its work again.
         if self.plan.retention_ms == RETENTION_MS_LONG
             && let Some(rng) = &mut self.draw_fault(FaultKind::Republish, sender)
         {
@@ -97,6 +98,7 @@ impl World {
         }
     }
 
+    /// Lets a fault hit a random node, if that node is up.
     fn with_random_node(&mut self, rng: &mut Rng, action: impl FnOnce(&mut Self, NodeId)) {
         let ids = self.node_ids();
         let id = *rng.pick(&ids);
@@ -118,20 +120,18 @@ impl World {
         (stream.name().to_owned(), consumer.to_string())
     }
 
+    /// Something that a real cluster does by itself: it loses pulls, redelivers messages, or forgets a message id.
     fn draw_broker_fault(&mut self, rng: &mut Rng) -> Fault {
         let (stream, consumer) = Self::draw_consumer(rng);
         match rng.below(4) {
             0 => {
-                let told = if rng.one_in(2) { Some(PullStatus::LeadershipChange) } else { None };
-                Fault::PullsLost { stream, consumer, status: told }
+                let status = rng.one_in(2).then_some(PullStatus::LeadershipChange);
+                Fault::PullsLost { stream, consumer, status }
             }
             1 => Fault::ConsumerRolledBack { stream, consumer },
             2 => {
-                let last = self
-                    .broker
-                    .engine()
-                    .and_then(|engine| engine.stream(&stream))
-                    .map_or(0, |s| s.state.last_seq);
+                let info = self.broker.engine().and_then(|engine| engine.stream(&stream));
+                let last = info.map_or(0, |info| info.state.last_seq);
                 Fault::AckWaitEnded { stream, consumer, stream_seq: rng.within(0, last) }
             }
             _ => {
@@ -153,16 +153,19 @@ impl World {
     fn republish(&mut self, rng: &mut Rng) {
         let stream = *rng.pick(&PlatformStream::ALL);
         let Some(message) = self.draw_stored(stream.name(), rng) else { return };
+
+        // Only what a node has published is repeated.
         if self.oracles.is_injected(stream, message.seq) {
             return;
         }
+
         let ids = message.headers.text(NATS_MSG_ID).map(str::to_owned).into_iter().collect();
+        let ids_lost = Fault::MessageIdsLost { stream: stream.name().to_owned(), ids };
+        self.send_as_operator(Input::Faulted(ids_lost));
+
+        // The expected sequences are out of date, so the broker would refuse the copy.
         let sent = message.headers.to_headers();
         let headers: Headers = sent.iter().filter(|(name, _)| !name.starts_with("Nats-Expected")).collect();
-        self.send_as_operator(Input::Faulted(Fault::MessageIdsLost {
-            stream: stream.name().to_owned(),
-            ids,
-        }));
         self.inject(Injected::Again, &message.subject, headers, message.payload);
     }
 
@@ -170,36 +173,41 @@ impl World {
     /// that is about to be published.
     fn poison(&mut self, rng: &mut Rng) {
         let garbage = *rng.pick(&["not JSON", "{}", "[]", "{\"event_type\":\"order_teleported\"}"]);
-        let victims: Vec<_> = self.clients.orders.iter().filter(|order| order.victim).collect();
-        let mut subjects: Vec<String> = Vec::new();
-        for order in victims {
-            let kind = cloudlysis_core::wire::id::Name::parse("order").expect("a name");
-            let route = Route::Aggregate { tenant: order.tenant.clone(), kind, id: order.id.clone() };
-            if self.oracles.has_events(route.subject().as_str()) {
-                // A running saga would wait for ever for this order, because the message never becomes readable.
-                if self.is_finished(order) {
-                    subjects.push(route.subject().to_string());
-                }
-                // Everybody may publish on a subject that only begins like one of ours.
-                subjects.push(format!("{}:more", route.subject()));
-            }
-        }
+
+        let mut subjects = self.subjects_of_victims();
         let command = CommandId::parse(&format!("garbage-{}", rng.next_u64())).expect("an id");
-        for (name, class) in [("charge_card", "effect"), ("charge_card", "effect_result")] {
-            subjects.push(format!("tenant.t1.{class}.{name}.{}", command.token()));
+        for class in ["effect", "effect_result"] {
+            subjects.push(format!("tenant.t1.{class}.charge_card.{}", command.token()));
         }
         let charges = self.charges_about_to_leave();
         let use_charge = !charges.is_empty() && rng.one_in(2);
         let subject = rng.pick(if use_charge { &charges } else { &subjects }).clone();
+
         // The decoder tolerates effect commands without required fields. So only a message that is not JSON is unreadable
         // there.
         let garbage = if subject.contains(".effect.") { "not JSON" } else { garbage };
-        self.inject(
-            Injected::Poison,
-            &subject,
-            Headers::default(),
-            bytes::Bytes::from_static(garbage.as_bytes()),
-        );
+        let payload = bytes::Bytes::from_static(garbage.as_bytes());
+        self.inject(Injected::Poison, &subject, Headers::default(), payload);
+    }
+
+    /// The subjects of orders on which an unreadable message may be published.
+    fn subjects_of_victims(&self) -> Vec<String> {
+        let mut subjects = Vec::new();
+        for order in self.clients.orders.iter().filter(|order| order.victim) {
+            let kind = cloudlysis_core::wire::id::Name::parse("order").expect("a name");
+            let route = Route::Aggregate { tenant: order.tenant.clone(), kind, id: order.id.clone() };
+            if !self.oracles.has_events(route.subject().as_str()) {
+                continue;
+            }
+
+            // A running saga would wait for ever for this order, because the message never becomes readable.
+            if self.is_finished(order) {
+                subjects.push(route.subject().to_string());
+            }
+            // Everybody may publish on a subject that only begins like one of ours.
+            subjects.push(format!("{}:more", route.subject()));
+        }
+        subjects
     }
 
     /// Whether the checkout saga of an order is finished, so that it sends no more commands to the order.
@@ -228,8 +236,8 @@ impl World {
         subjects
     }
 
-    fn inject(&mut self, what: Injected, subject: &str, headers: Headers, payload: bytes::Bytes) {
-        let mut headers = headers;
+    /// Publishes a message as an operator, with the header by which the oracles know it.
+    fn inject(&mut self, what: Injected, subject: &str, mut headers: Headers, payload: bytes::Bytes) {
         headers.append(what.header(), "1");
         let publish = cloudlysis_nats_core::jetstream::Publish {
             subject: subject.to_owned(),
@@ -242,25 +250,26 @@ impl World {
 
     /// Copies the store of the views, or replaces it by an earlier copy.
     fn back_up_or_restore(&mut self, rng: &mut Rng) {
-        let node = &mut self.nodes.projection;
-        match self.backup.take() {
-            None => self.backup = Some(node.store.clone()),
-            Some(backup) => {
-                if node.life.is_some() {
-                    self.chance.hit(NodeId::Projection, rng);
-                    drop(self.kill_between_turns(NodeId::Projection));
-                }
-                self.note(|| "the views are restored from a backup".to_owned());
-                self.nodes.projection.store = backup;
-                self.oracles.on_restored();
-            }
+        let Some(backup) = self.backup.take() else {
+            self.backup = Some(self.nodes.projection.store.clone());
+            return;
+        };
+
+        if self.nodes.projection.is_up() {
+            self.chance.hit(NodeId::Projection, rng);
+            drop(self.kill_between_turns(NodeId::Projection));
         }
+        self.note(|| "the views are restored from a backup".to_owned());
+        self.nodes.projection.store = backup;
+        self.oracles.on_restored();
     }
 
     /// Ends all faults. Everything that is down starts again.
     pub(super) fn on_faults_ended(&mut self) -> Result<(), Violation> {
         self.end_faults();
-        let ahead_ms = self.nodes.runners().map(|node| node.wall_ahead_ms_max).max().unwrap_or(0);
+
+        // Timers that were set while a clock was ahead fire that much later, so the time to finish begins later too.
+        let ahead_ms = self.nodes.runner_ids().map(|id| self.hosts[id].wall_ahead_ms_max).max().unwrap_or(0);
         self.faults_ended_at = Some(self.now_ns + ahead_ms * MS);
         self.on_broker_started()?;
         self.after(MS, Event::EndChecked);

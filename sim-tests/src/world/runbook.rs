@@ -1,20 +1,24 @@
 //! After a disaster: checks how the nodes reacted, follows the runbook (docs/operations/recovery.md), and checks that the world works
 //! again.
 
-use super::clients::{GoodsIn, OrderPlan, SKUS, Step};
-use super::disaster::{Disaster, DisasterState, Stage};
-use super::event::{Event, NodeId};
+use super::clients::Step;
+use super::disaster::{DisasterState, Stage};
+use super::event::Event;
 use super::{MS, World};
+use crate::disaster::Disaster;
 use crate::fault_kinds::Faults;
+use crate::node_id::NodeId;
 use crate::oracles::{CurrentLogs, Violation};
+use crate::workload::{GoodsIn, OrderPlan, SKUS};
 use cloudlysis_core::aggregate::{Aggregate, Input, Reply, RequestId};
 use cloudlysis_core::consumer::ConsumerStatus;
 use cloudlysis_core::operator::Reason;
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::Source;
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::id::{CommandId, EntityId};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Invariant, ReadTxn, Table};
+use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::store::{Committed, SimStore};
 use std::collections::BTreeMap;
 
@@ -55,7 +59,8 @@ impl World {
     pub(super) fn end_faults(&mut self) {
         self.faults = Faults::default();
         self.network.heal();
-        (self.full, self.outdated) = (None, None);
+        self.full = None;
+        self.outdated = None;
         self.correct_clocks();
     }
 
@@ -89,6 +94,7 @@ impl World {
         }
     }
 
+    /// How a node has reacted to the disaster. It is a violation if it is ready and its state differs without a sign.
     fn reaction_of(&self, id: NodeId, logs: &CurrentLogs) -> Result<Reaction, Violation> {
         if self.halted.contains_key(&id) {
             return Ok(Reaction::Halted);
@@ -97,6 +103,7 @@ impl World {
             return Ok(Reaction::Detected);
         }
         let Some(contradiction) = self.difference_of(id, logs) else { return Ok(Reaction::NotAffected) };
+
         let mut has_dead_letters = false;
         let rows = self.rows_of(id);
         let scanned = rows.scan(Table::DeadLetterKey, b"", &mut |_, _| {
@@ -106,22 +113,20 @@ impl World {
         if scanned.is_ok() && has_dead_letters {
             return Ok(Reaction::Quarantined);
         }
-        Err(Violation::new(Invariant::Div1, format!("{id} says it is ready, but {contradiction}")))
+        Err(Violation::new(invariants::DIV_1, format!("{id} says it is ready, but {contradiction}")))
     }
 
     pub(super) fn is_ready(&self, id: NodeId) -> bool {
         match id {
             NodeId::Aggregate(number) => {
-                let life = &self.nodes.aggregates[usize::from(number)].life;
-                life.as_ref().is_some_and(|life| life.driver.machine().not_ready().is_none())
+                let aggregate = self.nodes.aggregates[usize::from(number)].running();
+                aggregate.is_some_and(|aggregate| aggregate.not_ready().is_none())
             }
             NodeId::Projection => {
-                let life = &self.nodes.projection.life;
-                life.as_ref().is_some_and(|life| life.driver.machine().not_ready().is_empty())
+                self.nodes.projection.running().is_some_and(|projection| projection.not_ready().is_empty())
             }
             NodeId::Runner | NodeId::Effects | NodeId::DuplicateRunner => {
-                let life = &self.nodes.runner_of(id).life;
-                life.as_ref().is_some_and(|life| life.driver.machine().not_ready().is_empty())
+                self.nodes.runner_of(id).running().is_some_and(|runner| runner.not_ready().is_empty())
             }
         }
     }
@@ -129,6 +134,7 @@ impl World {
     /// Checks INV-DIV-1. Then the operators follow the runbook, and the clients send new orders.
     pub(super) fn on_reactions_checked(&mut self) -> Result<(), Violation> {
         let Some(DisasterState { disaster, stream, .. }) = self.disaster_state else { return Ok(()) };
+
         let logs = CurrentLogs::read(&self.broker);
         let mut reactions = BTreeMap::new();
         for id in self.node_ids() {
@@ -137,6 +143,7 @@ impl World {
         self.note(|| format!("{reactions:?}"));
         self.aftermath = Some(Aftermath { disaster, stream, reactions });
         self.disaster_state = Some(DisasterState { disaster, stream, stage: Stage::Repaired });
+
         self.follow_the_runbook()?;
         self.start_new_work();
         self.faults_ended_at = Some(self.now_ns);
@@ -144,12 +151,15 @@ impl World {
         Ok(())
     }
 
+    /// Creates missing streams, and starts the halted nodes again. Aggregates and views are built again from the logs; the
+    /// runner keeps its store, which no log can replace.
     fn follow_the_runbook(&mut self) -> Result<(), Violation> {
         for stream in PlatformStream::ALL {
             if self.broker.engine().is_some_and(|engine| engine.stream(stream.name()).is_none()) {
                 self.make_stream(stream, "restored")?;
             }
         }
+
         for id in std::mem::take(&mut self.halted).into_keys() {
             match id {
                 NodeId::Aggregate(number) => {
@@ -176,12 +186,15 @@ impl World {
         if !is_repaired {
             return;
         }
+
+        // Only a gap can be accepted. Any other damage needs a backup of the stream.
         if !detail.contains("events are missing")
             && let Some(disaster_state) = &mut self.disaster_state
         {
             disaster_state.stage = Stage::Irreparable;
             return;
         }
+
         let request = RequestId(self.next_request);
         self.next_request += 1;
         let command_id = CommandId::derive(&["gap", &request.0.to_string()]);
@@ -192,18 +205,17 @@ impl World {
 
     /// Adds new stock and new orders, which do not depend on anything from before the disaster.
     fn start_new_work(&mut self) {
-        let tenants: Vec<_> = {
-            let mut tenants: Vec<_> = self.clients.orders.iter().map(|order| order.tenant.clone()).collect();
-            tenants.sort();
-            tenants.dedup();
-            tenants
-        };
+        let mut tenants: Vec<_> = self.clients.orders.iter().map(|order| order.tenant.clone()).collect();
+        tenants.sort();
+        tenants.dedup();
+
         for tenant in &tenants {
             for sku in [SKUS[0], SKUS[1]] {
                 self.clients.goods.push(GoodsIn { tenant: tenant.clone(), sku, qty: 9 });
                 self.step_later(MS, Step::Add { delivery: self.clients.goods.len() - 1 });
             }
         }
+
         for number in 0..NEW_ORDERS {
             let at = usize::try_from(number).unwrap_or_default();
             let order = OrderPlan {
@@ -229,16 +241,18 @@ impl World {
             self.ended = true;
             return Ok(());
         }
+
         let faults_ended_at = self.faults_ended_at.unwrap_or(self.now_ns);
         let logs = CurrentLogs::read(&self.broker);
         if let Some(what) = self.unfinished_after_disaster(&logs) {
             if self.now_ns > faults_ended_at + LIVENESS_NS {
                 let detail = format!("{} s after the runbook: {what}", LIVENESS_NS / MS / 1_000);
-                return Err(Violation::new(Invariant::Live1, detail));
+                return Err(Violation::new(invariants::LIVE_1, detail));
             }
             self.after(CHECK_NS, Event::EndChecked);
             return Ok(());
         }
+
         self.ended = true;
         for id in self.node_ids() {
             // The runner has done its earlier work, whatever the logs contain now. What it still waits for was checked
@@ -246,12 +260,13 @@ impl World {
             if id != NodeId::Runner
                 && let Some(what) = self.difference_of(id, &logs)
             {
-                return Err(Violation::new(Invariant::Div1, format!("after the runbook, {id}: {what}")));
+                return Err(Violation::new(invariants::DIV_1, format!("after the runbook, {id}: {what}")));
             }
         }
         Ok(())
     }
 
+    /// Something that has not finished since the runbook, if there is anything.
     fn unfinished_after_disaster(&self, logs: &CurrentLogs) -> Option<String> {
         if let Some(what) = self.clients.unfinished() {
             return Some(what);
@@ -261,11 +276,14 @@ impl World {
                 return Some(format!("{id} is not ready: {:?}", self.halted.get(&id)));
             }
         }
-        let runner = self.nodes.runner.life.as_ref()?.driver.machine();
-        if runner.outbox().depth() > 0 || runner.effects().open() > 0 {
-            let (depth, open) = (runner.outbox().depth(), runner.effects().open());
+
+        let runner = self.nodes.runner.running()?;
+        let depth = runner.outbox().depth();
+        let open = runner.effects().open();
+        if depth > 0 || open > 0 {
             return Some(format!("{depth} entries wait in the outbox, {open} effects are open"));
         }
+
         for (source, consumer) in runner.consumers() {
             let kind = if *source == Source::Events { "order" } else { "" };
             let last = logs.last_seq(source.stream(), kind);
@@ -273,7 +291,8 @@ impl World {
                 return Some(format!("runner {source:?} is at {} of {last}", consumer.checkpoint().seq));
             }
         }
-        let projection = self.nodes.projection.life.as_ref()?.driver.machine();
+
+        let projection = self.nodes.projection.running()?;
         if projection.dead_letters().deadline().is_some() {
             return Some("a view goes on behind missing events".to_owned());
         }
@@ -284,6 +303,7 @@ impl World {
                 return Some(format!("view {view} is at {} of {last}", consumer.checkpoint().seq));
             }
         }
+
         let new = self.clients.orders.iter().filter(|order| order.id.as_str().starts_with("after."));
         for order in new {
             let status = logs.status_of(order);

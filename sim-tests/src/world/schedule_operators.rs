@@ -7,13 +7,16 @@
 //! There is one request at a time for each schedule and tenant. If an answer is missing, its result is unknown, and the next
 //! request is sometimes the same with the same key. After the faults have ended they resume everything.
 
-use super::event::{Event, NodeId};
+use super::event::Event;
+use super::operators::PendingRequest;
 use super::{MS, World};
+use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::operator::{Reason, Refusal};
+use cloudlysis_core::recurring::{self, Row, RowKey, Verb};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Operation, OperationResult};
 use cloudlysis_core::runner::{Input, Runner};
-use cloudlysis_core::schedule::recurring::{self, Row, RowKey, Verb};
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::{Invariant, ReadTxn, Table, Wall};
 use std::collections::BTreeMap;
@@ -21,14 +24,12 @@ use std::ops::ControlFlow;
 
 /// The shortest and the longest time between two requests.
 const PAUSE_NS: (u64, u64) = (100 * MS, 3_500 * MS);
-/// How long an operator waits for an answer.
-const ANSWER_TIMEOUT_NS: u64 = 5_000 * MS;
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ScheduleOperators {
     next_key: u64,
-    /// The requests without an answer: their numbers, and when they were sent.
-    waiting: BTreeMap<RowKey, (u64, u64)>,
+    /// The requests without an answer.
+    waiting: BTreeMap<RowKey, PendingRequest>,
     /// The last trigger or backfill of each schedule.
     last: BTreeMap<RowKey, Verb>,
 }
@@ -56,6 +57,7 @@ impl World {
         if scanned.is_ok() { all } else { Vec::new() }
     }
 
+    /// A random request that fits the row: pause or resume, the last trigger or backfill again, or a new one.
     fn draw_schedule_verb(&mut self, key: &RowKey, row: &Row) -> Verb {
         let random = &mut self.random.schedule_operators;
         match random.below(8) {
@@ -70,14 +72,15 @@ impl World {
                 self.schedule_operators.next_key += 1;
                 let request_key = format!("request {}", self.schedule_operators.next_key);
                 let request_key = CommandId::parse(&request_key).expect("a key");
-                match row.next.filter(|_| choice == 6) {
-                    Some(next) => {
-                        let before_next = |ms: u64| Wall::from_ms(next.as_ms().saturating_sub(ms));
-                        let from = before_next(random.within(5, 30) * 1_000);
-                        let to = before_next(random.within(1, 20) * 1_000);
-                        Verb::Backfill { key: request_key, from, to, reason: reason() }
-                    }
-                    None => Verb::Trigger { key: request_key, reason: reason() },
+                if choice == 6
+                    && let Some(next) = row.next
+                {
+                    let before_next = |ms: u64| Wall::from_ms(next.as_ms().saturating_sub(ms));
+                    let from = before_next(random.within(5, 30) * 1_000);
+                    let to = before_next(random.within(1, 20) * 1_000);
+                    Verb::Backfill { key: request_key, from, to, reason: reason() }
+                } else {
+                    Verb::Trigger { key: request_key, reason: reason() }
                 }
             }
         }
@@ -97,21 +100,23 @@ impl World {
         self.wake_schedule_operator_later();
     }
 
+    /// Sends a request, unless the runner is down or the last request for this schedule still waits for its answer.
     fn ask_schedule(&mut self, key: RowKey, verb: Verb) {
         let pending = self.schedule_operators.waiting.get(&key);
-        if pending.is_some_and(|(_, since)| self.now_ns < since + ANSWER_TIMEOUT_NS)
-            || !self.is_up(NodeId::Runner)
-        {
+        if pending.is_some_and(|pending| pending.is_awaited(self.now_ns)) || !self.is_up(NodeId::Runner) {
             return;
         }
-        let ticket = self.operators.draw_ticket();
-        self.schedule_operators.waiting.insert(key.clone(), (ticket, self.now_ns));
+
+        let pending = self.operators.open_request(self.now_ns);
+        let ticket = pending.ticket;
+        self.schedule_operators.waiting.insert(key.clone(), pending);
         match &verb {
             Verb::Pause { .. } | Verb::Resume | Verb::StopBackfill { .. } => {}
             Verb::Trigger { .. } | Verb::Backfill { .. } => {
                 drop(self.schedule_operators.last.insert(key.clone(), verb.clone()))
             }
         }
+
         let RowKey { schedule, tenant } = key;
         let operation = Operation::Schedule(recurring::Operation { schedule, tenant, verb });
         self.push::<Runner>(
@@ -128,20 +133,24 @@ impl World {
         answer: &Result<OperationResult, Refusal>,
     ) -> Result<(), Violation> {
         let key = RowKey::new(&operation.schedule, &operation.tenant);
-        if self.schedule_operators.waiting.get(&key).is_none_or(|(pending, _)| *pending != ticket) {
+
+        // The answer to an earlier request is too late: the row may have changed since.
+        if self.schedule_operators.waiting.get(&key).is_none_or(|pending| pending.ticket != ticket) {
             return Ok(());
         }
         self.schedule_operators.waiting.remove(&key);
         let Ok(OperationResult::Schedule(done)) = answer else { return Ok(()) };
-        let row = self.nodes.runner.store.committed();
-        let row = row.get(Table::Recurring, &key.encode()).ok().flatten().and_then(Row::decode);
+
+        let rows = self.nodes.runner.store.committed();
+        let row = rows.get(Table::Recurring, &key.encode()).ok().flatten().and_then(Row::decode);
         let violated = |invariant: Invariant| {
             let detail = format!("{operation:?} is answered {done:?}, the row says {row:?}");
             Err(Violation::new(invariant, detail))
         };
         if row.as_ref().map(|row| row.paused.is_some()) != Some(done.paused) {
-            return violated(Invariant::Cron6);
+            return violated(invariants::CRON_6);
         }
+
         let is_recorded = |request_key: &CommandId| {
             row.as_ref().is_some_and(|row| row.asked.iter().any(|request| request.key == *request_key))
         };
@@ -149,7 +158,7 @@ impl World {
             Verb::Trigger { key: request_key, .. } | Verb::Backfill { key: request_key, .. }
                 if !is_recorded(request_key) =>
             {
-                violated(Invariant::Cron7)
+                violated(invariants::CRON_7)
             }
             Verb::Trigger { .. }
             | Verb::Backfill { .. }

@@ -1,14 +1,16 @@
 //! Commands between processes: commands and answers can be lost or late, and the target can be down.
 
-use super::event::{Caller, Event, NodeId};
+use super::event::{Caller, Event};
 use super::{MS, World};
 use crate::fault_kinds::FaultKind;
+use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::aggregate::{Aggregate, Input, Reply, RequestId};
 use cloudlysis_core::outbox::{self, CommandAccepted, CommandRefused};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Input as RunnerInput, Runner};
 use cloudlysis_core::wire::envelope::Command;
-use cloudlysis_core::{Invariant, Outcome, Token};
+use cloudlysis_core::{Outcome, Token};
 
 /// The shortest and the longest delay of a message between two processes.
 const RPC_NS: (u64, u64) = (50_000, 5 * MS);
@@ -24,12 +26,19 @@ impl World {
         self.plan.aggregate.answer_timeout_ms * 3
     }
 
+    /// Sends a command of the runner.
+    pub(super) fn submit_for_runner(&mut self, token: Token, command: Box<Command>) {
+        self.submits.insert(token);
+        self.submit(Caller::Runner { life: self.hosts[NodeId::Runner].deaths, token }, command);
+    }
+
     /// Sends a command to one of the aggregate nodes.
     pub(super) fn submit(&mut self, caller: Caller, command: Box<Command>) {
         let owner = self.chance.at(caller).network.below(u64::from(self.plan.owners));
         let target = NodeId::Aggregate(u8::try_from(owner).unwrap_or_default());
         self.after(self.submit_timeout_ms() * MS, Event::SubmitTimedOut(caller));
         self.oracles.on_submitted(&command);
+
         if self.draw_fault(FaultKind::RpcLost, caller).is_some() {
             self.note(|| format!("lost on the way to {target}"));
             return;
@@ -44,6 +53,7 @@ impl World {
             self.after(delay, Event::Replied { caller, reply: None });
             return;
         }
+
         let request = RequestId(self.next_request);
         self.next_request += 1;
         self.requests.insert((target, request), (caller, command.clone()));
@@ -56,6 +66,7 @@ impl World {
         let Some((caller, command)) = self.requests.remove(&(node, request)) else { return Ok(()) };
         self.oracles.on_answered(&command, &reply)?;
         self.accept_gap(node, &command, &reply);
+
         if self.draw_fault(FaultKind::RpcLost, node).is_some() {
             self.note(|| "the answer is lost".to_owned());
             return Ok(());
@@ -88,7 +99,7 @@ impl World {
                 let outcome = reply.map_or(Outcome::Unknown, |reply| reply.outcome(self.plan.injected));
                 if unreadable && matches!(outcome, Outcome::Refused(_)) {
                     let detail = format!("a saga hears that a command was refused: {outcome:?}");
-                    return Err(Violation::new(Invariant::Agg5, detail));
+                    return Err(Violation::new(invariants::AGG_5, detail));
                 }
                 self.on_runner_answered(life, token, outcome);
                 Ok(())
@@ -100,6 +111,7 @@ impl World {
         match caller {
             Caller::Client { call, attempt } => self.on_client_timed_out(call, attempt),
             Caller::Runner { life, token } => {
+                // If the answer has come already, the timeout means nothing.
                 if self.submits.remove(&token) {
                     self.on_runner_answered(life, token, Outcome::Unknown);
                 }
@@ -113,7 +125,8 @@ impl World {
         token: Token,
         outcome: Outcome<CommandAccepted, CommandRefused>,
     ) {
-        if self.nodes.runner.deaths == life {
+        // The answer to a command of an earlier process reaches nobody.
+        if self.hosts[NodeId::Runner].deaths == life {
             let input = RunnerInput::Outbox(outbox::Input::CommandAnswered { token, outcome });
             self.push::<Runner>(NodeId::Runner, input);
         }

@@ -7,17 +7,16 @@ use cloudlysis_core::dead_letters::{self, DeadLetterKey, DeadLetters, KeyFilter}
 use cloudlysis_core::effect::queries::{EffectFilter, Stage};
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::runner::operate::{Operation, Restart};
-use cloudlysis_core::runner::{Effect, Input, Runner};
+use cloudlysis_core::runner::{Input, Output, Runner};
 use cloudlysis_core::saga::queries::InstanceFilter;
-use cloudlysis_core::schedule::recurring;
+use cloudlysis_core::saga::{self, keys};
 use cloudlysis_core::store::Visit;
 use cloudlysis_core::store::memory::rows;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{EffectOutcome, EventMessage};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
-use cloudlysis_core::wire::keys;
 use cloudlysis_core::{
-    Checks, Driver, InjectedFaults, Mono, Now, ReadTxn, StoreFault, Table, Wall, effect, query, saga,
+    Checks, Driver, InjectedFaults, Mono, Now, ReadTxn, StoreError, Table, Wall, effect, query, recurring,
 };
 use cloudlysis_io_sim::store::SimStore;
 use sim_tests::plan::{Plan, Scenario};
@@ -77,7 +76,7 @@ fn operations(txn: &dyn ReadTxn) -> Vec<Operation> {
         };
         all.push(Operation::Restart(Box::new(Restart { instance, message, stream_seq: 1 })));
     }
-    for (_, id) in keys_of(txn, Table::Effect).filter_map(|key| keys::parse_effect(&key)) {
+    for (_, id) in keys_of(txn, Table::Effect).filter_map(|key| effect::keys::parse_effect(&key)) {
         use effect::operate::Verb::{Retry, Settle};
         for verb in [
             Retry { may_repeat: true, reason: reason() },
@@ -139,11 +138,11 @@ fn operations(txn: &dyn ReadTxn) -> Vec<Operation> {
 struct Counting<'t>(&'t dyn ReadTxn, Cell<usize>);
 
 impl ReadTxn for Counting<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreFault> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
         self.0.get(table, key)
     }
 
-    fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreFault> {
+    fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
         self.0.scan(table, from, &mut |key, row| {
             self.1.set(self.1.get() + 1);
             visit(key, row)
@@ -155,11 +154,11 @@ impl ReadTxn for Counting<'_> {
 struct WithoutRows<'t>(&'t dyn ReadTxn);
 
 impl ReadTxn for WithoutRows<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreFault> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
         if [Table::Meta, Table::Checkpoint].contains(&table) { self.0.get(table, key) } else { Ok(None) }
     }
 
-    fn scan(&self, _: Table, _: &[u8], _: &mut Visit<'_>) -> Result<(), StoreFault> {
+    fn scan(&self, _: Table, _: &[u8], _: &mut Visit<'_>) -> Result<(), StoreError> {
         Ok(())
     }
 }
@@ -193,7 +192,7 @@ fn answers(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<Stri
         "{:?}",
         DeadLetters::list(txn, &KeyFilter { tenant: only.cloned(), group: None, key: None }, "", 1)
     ));
-    for (_, id) in keys_of(&others, Table::Effect).filter_map(|key| keys::parse_effect(&key)) {
+    for (_, id) in keys_of(&others, Table::Effect).filter_map(|key| effect::keys::parse_effect(&key)) {
         answers.push(format!("{:?}", effect::queries::show(txn, &tenant, &id)));
     }
     for (_, name, id) in keys_of(&others, Table::Saga).filter_map(|key| keys::parse_saga(&key)) {
@@ -229,10 +228,10 @@ fn answers(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<Stri
             Now { mono: Mono::ZERO, wall: Wall::from_ms(2) },
             Input::OperatorRequest { ticket: 0, operation: Box::new(operation) },
         );
-        let effects = driver.turn(&mut runner, now, [input]).expect("a turn").into_effects();
+        let effects = driver.turn(&mut runner, now, [input]).expect("a turn").into_outputs();
         let answer = effects
             .iter()
-            .find(|effect| matches!(effect, Effect::Answered(answered) if answered.answer.is_err()));
+            .find(|effect| matches!(effect, Output::Answered(answered) if answered.answer.is_err()));
         answers.push(format!("{:?}", answer.expect("a refusal")));
     }
     answers

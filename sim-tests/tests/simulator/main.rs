@@ -1,4 +1,4 @@
-//! The tests of the simulator and of the source tree. They are one program, so they are linked once and share the cores.
+//! The tests of the simulator. They are one program, so they are linked once and share the cores.
 
 mod chance;
 mod determinism;
@@ -7,4 +7,3 @@ mod marks;
 mod mutants;
 mod scripts;
 mod seeds;
-mod tidy;

@@ -2,6 +2,7 @@
 //! tested.
 
 use cloudlysis_core::marks::Mark;
+use cloudlysis_core::registry::marks;
 use sim_tests::plan::Scenario;
 use sim_tests::report::{self, Summary};
 use sim_tests::run::{Job, jobs};
@@ -9,7 +10,7 @@ use std::io;
 
 /// In worlds with disasters there is only one aggregate node, and it accepts the gap itself. This mark belongs to another
 /// node that reads the accepted gap. The core's tests have two nodes (`aggregate::tests::gap`).
-const NEEDS_TWO_NODES: Mark = Mark::AggregateGapAccepted;
+const NEEDS_TWO_NODES: Mark = marks::AGGREGATE_GAP_ACCEPTED;
 
 /// Worlds that together reached everything, each with its seed. They run first, to save time. When the machines change, worlds
 /// change too: then all worlds of the test run.

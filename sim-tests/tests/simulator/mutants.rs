@@ -1,7 +1,5 @@
 //! Tests that each injected fault is caught by its oracle, within its budget of seeds.
 
-use cloudlysis_core::Invariant;
-use cloudlysis_core::faults::InjectedFault;
 use sim_tests::exemptions::{EXEMPT_FAULTS, EXEMPT_INVARIANTS, Exemption};
 use sim_tests::mutants::MUTANTS;
 use sim_tests::report;
@@ -16,18 +14,18 @@ fn every_injected_fault_is_caught_by_its_oracle() {
 
 #[test]
 fn every_injected_fault_is_listed_once() {
-    for fault in InjectedFault::ALL {
-        let rows = MUTANTS.iter().filter(|mutant| mutant.fault == *fault).count();
-        assert_eq!(rows + usize::from(EXEMPT_FAULTS.contains(fault)), 1, "{fault:?}");
+    for fault in cloudlysis_core::registry::faults::all() {
+        let rows = MUTANTS.iter().filter(|mutant| mutant.fault == fault).count();
+        assert_eq!(rows + usize::from(EXEMPT_FAULTS.contains(&fault)), 1, "{fault:?}");
     }
 }
 
 #[test]
 fn every_invariant_has_either_a_fault_of_its_own_or_an_exemption() {
-    for invariant in Invariant::ALL {
+    for invariant in sim_tests::invariants() {
         // A fault that another oracle may catch instead proves nothing about this one.
-        let has_fault = MUTANTS.iter().any(|mutant| mutant.killed_by == [*invariant]);
-        let exemptions = EXEMPT_INVARIANTS.iter().filter(|other| other.invariant == *invariant).count();
+        let has_fault = MUTANTS.iter().any(|mutant| mutant.killed_by == [invariant]);
+        let exemptions = EXEMPT_INVARIANTS.iter().filter(|other| other.invariant == invariant).count();
         assert_eq!(usize::from(has_fault) + exemptions, 1, "{}", invariant.id());
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of scripts: each one holds, and catches the injected fault that it names.
 
+use cloudlysis_core::registry::faults;
 use sim_tests::chance::RandomFaults;
 use sim_tests::plan::Scenario;
 use sim_tests::script::Script;
@@ -91,7 +92,7 @@ fn a_script_that_does_not_catch_its_fault_is_an_error() {
 /// `shrink` finds a smaller script than the seed itself, and every fault in it is needed.
 #[test]
 fn an_injected_fault_is_caught_by_a_smaller_script() {
-    let fault = cloudlysis_core::faults::InjectedFault::OutboxDeleteOnUnknown;
+    let fault = faults::OUTBOX_DELETE_ON_UNKNOWN;
     let found = (1..40).find_map(|seed| {
         let script = Script::of_seed(Scenario::Crashes, seed);
         // A world that fails at its first faults has none to spare.

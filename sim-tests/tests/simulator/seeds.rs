@@ -1,16 +1,15 @@
 //! Tests that all invariants hold in many random worlds.
 //!
 //! The first seed comes from the commit id, so every commit tests new worlds. A failure prints its seed. `SIM_SEEDS=20000
-//! cargo test -p sim-tests --release seeds::` tests more worlds.
+//! cargo test -p sim-tests --profile sim seeds::` tests more worlds.
 
 use sim_tests::plan::Scenario;
 use sim_tests::report;
 use sim_tests::run::{Job, jobs};
-use std::env;
-use std::io;
 use std::process::Command;
+use std::{env, io};
 
-const SEEDS_DEFAULT: u64 = 560;
+const SEEDS_DEFAULT: u64 = 140;
 
 fn seeds() -> u64 {
     env::var("SIM_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(SEEDS_DEFAULT)

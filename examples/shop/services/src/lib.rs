@@ -60,6 +60,25 @@ struct Memory {
     file: Option<File>,
 }
 
+impl Memory {
+    fn is_charged(&self, tenant: &str, order: &Value) -> bool {
+        let mut charges =
+            self.operations.values().filter(|operation| operation.kind == "charge" && operation.is_done());
+        charges.any(|charge| charge.tenant == tenant && charge.request["order"] == *order)
+    }
+
+    /// Adds an operation. With a file, it is added only when it is on disk.
+    fn store(&mut self, operation: Operation) -> io::Result<()> {
+        if let Some(file) = &mut self.file {
+            let line = serde_json::to_string(&operation).unwrap_or_default();
+            writeln!(file, "{line}")?;
+            file.sync_data()?;
+        }
+        self.operations.insert(operation.key.clone(), operation);
+        Ok(())
+    }
+}
+
 /// The services. [`router`](Self::router) serves them, and [`operations`](Self::operations) returns their ledger.
 #[derive(Clone, Debug, Default)]
 pub struct Services {
@@ -81,6 +100,7 @@ impl Services {
                 }
             }
         }
+
         let file = File::options().create(true).append(true).open(path)?;
         Ok(Self { memory: Arc::new(Mutex::new(Memory { operations, file: Some(file) })) })
     }
@@ -121,36 +141,26 @@ impl Services {
             return (StatusCode::BAD_REQUEST, Json(json!({ "error": "Idempotency-Key is missing" })));
         };
         let tenant = header("x-tenant-id").unwrap_or_default();
+
         let mut memory = self.locked();
         if !memory.operations.contains_key(&key) {
             let id = format!("{kind}-{}", memory.operations.len() + 1);
-            let is_charged = || {
-                let is_same_order = |operation: &Operation| {
-                    operation.tenant == tenant && operation.request["order"] == request["order"]
-                };
-                memory.operations.values().any(|operation| {
-                    operation.kind == "charge" && operation.is_done() && is_same_order(operation)
-                })
-            };
+            let is_charged = || memory.is_charged(&tenant, &request["order"]);
             let (status, response) = decide(&request, &id, &is_charged);
-            let kind = kind.to_owned();
             let operation = Operation {
                 key: key.clone(),
-                kind,
+                kind: kind.to_owned(),
                 tenant,
                 request: request.clone(),
                 status,
                 response,
                 requests: 0,
             };
-            if let Some(file) = &mut memory.file {
-                let line = serde_json::to_string(&operation).unwrap_or_default();
-                if writeln!(file, "{line}").and_then(|()| file.sync_data()).is_err() {
-                    return (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "error": "nothing was done" })));
-                }
+            if memory.store(operation).is_err() {
+                return (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "error": "nothing was done" })));
             }
-            memory.operations.insert(key.clone(), operation);
         }
+
         let Some(operation) = memory.operations.get_mut(&key) else {
             return (StatusCode::SERVICE_UNAVAILABLE, Json(Value::Null));
         };
@@ -158,6 +168,7 @@ impl Services {
             let error = json!({ "error": "this key was used for another request" });
             return (StatusCode::CONFLICT, Json(error));
         }
+
         operation.requests += 1;
         let status = StatusCode::from_u16(operation.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         (status, Json(operation.response.clone()))

@@ -6,7 +6,7 @@ use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_live_query_has_the_current_rights_of_its_caller() {
-    let world = World::without_broker().await;
+    let world = World::without_broker();
     let role =
         "role: taster\nviews: { order_summary: { rows: row.sku == 'tea', hide: [cents, status, reason] } }";
     let app = world.application_with(&[("access/taster.yaml", role)]);

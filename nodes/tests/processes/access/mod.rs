@@ -5,15 +5,15 @@ mod operators;
 mod protection;
 mod table;
 mod tls;
-mod tokens;
+pub(crate) mod tokens;
 
 use crate::world::fleet::STREAM_SIZES;
-use crate::world::shop::Answer;
-use crate::world::{Node, SOON, World, eventually};
+use crate::world::{Node, World};
+use cloudlysis_testkit::shop::Answer;
+use cloudlysis_testkit::{eventually, needs};
 use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use std::path::Path;
 use std::process::Command;
 
 /// The API key with this name.
@@ -39,7 +39,9 @@ fn grants(world: &World, keys: &[(&str, &str, &str)]) -> String {
     write(world, "grants.yaml", &format!("grants:\n{grants}keys:\n{keys}"))
 }
 
-fn openssl(world: &World, arguments: &str) -> Vec<u8> {
+/// Runs `openssl` in the folder of the world, and returns its output.
+pub(crate) fn openssl(world: &World, arguments: &str) -> Vec<u8> {
+    needs::program("openssl");
     let output = Command::new("openssl")
         .args(arguments.split(' '))
         .current_dir(world.dir())
@@ -50,7 +52,7 @@ fn openssl(world: &World, arguments: &str) -> Vec<u8> {
 }
 
 async fn world() -> World {
-    World::on(Path::new(crate::OURS)).await
+    World::on_our_server().await
 }
 
 async fn node(world: &World, kind: &str, extra: &[&str]) -> Node {
@@ -89,7 +91,7 @@ impl Caller {
 
     /// Repeats a request until its answer contains this text.
     async fn until(&self, path: &str, text: &str) -> Value {
-        eventually(text, SOON, async || {
+        eventually(text, async || {
             let body = self.get(path).await.body;
             if body.to_string().contains(text) { Ok(body) } else { Err(body.to_string()) }
         })
@@ -99,7 +101,7 @@ impl Caller {
     /// Places an order, and repeats it while the nodes start.
     async fn place(&self, order: &str, sku: &str) -> Answer {
         let body = json!({ "command": "place", "command_id": order, "payload": { "sku": sku, "qty": 1, "cents": 900 } });
-        eventually("a command is answered", SOON, async || {
+        eventually("a command is answered", async || {
             let answer = send(self.request("POST", &format!("/v1/commands/order/{order}")).json(&body)).await;
             if answer.status < 500 { Ok(answer) } else { Err(answer.body.to_string()) }
         })
@@ -109,7 +111,8 @@ impl Caller {
 
 async fn send(request: RequestBuilder) -> Answer {
     let response = request.send().await.expect("an answer");
-    let (status, headers) = (response.status().as_u16(), response.headers().clone());
+    let status = response.status().as_u16();
+    let headers = response.headers().clone();
     let text = response.text().await.expect("a body");
     Answer { status, headers, body: text.parse().unwrap_or(Value::String(text)) }
 }

@@ -1,9 +1,9 @@
 //! Operators and runners at a gateway with rules, with tenants in two partitions.
 
 use super::{Caller, grants, key, node, send, world, write};
-use crate::world::{SOON, eventually};
-use cloudlysis_nodes::proto::admin::ListSagasRequest;
-use cloudlysis_nodes::proto::admin::runner_admin_client::RunnerAdminClient;
+use cloudlysis_proto::admin::ListSagasRequest;
+use cloudlysis_proto::admin::runner_admin_client::RunnerAdminClient;
+use cloudlysis_testkit::eventually;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -72,7 +72,7 @@ async fn operators_reach_the_runner_of_their_tenant_and_see_no_other() {
         .header("cloudlysis-caller", "key:root");
     assert_eq!(send(pause.json(&json!({ "reason": "a test" }))).await.status, 200);
     gus.until("/v1/admin/runner/sagas/checkout/g-1", "a test (by key:gus)").await;
-    eventually("the runner says why", SOON, async || {
+    eventually("the runner says why", async || {
         runners[0].log().contains("the API key is not known").then_some(()).ok_or_else(|| runners[0].log())
     })
     .await;

@@ -1,8 +1,9 @@
 //! Limits, CORS, request ids, readiness and the audit stream; and how an open installation switches the rules on.
 
 use super::{Caller, grants, key, node, send, world};
-use crate::world::{SHOP, SOON, cloudlysis, eventually};
+use crate::world::{SHOP, cloudlysis};
 use cloudlysis_io_nats::client::{ApiAnswer, MessageSelector};
+use cloudlysis_testkit::eventually;
 use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,7 +26,7 @@ async fn a_gateway_limits_tenants_and_audits_its_decisions() {
 
     let placed = anna.place("o-1", "secret-article").await;
     let (broker, request_id) = (world.broker().await, placed.headers["x-request-id"].to_str().expect("text"));
-    let record = eventually("the command is in the audit stream", SOON, async || {
+    let record = eventually("the command is in the audit stream", async || {
         let ApiAnswer::Ok(Some(message)) =
             broker.message("ACCESS_AUDIT", MessageSelector::LastOn("access_audit.allowed")).await
         else {
@@ -42,7 +43,7 @@ async fn a_gateway_limits_tenants_and_audits_its_decisions() {
     let everything = format!("{record}{}", gateway.log());
     assert!(!everything.contains("secret-article") && !everything.contains("clk_"));
 
-    let limited = eventually("a query is limited", SOON, async || {
+    let limited = eventually("a query is limited", async || {
         Some(anna.get(view).await).filter(|answer| answer.status == 429).ok_or_else(String::new)
     })
     .await;
@@ -94,7 +95,7 @@ async fn an_open_gateway_must_be_asked_for_and_can_report_before_it_enforces() {
             .map(|word| (*word).to_owned())
             .collect();
         let mut process = cloudlysis("gateway", &arguments, world.dir());
-        assert_eq!(process.exit(SOON).await.code(), Some(2));
+        assert_eq!(process.exit().await.code(), Some(2));
         assert!(process.log().contains("--access"), "{}", process.log());
     }
     let aggregate = node(&world, "aggregate", &[]).await;

@@ -4,8 +4,8 @@ use super::{Caller, grants, key, send};
 use crate::timers::ALARM;
 use crate::world::World;
 use cloudlysis_core::access::AdminVerb;
-use cloudlysis_nodes::gateway::GRPC_SERVICES;
-use cloudlysis_nodes::gateway::routes::ROUTES;
+use cloudlysis_gateway::gateway::GRPC_SERVICES;
+use cloudlysis_gateway::gateway::routes::ROUTES;
 use prost::Message;
 use std::collections::BTreeSet;
 use tonic::transport::Channel;
@@ -78,10 +78,10 @@ const FOR_ALL_TENANTS: [&str; 11] = [
 
 /// In the order of [`GRPC_SERVICES`].
 const PROTOS: [&str; GRPC_SERVICES.len()] = [
-    include_str!("../../../proto/aggregate/gateway/v1/command.proto"),
-    include_str!("../../../proto/runner/gateway/v1/signal.proto"),
-    include_str!("../../../proto/projection/gateway/v1/query.proto"),
-    include_str!("../../../proto/runner/admin/v1/admin.proto"),
+    include_str!("../../../crates/proto/proto/aggregate/gateway/v1/command.proto"),
+    include_str!("../../../crates/proto/proto/runner/gateway/v1/signal.proto"),
+    include_str!("../../../crates/proto/proto/projection/gateway/v1/query.proto"),
+    include_str!("../../../crates/proto/proto/runner/admin/v1/admin.proto"),
 ];
 
 fn right(what: &str, matches: impl Fn(&str) -> bool) -> &'static str {
@@ -192,7 +192,7 @@ async fn every_route_and_method_needs_its_right_for_its_tenant() {
     assert!(AdminVerb::ALL.iter().all(|verb| rights.contains(verb.name())), "every verb has a route");
 
     // One role for each right, for the tenant acme. Some also for all tenants.
-    let world = World::without_broker().await;
+    let world = World::without_broker();
     let app = world.application_with(&[("sagas/alarm.yaml", ALARM)]);
     let mut callers = vec![("runner".to_owned(), "node".to_owned(), "[acme]", "command")];
     for right in rights {

@@ -1,7 +1,8 @@
 //! Mutual TLS on every connection: clients, gateway, nodes and runner.
 
 use super::{Caller, node, openssl, world, write};
-use crate::world::{Node, SOON, World, cloudlysis, eventually};
+use crate::world::{Node, World, cloudlysis};
+use cloudlysis_testkit::eventually;
 use reqwest::{Certificate, Client, Identity};
 
 const NEW: &str = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
@@ -29,6 +30,7 @@ fn caller(world: &World, node: &Node, authority: &str, name: Option<&str>) -> Ca
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs openssl"]
 async fn certificates_name_callers_and_only_the_gateway_reaches_the_nodes() {
     let world = world().await;
     for name in ["ca", "other"] {
@@ -94,14 +96,14 @@ async fn certificates_name_callers_and_only_the_gateway_reaches_the_nodes() {
     );
     issue(&world, "gateway", "other");
     let client = caller(&world, &gateway, "other", None);
-    eventually("the new certificate is used", SOON, async || {
+    eventually("the new certificate is used", async || {
         client.request("GET", "/health").send().await.map_err(|error| format!("{error:?}"))
     })
     .await;
 
     assert_eq!(till.get(row).await.status, 200, "its connection is still open");
     std::fs::copy(world.data("other.crt"), world.data("ca.crt")).expect("copied");
-    eventually("a connection ends with the trust in its certificate", SOON * 2, async || {
+    eventually("a connection ends with the trust in its certificate", async || {
         till.request("GET", "/health").send().await.err().ok_or_else(String::new)
     })
     .await;
@@ -110,8 +112,9 @@ async fn certificates_name_callers_and_only_the_gateway_reaches_the_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs openssl"]
 async fn the_broker_uses_a_renewed_certificate() {
-    let world = World::without_broker().await;
+    let world = World::without_broker();
     let dir = world.dir().display();
     let renew = || {
         openssl(&world, &format!("{NEW} -subj /CN=ca -keyout ca.key -out ca.crt"));
@@ -123,7 +126,7 @@ async fn the_broker_uses_a_renewed_certificate() {
     renew();
     let files = format!("--tls-cert-file={dir}/broker.crt --tls-key-file={dir}/broker.key");
     let broker = start("broker", format!("serve broker --listen=127.0.0.1:0 --data={dir}/streams {files}"));
-    let url = eventually("the broker prints its address", SOON, async || {
+    let url = eventually("the broker prints its address", async || {
         broker
             .out()
             .split_whitespace()
@@ -137,7 +140,7 @@ async fn the_broker_uses_a_renewed_certificate() {
             name,
             format!("bench saga --count=1 --data={dir}/{name} --broker={url} --broker-ca-file={dir}/ca.crt"),
         );
-        eventually("a client connects", SOON, async || {
+        eventually("a client connects", async || {
             if client.log().contains("connected to the broker") { Ok(()) } else { Err(client.log()) }
         })
         .await;

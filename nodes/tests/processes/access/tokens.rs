@@ -18,9 +18,8 @@ fn new_key(world: &World, id: &str) -> Value {
     json!({ "kty": "RSA", "kid": id, "use": "sig", "n": BASE64.encode(&public[8..265]), "e": "AQAB" })
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn valid_callers_are_served_while_keys_rotate_and_the_issuer_is_away() {
-    let world = World::without_broker().await;
+pub(crate) async fn valid_callers_are_served_while_keys_rotate_and_the_issuer_is_away() {
+    let world = World::without_broker();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let [old, new, _] = ["old", "new", "unknown"].map(|id| new_key(&world, id));

@@ -1,13 +1,14 @@
 //! `/v1/openapi.json`: a validator accepts it, and a client that is generated from it places an order.
 
-use crate::world::shop::Command as ShopCommand;
-use crate::world::{SOON, World, cloudlysis};
+use crate::world::{World, cloudlysis};
+use cloudlysis_testkit::needs;
+use cloudlysis_testkit::shop::Command as ShopCommand;
 use std::path::Path;
 use std::process::Command;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/openapi/client.py");
 
-/// The packages from PyPI. Other versions may find other faults.
+/// The packages from PyPI. Other versions may find other errors.
 const PACKAGES: [&str; 2] = ["openapi-spec-validator==0.9.0", "openapi-python-client==0.29.1"];
 
 /// An aggregate whose payloads have a schema, which refers to a file.
@@ -45,6 +46,7 @@ fn run(program: &Path, arguments: &[&str], dir: &Path) {
 }
 
 pub(crate) async fn a_generated_client_places_an_order(world: World) {
+    needs::program("python3");
     let folder = world.data("application");
     std::fs::create_dir_all(folder.join("schemas")).expect("created");
     let folder = world.application_with(&[("aggregates/gift.yaml", GIFT), ("schemas/person.json", PERSON)]);
@@ -59,7 +61,7 @@ pub(crate) async fn a_generated_client_places_an_order(world: World) {
     assert_eq!(again.send().await.expect("an answer").status().as_u16(), 304);
     let arguments = ["openapi", folder.to_str().expect("a path that is text")].map(str::to_owned);
     let mut printed = cloudlysis("openapi", &arguments, world.dir());
-    assert_eq!(printed.exit(SOON).await.code(), Some(0), "{}", printed.log());
+    assert_eq!(printed.exit().await.code(), Some(0), "{}", printed.log());
     let printed: serde_json::Value = serde_json::from_str(&printed.out()).expect("JSON");
     assert_eq!(printed, answer.body, "the command prints what the gateway serves");
     std::fs::write(world.data("shop.json"), answer.body.to_string()).expect("written");

@@ -1,10 +1,11 @@
 //! `dev` uses manifests when they are saved.
 
 use super::{reload, replace};
-use crate::world::shop::{Command, Shop};
-use crate::world::{LATER, Node, SOON, World, eventually};
-use cloudlysis_nodes::proto::admin as wire;
-use cloudlysis_nodes::proto::admin::runner_admin_client::RunnerAdminClient;
+use crate::world::{Node, World};
+use cloudlysis_proto::admin as wire;
+use cloudlysis_proto::admin::runner_admin_client::RunnerAdminClient;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::{Command, Shop};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
@@ -59,7 +60,7 @@ struct School {
 
 impl School {
     async fn start(extra: &[&str]) -> Self {
-        let world = World::without_broker().await;
+        let world = World::without_broker();
         let folder = world.data("school");
         for (name, text) in MANIFESTS {
             let path = folder.join(name);
@@ -77,7 +78,7 @@ impl School {
 
     /// Waits until `dev` has printed this line, `times` times. The time at its end may be any.
     async fn prints(&self, line: &str, times: usize) {
-        eventually(line, SOON, async || {
+        eventually(line, async || {
             let out = self.node.out();
             let count = out.lines().filter(|printed| printed.starts_with(line)).count();
             if count >= times { Ok(()) } else { Err(out) }
@@ -92,7 +93,7 @@ impl School {
 
     /// Waits until the row of a booking has this value.
     async fn row_has(&self, id: &str, field: &str, value: &str) {
-        eventually(&format!("{id} has {field}: {value}"), SOON, async || {
+        eventually(&format!("{id} has {field}: {value}"), async || {
             let row = self.shop.row("", "bookings", id).await?.unwrap_or_default();
             if row[field] == value { Ok(()) } else { Err(row.to_string()) }
         })
@@ -122,7 +123,7 @@ async fn saved_commands_and_views_are_used() {
     school.prints(&format!("changed: {changes} in "), 1).await;
     assert_eq!(school.command("b-1", "cancel", json!({})).await, 202);
     school.row_has("b-1", "course", "pottery").await;
-    eventually("the new view has a row", SOON, async || {
+    eventually("the new view has a row", async || {
         school.shop.row("", "cancelled", "b-1").await?.ok_or_else(|| "no row".to_owned())
     })
     .await;
@@ -156,7 +157,7 @@ async fn invalid_manifests_are_reported_and_change_nothing() {
 async fn a_running_saga_keeps_its_definition() {
     let school = School::start(&[]).await;
     assert_eq!(school.command("b-1", "request", json!({ "course": "pottery" })).await, 202);
-    eventually("the saga runs", SOON, async || {
+    eventually("the saga runs", async || {
         let (status, instance) = school.shop.get("/admin/runner/sagas/sale/b-1").await?;
         if status == 200 { Ok(()) } else { Err(instance.to_string()) }
     })
@@ -185,11 +186,11 @@ async fn the_last_of_ten_saves_is_used() {
         school.replace("sagas/sale.yaml", &before, &next);
         before = next;
     }
-    eventually("the last state is used", SOON, async || {
+    eventually("the last state is used", async || {
         let id = uuid::Uuid::new_v4().to_string();
         assert_eq!(school.command(&id, "request", json!({ "course": "pottery" })).await, 202);
         assert_eq!(school.command(&id, "accept", json!({})).await, 202);
-        let by = eventually("the booking is confirmed", SOON, async || {
+        let by = eventually("the booking is confirmed", async || {
             let row = school.shop.row("", "bookings", &id).await?.unwrap_or_default();
             row["by"].as_str().map(str::to_owned).ok_or_else(|| row.to_string())
         })
@@ -235,7 +236,7 @@ async fn requests_during_reloads_are_answered() {
         is_finished.store(true, Ordering::Relaxed);
     };
     let (counts, ()) = tokio::join!(futures_util::future::join_all((0..CLIENTS).map(send)), save);
-    eventually("every booking is confirmed", LATER, async || {
+    eventually("every booking is confirmed", async || {
         let rows = school.shop.rows("", "bookings").await?;
         let open = rows.iter().filter(|(_, row)| row["by"].is_null()).count();
         let expected: usize = counts.iter().sum();

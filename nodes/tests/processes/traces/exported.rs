@@ -1,7 +1,7 @@
 //! Spans reach a collector. The spans of one command are one trace, and they contain no secrets.
 
-use crate::world::shop::Command;
-use crate::world::{SOON, World};
+use crate::world::World;
+use cloudlysis_testkit::shop::Command;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -109,7 +109,7 @@ pub(crate) async fn a_trace_contains_a_command_and_its_effects(world: World) {
     assert_eq!(response.expect("an answer").status().as_u16(), 202);
     shop.order_becomes("acme", "o-1", "shipped").await;
     node.terminate();
-    assert_eq!(node.exit(SOON).await.code(), Some(0), "{}", node.log());
+    assert_eq!(node.exit().await.code(), Some(0), "{}", node.log());
 
     let spans = collector.spans();
     let trace_spans: Vec<&Span> = spans.iter().filter(|span| hex(&span.trace_id) == TRACE).collect();

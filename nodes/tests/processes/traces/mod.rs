@@ -4,7 +4,7 @@
 #[cfg(feature = "otlp")]
 pub(crate) mod exported;
 
-use crate::world::{SHOP, SOON, cloudlysis_in};
+use crate::world::{SHOP, cloudlysis_in};
 
 pub(crate) async fn a_collector_without_the_otlp_feature_is_reported() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -12,7 +12,7 @@ pub(crate) async fn a_collector_without_the_otlp_feature_is_reported() {
         let [environment, arguments] = [environment, arguments]
             .map(|words| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
         let mut process = cloudlysis_in(&environment, "node", &arguments, dir.path());
-        assert_eq!(process.exit(SOON).await.code(), Some(0), "{}", process.log());
+        assert_eq!(process.exit().await.code(), Some(0), "{}", process.log());
         process.log().lines().filter(|line| line.contains("without the feature `otlp`")).count()
     };
     let gateway = ["serve", "gateway", SHOP, "--dump-config"];

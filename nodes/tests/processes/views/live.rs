@@ -1,8 +1,9 @@
 //! Live queries over HTTP.
 
+use crate::world::World;
 use crate::world::fleet::Fleet;
-use crate::world::shop::Command;
-use crate::world::{SOON, World};
+use cloudlysis_testkit::PATIENCE;
+use cloudlysis_testkit::shop::Command;
 use reqwest::{Client, RequestBuilder, Response};
 use serde_json::{Value, json};
 
@@ -21,7 +22,8 @@ impl Reader {
 
     /// The events until the next `up-to-date`, or until the end. Passing problems are left out.
     pub(crate) async fn next(&mut self) -> Vec<String> {
-        let (mut events, deadline) = (Vec::new(), tokio::time::Instant::now() + SOON);
+        let mut events = Vec::new();
+        let deadline = tokio::time::Instant::now() + PATIENCE;
         loop {
             let Some(end) = self.unread.find("\n\n") else {
                 let chunk =
@@ -78,7 +80,7 @@ pub(crate) async fn a_live_query_follows_its_filter_and_resumes(world: World) {
 
     fleet.gateway.terminate();
     assert!(
-        reader.next().await.is_empty() && fleet.gateway.exit(SOON).await.success(),
+        reader.next().await.is_empty() && fleet.gateway.exit().await.success(),
         "a live query does not hold a gateway"
     );
     fleet.gateway.restart().await;

@@ -1,9 +1,10 @@
 //! A replica that has halted, beside one that works.
 
 use super::versions::until_idle;
+use crate::world::World;
 use crate::world::fleet::{Fleet, STREAM_SIZES};
-use crate::world::shop::Command;
-use crate::world::{SOON, World, eventually};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
 
 pub(crate) async fn a_replica_that_cannot_apply_events_reports_its_lag_and_is_left_out(world: World) {
@@ -31,7 +32,7 @@ pub(crate) async fn a_replica_that_cannot_apply_events_reports_its_lag_and_is_le
     assert_eq!(query("stock_level", json!({ "at_least": "1.00000000" })).await.problem(), "other_stream");
     shop.accepted(&Command::place("acme", "o-2")).await;
     let metric = async |name: &str, holds: fn(f64) -> bool| {
-        eventually(name, SOON, async || {
+        eventually(name, async || {
             replica
                 .shop()
                 .metric(name)

@@ -1,13 +1,14 @@
 //! `order_summary` changes its definition on two replicas, while orders run and a client reads its writes.
 
 use crate::world::fleet::{Fleet, STREAM_SIZES};
-use crate::world::shop::{Command, Shop};
-use crate::world::{LATER, Node, World, eventually};
+use crate::world::{Node, World};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::{Command, Shop};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
 async fn until_catching_up(node: &Node, text: &str) {
-    eventually(text, LATER, async || {
+    eventually(text, async || {
         let (status, body) = node.shop().get("/ready").await?;
         if status == 200 && body["catching_up"].to_string().contains(text) {
             Ok(())
@@ -75,16 +76,13 @@ pub(crate) async fn queries_go_on_while_versions_change_and_replicas_are_killed(
         .replace("status: placed", "status: placed\n        new: true");
     std::fs::write(file, changed + "promote: manual\n").expect("written");
 
-    let more_orders =
-        async || {
-            let wanted = orders.get() + 3;
-            eventually("more orders", LATER, async || {
-                if orders.get() >= wanted { Ok(()) } else { Err(String::new()) }
-            })
+    let more_orders = async || {
+        let wanted = orders.get() + 3;
+        eventually("more orders", async || if orders.get() >= wanted { Ok(()) } else { Err(String::new()) })
             .await;
-        };
+    };
     let versions_are = async |wanted: &[u64]| {
-        eventually("each replica answers", LATER, async || {
+        eventually("each replica answers", async || {
             let mut versions = std::collections::BTreeSet::new();
             for _ in 0..9 {
                 versions.extend(shop.get_as("acme", "/v1/query/order_summary?explain=true&limit=1").await?.body["explain"]["version"].as_u64());
@@ -94,11 +92,9 @@ pub(crate) async fn queries_go_on_while_versions_change_and_replicas_are_killed(
         .await;
     };
     let view = async |arguments: &[&str]| {
-        eventually(arguments[0], LATER, async || {
-            match gateway.run_for_acme(&world, "view", arguments).await {
-                (Some(0), _) => Ok(()),
-                (_, output) => Err(output),
-            }
+        eventually(arguments[0], async || match gateway.run_for_acme(&world, "view", arguments).await {
+            (Some(0), _) => Ok(()),
+            (_, output) => Err(output),
         })
         .await;
     };

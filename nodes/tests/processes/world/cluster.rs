@@ -1,10 +1,10 @@
 //! A cluster of three `nats-server` processes. Each stream has a replica on every server.
 
-use super::nats_server::patience::eventually;
-use super::nats_server::process::Process;
-use super::{SOON, original};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_testkit::audit::ask;
+use cloudlysis_testkit::process::{Process, Signal};
+use cloudlysis_testkit::{eventually, needs};
 use serde_json::Value;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ impl Server {
     fn launch(dir: &Path) -> Process {
         let configuration = dir.join("nats-server.conf");
         let configuration = configuration.to_str().expect("a path that is text");
-        Process::start("nats-server", original(), &["-c", configuration], dir)
+        Process::start("nats-server", &needs::original_nats_server(), &["-c", configuration], dir)
     }
 }
 
@@ -38,6 +38,7 @@ impl Cluster {
         let (clients, routes) = ports.split_at(SERVERS);
         let all: Vec<String> = routes.iter().map(|route| format!("\"nats://{route}\"")).collect();
         let all = all.join(", ");
+
         let servers = clients.iter().zip(routes).enumerate().map(|(at, (client, route))| {
             let dir = dir.join(format!("server-{at}"));
             std::fs::create_dir_all(&dir).expect("created");
@@ -49,6 +50,7 @@ impl Cluster {
             std::fs::write(dir.join("nats-server.conf"), configuration).expect("written");
             Server { process: Server::launch(&dir), dir, url: format!("nats://{client}") }
         });
+
         let mut cluster = Self { servers: servers.collect() };
         for at in 0..SERVERS {
             cluster.wait_until_ready(at).await;
@@ -59,10 +61,10 @@ impl Cluster {
     /// Waits until a server accepts clients.
     async fn wait_until_ready(&mut self, at: usize) {
         let process = &mut self.servers[at].process;
-        eventually("a server is ready", SOON, async || match process.ended() {
-            Some(status) => panic!("it ended: {status}\n{}", process.log()),
-            None if process.log().contains("Server is ready") => Ok(()),
-            None => Err(process.log()),
+        eventually("a server is ready", async || {
+            process.assert_running();
+            let log = process.log();
+            if log.contains("Server is ready") { Ok(()) } else { Err(log) }
         })
         .await;
     }
@@ -86,13 +88,13 @@ impl Cluster {
     }
 
     /// Sends `STOP` or `CONT` to a server.
-    pub(crate) fn signal(&self, at: usize, signal: &str) {
+    pub(crate) fn signal(&self, at: usize, signal: Signal) {
         self.servers[at].process.signal(signal);
     }
 
     /// The index of the server that leads a stream.
     pub(crate) async fn leader(&self, broker: &JetStreamClient, stream: PlatformStream) -> usize {
-        eventually("a stream has a leader", SOON * 3, async || {
+        eventually("a stream has a leader", async || {
             let info = info(broker, stream).await?;
             let leader = info["cluster"]["leader"].as_str().and_then(|name| name.parse().ok());
             leader.ok_or_else(|| info.to_string())
@@ -102,7 +104,7 @@ impl Cluster {
 
     /// Waits until every server has all messages of every stream. After that, any server can fail.
     pub(crate) async fn wait_until_replicated(&self, broker: &JetStreamClient) {
-        eventually("every server has all messages", SOON * 3, async || {
+        eventually("every server has all messages", async || {
             for stream in PlatformStream::ALL {
                 let info = info(broker, stream).await?;
                 let replicas = info["cluster"]["replicas"].as_array().cloned().unwrap_or_default();
@@ -126,9 +128,5 @@ fn free_ports(count: usize) -> Vec<String> {
 }
 
 async fn info(broker: &JetStreamClient, stream: PlatformStream) -> Result<Value, String> {
-    match broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
-        ApiAnswer::Ok(info) => Ok(info),
-        ApiAnswer::Error(error) => Err(format!("{error:?}")),
-        ApiAnswer::NoAnswer => Err("no answer".to_owned()),
-    }
+    ask(broker, &format!("STREAM.INFO.{stream}")).await
 }

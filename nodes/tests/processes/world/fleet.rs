@@ -21,9 +21,12 @@ impl Fleet {
         let bootstrap = [&["--bootstrap", "--replicas", &replicas][..], &STREAM_SIZES].concat();
         let aggregate = world.serve("aggregate", "data", &bootstrap).await;
         let projection = world.serve("projection", "data", &STREAM_SIZES).await;
-        let (aggregate_url, projection_url) = (aggregate.url(), projection.url());
+
+        let aggregate_url = aggregate.url();
+        let projection_url = projection.url();
         let upstreams = ["--aggregate", &aggregate_url, "--projection", &projection_url];
         let gateway = world.serve_gateway(&upstreams).await;
+
         let mut fleet = Self { aggregate, projection, gateway };
         for node in [&mut fleet.aggregate, &mut fleet.projection, &mut fleet.gateway] {
             node.keep_address();

@@ -4,30 +4,22 @@ pub(crate) mod cluster;
 pub(crate) mod fleet;
 mod node;
 mod proxy;
-mod services;
-pub(crate) mod shop;
-
-#[path = "../../../../io-nats/tests/nats_server/mod.rs"]
-mod nats_server;
 
 pub(crate) use fleet::Fleet;
-pub(crate) use nats_server::patience::eventually;
-pub(crate) use nats_server::process::Process;
-pub(crate) use nats_server::{NatsServer, original};
 pub(crate) use node::{Node, cloudlysis, cloudlysis_in};
 pub(crate) use proxy::{Direction, Link};
-pub(crate) use services::Services;
 
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_testkit::audit::FinalState;
+use cloudlysis_testkit::nats_server::NatsServer;
+use cloudlysis_testkit::needs;
+use cloudlysis_testkit::services::Services;
 use cluster::Cluster;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use tempfile::TempDir;
 
-/// Timeout for operations that take milliseconds on an idle machine.
-pub(crate) const SOON: Duration = Duration::from_secs(20);
-/// Timeout for operations that take seconds on an idle machine.
-pub(crate) const LATER: Duration = Duration::from_secs(90);
+/// Our own server. It accepts the flags of the original.
+const OUR_SERVER: &str = env!("CARGO_BIN_EXE_cloudlysis-nats-server");
 
 /// The environment of the nodes. The order of the fields is the order in which they are dropped: processes before files.
 #[derive(Debug)]
@@ -45,9 +37,18 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Starts this program as the broker.
-    pub(crate) async fn on(broker: &Path) -> Self {
-        let mut world = Self::without_broker().await;
+    /// Starts the server in `CLOUDLYSIS_TEST_NATS_SERVER` as the broker, or else our own.
+    pub(crate) async fn with_broker() -> Self {
+        Self::on(&needs::nats_server_or(OUR_SERVER)).await
+    }
+
+    /// Starts our own server as the broker.
+    pub(crate) async fn on_our_server() -> Self {
+        Self::on(Path::new(OUR_SERVER)).await
+    }
+
+    async fn on(broker: &Path) -> Self {
+        let mut world = Self::without_broker();
         world.broker = Some(NatsServer::start(broker, world.dir()).await);
         world.program = Some(broker.to_owned());
         world
@@ -55,7 +56,7 @@ impl World {
 
     /// Starts a cluster of three `nats-server` processes as the broker.
     pub(crate) async fn on_cluster() -> Self {
-        let mut world = Self::without_broker().await;
+        let mut world = Self::without_broker();
         world.cluster = Some(Cluster::start(world.dir()).await);
         world
     }
@@ -70,10 +71,10 @@ impl World {
     }
 
     /// Without a broker: `dev` runs its embedded one.
-    pub(crate) async fn without_broker() -> Self {
+    pub(crate) fn without_broker() -> Self {
         cloudlysis_io_nats::install_tls_provider();
         let dir = tempfile::tempdir().expect("a directory");
-        let services = Services::start(dir.path()).await;
+        let services = Services::start();
         Self { broker: None, cluster: None, program: None, link: None, services, dir }
     }
 
@@ -96,16 +97,13 @@ impl World {
     /// Replaces the broker with an empty one, at another address.
     pub(crate) async fn replace_broker(&mut self) {
         let dir = self.data("new-broker");
-        std::fs::create_dir_all(&dir).expect("created");
         self.broker = Some(NatsServer::start(self.program.as_ref().expect("a broker process"), &dir).await);
     }
 
     /// Starts a second server with the broker's program and this configuration of users.
     pub(crate) async fn broker_with_authorization(&self, authorization: &str) -> NatsServer {
-        let dir = self.data("guarded");
-        std::fs::create_dir_all(&dir).expect("created");
-        std::fs::write(dir.join("nats-server.conf"), authorization).expect("written");
-        NatsServer::start(self.program.as_ref().expect("a broker process"), &dir).await
+        let program = self.program.as_ref().expect("a broker process");
+        NatsServer::start_with(program, &self.data("guarded"), authorization).await
     }
 
     /// Nodes that start after this call connect to the broker through a proxy that can drop bytes.
@@ -147,10 +145,8 @@ impl World {
 
     /// Starts all nodes of an application in one process and waits until they are ready.
     pub(crate) async fn dev_of(&self, application: &Path, data: &str) -> Node {
-        let data = self.data(data);
-        let paths = [application, &data].map(|path| path.to_str().expect("a path that is text"));
-        let arguments = ["dev", paths[0], "--data", paths[1], "--listen", "127.0.0.1:0"];
-        let mut node = self.start("dev", &arguments).await;
+        let application = application.to_str().expect("a path that is text");
+        let mut node = self.start_dev_of(application, data, &[]).await;
         node.ready().await;
         node
     }
@@ -185,7 +181,8 @@ impl World {
         // There is no load balancer that must first notice the shutdown.
         arguments.extend(["--set", "shutdown_delay_ms=0"]);
         arguments.extend(extra);
-        let arguments: Vec<String> = arguments.into_iter().map(str::to_owned).chain(self.vars()).collect();
+        let arguments: Vec<String> =
+            arguments.into_iter().map(str::to_owned).chain(self.services.arguments()).collect();
         Node::start("gateway", &arguments, self.dir()).await
     }
 
@@ -212,23 +209,32 @@ impl World {
 
     /// Adds the addresses of the broker and of the services to the arguments.
     pub(crate) fn with_addresses(&self, arguments: &[&str]) -> Vec<String> {
-        let url = self.link.as_ref().map(|link| link.url.clone());
-        let url = url.or_else(|| self.cluster.as_ref().map(Cluster::url));
-        let broker = match url.or_else(|| self.broker.as_ref().map(NatsServer::url)) {
-            Some(url) => ["--broker".to_owned(), url],
-            None => ["--broker-listen".to_owned(), "127.0.0.1:0".to_owned()],
-        };
+        let mut all: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
+        all.extend(self.broker_arguments());
+
         // An application without effects uses no variables, and variables that are not used are refused.
         let has_effects = arguments.iter().any(|argument| Path::new(argument).join("effects").is_dir());
-        let vars = has_effects.then(|| self.vars()).into_iter().flatten();
-        arguments.iter().map(|argument| (*argument).to_owned()).chain(broker).chain(vars).collect()
+        if has_effects {
+            all.extend(self.services.arguments());
+        }
+        all
     }
 
-    fn vars(&self) -> impl Iterator<Item = String> + use<> {
-        let services = &self.services.url;
-        let host = services.trim_start_matches("http://");
-        let vars = [format!("services={services}"), format!("services_host={host}")];
-        vars.into_iter().flat_map(|var| ["--var".to_owned(), var])
+    fn broker_arguments(&self) -> [String; 2] {
+        if let Some(link) = &self.link {
+            ["--broker".to_owned(), link.url.clone()]
+        } else if self.cluster.is_some() || self.broker.is_some() {
+            ["--broker".to_owned(), self.broker_url()]
+        } else {
+            ["--broker-listen".to_owned(), "127.0.0.1:0".to_owned()]
+        }
+    }
+
+    /// Waits until a process with all nodes is idle, and reads the state of the shop.
+    pub(crate) async fn final_state(&self, node: &Node) -> FinalState {
+        let shop = node.shop();
+        let nodes = [("projection", &shop), ("runner", &shop)];
+        FinalState::read(self.services.client(), &node.broker().await, &shop, &nodes).await
     }
 
     /// Opens a connection of the test to the broker.
@@ -252,9 +258,3 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
 
 /// The manifests of the example shop.
 pub(crate) const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/shop");
-
-/// Prints a line that is shown if the test fails, or with `--nocapture`.
-#[expect(clippy::print_stderr, reason = "the test harness decides whether it is shown")]
-pub(crate) fn note(line: &str) {
-    eprintln!("{line}");
-}

@@ -1,12 +1,14 @@
 //! Starts and controls the `cloudlysis` binary as a process.
 
-use super::shop::{Address, Shop};
-use super::{LATER, Process, SOON, World, eventually};
+use super::World;
 use cloudlysis_io_nats::access::Access;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::process::{Process, Signal};
+use cloudlysis_testkit::shop::{Address, Shop};
 use std::path::Path;
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_cloudlysis");
@@ -22,25 +24,8 @@ pub(crate) fn cloudlysis_in(environment: &[String], name: &str, arguments: &[Str
 }
 
 fn launch(program: &str, environment: &[String], name: &str, arguments: &[String], dir: &Path) -> Process {
-    let program = [program.to_owned()];
-    // `env` replaces itself with the program, so the process id is that of the program.
-    let command: Vec<&str> =
-        environment.iter().chain(&program).chain(arguments).map(String::as_str).collect();
-    Process::start(name, Path::new("env"), &command, dir)
-}
-
-/// Waits until a process prints its HTTP address on standard output.
-pub(super) async fn announced_url(process: &mut Process) -> String {
-    eventually("a process prints its address", SOON * 3, async || {
-        let out = process.out();
-        let url = out.lines().find_map(|line| line.split_whitespace().find(|word| word.starts_with("http")));
-        match (url, process.ended()) {
-            (Some(url), None) => Ok(url.to_owned()),
-            (_, Some(status)) => panic!("it ended: {status}\n{}", process.log()),
-            (None, None) => Err(out),
-        }
-    })
-    .await
+    let variables = environment.iter().map(|variable| variable.split_once('=').expect("NAME=value"));
+    Process::spawn(name, Command::new(program).envs(variables).args(arguments), dir)
 }
 
 /// Opens a connection of the test to a broker.
@@ -90,15 +75,14 @@ impl Node {
         dir: &Path,
     ) -> Self {
         let mut process = launch(program, environment, name, arguments, dir);
-        let address = Address::new(announced_url(&mut process).await);
-        let (name, environment, arguments) = (name.to_owned(), environment.to_vec(), arguments.to_vec());
+        let address = Address::new(process.announced_url().await);
         Self {
             process,
             address,
-            name,
+            name: name.to_owned(),
             program: program.to_owned(),
-            environment,
-            arguments,
+            environment: environment.to_vec(),
+            arguments: arguments.to_vec(),
             dir: dir.to_owned(),
         }
     }
@@ -107,7 +91,7 @@ impl Node {
     pub(crate) async fn restart(&mut self) {
         assert!(self.process.ended().is_some(), "{} is still running", self.name);
         self.process = launch(&self.program, &self.environment, &self.name, &self.arguments, &self.dir);
-        self.address.set(announced_url(&mut self.process).await);
+        self.address.set(self.process.announced_url().await);
     }
 
     /// Restarts will use the current address, because other nodes are configured with it.
@@ -129,7 +113,7 @@ impl Node {
         let arguments: Vec<String> =
             [&[command][..], arguments, &target].concat().iter().map(|word| (*word).to_owned()).collect();
         let mut process = cloudlysis(command, &arguments, world.dir());
-        let code = process.exit(LATER).await.code();
+        let code = process.exit().await.code();
         (code, process.out() + &process.log())
     }
 
@@ -145,8 +129,7 @@ impl Node {
     /// The address of the broker that `dev` prints.
     pub(crate) fn broker_url(&self) -> String {
         let out = self.out();
-        let url =
-            out.lines().find_map(|line| line.split_whitespace().find(|word| word.starts_with("nats://")));
+        let url = out.split_whitespace().find(|word| word.starts_with("nats://"));
         url.unwrap_or_else(|| panic!("no address of a broker in the output: {out}")).to_owned()
     }
 
@@ -158,12 +141,9 @@ impl Node {
     /// Waits until `/ready` answers 200.
     pub(crate) async fn ready(&mut self) {
         let shop = self.shop();
-        eventually("the node is ready", SOON, async || {
-            if let Some(status) = self.process.ended() {
-                panic!("it ended: {status}\n{}", self.process.log());
-            }
-            let (status, body) = shop.get("/ready").await?;
-            if status == 200 { Ok(()) } else { Err(body.to_string()) }
+        eventually("the node is ready", async || {
+            self.process.assert_running();
+            shop.check_ready().await
         })
         .await;
     }
@@ -187,11 +167,11 @@ impl Node {
 
     /// Sends SIGTERM.
     pub(crate) fn terminate(&self) {
-        self.process.signal("TERM");
+        self.process.signal(Signal::TERM);
     }
 
-    pub(crate) async fn exit(&mut self, within: Duration) -> ExitStatus {
-        self.process.exit(within).await
+    pub(crate) async fn exit(&mut self) -> ExitStatus {
+        self.process.exit().await
     }
 
     /// The processor time that the process has used.
@@ -200,6 +180,7 @@ impl Node {
         const TICK: Duration = Duration::from_millis(10);
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.process.pid()))
             .expect("the statistics of the process");
+
         // The program name is in parentheses and may contain spaces. The numbers follow it.
         let (_, fields) = stat.rsplit_once(')').expect("a name in parentheses");
         let ticks: u32 =

@@ -49,14 +49,7 @@ impl Link {
         let link = Self { url, state: Arc::clone(&state) };
         tokio::spawn(async move {
             while let Ok((node, _)) = listener.accept().await {
-                let (state, broker) = (Arc::clone(&state), broker.clone());
-                tokio::spawn(async move {
-                    let Ok(broker) = TcpStream::connect(broker).await else { return };
-                    let ((from_node, to_node), (from_broker, to_broker)) =
-                        (node.into_split(), broker.into_split());
-                    tokio::spawn(forward(from_node, to_broker, Direction::ToBroker, Arc::clone(&state)));
-                    forward(from_broker, to_node, Direction::ToNodes, state).await;
-                });
+                tokio::spawn(connect(node, broker.clone(), Arc::clone(&state)));
             }
         });
         link
@@ -72,6 +65,16 @@ impl Link {
         self.state.repairs.fetch_add(1, Ordering::Relaxed);
         *self.state.blocked.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
+}
+
+/// Connects a node to the broker, until the broker closes the connection.
+async fn connect(node: TcpStream, broker: String, state: Arc<State>) {
+    let Ok(broker) = TcpStream::connect(broker).await else { return };
+    let (from_node, to_node) = node.into_split();
+    let (from_broker, to_broker) = broker.into_split();
+
+    tokio::spawn(forward(from_node, to_broker, Direction::ToBroker, Arc::clone(&state)));
+    forward(from_broker, to_node, Direction::ToNodes, state).await;
 }
 
 async fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, direction: Direction, state: Arc<State>) {

@@ -3,9 +3,10 @@
 use super::{Fold, is_of, queries, text};
 use crate::oracles::progress::Progress;
 use crate::oracles::{Turn, Violation};
+use cloudlysis_core::projection::keys::ViewMeta;
 use cloudlysis_core::projection::stored_names;
-use cloudlysis_core::wire::keys::ViewMeta;
-use cloudlysis_core::{Invariant, ReadTxn, Table};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -22,6 +23,7 @@ impl Views {
         Self { folds: Vec::new(), was_checked: false }
     }
 
+    /// Adds a fold for each stored version of a view that has none yet.
     fn add_new_versions(&mut self, turn: &Turn<'_>) -> Result<(), Violation> {
         for name in
             stored_names(&turn.rows, ViewMeta::State).map_err(|halt| Violation::of_halt(turn.node, &halt))?
@@ -48,18 +50,22 @@ impl Views {
             fold.advance(Progress::after(turn, &fold.consumer)?, turn, &mut keys)?;
             fold.check_blocked_sources(turn, true, 0, &mut keys)?;
         }
+
         let scanned = turn.rows.scan(Table::View, b"", &mut |key, _| {
             keys.insert(key.to_vec());
             ControlFlow::Continue(())
         });
-        scanned.map_err(|fault| Violation::new(Invariant::Prj2, fault.to_string()))?;
+        scanned.map_err(|error| Violation::new(invariants::PRJ_2, error.to_string()))?;
         self.folds.iter().try_for_each(|fold| keys.iter().try_for_each(|key| fold.compare(key, &turn.rows)))
     }
 
+    /// Lets each fold follow a commit, and compares the rows that it or the commit has touched.
     pub(crate) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
-        if std::mem::replace(&mut self.was_checked, true) && changes.is_empty() {
+        let was_checked = std::mem::replace(&mut self.was_checked, true);
+        if was_checked && changes.is_empty() {
             return Ok(());
         }
+
         self.add_new_versions(turn)?;
         let before: Vec<Progress> = self.folds.iter().map(|fold| fold.reach.clone()).collect();
         let mut touched = BTreeSet::new();
@@ -75,6 +81,7 @@ impl Views {
             } else {
                 Progress::change(turn, changes, &fold.consumer)?.map(|(_, after)| after)
             };
+
             let seq_before = fold.reach.seq;
             fold.apply_released(turn, &mut touched)?;
             if let Some(after) = after {
@@ -82,6 +89,8 @@ impl Views {
             }
             fold.check_blocked_sources(turn, is_new, seq_before, &mut touched)?;
         }
+
+        // Each changed row needs a reason: an event, or the end of its version.
         for change in changes.iter().filter(|change| change.table == Table::View) {
             let is_removed = change.after.is_none() && cleared.iter().any(|view| is_of(view, &change.key));
             // A version can apply an event in the turn in which it is dropped.
@@ -91,6 +100,7 @@ impl Views {
                 return Err(stray(change, &touched));
             }
         }
+
         for fold in &self.folds {
             for key in &touched {
                 fold.compare(key, &turn.rows)?;
@@ -107,16 +117,17 @@ fn stray(change: &Change, touched: &BTreeSet<Vec<u8>>) -> Violation {
     let key = text(&change.key);
     if touched.is_empty() && change.after.is_some() {
         return Violation::new(
-            Invariant::Prj1,
+            invariants::PRJ_1,
             format!("row {key} is stored, but no checkpoint passes an event"),
         );
     }
+
     let without_tenant = |key: &str| {
         let mut parts: Vec<String> = key.split(':').map(str::to_owned).collect();
         parts.remove(1);
         parts
     };
     let by_another_tenant = touched.iter().any(|other| without_tenant(&text(other)) == without_tenant(&key));
-    let invariant = if by_another_tenant { Invariant::Ten1 } else { Invariant::Prj2 };
+    let invariant = if by_another_tenant { invariants::TEN_1 } else { invariants::PRJ_2 };
     Violation::new(invariant, format!("row {key} changes, and no event of its tenant is about it"))
 }

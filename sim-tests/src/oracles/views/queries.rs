@@ -3,9 +3,10 @@
 use super::{Fold, is_of};
 use crate::oracles::Turn;
 use crate::oracles::progress::Progress;
+use cloudlysis_core::projection::keys::ViewMeta;
 use cloudlysis_core::projection::{VersionRecord, check_indexes};
-use cloudlysis_core::query::{Position, Reached, View};
-use cloudlysis_core::wire::keys::ViewMeta;
+use cloudlysis_core::query::{Position, PositionStatus, View};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Halt, ReadTxn, Table, invariant};
@@ -31,10 +32,13 @@ pub(super) fn check(
             }
             continue;
         };
-        // A wrong entry stays, so not every commit needs the check.
-        if fold.reach.seq / 8 != earlier.seq / 8 || changed(ViewMeta::Indexes.of(&fold.name)).is_some() {
+
+        // A wrong entry stays, so it is enough to check after every eighth message.
+        let is_check_due = fold.reach.seq / 8 != earlier.seq / 8;
+        if is_check_due || changed(ViewMeta::Indexes.of(&fold.name)).is_some() {
             check_indexes(&turn.rows, &fold.name)?;
         }
+
         let serving = |row: &Option<Vec<u8>>| {
             let record: VersionRecord = serde_json::from_slice(row.as_ref()?).ok()?;
             folds.iter().find(|other| other.name == record.name)
@@ -44,18 +48,9 @@ pub(super) fn check(
             && old.name == fold.name
             && new.name != old.name
         {
-            for message in turn.broker.log(STREAM, 1)?.iter().filter(|message| new.reads(&message.subject)) {
-                let was_seen =
-                    earlier.has(&message.subject, message.seq) && !old.deferred.contains_key(&message.seq);
-                invariant!(
-                    !was_seen || has(new, message),
-                    Prj6,
-                    "{} is promoted without {}",
-                    new.name,
-                    message.seq
-                );
-            }
+            check_promoted(old, earlier, new, turn)?;
         }
+
         if fold.reach != *earlier {
             // Every event is checked when it is passed, and the first two that are not.
             let log = turn.broker.log(STREAM, earlier.common(&fold.reach) + 1)?;
@@ -67,10 +62,27 @@ pub(super) fn check(
     Ok(())
 }
 
-fn has(fold: &Fold, message: &StoredMessage) -> bool {
+/// Checks INV-PRJ-6: the new version of a view has every message that queries could see in the old one.
+fn check_promoted(old: &Fold, old_progress: &Progress, new: &Fold, turn: &Turn<'_>) -> Result<(), Halt> {
+    for message in turn.broker.log(STREAM, 1)?.iter().filter(|message| new.reads(&message.subject)) {
+        let was_seen =
+            old_progress.has(&message.subject, message.seq) && !old.deferred.contains_key(&message.seq);
+        invariant!(
+            !was_seen || has_applied(new, message),
+            invariants::PRJ_6,
+            "{} is promoted without {}",
+            new.name,
+            message.seq
+        );
+    }
+    Ok(())
+}
+
+fn has_applied(fold: &Fold, message: &StoredMessage) -> bool {
     fold.reach.has(&message.subject, message.seq) && !fold.deferred.contains_key(&message.seq)
 }
 
+/// Checks INV-PRJ-4: a removed version leaves no rows.
 fn check_removed(fold: &Fold, turn: &Turn<'_>) -> Result<(), Halt> {
     let mut rows = 0;
     turn.rows.scan(Table::View, b"", &mut |key, _| {
@@ -79,36 +91,40 @@ fn check_removed(fold: &Fold, turn: &Turn<'_>) -> Result<(), Halt> {
     })?;
     invariant!(
         rows == 0,
-        Prj4,
+        invariants::PRJ_4,
         "{} is removed, and a later version would find {rows} of its rows",
         fold.name
     );
     Ok(())
 }
 
-/// The rows equal the fold (INV-PRJ-2). So a query reads its write if the fold has applied it.
+/// Checks INV-PRJ-7: a view says that it has reached the position of a message exactly if the fold has applied it.
 fn check_position(fold: &Fold, message: &StoredMessage, turn: &Turn<'_>) -> Result<(), Halt> {
     let (Some(Route::Aggregate { tenant, kind, id }), Some(definition)) =
         (Route::parse(&message.subject), &fold.definition)
     else {
         return Ok(());
     };
+
+    // Only the version that serves queries is asked.
     let Some(view) =
         View::open(&turn.rows, &tenant, &definition.name)?.filter(|view| view.version.name == fold.name)
     else {
         return Ok(());
     };
+
     let expected = match fold.blocked.get(&message.subject.to_string()) {
-        _ if !fold.reads(&message.subject) => Reached::Yes,
-        Some(letters) if letters[0].seq <= message.seq => Reached::Blocked,
-        _ if has(fold, message) => Reached::Yes,
-        Some(_) | None => Reached::NotYet,
+        _ if !fold.reads(&message.subject) => PositionStatus::Yes,
+        Some(letters) if letters[0].seq <= message.seq => PositionStatus::Blocked,
+        _ if has_applied(fold, message) => PositionStatus::Yes,
+        Some(_) | None => PositionStatus::NotYet,
     };
+
     let position = Position { seq: message.seq, aggregate: Some((kind, id)), ..view.as_of(&turn.rows)? };
     let reached = View { faults: turn.faults, ..view }.has_reached(&turn.rows, &position)?;
     invariant!(
         reached == expected,
-        Prj7,
+        invariants::PRJ_7,
         "{} answers {reached:?} for {position}, not {expected:?}",
         fold.name
     );

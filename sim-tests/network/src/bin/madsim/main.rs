@@ -57,13 +57,16 @@ async fn simulate(client: Program, actions: Receiver<Action>) -> ! {
     let local = LocalSet::new();
     // The guards apply to the thread, and so to all tasks of madsim.
     let _guards = (timers.enter(), local.enter());
-    let (sim, network) = (Handle::current(), NetSim::current());
+
+    let sim = Handle::current();
+    let network = NetSim::current();
     let create = |name, ip| sim.create_node().name(name).ip(ip).build().id();
     let hosts = Node::ALL.map(|node| create(node.name(), node.ip()));
     let host = |node: Node| hosts[node as usize];
     let set_latency = |max| network.update_config(|config| config.send_latency = LATENCY_MIN..max);
     set_latency(LATENCY_MAX);
     start(&sim, create("client".to_owned(), CLIENT_IP), client);
+
     loop {
         madsim::time::sleep(STEP).await;
         // When its task yields, the runtime fires the timers that are due.

@@ -67,12 +67,14 @@ impl Simulator for Turmoil {
             .max_message_latency(LATENCY_MAX)
             .tcp_capacity(TCP_CAPACITY)
             .build();
+
         for node in Node::ALL {
             sim.host(node.name(), || run_host(next_program.take()));
             assert_eq!(sim.lookup(node.name()), node.ip());
         }
         sim.client("client", run_host(Some(client)));
         assert_eq!(sim.lookup("client"), CLIENT_IP);
+
         loop {
             // The system's clock must never be behind that of a host. Otherwise a node wakes up before its deadline, and
             // waits for it in a busy loop.
@@ -80,6 +82,7 @@ impl Simulator for Turmoil {
             sim.step().expect("no host returns an error");
             // The clock of a restarted host begins at the system's time.
             system::set_time(sim.elapsed());
+
             for action in actions.try_iter() {
                 match action {
                     Action::Start(node, program) => {

@@ -1,0 +1,322 @@
+//! Appending: all events of a command, or its refusal, become one message. It expects the sequence on which the command
+//! was decided.
+
+use super::command::invalid;
+use super::load::subject;
+use super::record::{CommandRow, EvolveError, Record, RecordedRefusal};
+use super::registry::{faults, invariants, marks};
+use super::{Aggregate, AggregateKey, CONFLICTS_PER_ATTEMPT, Input, Output, Reply, SentAppend, Stage, keys};
+use bytes::Bytes;
+use cloudlysis_consumer::consumer::MessageFingerprint;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::invariant;
+use cloudlysis_machine::outcome::{Outcome, Token};
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::answer::{PublishRefused, Published};
+use cloudlysis_machine::wire::envelope::{Command, Event, EventMessage, MESSAGE_BYTES_MAX};
+use cloudlysis_machine::wire::fingerprint::Fingerprint;
+use cloudlysis_machine::wire::headers::{self, Headers};
+use cloudlysis_machine::wire::keys::event_message_id;
+use cloudlysis_machine::wire::stream::PlatformStream;
+use cloudlysis_manifest::manifest::AggregateDef;
+use cloudlysis_manifest::program::contract::Refusal;
+use std::sync::Arc;
+
+/// The content of the message that a command appends.
+pub(super) struct NewEvents {
+    pub(super) events: Vec<Event>,
+    /// The refusal that the events record. The caller gets it as the answer.
+    pub(super) refusal: Option<Refusal>,
+}
+
+impl Aggregate {
+    /// Sends the append of the current command, whose events were decided on `record`.
+    /// [`Self::on_appended`] gets the answer.
+    pub(super) fn append(
+        &mut self,
+        now: Now,
+        key: &AggregateKey,
+        definition: &Arc<AggregateDef>,
+        record: Record,
+        new: NewEvents,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
+        if !self.binding.is_bound() {
+            // The stream may have been replaced, and the expected sequence could match by chance.
+            self.retry_later(now, key, cx);
+            return;
+        }
+        if let Some(reason) = self.exhausted_reason(key) {
+            self.give_up(key, reason, cx);
+            return;
+        }
+
+        let NewEvents { events, refusal } = new;
+        // Event types are recorded first, because an append without an answer may still be stored.
+        // A refusal has no type that a manifest must declare.
+        if refusal.is_none() {
+            self.record_event_types(key, &events, self.checkpoint.seq, cx);
+        }
+
+        let Some(current) = self.queues.current_mut(key) else { return };
+        let command = &current.pending.command;
+        let expected_last_seq = record.last_seq;
+        let message = event_message(now, key, command, record.version + 1, events);
+
+        // An event that cannot be applied must not get into the log: the aggregate could never be read again.
+        let mut next = record;
+        for event in &message.events {
+            if let Err(error) = next.evolve(definition, (&message, event), &self.config) {
+                self.on_inapplicable_event(now, key, expected_last_seq, &error, cx);
+                return;
+            }
+        }
+
+        let payload = message.encode();
+        if payload.len() > MESSAGE_BYTES_MAX {
+            let detail =
+                format!("the events have {} bytes; at most {MESSAGE_BYTES_MAX} are allowed", payload.len());
+            self.finish(key, invalid("too_large", detail), cx);
+            return;
+        }
+
+        let headers = append_headers(key, command, &message, expected_last_seq, self.config.faults);
+        let give_up_at = now.mono.plus_ms(self.config.limits.answer_timeout_ms);
+        let token = self.attempts.start(key.clone(), give_up_at);
+        let sent = SentAppend {
+            fingerprint: MessageFingerprint::of(&subject(key), &payload, None),
+            after_seq: self.checkpoint.seq,
+        };
+
+        // From now on, a row with this command id is the result of our own append, and not a duplicate.
+        current.appended = true;
+        current.stage = Stage::Appending { token, next: Box::new(next), refusal, sent, expected_last_seq };
+        cx.emit(Output::Append { token, subject: subject(key), headers, payload: Bytes::from(payload) });
+    }
+
+    /// The manifest makes events that it cannot apply. This is no refusal of the command (INV-AGG-5): the manifest must
+    /// be corrected first.
+    fn on_inapplicable_event(
+        &mut self,
+        now: Now,
+        key: &AggregateKey,
+        last_seq: u64,
+        error: &EvolveError,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
+        if self.queues.current(key).is_some_and(|current| !current.has_read_tail) {
+            // Events of other writers may have changed the state.
+            self.load(now, key, last_seq + 1, cx);
+            return;
+        }
+
+        cx.mark(marks::AGGREGATE_UNREADABLE);
+        let detail =
+            format!("aggregate `{}` cannot apply a new event, so nothing was stored: {error}", key.kind);
+        self.finish_not_stored(key, Reply::Unreadable { detail }, cx);
+    }
+
+    /// Handles the broker's answer to an append.
+    pub(super) fn on_appended(
+        &mut self,
+        now: Now,
+        token: Token,
+        outcome: Outcome<Published, PublishRefused>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some((key, stage)) = self.take_request(token, cx) else { return Ok(()) };
+        let Stage::Appending { next, refusal, sent, expected_last_seq, .. } = stage else { return Ok(()) };
+
+        match outcome {
+            Outcome::Done(Published { seq, duplicate: false }) => {
+                self.on_stored(&key, *next, refusal, sent, seq, cx)?
+            }
+            // It is our own message or another writer's. The tail shows which.
+            Outcome::Done(Published { duplicate: true, .. }) => {
+                if let Some(current) = self.queues.current_mut(&key) {
+                    current.attempts += 1;
+                }
+                self.load_tail(now, &key, cx);
+            }
+            Outcome::Refused(PublishRefused::Conflict) => {
+                if let Some(current) = self.queues.current_mut(&key) {
+                    current.conflicted = true;
+                    current.conflicts += 1;
+                }
+                if self.config.faults.has(faults::AGGREGATE_RETRY_UNREAD) {
+                    return self.proceed(now, &key, cx);
+                }
+                self.load_tail(now, &key, cx);
+            }
+            Outcome::Refused(PublishRefused::TooLarge) => {
+                let message = "the events are larger than the broker allows".to_owned();
+                self.finish_not_stored(&key, invalid("too_large", message), cx);
+            }
+            Outcome::Refused(PublishRefused::Full) => {
+                self.finish_not_stored(&key, Reply::Busy { reason: "stream_full" }, cx);
+            }
+            Outcome::Refused(PublishRefused::Misconfigured { .. }) => {
+                self.finish_not_stored(&key, Reply::Busy { reason: "broker_misconfigured" }, cx);
+            }
+            Outcome::Unknown => {
+                cx.mark(marks::AGGREGATE_UNKNOWN);
+                self.record_unanswered(&key, expected_last_seq);
+                self.retry_later(now, &key, cx);
+            }
+        }
+        Ok(())
+    }
+
+    /// This attempt was definitely not stored. The caller gets `reply` only if no earlier attempt may be stored.
+    fn finish_not_stored(&mut self, key: &AggregateKey, reply: Reply, cx: &mut Cx<'_, Input, Output>) {
+        self.finish(key, if self.may_be_stored(key) { Reply::Unknown } else { reply }, cx);
+    }
+
+    /// Whether an append of the current command may be stored without our knowledge, now or later.
+    pub(super) fn may_be_stored(&self, key: &AggregateKey) -> bool {
+        let current = self.queues.current(key);
+        // The conflict may be with our own message that arrived twice. The next load shows it.
+        current.is_some_and(|current| current.unanswered.is_some() || current.conflicted)
+            && !self.config.faults.has(faults::AGGREGATE_FORGET_UNANSWERED)
+    }
+
+    /// Records that an append has no answer.
+    pub(super) fn record_unanswered(&mut self, key: &AggregateKey, expected_last_seq: u64) {
+        if let Some(current) = self.queues.current_mut(key) {
+            current.unanswered = current.unanswered.max(Some(expected_last_seq));
+        }
+    }
+
+    /// Why the current command is not retried; `None` if it is.
+    fn exhausted_reason(&self, key: &AggregateKey) -> Option<&'static str> {
+        let current = self.queues.current(key)?;
+        let attempts_max = self.config.limits.attempts_max;
+        if current.attempts >= attempts_max {
+            return Some("broker_unavailable");
+        }
+        let has_too_many_conflicts = current.conflicts >= attempts_max.saturating_mul(CONFLICTS_PER_ATTEMPT);
+        has_too_many_conflicts.then_some("too_many_writers")
+    }
+
+    /// The attempts are used up. The caller is told that nothing was done, or that the outcome is unknown.
+    pub(super) fn give_up(
+        &mut self,
+        key: &AggregateKey,
+        reason: &'static str,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
+        if self.may_be_stored(key) {
+            cx.mark(marks::AGGREGATE_GAVE_UP);
+            self.finish(key, Reply::Unknown, cx);
+        } else {
+            self.finish(key, Reply::Busy { reason }, cx);
+        }
+    }
+
+    /// The append was stored at `seq`: stages the new row and the row of the command, and answers the caller.
+    fn on_stored(
+        &mut self,
+        key: &AggregateKey,
+        mut next: Record,
+        refusal: Option<Refusal>,
+        sent: SentAppend,
+        seq: u64,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(current) = self.queues.current(key) else {
+            return Ok(());
+        };
+
+        let has_expectation = !self.config.faults.has(faults::AGGREGATE_NO_EXPECTATION);
+        invariant!(
+            seq > next.last_seq || !has_expectation,
+            invariants::AGG_1,
+            "{key:?}: stored at {seq} after {}",
+            next.last_seq
+        );
+
+        let command_id = current.pending.command.command_id.clone();
+        next.last_seq = seq;
+        let version = next.version;
+        if self.config.faults.has(faults::AGGREGATE_SNAPSHOT_OFF_BY_ONE) && next.version > 1 {
+            next.version -= 1;
+        }
+        cx.put(Table::Aggregate, &keys::aggregate(&key.tenant, &key.kind, &key.id), &next.encode());
+
+        // A repeated command gets the same answer from this row.
+        let Command { name, payload, .. } = &current.pending.command;
+        let fingerprint = Some(Fingerprint::of(name, payload));
+        let reply = match refusal {
+            Some(refusal) => {
+                let recorded = RecordedRefusal::event(&refusal).payload;
+                RecordedRefusal::stage_row(key, &command_id, &recorded, fingerprint, cx);
+                Reply::Refused(refusal)
+            }
+            None => {
+                let command_key = keys::command(&key.tenant, &key.kind, &key.id, &command_id);
+                cx.put(Table::Command, &command_key, &CommandRow { seq, version, fingerprint }.encode());
+                Reply::Accepted { command_id, seq, version, duplicate: false }
+            }
+        };
+
+        if seq <= sent.after_seq {
+            // A message that was seen at or after this sequence is not there any more.
+            self.inspect_again();
+        }
+        self.record_seen(seq, sent.fingerprint, cx);
+        self.finish(key, reply, cx);
+        Ok(())
+    }
+
+    /// Loads the tail at once. It shows whether the command must be appended again.
+    fn load_tail(&mut self, now: Now, key: &AggregateKey, cx: &mut Cx<'_, Input, Output>) {
+        let Some(definition) = self.config.definitions.get(&key.kind) else { return };
+        let last_seq = Record::read(key, definition, self.config.faults, cx.txn())
+            .map_or(0, |record| record.last_read_seq());
+        self.load(now, key, last_seq + 1, cx);
+    }
+}
+
+/// The message for the events of a command. `version` is that of its first event.
+fn event_message(
+    now: Now,
+    key: &AggregateKey,
+    command: &Command,
+    version: u64,
+    events: Vec<Event>,
+) -> EventMessage {
+    EventMessage {
+        tenant: key.tenant.clone(),
+        aggregate: key.kind.clone(),
+        id: key.id.clone(),
+        version,
+        events,
+        command_id: Some(command.command_id.clone()),
+        timestamp: Some(now.wall.rfc3339()),
+        context: command.context.caused_by(command.command_id.as_str()),
+    }
+}
+
+/// The headers of an append. With them, the broker drops a duplicate and refuses the message after another writer's.
+fn append_headers(
+    key: &AggregateKey,
+    command: &Command,
+    message: &EventMessage,
+    expected_last_seq: u64,
+    faults: InjectedFaults,
+) -> Headers {
+    let message_id = event_message_id(&key.tenant, &key.kind, &key.id, message.command_id.as_ref());
+    let fingerprint = Fingerprint::of(&command.name, &command.payload);
+
+    let mut all = message.context.headers(&key.tenant);
+    all.append(headers::NATS_MSG_ID, &message_id);
+    all.append(headers::COMMAND_FINGERPRINT, &fingerprint.to_string());
+    all.append(headers::NATS_EXPECTED_STREAM, PlatformStream::AggregateEvents.name());
+    if !faults.has(faults::AGGREGATE_NO_EXPECTATION) {
+        all.append(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, &expected_last_seq.to_string());
+    }
+    all
+}

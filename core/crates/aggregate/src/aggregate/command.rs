@@ -1,0 +1,336 @@
+//! The life of a command: it is accepted into a queue, decided, and answered.
+
+use super::append::NewEvents;
+use super::record::{CommandRow, Record, RecordedRefusal, Refusals, Refused};
+use super::registry::{faults, marks};
+use super::{
+    Aggregate, AggregateKey, CurrentCommand, Input, Output, PendingCommand, Reply, RequestId, Stage, keys,
+};
+use cloudlysis_consumer::erasure::TENANT_ERASED;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::Reason;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::envelope::Command;
+use cloudlysis_machine::wire::fingerprint::Fingerprint;
+use cloudlysis_machine::wire::id::CommandId;
+use cloudlysis_manifest::manifest::AggregateDef;
+use cloudlysis_manifest::program::Gas;
+use cloudlysis_manifest::program::contract::{self, Decision, Refusal};
+use std::sync::Arc;
+
+impl Aggregate {
+    /// Queues a command, or rejects it at once. With `gap_reason`, it is an operator's request to accept missing events.
+    pub(super) fn on_commanded(
+        &mut self,
+        now: Now,
+        request: RequestId,
+        command: Command,
+        gap_reason: Option<Reason>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        if let Some(reply) = self.rejection(&command, gap_reason.is_some()) {
+            cx.emit(Output::Reply { request, reply });
+            return Ok(());
+        }
+
+        let key = AggregateKey {
+            tenant: command.tenant.clone(),
+            kind: command.aggregate.clone(),
+            id: command.id.clone(),
+        };
+        if !self.has_room_for(&key) {
+            cx.mark(marks::AGGREGATE_BUSY);
+            cx.emit(Output::Reply { request, reply: Reply::Busy { reason: "too_many_commands" } });
+            return Ok(());
+        }
+
+        self.commands += 1;
+        self.scheduler.command_added(&key.tenant);
+        let loading_deadline = now.mono.plus_ms(self.config.limits.loading_ms_max);
+        let queue = self.queues.get_or_create(key.clone());
+        queue.waiting.push_back(PendingCommand { request, command, loading_deadline, gap_reason });
+        if queue.current.is_none() { self.start_next(now, &key, cx) } else { Ok(()) }
+    }
+
+    /// The reply to a command that is invalid, or that the node cannot take now.
+    fn rejection(&self, command: &Command, accepts_gap: bool) -> Option<Reply> {
+        let Some(definition) = self.config.definitions.get(&command.aggregate) else {
+            return Some(invalid("unknown_aggregate", format!("unknown aggregate `{}`", command.aggregate)));
+        };
+        if !accepts_gap && !definition.commands.contains_key(&command.name) {
+            let message = format!("aggregate `{}` has no command `{}`", command.aggregate, command.name);
+            return Some(invalid("unknown_command", message));
+        }
+        if self.config.erased.has(&command.tenant) {
+            return Some(invalid("tenant_erased", TENANT_ERASED.to_owned()));
+        }
+        self.not_ready().map(|reason| Reply::Busy { reason })
+    }
+
+    /// Whether the limits allow one more command for this aggregate.
+    fn has_room_for(&self, key: &AggregateKey) -> bool {
+        let limits = &self.config.limits;
+        let is_queue_full = self.queues.len_of(key) >= limits.commands_per_aggregate_max;
+        self.scheduler.has_capacity(&key.tenant, self.commands, limits)
+            && (!is_queue_full || self.config.faults.has(faults::AGGREGATE_QUEUE_UNLIMITED))
+    }
+
+    /// Starts the next waiting command of an aggregate.
+    pub(super) fn start(
+        &mut self,
+        now: Now,
+        key: &AggregateKey,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(queue) = self.queues.get_mut(key) else { return Ok(()) };
+        let Some(pending) = queue.waiting.pop_front() else { return Ok(()) };
+
+        queue.current = Some(CurrentCommand {
+            pending,
+            attempts: 0,
+            conflicts: 0,
+            appended: false,
+            unanswered: None,
+            is_final_load: false,
+            has_read_tail: false,
+            reloaded: false,
+            conflicted: false,
+            stage: Stage::Deciding,
+        });
+        self.proceed(now, key, cx)
+    }
+
+    /// Continues the current command with the rows as they are now. Runs at its start, and again after every load.
+    pub(super) fn proceed(
+        &mut self,
+        now: Now,
+        key: &AggregateKey,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        self.scheduler.charge(&key.tenant);
+        let Some(current) = self.queues.current(key) else {
+            return Ok(());
+        };
+        let Some(definition) = self.config.definitions.get(&key.kind).cloned() else { return Ok(()) };
+
+        if let Some(reply) = self.reply_to_repeated_id(key, current, cx)? {
+            self.finish(key, reply, cx);
+            return Ok(());
+        }
+
+        let has_read_tail = current.has_read_tail;
+        let gap_reason = current.pending.gap_reason.clone();
+        let record = Record::read(key, &definition, self.config.faults, cx.txn())?;
+        // If another definition made the row, the event log is read again from its first event (INV-AGG-6).
+        if record.is_outdated && !has_read_tail {
+            self.load(now, key, record.last_seq + 1, cx);
+            return Ok(());
+        }
+
+        // While events are missing, only an operator's request to accept that gets through (INV-AGG-5).
+        if let Some(reason) = gap_reason {
+            self.accept_gaps(now, key, &definition, record, &reason, cx);
+            return Ok(());
+        }
+        if let Some(after_gaps) = &record.behind {
+            self.on_missing_events(now, key, after_gaps, cx);
+            return Ok(());
+        }
+
+        // The row may be behind the stream, so a precondition fails only after the tail was read.
+        if !precondition_holds(&current.pending.command, record.version) {
+            if has_read_tail {
+                self.finish(key, Reply::PreconditionFailed { version: record.version }, cx);
+            } else {
+                self.load(now, key, record.last_seq + 1, cx);
+            }
+            return Ok(());
+        }
+
+        self.decide_and_act(now, key, &definition, record, cx)
+    }
+
+    /// Decides the current command on `record`, and then appends, answers, or loads the tail first.
+    fn decide_and_act(
+        &mut self,
+        now: Now,
+        key: &AggregateKey,
+        definition: &Arc<AggregateDef>,
+        record: Record,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(current) = self.queues.current(key) else { return Ok(()) };
+        let has_read_tail = current.has_read_tail;
+        let may_refuse = has_read_tail || self.config.faults.has(faults::AGGREGATE_REFUSE_UNVERIFIED);
+        let records_refusal = current.pending.command.record_refusal
+            && !self.config.faults.has(faults::AGGREGATE_REFUSAL_NOT_RECORDED);
+
+        match self.decide(now, &current.pending.command, definition, &record) {
+            // An old state is harmless here: the append then has a conflict.
+            Ok(Decision::Events(events)) => {
+                self.append(now, key, definition, record, NewEvents { events, refusal: None }, cx);
+            }
+            // The state may be old, so the command is decided again after a load (INV-AGG-7).
+            Ok(Decision::Refused(_)) | Err(_) if !may_refuse => {
+                self.load(now, key, record.last_seq + 1, cx);
+            }
+            Ok(Decision::Refused(refusal)) | Err(refusal) if records_refusal => {
+                let recorded =
+                    NewEvents { events: vec![RecordedRefusal::event(&refusal)], refusal: Some(refusal) };
+                self.append(now, key, definition, record, recorded, cx);
+            }
+            Ok(Decision::Refused(refusal)) => {
+                if has_read_tail {
+                    cx.mark(marks::AGGREGATE_VERIFIED);
+                }
+                self.refuse(key, refusal, cx)?;
+            }
+            Err(refusal) => self.finish(key, Reply::Invalid(refusal), cx),
+        }
+        Ok(())
+    }
+
+    /// The reply to a command whose id was already accepted or refused; `None` if the id is new.
+    fn reply_to_repeated_id(
+        &self,
+        key: &AggregateKey,
+        current: &CurrentCommand,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Option<Reply>, Halt> {
+        let command = &current.pending.command;
+        let command_id = &command.command_id;
+        let appended = current.appended;
+
+        let ignores_rows = appended && self.config.faults.has(faults::AGGREGATE_CONFLICT_IS_FOREIGN);
+        let accepted = CommandRow::read(key, command_id, cx.txn())?;
+        if let Some(CommandRow { seq, version, fingerprint }) = accepted
+            && !ignores_rows
+        {
+            if is_reused_id(command, fingerprint) {
+                return Ok(Some(reused_id_reply(command_id)));
+            }
+            cx.mark(if appended { marks::AGGREGATE_FOUND_OWN } else { marks::AGGREGATE_DUPLICATE });
+            let command_id = command_id.clone();
+            return Ok(Some(Reply::Accepted { command_id, seq, version, duplicate: !appended }));
+        }
+
+        let refused = match RecordedRefusal::read(key, command_id, cx.txn())? {
+            Some(refused) => Some(refused),
+            None => Refusals::read(key, cx.txn())?.find(command_id).cloned(),
+        };
+        let Some(Refused { refusal, fingerprint }) = refused else { return Ok(None) };
+        if is_reused_id(command, fingerprint) {
+            return Ok(Some(reused_id_reply(command_id)));
+        }
+        cx.mark(if appended { marks::AGGREGATE_FOUND_OWN } else { marks::AGGREGATE_SAME_REFUSAL });
+        Ok(Some(Reply::Refused(refusal)))
+    }
+
+    /// Runs the program of a command. The error says that it could not be run.
+    fn decide(
+        &self,
+        now: Now,
+        command: &Command,
+        definition: &Arc<AggregateDef>,
+        record: &Record,
+    ) -> Result<Decision, Refusal> {
+        let Some(program) = definition.commands.get(&command.name) else {
+            return Err(refusal("unknown_command", "the command is not declared"));
+        };
+        let schemas = &definition.schemas;
+        let errors = schemas.commands.get(&command.name).map(|schema| schema.errors(&command.payload));
+        if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
+            return Err(Refusal::invalid_payload(errors));
+        }
+
+        let input = command.program_input(now.wall);
+        let failed =
+            |detail: String| refusal("program_failed", &format!("command `{}`: {detail}", command.name));
+        let decision = contract::decide(program, &record.state, &input, &mut Gas::new(self.config.gas_max))
+            .map_err(|error| failed(error.to_string()))?;
+
+        if let Decision::Events(events) = &decision {
+            for event in events {
+                let errors = schemas.events.get(&event.kind).map(|schema| schema.errors(&event.payload));
+                if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
+                    let detail = Refusal::invalid_payload(errors).message;
+                    return Err(failed(format!(
+                        "event `{}` does not match its schema: {detail}",
+                        event.kind
+                    )));
+                }
+            }
+        }
+        Ok(decision)
+    }
+
+    /// Stores a refusal and answers with it.
+    pub(super) fn refuse(
+        &mut self,
+        key: &AggregateKey,
+        refusal: Refusal,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(current) = self.queues.current(key) else {
+            return Ok(());
+        };
+
+        let mut refusals = Refusals::read(key, cx.txn())?;
+        let Command { command_id, name, payload, .. } = &current.pending.command;
+        let refused = Refused { refusal: refusal.clone(), fingerprint: Some(Fingerprint::of(name, payload)) };
+        refusals.add(command_id.clone(), refused, self.config.limits.refusals_max);
+        cx.put(Table::Refusal, &keys::aggregate(&key.tenant, &key.kind, &key.id), &refusals.encode());
+
+        self.finish(key, Reply::Refused(refusal), cx);
+        Ok(())
+    }
+
+    /// Answers the current command of an aggregate. The next command starts in a follow-up step, where the rows of this
+    /// step are visible.
+    pub(super) fn finish(&mut self, key: &AggregateKey, reply: Reply, cx: &mut Cx<'_, Input, Output>) {
+        let Some(current) = self.queues.take_current(key) else { return };
+        self.clear_stage(key, &current.stage);
+        self.commands -= 1;
+        self.scheduler.command_finished(&key.tenant);
+        cx.emit(Output::Reply { request: current.pending.request, reply });
+        cx.then(Input::Freed(key.clone()));
+    }
+
+    /// Removes the timer and the token of a stage.
+    pub(super) fn clear_stage(&mut self, key: &AggregateKey, stage: &Stage) {
+        match stage {
+            Stage::Deciding => {}
+            Stage::Loading { token } | Stage::Appending { token, .. } => drop(self.attempts.finish(*token)),
+            Stage::Backoff { until } => self.attempts.cancel_wake(key.clone(), *until),
+        }
+    }
+}
+
+fn refusal(code: &str, message: &str) -> Refusal {
+    Refusal::new(code, message)
+}
+
+fn reused_id_reply(command_id: &CommandId) -> Reply {
+    let message =
+        format!("`{command_id}` is already the id of another command, with another name or payload");
+    invalid("command_id_reused", message)
+}
+
+pub(super) fn invalid(code: &str, message: String) -> Reply {
+    Reply::Invalid(Refusal::new(code, message))
+}
+
+fn precondition_holds(command: &Command, version: u64) -> bool {
+    command.precondition.as_ref().is_none_or(|precondition| precondition.holds(version))
+}
+
+/// Whether the id of this command was used for another command before.
+///
+/// Sagas are exempt. They derive ids from steps or causes, so a repeated step has the same id. A changed manifest
+/// may give it another payload, but the step is already done.
+fn is_reused_id(command: &Command, earlier: Option<Fingerprint>) -> bool {
+    let Command { name, payload, record_refusal, .. } = command;
+    !record_refusal && earlier.is_some_and(|earlier| earlier != Fingerprint::of(name, payload))
+}

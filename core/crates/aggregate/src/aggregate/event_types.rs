@@ -1,0 +1,58 @@
+//! The event types that occur in the event logs, as far as this node has appended or read them.
+//!
+//! A new definition may lack an event type that is still in the stream. Without this list, that would be noticed only
+//! at the next command for an aggregate with such an event. With it, the node notices it at its start, without reading
+//! the stream.
+//!
+//! Limit: there is one row for every event type that manifests have ever had.
+
+use super::{Aggregate, AggregateKey, Input, Output};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::wire::envelope::{COMMAND_REFUSED, Event};
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::keys;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+const PREFIX: &str = "event:";
+
+/// The stored event types, by aggregate type. The value is a sequence after which the event type occurs.
+///
+/// # Errors
+/// When the table cannot be read.
+pub fn known_events(txn: &dyn ReadTxn) -> Result<BTreeMap<(Name, Name), u64>, Halt> {
+    let mut known = BTreeMap::new();
+    try_scan(txn, Table::Meta, PREFIX.as_bytes(), &mut |key, row| {
+        let Some(name) = std::str::from_utf8(key).ok().and_then(|key| key.strip_prefix(PREFIX)) else {
+            return Ok(ControlFlow::Break(()));
+        };
+        let corrupt = || Halt::Corrupt { table: Table::Meta, detail: format!("{name} is not an event type") };
+        let (kind, event) = name.split_once(':').ok_or_else(corrupt)?;
+        let (Ok(kind), Ok(event)) = (Name::parse(kind), Name::parse(event)) else { return Err(corrupt()) };
+        known.insert((kind, event), keys::parse_position(row).ok_or_else(corrupt)?);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(known)
+}
+
+impl Aggregate {
+    /// Stores event types that are new to this node. Each occurs after the sequence `after_seq`.
+    pub(super) fn record_event_types(
+        &mut self,
+        key: &AggregateKey,
+        events: &[Event],
+        after_seq: u64,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
+        for event in events.iter().filter(|event| event.kind.as_str() != COMMAND_REFUSED) {
+            let event_type = (key.kind.clone(), event.kind.clone());
+            if !self.event_types.contains(&event_type) {
+                let row = format!("{PREFIX}{}:{}", key.kind, event.kind);
+                cx.put(Table::Meta, row.as_bytes(), &keys::position(after_seq));
+                self.event_types.insert(event_type);
+            }
+        }
+    }
+}

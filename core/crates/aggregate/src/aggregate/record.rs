@@ -1,0 +1,384 @@
+//! The stored rows of an aggregate: its state, its commands and its refusals.
+
+use super::limits::Config;
+use super::registry::faults;
+use super::{AggregateKey, keys};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::wire::envelope::{COMMAND_REFUSED, Event, EventMessage, GAPS_MAX, Gap, GapsAccepted};
+use cloudlysis_machine::wire::fingerprint::Fingerprint;
+use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_manifest::manifest::AggregateDef;
+use cloudlysis_manifest::program::contract::{self, Refusal};
+use cloudlysis_manifest::program::{Gas, ProgramError};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::cmp::Ordering;
+use std::fmt;
+use thiserror::Error;
+
+/// The state of an aggregate and the position up to which its stream was read.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Record {
+    /// The number of events so far.
+    pub version: u64,
+    /// The sequence of the last message.
+    pub last_seq: u64,
+    /// The state after these events.
+    pub state: Value,
+    /// The [`fold`](AggregateDef::fold) that made the state. Rows of release 0.1.0 do not have it, so their state is
+    /// computed again.
+    #[serde(default)]
+    pub fold: String,
+    /// The events after missing versions. Earlier releases do not have this field, and stop before the gap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub behind: Option<Box<AfterGaps>>,
+    /// Whether the row was made by another fold. Then the event log must be read from its first event before anything is
+    /// decided.
+    #[serde(skip)]
+    pub(super) is_outdated: bool,
+}
+
+/// The state with the events that come after missing versions. No command is decided on it until an operator accepts
+/// the gaps.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct AfterGaps {
+    /// The missing versions, in order.
+    pub gaps: Vec<Gap>,
+    /// The sequence of the first message after the first gap.
+    pub seq: u64,
+    /// The new row if the gaps are accepted.
+    pub record: Record,
+}
+
+/// The position of a message, compared with the events that a record contains.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Position {
+    Next,
+    AfterGap(Gap),
+    /// The record already has this version, and all up to `last`.
+    Earlier {
+        last: u64,
+    },
+}
+
+/// How accepted gaps compare with the gaps of a record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum AcceptedGaps {
+    /// They are the same: the record continues.
+    Exactly,
+    /// They include more. The record has events that the stream has lost since.
+    More,
+    /// They do not include all gaps of the record.
+    NotAll,
+}
+
+/// The position of a command's events.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CommandRow {
+    /// The sequence of their message.
+    pub seq: u64,
+    /// The version after them.
+    pub version: u64,
+    /// Identifies the content of the command. Events stored by release 0.1.0 have none.
+    pub fingerprint: Option<Fingerprint>,
+}
+
+/// Why an event cannot be applied.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum EvolveError {
+    /// The event type is not declared.
+    #[error("event type `{0}` is not declared by this aggregate")]
+    UnknownEvent(Name),
+    /// The program failed.
+    #[error("event `{event}`: {error}")]
+    Program { event: Name, error: ProgramError },
+}
+
+impl Record {
+    /// The record of an aggregate without events.
+    #[must_use]
+    pub fn initial(definition: &AggregateDef) -> Self {
+        Self {
+            version: 0,
+            last_seq: 0,
+            state: definition.initial_state.clone(),
+            fold: definition.fold.clone(),
+            behind: None,
+            is_outdated: false,
+        }
+    }
+
+    /// The sequence up to which the event log was read.
+    pub(super) fn last_read_seq(&self) -> u64 {
+        self.behind.as_ref().map_or(self.last_seq, |after_gaps| after_gaps.record.last_seq)
+    }
+
+    /// The record that the next event is applied to.
+    pub(super) fn tip(&mut self) -> &mut Self {
+        match self.behind {
+            Some(ref mut after_gaps) => &mut after_gaps.record,
+            None => self,
+        }
+    }
+
+    /// Where a message whose first event has this version belongs.
+    pub(super) fn position_of(&mut self, version: u64) -> Position {
+        let last = self.tip().version;
+        match version.cmp(&(last + 1)) {
+            Ordering::Equal => Position::Next,
+            Ordering::Greater => Position::AfterGap(Gap { from: last + 1, to: version - 1 }),
+            Ordering::Less => Position::Earlier { last },
+        }
+    }
+
+    /// Adds a gap: these versions are missing before the message with this sequence.
+    pub(super) fn add_gap(&mut self, gap: Gap, seq: u64) {
+        if self.behind.is_none() {
+            let record = self.clone();
+            self.behind = Some(Box::new(AfterGaps { gaps: Vec::new(), seq, record }));
+        }
+        let Some(after_gaps) = &mut self.behind else { return };
+
+        // At the limit, the last gap grows to include the new one.
+        let is_full = after_gaps.gaps.len() >= GAPS_MAX;
+        match after_gaps.gaps.last_mut() {
+            Some(last) if is_full => last.to = gap.to,
+            Some(_) | None => after_gaps.gaps.push(gap),
+        }
+        after_gaps.record.version = gap.to;
+    }
+
+    /// An operator accepts gaps. If these are all gaps of the record, it continues after them.
+    pub(super) fn accept(&mut self, accepted: &GapsAccepted) -> AcceptedGaps {
+        let missing = self.behind.as_ref().map_or(&[][..], |after_gaps| after_gaps.gaps.as_slice());
+        if !missing.iter().all(|gap| accepted.covers(*gap)) {
+            return AcceptedGaps::NotAll;
+        }
+        let is_exact = missing == accepted.gaps.as_slice();
+        if let Some(after_gaps) = self.behind.take() {
+            *self = after_gaps.record;
+        }
+        if is_exact { AcceptedGaps::Exactly } else { AcceptedGaps::More }
+    }
+
+    /// Reads the row. Without a row, or if another fold made it, this is an aggregate without events.
+    pub(super) fn read(
+        key: &AggregateKey,
+        definition: &AggregateDef,
+        faults: InjectedFaults,
+        txn: &dyn ReadTxn,
+    ) -> Result<Self, Halt> {
+        let row = txn.get(Table::Aggregate, &keys::aggregate(&key.tenant, &key.kind, &key.id))?;
+        let Some(row) = row else { return Ok(Self::initial(definition)) };
+        let row = Self::decode(row)?;
+        Ok(if row.fold == definition.fold {
+            row
+        } else if faults.has(faults::AGGREGATE_KEEPS_OLD_STATE) {
+            Self { fold: definition.fold.clone(), ..row }
+        } else {
+            Self { is_outdated: true, ..Self::initial(definition) }
+        })
+    }
+
+    /// Decodes a row.
+    ///
+    /// # Errors
+    /// [`Halt::Corrupt`] when the row is invalid.
+    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
+        serde_json::from_slice(row)
+            .map_err(|error| Halt::Corrupt { table: Table::Aggregate, detail: error.to_string() })
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        cloudlysis_machine::json::encode(self)
+    }
+
+    /// Applies one event. `message` is the one that contains it.
+    ///
+    /// # Errors
+    /// When the event is not declared, or its program fails.
+    pub fn evolve(
+        &mut self,
+        definition: &AggregateDef,
+        (message, event): (&EventMessage, &Event),
+        config: &Config,
+    ) -> Result<(), EvolveError> {
+        self.evolve_with(definition, message, event, config.gas_max, config.faults)
+    }
+
+    /// Applies all events of the message with this sequence to the [`tip`](Self::tip).
+    pub(super) fn apply(
+        &mut self,
+        definition: &AggregateDef,
+        seq: u64,
+        message: &EventMessage,
+        gas_max: u64,
+        faults: InjectedFaults,
+    ) -> Result<(), EvolveError> {
+        let tip = self.tip();
+        for event in &message.events {
+            tip.evolve_with(definition, message, event, gas_max, faults)?;
+        }
+        tip.last_seq = seq;
+        Ok(())
+    }
+
+    fn evolve_with(
+        &mut self,
+        definition: &AggregateDef,
+        message: &EventMessage,
+        event: &Event,
+        gas_max: u64,
+        faults: InjectedFaults,
+    ) -> Result<(), EvolveError> {
+        // A recorded refusal counts as a version, but changes no state.
+        if event.kind.as_str() == COMMAND_REFUSED {
+            self.version += 1;
+            return Ok(());
+        }
+
+        let (kind, program) =
+            definition.event(&event.kind).ok_or_else(|| EvolveError::UnknownEvent(event.kind.clone()))?;
+        let version = self.version + 1;
+        let mut gas = Gas::new(gas_max);
+        let failed = |error| EvolveError::Program { event: event.kind.clone(), error };
+
+        let mut input = message.program_input(kind, &event.payload, version);
+        if let Some(upcast) = definition.upcasts.get(kind)
+            && !faults.has(faults::AGGREGATE_SKIP_UPCAST)
+        {
+            input = upcast.apply(input, &mut gas).map_err(failed)?;
+        }
+
+        self.state = contract::evolve(program, &self.state, &input, &mut gas).map_err(failed)?;
+        self.version = version;
+        Ok(())
+    }
+}
+
+impl fmt::Display for AfterGaps {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(Gap { from, to }) = self.gaps.first() else { return Ok(()) };
+        write!(
+            f,
+            "sequence {}: version {} follows version {}: events are missing. Restore the stream, or accept \
+             that with `cloudlysis aggregate accept-gap`",
+            self.seq,
+            to + 1,
+            from - 1
+        )
+    }
+}
+
+impl CommandRow {
+    pub(super) fn read(
+        key: &AggregateKey,
+        command: &CommandId,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<Self>, Halt> {
+        let row = txn.get(Table::Command, &keys::command(&key.tenant, &key.kind, &key.id, command))?;
+        row.map(Self::decode).transpose()
+    }
+
+    /// Decodes a row.
+    ///
+    /// # Errors
+    /// [`Halt::Corrupt`] when the row is invalid.
+    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
+        let corrupt =
+            || Halt::Corrupt { table: Table::Command, detail: "expected two or three numbers".into() };
+        let (seq, rest) = row.split_first_chunk::<8>().ok_or_else(corrupt)?;
+        let (version, rest) = rest.split_first_chunk::<8>().ok_or_else(corrupt)?;
+        let fingerprint = match rest {
+            [] => None,
+            bytes => Some(Fingerprint::from_bytes(bytes.try_into().map_err(|_| corrupt())?)),
+        };
+        Ok(Self { seq: u64::from_be_bytes(*seq), version: u64::from_be_bytes(*version), fingerprint })
+    }
+
+    pub(super) fn encode(self) -> Vec<u8> {
+        let mut row = [self.seq.to_be_bytes(), self.version.to_be_bytes()].concat();
+        row.extend(self.fingerprint.map(Fingerprint::to_bytes).into_iter().flatten());
+        row
+    }
+}
+
+/// A refusal as it is stored.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Refused {
+    #[serde(flatten)]
+    pub(super) refusal: Refusal,
+    /// Identifies the content of the command. Refusals stored by release 0.1.0 have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) fingerprint: Option<Fingerprint>,
+}
+
+/// A refusal that is recorded in the event log of the aggregate.
+pub(super) struct RecordedRefusal;
+
+impl RecordedRefusal {
+    /// The event that records it.
+    pub(super) fn event(refusal: &Refusal) -> Event {
+        let kind = Name::parse(COMMAND_REFUSED).expect("a name");
+        Event { kind, payload: serde_json::to_value(refusal).expect("a refusal serialises") }
+    }
+
+    pub(super) fn read(
+        key: &AggregateKey,
+        command: &CommandId,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<Refused>, Halt> {
+        let row = txn.get(Table::Refusal, &keys::command(&key.tenant, &key.kind, &key.id, command))?;
+        let refused = row.map(serde_json::from_slice).transpose();
+        refused.map_err(|error| Halt::Corrupt { table: Table::Refusal, detail: error.to_string() })
+    }
+
+    /// Stages the row for the payload of such an event.
+    pub(super) fn stage_row<I, O>(
+        key: &AggregateKey,
+        command: &CommandId,
+        payload: &Value,
+        fingerprint: Option<Fingerprint>,
+        cx: &mut Cx<'_, I, O>,
+    ) {
+        // A message from another program may lack the code. It still counts as a refusal.
+        let text = |field: &str| payload[field].as_str().unwrap_or_default().to_owned();
+        let refusal = Refusal::new(text("code"), text("message"));
+        let row = serde_json::to_vec(&Refused { refusal, fingerprint }).expect("a refusal serialises");
+        cx.put(Table::Refusal, &keys::command(&key.tenant, &key.kind, &key.id, command), &row);
+    }
+}
+
+/// The most recent refusals of an aggregate that are not recorded in its event log, oldest first.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Refusals(Vec<(CommandId, Refused)>);
+
+impl Refusals {
+    pub(super) fn read(key: &AggregateKey, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+        let row = txn.get(Table::Refusal, &keys::aggregate(&key.tenant, &key.kind, &key.id))?;
+        row.map_or(Ok(Self::default()), |row| {
+            serde_json::from_slice(row)
+                .map_err(|error| Halt::Corrupt { table: Table::Refusal, detail: error.to_string() })
+        })
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("refusals serialise")
+    }
+
+    pub(super) fn find(&self, command: &CommandId) -> Option<&Refused> {
+        let Self(refusals) = self;
+        refusals.iter().find(|(id, _)| id == command).map(|(_, refused)| refused)
+    }
+
+    /// Adds a refusal, and drops the oldest ones so that at most `max` are left.
+    pub(super) fn add(&mut self, command: CommandId, refused: Refused, max: usize) {
+        let Self(refusals) = self;
+        refusals.push((command, refused));
+        let surplus = refusals.len().saturating_sub(max);
+        refusals.drain(..surplus);
+    }
+}

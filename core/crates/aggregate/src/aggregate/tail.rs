@@ -1,0 +1,46 @@
+//! The requests by which the tail of an aggregate's event log is read. An adapter sends them and reports the replies.
+//!
+//! The leader of the stream is asked for one message after the other. After a few messages, a consumer may read many at once.
+//! But only the leader knows that there are no more, because the replica that serves a consumer can be behind.
+//!
+//! Not here: a request without a reply. Then the outcome of the whole load is unknown.
+
+use super::{StoredEvents, Tail};
+
+/// The number of messages that are requested one by one, before a consumer is used.
+const ONE_BY_ONE_MAX: usize = 8;
+
+/// A tail that is being read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TailReader {
+    from_seq: u64,
+    messages_max: usize,
+    messages: Vec<StoredEvents>,
+}
+
+impl TailReader {
+    #[must_use]
+    pub const fn new(from_seq: u64, messages_max: usize) -> Self {
+        Self { from_seq, messages_max, messages: Vec::new() }
+    }
+
+    /// The sequence from which the next message is requested.
+    #[must_use]
+    pub fn next_seq(&self) -> u64 {
+        self.messages.last().map_or(self.from_seq, |message| message.seq + 1)
+    }
+
+    /// How many messages a consumer may read before the next request, if it is time for one.
+    #[must_use]
+    pub fn consumer_batch(&self) -> Option<usize> {
+        (self.messages.len() == ONE_BY_ONE_MAX).then(|| self.messages_max - ONE_BY_ONE_MAX)
+    }
+
+    /// Takes the next message, or `None` if the leader has no more. Returns the tail when the reading ends.
+    pub fn on_message(&mut self, message: Option<StoredEvents>) -> Option<Tail> {
+        let complete = message.is_none();
+        self.messages.extend(message);
+        let ends = complete || self.messages.len() >= self.messages_max;
+        ends.then(|| Tail { messages: std::mem::take(&mut self.messages), complete })
+    }
+}

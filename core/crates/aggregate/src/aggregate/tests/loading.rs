@@ -1,0 +1,61 @@
+//! An event log whose loading takes longer than a command may wait.
+
+use super::script::{answer_to, only};
+use super::{
+    Aggregate, Config, EventLog, Harness, Input, LIMITS, Limits, Output, RequestId, Style, add, bind,
+    commanded, config, reserve, words,
+};
+use cloudlysis_machine::operator::Reason;
+use serde_json::json;
+
+const WAITS_MS: u64 = 1_000;
+
+/// A node, and an article with five events.
+fn with_many_events() -> (Harness<Aggregate>, EventLog) {
+    let mut log = EventLog::new(Style::Single);
+    for nth in 0..5 {
+        log.rival(&add("tea", &format!("c-{nth}"), 1), &[("stock_added", json!({ "qty": 1 }))]);
+    }
+    let limits = Limits { loading_ms_max: WAITS_MS, ..LIMITS };
+    let mut harness = Harness::new(Config { limits, ..config() });
+    bind(&mut harness, &mut log);
+    (harness, log)
+}
+
+#[test]
+fn many_events_are_loaded_over_several_attempts() {
+    let (mut harness, mut log) = with_many_events();
+    for (attempt, reads) in [(1, "load 1.."), (2, "load 3..")] {
+        let load = only(harness.turn([commanded(attempt, reserve("tea", "r-1", 5))]));
+        assert_eq!(words(std::slice::from_ref(&load)), [reads], "what was read is kept");
+        harness.advance_without_waking(WAITS_MS);
+        let loaded = answer_to(&mut log, &load);
+        assert_eq!(words(&harness.turn([loaded])), [format!("{attempt}: busy loading")]);
+    }
+    let load = only(harness.turn([commanded(3, reserve("tea", "r-1", 5))]));
+    let loaded = answer_to(&mut log, &load);
+    assert_eq!(words(&harness.turn([loaded])), ["append after 5"]);
+}
+
+#[test]
+fn a_reload_from_the_first_event_is_not_interrupted() {
+    let (mut harness, mut log) = with_many_events();
+    log.messages.remove(&2);
+    let reason = Reason::parse("the disk of n2").expect("a reason");
+    let mut reply_texts = Vec::new();
+    for attempt in 1..=8 {
+        let (request, command) = (RequestId(attempt), add("tea", "gap-1", 1));
+        let accept_gap = Input::GapAccepted { request, command, reason: reason.clone() };
+        let mut outputs = harness.turn([accept_gap]);
+        while let [request @ (Output::Load { .. } | Output::Append { .. })] = &outputs[..] {
+            let answer = answer_to(&mut log, request);
+            harness.advance_without_waking(WAITS_MS);
+            outputs = harness.turn([answer]);
+        }
+        reply_texts = words(&outputs);
+        if reply_texts != [format!("{attempt}: busy loading")] {
+            break;
+        }
+    }
+    assert!(reply_texts[0].ends_with("refused gap_accepted"), "{reply_texts:?}");
+}

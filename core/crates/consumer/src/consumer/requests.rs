@@ -1,0 +1,375 @@
+//! The requests to the JetStream API by which a stream is inspected and a durable consumer is created, as two small machines.
+//!
+//! ```text
+//! Inspection  STREAM.INFO ─► (erased messages) ─► CONSUMER.INFO ─► consumers of other partitions ─► messages ─► StreamFacts
+//! Creation    CONSUMER.DELETE ─► CONSUMER.CREATE ─► consumers of other partitions ─► number of pending messages
+//!                                                       └─ one has a tenant of ours ─► CONSUMER.DELETE ─► refused
+//! ```
+//!
+//! An adapter sends one request at a time and reports its reply. So the simulator tests the same sequence that production
+//! runs. A request without a reply ends the sequence with `Unknown`.
+//!
+//! Consumers of other partitions are found by name ([`ConsumerName::role_of`]); only those of the same role are read.
+//!
+//! Not here: what follows from the result (`bind`); how long to wait for a reply.
+
+use super::{
+    ConsumerFacts, MessageFingerprint, NoStream, ObservedMessage, PositionRefused, Rival, Siblings,
+    StreamFacts, by_cause_of, seen_by,
+};
+use crate::erasure::losses::Losses;
+use crate::placement::Tenants;
+use cloudlysis_machine::outcome::Outcome;
+use cloudlysis_machine::wire::jetstream::{ApiError, ConsumerConfig, ConsumerInfo, StreamInfo, err_code};
+use cloudlysis_machine::wire::stream::{
+    ConsumerName, OWNER_METADATA, PlatformStream, TENANTS_METADATA, incarnation,
+};
+use std::collections::{BTreeMap, VecDeque};
+
+/// A request to the NATS server.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Request {
+    /// `STREAM.INFO`.
+    StreamInfo(PlatformStream),
+    /// The record of messages that erasures removed from this incarnation of the stream.
+    ErasedMessages(PlatformStream, String),
+    /// `CONSUMER.INFO`.
+    ConsumerInfo(PlatformStream, String),
+    /// `CONSUMER.NAMES`, from this offset on.
+    ConsumerNames(PlatformStream, usize),
+    /// `STREAM.MSG.GET` of one sequence.
+    Message(PlatformStream, u64),
+    /// `CONSUMER.DELETE`.
+    DeleteConsumer(PlatformStream, String),
+    /// `CONSUMER.CREATE`, which fails if the consumer exists with another configuration.
+    CreateConsumer(PlatformStream, Box<ConsumerConfig>),
+}
+
+/// The reply to a [`Request`].
+#[derive(Clone, PartialEq, Debug)]
+pub enum Reply {
+    /// To [`Request::StreamInfo`].
+    StreamInfo(Box<StreamInfo>),
+    /// To [`Request::ErasedMessages`].
+    ErasedMessages(Losses),
+    /// To [`Request::ConsumerInfo`] and [`Request::CreateConsumer`].
+    ConsumerInfo(Box<ConsumerInfo>),
+    /// To [`Request::ConsumerNames`].
+    ConsumerNames {
+        /// One page of names.
+        names: Vec<String>,
+        /// The number of consumers of the stream.
+        total: usize,
+    },
+    /// To [`Request::Message`]: the subject and the fingerprint of the message, if there is one.
+    Message(Option<(String, MessageFingerprint)>),
+    /// To [`Request::DeleteConsumer`].
+    Deleted,
+    /// The server refused the request.
+    Error(ApiError),
+    /// There was no reply, or none that can be read.
+    NoReply,
+}
+
+/// What a sequence does next.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Next<T> {
+    /// Send this request.
+    Send(Request),
+    /// The sequence has ended.
+    Done(T),
+}
+
+fn is_error(reply: &Reply, code: u32) -> bool {
+    matches!(reply, Reply::Error(error) if error.err_code == code)
+}
+
+/// Finds the consumers of other partitions that have our role, and which of them have a tenant of ours.
+#[derive(Clone, PartialEq, Debug)]
+struct SiblingSearch {
+    stream: PlatformStream,
+    /// The name of our consumer.
+    consumer: String,
+    tenants: Tenants,
+    /// Consumers of the same role that were not read yet.
+    names: VecDeque<String>,
+    /// Names that were listed.
+    listed: usize,
+    total: Option<usize>,
+    found: Siblings,
+}
+
+impl SiblingSearch {
+    fn new(stream: PlatformStream, consumer: String, tenants: Tenants) -> Self {
+        Self {
+            stream,
+            consumer,
+            tenants,
+            names: VecDeque::new(),
+            listed: 0,
+            total: None,
+            found: Siblings::default(),
+        }
+    }
+
+    /// Reads the listed consumers first, then the next page of names.
+    fn next(&mut self) -> Next<Siblings> {
+        if let Some(name) = self.names.pop_front() {
+            return Next::Send(Request::ConsumerInfo(self.stream, name));
+        }
+        match self.total {
+            Some(total) if self.listed >= total => Next::Done(std::mem::take(&mut self.found)),
+            Some(_) | None => Next::Send(Request::ConsumerNames(self.stream, self.listed)),
+        }
+    }
+
+    /// Takes in the reply to the last request. `None` if it is missing or unexpected: then the result is unknown.
+    fn on_reply(&mut self, reply: Reply) -> Option<Next<Siblings>> {
+        match reply {
+            Reply::ConsumerNames { names, total } => {
+                self.listed += names.len();
+                // An empty page ends the list, whatever the total says: consumers may have been deleted meanwhile.
+                self.total = Some(if names.is_empty() { 0 } else { total });
+                let role = ConsumerName::role_of(&self.consumer);
+                let is_sibling =
+                    |name: &String| *name != self.consumer && ConsumerName::role_of(name) == role;
+                self.names.extend(names.into_iter().filter(is_sibling));
+            }
+            Reply::ConsumerInfo(info) => {
+                self.found.add(&self.consumer, &self.tenants, &info.name, &info.config.metadata);
+            }
+            // It was deleted after it was listed.
+            Reply::Error(error) if error.err_code == err_code::CONSUMER_NOT_FOUND => {}
+            Reply::Error(_)
+            | Reply::NoReply
+            | Reply::StreamInfo(_)
+            | Reply::ErasedMessages(_)
+            | Reply::Message(_)
+            | Reply::Deleted => return None,
+        }
+        Some(self.next())
+    }
+}
+
+/// What an [`Inspection`] reads besides the stream itself.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Inspect {
+    /// Our durable consumer.
+    pub consumer: Option<ConsumerName>,
+    /// Look for consumers of other partitions that have any of these tenants.
+    pub tenants: Option<Tenants>,
+    /// Sequences whose messages are read.
+    pub look_at: Vec<u64>,
+    /// Read which messages erasures removed.
+    pub losses: bool,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+enum InspectionStep {
+    Stream,
+    ErasedMessages,
+    Consumer,
+    Siblings(SiblingSearch),
+    Message(u64),
+}
+
+/// Reads what a node needs to know of a stream before it trusts its checkpoint.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Inspection {
+    stream: PlatformStream,
+    wanted: Inspect,
+    facts: StreamFacts,
+    reading: InspectionStep,
+}
+
+type Inspected = Outcome<StreamFacts, NoStream>;
+
+impl Inspection {
+    /// Begins with the returned request.
+    #[must_use]
+    pub fn begin(stream: PlatformStream, wanted: Inspect) -> (Self, Request) {
+        let facts = StreamFacts {
+            incarnation: String::new(),
+            first_seq: 0,
+            last_seq: 0,
+            messages: 0,
+            found: Vec::new(),
+            subjects: BTreeMap::new(),
+            consumer: None,
+            siblings: Siblings::default(),
+            losses: Losses::default(),
+        };
+        (Self { stream, wanted, facts, reading: InspectionStep::Stream }, Request::StreamInfo(stream))
+    }
+
+    /// Takes in the reply to the last request.
+    pub fn on_reply(&mut self, reply: Reply) -> Next<Inspected> {
+        match (&mut self.reading, reply) {
+            (InspectionStep::Stream, Reply::StreamInfo(info)) => {
+                self.facts.incarnation = incarnation(&info);
+                self.facts.first_seq = info.state.first_seq;
+                self.facts.last_seq = info.state.last_seq;
+                self.facts.messages = info.state.messages;
+                if self.wanted.losses {
+                    self.reading = InspectionStep::ErasedMessages;
+                    return Next::Send(Request::ErasedMessages(self.stream, self.facts.incarnation.clone()));
+                }
+                self.read_consumer()
+            }
+            (InspectionStep::Stream, reply) if is_error(&reply, err_code::STREAM_NOT_FOUND) => {
+                Next::Done(Outcome::Refused(NoStream))
+            }
+            (InspectionStep::ErasedMessages, Reply::ErasedMessages(losses)) => {
+                self.facts.losses = losses;
+                self.read_consumer()
+            }
+            (InspectionStep::Consumer, Reply::ConsumerInfo(info)) => {
+                self.facts.consumer = Some(ConsumerFacts {
+                    owner: info.config.metadata.get(OWNER_METADATA).cloned(),
+                    ack_floor_seq: info.ack_floor.stream_seq,
+                    seen_seq: seen_by(&info, self.facts.last_seq),
+                    cause_ids_up_to: by_cause_of(&info, self.facts.last_seq),
+                });
+                self.read_siblings()
+            }
+            (InspectionStep::Consumer, reply) if is_error(&reply, err_code::CONSUMER_NOT_FOUND) => {
+                self.read_siblings()
+            }
+            (InspectionStep::Siblings(search), reply) => match search.on_reply(reply) {
+                Some(Next::Send(request)) => Next::Send(request),
+                Some(Next::Done(siblings)) => {
+                    self.facts.siblings = siblings;
+                    self.read_messages()
+                }
+                None => Next::Done(Outcome::Unknown),
+            },
+            (InspectionStep::Message(seq), Reply::Message(message)) => {
+                let seq = *seq;
+                let mut fingerprint = None;
+                if let Some((subject, found)) = message {
+                    self.facts.subjects.insert(seq, subject);
+                    fingerprint = Some(found);
+                }
+                self.facts.found.push(ObservedMessage { seq, fingerprint });
+                self.read_messages()
+            }
+            (
+                InspectionStep::Stream
+                | InspectionStep::ErasedMessages
+                | InspectionStep::Consumer
+                | InspectionStep::Message(_),
+                _,
+            ) => Next::Done(Outcome::Unknown),
+        }
+    }
+
+    fn read_consumer(&mut self) -> Next<Inspected> {
+        let Some(consumer) = &self.wanted.consumer else { return self.read_messages() };
+        self.reading = InspectionStep::Consumer;
+        Next::Send(Request::ConsumerInfo(self.stream, consumer.to_string()))
+    }
+
+    fn read_siblings(&mut self) -> Next<Inspected> {
+        let (Some(consumer), Some(tenants)) = (&self.wanted.consumer, self.wanted.tenants.take()) else {
+            return self.read_messages();
+        };
+
+        let mut search = SiblingSearch::new(self.stream, consumer.to_string(), tenants);
+        let first = search.next();
+        self.reading = InspectionStep::Siblings(search);
+        match first {
+            Next::Send(request) => Next::Send(request),
+            Next::Done(_) => self.read_messages(),
+        }
+    }
+
+    /// Requests the next wanted message. This is the last step, so the inspection ends when none is left.
+    fn read_messages(&mut self) -> Next<Inspected> {
+        if self.wanted.look_at.is_empty() {
+            let facts = self.facts.clone();
+            return Next::Done(Outcome::Done(facts));
+        }
+        let seq = self.wanted.look_at.remove(0);
+        self.reading = InspectionStep::Message(seq);
+        Next::Send(Request::Message(self.stream, seq))
+    }
+}
+
+#[derive(Clone, PartialEq, Debug)]
+enum CreationStep {
+    Deleting(Box<ConsumerConfig>),
+    Creating,
+    Siblings {
+        search: SiblingSearch,
+        pending: u64,
+    },
+    /// Our consumer is deleted again, because another one has a tenant of ours.
+    Withdrawing(PositionRefused),
+}
+
+/// Replaces a durable consumer by one that starts after the checkpoint.
+///
+/// It ends with the number of messages that the consumer has for us. A consumer of another partition may have been created
+/// since the inspection. If it has a tenant of ours, our consumer is deleted again, so that it does not keep the other one
+/// from binding.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Creation {
+    stream: PlatformStream,
+    consumer: String,
+    tenants: Tenants,
+    step: CreationStep,
+}
+
+type Created = Outcome<u64, PositionRefused>;
+
+impl Creation {
+    /// Begins with the returned request.
+    #[must_use]
+    pub fn begin(stream: PlatformStream, config: Box<ConsumerConfig>) -> (Self, Request) {
+        let consumer = config.durable_name.clone().unwrap_or_default();
+        let tenants = config.metadata.get(TENANTS_METADATA).and_then(|text| Tenants::decode(text));
+        let request = Request::DeleteConsumer(stream, consumer.clone());
+        let step = CreationStep::Deleting(config);
+        (Self { stream, consumer, tenants: tenants.unwrap_or_default(), step }, request)
+    }
+
+    /// Takes in the reply to the last request.
+    pub fn on_reply(&mut self, reply: Reply) -> Next<Created> {
+        match (&mut self.step, reply) {
+            (CreationStep::Deleting(config), reply)
+                if reply == Reply::Deleted || is_error(&reply, err_code::CONSUMER_NOT_FOUND) =>
+            {
+                let request = Request::CreateConsumer(self.stream, config.clone());
+                self.step = CreationStep::Creating;
+                Next::Send(request)
+            }
+            (CreationStep::Creating, Reply::ConsumerInfo(info)) => {
+                let tenants = std::mem::take(&mut self.tenants);
+                let mut search = SiblingSearch::new(self.stream, self.consumer.clone(), tenants);
+                let first = search.next();
+                let pending = info.num_pending;
+                self.step = CreationStep::Siblings { search, pending };
+                match first {
+                    Next::Send(request) => Next::Send(request),
+                    Next::Done(_) => Next::Done(Outcome::Done(pending)),
+                }
+            }
+            (CreationStep::Siblings { search, pending }, reply) => match search.on_reply(reply) {
+                Some(Next::Send(request)) => Next::Send(request),
+                Some(Next::Done(Siblings { rival: None, .. })) => Next::Done(Outcome::Done(*pending)),
+                Some(Next::Done(Siblings { rival: Some(rival), .. })) => {
+                    let Rival { consumer, tenants } = *rival;
+                    let detail = format!("consumer {consumer} of another partition also has {tenants}");
+                    self.step = CreationStep::Withdrawing(PositionRefused { detail });
+                    Next::Send(Request::DeleteConsumer(self.stream, self.consumer.clone()))
+                }
+                None => Next::Done(Outcome::Unknown),
+            },
+            (CreationStep::Withdrawing(refused), _) => Next::Done(Outcome::Refused(refused.clone())),
+            (CreationStep::Deleting(_) | CreationStep::Creating, Reply::Error(error)) => {
+                Next::Done(Outcome::Refused(PositionRefused { detail: error.description }))
+            }
+            (CreationStep::Deleting(_) | CreationStep::Creating, _) => Next::Done(Outcome::Unknown),
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The dead letters of one consumer, which is that of a version of a view: counts its blocked keys, and removes its
+//! messages in steps when the version is removed.
+//!
+//! If a key is in a selection, its removed messages count as superseded, and the key as released once it has none left.
+
+use super::release::remove_from_group;
+use super::rows::KeyRow;
+use super::{DeadLetterKey, DeadLetters};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, try_scan};
+use cloudlysis_machine::time::Now;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+impl DeadLetters {
+    /// Counts the blocked keys of a consumer, up to `max`.
+    pub fn keys_of(txn: &dyn ReadTxn, consumer: &str, max: u64) -> Result<u64, Halt> {
+        Ok(count_prefix(txn, Table::DeadLetterKey, &DeadLetterKey::source_prefix(consumer), max)?)
+    }
+
+    /// Removes at most `messages_max` dead letters of a consumer, in order, without applying them. Returns how many were
+    /// removed.
+    ///
+    /// # Errors
+    /// When a row cannot be read.
+    pub fn remove_of_consumer<I, O>(
+        &mut self,
+        now: Now,
+        consumer: &str,
+        messages_max: u64,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<u64, Halt> {
+        // Find the keys, and how many messages each one loses in this step.
+        let prefix = DeadLetterKey::source_prefix(consumer);
+        let mut found = Vec::new();
+        let mut remaining = messages_max;
+        try_scan(cx.txn(), Table::DeadLetterKey, &prefix, &mut |key, row| {
+            if !key.starts_with(&prefix) || remaining == 0 {
+                return Ok(ControlFlow::Break(()));
+            }
+            let row = KeyRow::decode(row)?;
+            let removed = row.messages.min(remaining);
+            remaining -= removed;
+            found.push((DeadLetterKey(key.to_vec()), row, removed));
+            Ok(ControlFlow::Continue(()))
+        })?;
+
+        // A step does not see its own writes, so each group is written once.
+        let mut groups = BTreeMap::<String, (u64, u64)>::new();
+        for (key, mut row, removed) in found {
+            for position in row.first()..row.first() + removed {
+                cx.delete(Table::DeadLetter, &key.row(position));
+            }
+            row.messages -= removed;
+            self.messages -= removed;
+
+            let is_free = row.messages == 0;
+            let (group_keys, group_messages) = groups.entry(row.group.clone()).or_default();
+            *group_keys += u64::from(is_free);
+            *group_messages += removed;
+            if is_free {
+                self.keys -= 1;
+                cx.delete(Table::DeadLetterKey, &key.0);
+            } else {
+                cx.put(Table::DeadLetterKey, &key.0, &row.encode());
+            }
+
+            if let Some(id) = row.selection
+                && let Some(mut selection) = self.selections.get(&id).cloned()
+            {
+                selection.superseded += removed;
+                if is_free {
+                    selection.released += 1;
+                    self.finish_key(now, id, &key, selection, cx);
+                } else {
+                    self.store_selection(id, selection, cx);
+                }
+            }
+        }
+
+        for (group, (keys, messages)) in groups {
+            remove_from_group(&group, keys, messages, cx)?;
+        }
+        Ok(messages_max - remaining)
+    }
+}

@@ -1,0 +1,122 @@
+//! The rows of dead letters.
+
+use super::NewDeadLetter;
+use super::cause::Cause;
+use super::selection::SelectionId;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Wall;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// A blocked key.
+#[derive(Serialize, Deserialize)]
+pub(super) struct KeyRow {
+    pub(super) messages: u64,
+    /// The position of the next message.
+    pub(super) next: u64,
+    pub(super) since: Wall,
+    pub(super) cause: Cause,
+    pub(super) group: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) selection: Option<SelectionId>,
+}
+
+/// Keys that are blocked for the same cause.
+#[derive(Serialize, Deserialize)]
+pub(super) struct GroupRow {
+    pub(super) kind: String,
+    pub(super) pattern: String,
+    pub(super) example: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) definition: Option<String>,
+    pub(super) keys: u64,
+    pub(super) messages: u64,
+    pub(super) since: Wall,
+    pub(super) last: Wall,
+}
+
+/// A dead letter: this record, a line feed, and the unchanged body.
+#[derive(Serialize, Deserialize)]
+pub(super) struct MessageRow {
+    pub(super) stream: String,
+    pub(super) stream_seq: u64,
+    pub(super) subject: String,
+    pub(super) headers: Vec<(String, String)>,
+    pub(super) parked_at: Wall,
+    /// Absent if the message only waits for an earlier one of its key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cause: Option<Cause>,
+    /// Present if an operator replaced the body.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) edited: Option<Edited>,
+}
+
+/// An operator replaced the body of a message.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Edited {
+    /// In milliseconds since 1970.
+    pub at: Wall,
+    /// In the operator's words.
+    pub reason: String,
+}
+
+impl KeyRow {
+    /// The position of the first message.
+    pub(super) const fn first(&self) -> u64 {
+        self.next - self.messages
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a record serialises")
+    }
+
+    pub(super) fn decode(row: &[u8]) -> Result<Self, Halt> {
+        read(Table::DeadLetterKey, row)
+    }
+}
+
+impl GroupRow {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a record serialises")
+    }
+
+    pub(super) fn decode(row: &[u8]) -> Result<Self, Halt> {
+        read(Table::DeadLetterGroup, row)
+    }
+}
+
+impl MessageRow {
+    pub(super) fn encode(message: &NewDeadLetter<'_>, parked_at: Wall, cause: Option<Cause>) -> Vec<u8> {
+        let header = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let record = Self {
+            stream: message.stream.to_owned(),
+            stream_seq: message.stream_seq,
+            subject: message.subject.to_owned(),
+            headers: message.headers.iter().map(header).collect(),
+            parked_at,
+            cause,
+            edited: None,
+        };
+        record.with(message.payload)
+    }
+
+    /// The row for this record and a body.
+    pub(super) fn with(&self, body: &[u8]) -> Vec<u8> {
+        // The body may be any bytes, so it is appended unchanged.
+        let mut row = serde_json::to_vec(self).expect("a record serialises");
+        row.push(b'\n');
+        row.extend_from_slice(body);
+        row
+    }
+
+    pub(super) fn decode(row: &[u8]) -> Result<(Self, &[u8]), Halt> {
+        let end = row.iter().position(|byte| *byte == b'\n').unwrap_or(row.len());
+        let body = row.get(end + 1..).unwrap_or_default();
+        Ok((read(Table::DeadLetter, &row[..end])?, body))
+    }
+}
+
+fn read<T: DeserializeOwned>(table: Table, row: &[u8]) -> Result<T, Halt> {
+    serde_json::from_slice(row).map_err(|error| Halt::Corrupt { table, detail: error.to_string() })
+}

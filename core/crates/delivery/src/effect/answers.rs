@@ -1,0 +1,253 @@
+//! Answers: what happens to an effect when one of its calls ends, with or without an answer.
+//!
+//! | result of the call | all earlier attempts had an answer | an earlier attempt had no answer |
+//! |---|---|---|
+//! | success | succeeded | succeeded |
+//! | refusal, or the request is not allowed | failed | failed and in doubt if its saga can compensate, or needs attention |
+//! | not sent, or "not now" | retried | retried |
+//! | no answer, or one that proves nothing | retried, or needs attention if at most once | the same |
+//!
+//! A refusal is about one attempt only. The service may still work on an earlier attempt, or may have forgotten it.
+//!
+//! A service may ask to wait (`Retry-After`). Its effect then waits that long, but not beyond its time limit. With status
+//! 429 or 503, all other calls to the same upstream wait too. The longest accepted wait is one hour.
+
+use super::attempt::OUT_OF_TIME;
+use super::ledger::Phase;
+use super::open_effects::Entry;
+use super::registry::{faults, marks};
+use super::upstreams::UpstreamId;
+use super::{Answered, Effects, Ended, NotSent, Output, State};
+use cloudlysis_machine::backoff::full_jitter_ms;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::outcome::{Outcome, Token};
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::envelope::EffectOutcome;
+use cloudlysis_manifest::manifest::{Delivery, EffectDef, Meaning};
+use serde_json::{Value, json};
+
+/// The longest pause that a service may ask for, in milliseconds.
+const RETRY_AFTER_MS_MAX: u64 = 3_600_000;
+
+/// Statuses that are about the service as a whole, not about one request.
+const OVERLOADED: [u16; 2] = [429, 503];
+
+/// Reason for manual action: the effect was refused after an attempt without an answer.
+const REFUSED_IN_DOUBT: &str =
+    "it was refused, but an earlier attempt had no answer and may have been carried out";
+
+/// Reason for manual action: the service asked to wait beyond the time limit.
+const RETRY_AFTER_TOO_LONG: &str = "its time limit ends before the time for which its service asked to wait";
+
+/// How an unsuccessful attempt ended, as text for operators; `None` after a success.
+fn describe_failure(
+    outcome: &Outcome<Answered, NotSent>,
+    why: Option<String>,
+    definition: &EffectDef,
+) -> Option<String> {
+    Some(match outcome {
+        Outcome::Done(Answered { status, .. }) if definition.meaning(*status) == Meaning::Succeeded => {
+            return None;
+        }
+        Outcome::Done(Answered { status, body: Value::Null, .. }) => format!("status {status}"),
+        Outcome::Done(Answered { status, body: Value::String(text), .. }) => {
+            format!("status {status}: {text}")
+        }
+        Outcome::Done(Answered { status, body, .. }) => format!("status {status}: {body}"),
+        Outcome::Refused(NotSent { detail, .. }) => format!("not sent: {detail}"),
+        Outcome::Unknown => why.map_or_else(|| "no answer".to_owned(), |why| format!("no answer: {why}")),
+    })
+}
+
+impl Effects {
+    /// Handles the end of a call, as in the table above. Returns the end of the effect, if it is settled now.
+    pub(super) fn on_returned<I>(
+        &mut self,
+        now: Now,
+        token: Token,
+        outcome: Outcome<Answered, NotSent>,
+        why: Option<String>,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> Result<Option<Ended>, Halt> {
+        let Some(position) = self.finish_attempt(token) else {
+            cx.mark(marks::EFFECT_STALE);
+            return Ok(None);
+        };
+        let upstream = self.on_call_ended(now, position);
+        let Some(mut entry) = self.take_entry(position, cx.txn())? else { return Ok(None) };
+        let Some(definition) = self.config.definitions.get(&entry.row.effect).cloned() else {
+            return Ok(None);
+        };
+
+        entry.row.record_last(Some(now.wall), describe_failure(&outcome, why, &definition));
+        let retry_after_ms = self.retry_after_ms(&outcome);
+        if let Some(upstream) = upstream {
+            self.update_circuit(now, upstream, token, &outcome, &definition, cx);
+        }
+
+        Ok(match outcome {
+            Outcome::Done(Answered { status, body, .. }) => match definition.meaning(status) {
+                Meaning::Succeeded => {
+                    Some(self.settle(now, position, entry, EffectOutcome::Succeeded, body, cx))
+                }
+                Meaning::Failed => {
+                    self.on_refused(now, position, entry, json!({ "status": status, "body": body }), cx)
+                }
+                Meaning::NotNow => {
+                    self.retry_or_hand_to_operator(now, position, entry, &definition, retry_after_ms, cx);
+                    None
+                }
+                // The service may have done part of the work before this answer.
+                Meaning::Unclear => {
+                    self.on_unanswered(now, position, entry, &definition, retry_after_ms, cx);
+                    None
+                }
+            },
+            Outcome::Refused(NotSent { detail, forbidden: true }) => {
+                self.on_refused(now, position, entry, json!({ "error": detail }), cx)
+            }
+            Outcome::Refused(NotSent { forbidden: false, .. }) => {
+                self.retry_or_hand_to_operator(now, position, entry, &definition, 0, cx);
+                None
+            }
+            Outcome::Unknown => {
+                self.on_unanswered(now, position, entry, &definition, 0, cx);
+                None
+            }
+        })
+    }
+
+    /// Ends the attempt with this token, and returns the position of its effect; `None` if the answer comes too late.
+    fn finish_attempt(&mut self, token: Token) -> Option<u64> {
+        let position = self.attempts.finish(token);
+        if position.is_none() && self.config.faults.has(faults::EFFECT_ACCEPT_STALE) {
+            return self.attempts.oldest().and_then(|other| self.attempts.finish(other));
+        }
+        position
+    }
+
+    /// How long the service asked to wait; 0 if it did not ask.
+    fn retry_after_ms(&self, outcome: &Outcome<Answered, NotSent>) -> u64 {
+        match outcome {
+            Outcome::Done(answered) if !self.config.faults.has(faults::EFFECT_IGNORE_RETRY_AFTER) => {
+                answered.retry_after_ms.unwrap_or(0).min(RETRY_AFTER_MS_MAX)
+            }
+            Outcome::Done(_) | Outcome::Refused(_) | Outcome::Unknown => 0,
+        }
+    }
+
+    /// Updates the circuit breaker with the result of a call.
+    fn update_circuit<I>(
+        &mut self,
+        now: Now,
+        upstream: UpstreamId,
+        token: Token,
+        outcome: &Outcome<Answered, NotSent>,
+        definition: &EffectDef,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
+        let retry_after_ms = self.retry_after_ms(outcome);
+        match outcome {
+            Outcome::Done(Answered { status, .. }) => match definition.meaning(*status) {
+                Meaning::Succeeded | Meaning::Failed => self.on_upstream_answered(now, upstream),
+                Meaning::NotNow | Meaning::Unclear if retry_after_ms > 0 && OVERLOADED.contains(status) => {
+                    self.on_pause_requested(now, upstream, token, retry_after_ms, cx);
+                }
+                // The service is busy with this request only.
+                Meaning::NotNow if !OVERLOADED.contains(status) => self.on_upstream_answered(now, upstream),
+                Meaning::NotNow | Meaning::Unclear => self.on_upstream_failed(now, upstream, token, cx),
+            },
+            Outcome::Refused(NotSent { forbidden: true, .. }) => self.on_call_not_sent(upstream, token),
+            Outcome::Refused(NotSent { forbidden: false, .. }) | Outcome::Unknown => {
+                self.on_upstream_failed(now, upstream, token, cx);
+            }
+        }
+    }
+
+    /// INV-EFF-9: after a refusal, an effect has definitely failed only if every earlier attempt had an answer.
+    fn on_refused<I>(
+        &mut self,
+        now: Now,
+        position: u64,
+        mut entry: Entry,
+        payload: Value,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> Option<Ended> {
+        if entry.row.ambiguous > 0 && !self.config.faults.has(faults::EFFECT_TRUST_REFUSAL) {
+            cx.mark(marks::EFFECT_REFUSED_IN_DOUBT);
+
+            // Nothing would undo an earlier attempt that was carried out.
+            if !entry.row.call.as_ref().is_some_and(|call| call.can_be_undone) {
+                self.hand_to_operator(position, entry, REFUSED_IN_DOUBT, cx);
+                return None;
+            }
+            entry.row.in_doubt = true;
+        }
+        Some(self.settle(now, position, entry, EffectOutcome::Failed, payload, cx))
+    }
+
+    /// Counts an attempt that may have been carried out, and retries if the manifest allows it.
+    fn on_unanswered<I>(
+        &mut self,
+        now: Now,
+        position: u64,
+        mut entry: Entry,
+        definition: &EffectDef,
+        retry_after_ms: u64,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
+        entry.row.ambiguous += 1;
+        if definition.delivery == Delivery::AtMostOnce
+            && !self.config.faults.has(faults::EFFECT_RETRY_AT_MOST_ONCE)
+        {
+            let reason = "it is an at-most-once effect, and may have been carried out";
+            self.hand_to_operator(position, entry, reason, cx);
+            return;
+        }
+
+        cx.mark(marks::EFFECT_RETRY_UNKNOWN);
+        self.retry_or_hand_to_operator(now, position, entry, definition, retry_after_ms, cx);
+    }
+
+    /// INV-EFF-10: the next attempt starts after a backoff, and not before the time for which the service asked to wait.
+    fn retry_or_hand_to_operator<I>(
+        &mut self,
+        now: Now,
+        position: u64,
+        mut entry: Entry,
+        definition: &EffectDef,
+        retry_after_ms: u64,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
+        let retry = definition.retry;
+        if retry.attempts_max.is_some_and(|max| entry.row.attempts_used() >= max) {
+            self.hand_to_operator(position, entry, "the maximum number of attempts was made", cx);
+            return;
+        }
+
+        let backoff_ms = full_jitter_ms(
+            entry.row.attempts_used(),
+            retry.backoff_ms,
+            retry.backoff_ms_max,
+            self.config.seed ^ position,
+        );
+        let until = now.mono.plus_ms(backoff_ms.max(retry_after_ms));
+        if self.ends_at(now, position, &entry.row, retry).is_some_and(|end| until >= end) {
+            let reason = if retry_after_ms > backoff_ms { RETRY_AFTER_TOO_LONG } else { OUT_OF_TIME };
+            self.end_out_of_time(position, entry, reason, cx);
+            return;
+        }
+
+        // This attempt is counted already. If the process restarts during the backoff, the attempt is not ambiguous.
+        if !self.config.faults.has(faults::EFFECT_PAUSE_IN_DOUBT) {
+            entry.row.phase = Phase::Open;
+        }
+        entry.write(cx);
+        self.put_back(position, entry);
+        if let Some(tracked) = self.tracked.get_mut(&position) {
+            tracked.state = State::Backoff { until };
+            self.attempts.wake_at(position, until);
+        }
+    }
+}

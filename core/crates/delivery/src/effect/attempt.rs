@@ -1,0 +1,383 @@
+//! Attempts: accepts effect commands, requests calls to services, and records how effects end. The node makes the calls.
+//! See [`answers`](super::answers) for what happens after an answer.
+
+use super::ledger::{Call, LedgerRow, Phase};
+use super::open_effects::Entry;
+use super::registry::{faults, marks};
+use super::throttles::ThrottleId;
+use super::upstreams::UpstreamId;
+use super::{Arrival, Effects, Ended, Output, State, keys};
+use crate::retention::{self, FinishedKind};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::outcome::Outcome;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::{Mono, Now};
+use cloudlysis_machine::wire::envelope::{EffectCommand, EffectOutcome, EffectResult, PAYLOAD_BYTES_MAX};
+use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_manifest::manifest::{Delivery, EffectDef, Retry};
+use cloudlysis_manifest::program::Gas;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// Reason for manual action: the time limit is over.
+pub(super) const OUT_OF_TIME: &str = "its time limit is over";
+
+/// Reason for manual action: the time limit ended while the effect waited in the queue of its throttle.
+const OUT_OF_TIME_IN_QUEUE: &str = "its time limit is over: it waited because of the limits of its key";
+
+impl Effects {
+    /// Adds the effect of a command to the ledger, unless the ledger has it already.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn on_command<I>(
+        &mut self,
+        now: Now,
+        command: &EffectCommand,
+        arrival: Arrival,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> Result<(), Halt> {
+        let key = keys::effect(&command.tenant, &command.command_id);
+        let is_duplicate = cx.txn().get(Table::Effect, &key)?.is_some();
+        if is_duplicate && !self.config.faults.has(faults::EFFECT_FORGET_LEDGER) {
+            cx.mark(marks::EFFECT_DUPLICATE);
+            return Ok(());
+        }
+
+        let call = Call::of(command, self.tail, arrival);
+        let row = Box::new(LedgerRow::open(command.effect.clone(), now.wall, call));
+        let tenant = command.tenant.clone();
+        let command_id = command.command_id.clone();
+        self.enqueue(now, Entry { key, tenant, command_id, row, bytes: 0 }, cx);
+        self.end_step();
+        Ok(())
+    }
+
+    /// The definition of a new effect, if it can start at once: no other effect is ready, it has no limits, and its upstream
+    /// can be called.
+    pub(super) fn starts_at_once(&mut self, now: Now, effect: &Name) -> Option<Arc<EffectDef>> {
+        if !self.ready.is_empty() || !self.can_call() {
+            return None;
+        }
+        let definition =
+            self.config.definitions.get(effect).filter(|definition| definition.limits.is_none())?.clone();
+        let upstream = self.upstream_of(effect);
+        upstream.is_none_or(|upstream| self.admits(now, upstream)).then_some(definition)
+    }
+
+    /// When the time limit of an effect ends. The wall clock is read only the first time; the result is kept in memory.
+    pub(super) fn ends_at(&mut self, now: Now, position: u64, row: &LedgerRow, retry: Retry) -> Option<Mono> {
+        if self.config.faults.has(faults::EFFECT_IGNORE_TIME) {
+            return None;
+        }
+        let tracked = self.tracked.get_mut(&position)?;
+        Some(*tracked.ends_at.get_or_insert_with(|| now.mono.plus_ms(row.remaining_ms(now.wall, retry))))
+    }
+
+    pub(super) fn end_out_of_time<I>(
+        &mut self,
+        position: u64,
+        entry: Entry,
+        reason: &str,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
+        cx.mark(marks::EFFECT_OUT_OF_TIME);
+        self.hand_to_operator(position, entry, reason, cx);
+    }
+
+    /// Closes an open effect without a result: it needs attention until an operator decides.
+    pub(super) fn hand_to_operator<I>(
+        &mut self,
+        position: u64,
+        mut entry: Entry,
+        reason: &str,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
+        cx.mark(marks::EFFECT_NEEDS_ATTENTION);
+        self.count_interrupted(&mut entry.row);
+        entry.row.phase = Phase::NeedsAttention { reason: reason.to_owned() };
+        entry.write(cx);
+        cx.put(Table::EffectNeedsAttention, &entry.key, b"");
+        self.needing_attention += 1;
+        self.close(position, cx);
+    }
+
+    /// INV-EFF-5: if an earlier process started an attempt and ended before the answer, the attempt is counted as ambiguous.
+    /// Returns whether there was such an attempt.
+    pub(super) fn count_interrupted(&self, row: &mut LedgerRow) -> bool {
+        let Phase::Started { incarnation } = row.phase else { return false };
+        if incarnation == self.attempts.last().incarnation {
+            return false;
+        }
+        row.phase = Phase::Open;
+        row.record_last(None, Some("the process ended during the call".to_owned()));
+        row.ambiguous += u32::from(!self.config.faults.has(faults::EFFECT_FORGET_INTERRUPTED));
+        true
+    }
+
+    /// Closes an open effect with a result. INV-EFF-4: one commit contains the row, the index of open effects, and the result.
+    pub(super) fn settle<I>(
+        &mut self,
+        now: Now,
+        position: u64,
+        entry: Entry,
+        outcome: EffectOutcome,
+        payload: Value,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> Ended {
+        self.close(position, cx);
+        self.conclude(now, entry, outcome, payload, cx)
+    }
+
+    /// Writes to the row how the effect ended, and returns the result.
+    pub(super) fn conclude<I>(
+        &mut self,
+        now: Now,
+        mut entry: Entry,
+        outcome: EffectOutcome,
+        payload: Value,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> Ended {
+        // A settled row does not keep its call. The result takes from it the saga and the way back.
+        let call = entry.row.call.take();
+        entry.row.phase = Phase::Settled { outcome };
+        entry.write(cx);
+        if !self.config.faults.has(faults::RETENTION_FORGETS_EFFECT) {
+            cx.put(Table::Ended, &retention::finished(FinishedKind::Effect, now.wall, &entry.key), b"");
+        }
+
+        let Entry { tenant, command_id, row, .. } = entry;
+        let payload = if let Some(size) = cloudlysis_machine::json::size_above(&payload, PAYLOAD_BYTES_MAX) {
+            json!({ "truncated": true, "bytes": size, "note": "the answer was too large" })
+        } else {
+            payload
+        };
+        let (saga, context, arrival) = match call {
+            Some(call) => (call.saga, call.context, call.arrival),
+            None => (
+                None,
+                cloudlysis_machine::wire::context::Context::generate(command_id.as_str()),
+                Arrival::Delivered,
+            ),
+        };
+
+        let result = EffectResult {
+            tenant,
+            effect: row.effect,
+            context: context.caused_by(command_id.as_str()),
+            command_id,
+            outcome,
+            in_doubt: row.in_doubt,
+            payload,
+            saga,
+            timestamp: Some(now.wall.rfc3339()),
+        };
+        Ended { result, arrival }
+    }
+
+    /// Handles what is due: backoffs that are over, calls without an answer in time, and time limits of waiting effects.
+    pub(super) fn wake<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
+        while let Some(position) = self.attempts.pop_due(now.mono) {
+            let Some(tracked) = self.tracked.get_mut(&position) else { continue };
+            match tracked.state {
+                State::Backoff { .. } => {
+                    tracked.state = State::Ready;
+                    self.ready.insert(position);
+                }
+                State::InFlight { token, .. } => {
+                    self.on_returned(now, token, Outcome::Unknown, None, cx)?;
+                }
+                State::AwaitingUpstream { .. } => {
+                    self.leave_upstream(position);
+                    if let Some(entry) = self.take_entry(position, cx.txn())? {
+                        self.end_out_of_time(position, entry, OUT_OF_TIME, cx);
+                    }
+                }
+                State::Queued { throttle, .. } => {
+                    self.leave_throttle_queue(position);
+                    self.update_throttle(now.mono, throttle);
+                    if let Some(entry) = self.take_entry(position, cx.txn())? {
+                        self.end_out_of_time(position, entry, OUT_OF_TIME_IN_QUEUE, cx);
+                    }
+                }
+                State::Ready | State::Selected { .. } => {}
+            }
+        }
+
+        self.wake_upstreams(now);
+        self.wake_throttles(now.mono);
+        Ok(())
+    }
+
+    /// Starts the ready effects, oldest first, while there is capacity. An effect may have to wait for its upstream or its
+    /// throttle instead.
+    pub(super) fn start_ready<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
+        while self.can_call() {
+            let Some(position) = self.ready.pop_first() else { break };
+            let Some(entry) = self.take_entry(position, cx.txn())? else { continue };
+            let Some(definition) = self.config.definitions.get(&entry.row.effect).cloned() else {
+                self.hand_to_operator(position, entry, "the application does not define this effect", cx);
+                continue;
+            };
+
+            let upstream = self.upstream_of(&definition.name);
+            if let Some(upstream) = upstream
+                && !self.admits(now, upstream)
+            {
+                // If its throttle had selected it, the throttle can select another effect.
+                let throttle = self.deselect(position);
+                self.await_upstream(now, position, upstream, &entry, &definition, cx);
+                self.put_back(position, entry);
+                if let Some(throttle) = throttle {
+                    self.update_throttle(now.mono, throttle);
+                }
+                continue;
+            }
+
+            let Some(limits) = &definition.limits else {
+                self.call(now, position, entry, &definition, None, cx);
+                continue;
+            };
+            match self.throttle_for(now, position, &entry, &definition, limits, cx) {
+                Ok(Some(throttle)) => {
+                    self.call(now, position, entry, &definition, Some(throttle), cx);
+                    self.update_throttle(now.mono, throttle);
+                    continue;
+                }
+                Ok(None) => self.put_back(position, entry),
+                Err(error) => {
+                    let reason = format!("the key of its limits cannot be computed: {error}");
+                    self.hand_to_operator(position, entry, &reason, cx);
+                }
+            }
+
+            // The effect was not called, and it may have been the probe of its upstream.
+            if let Some(upstream) = upstream {
+                self.choose_probe(upstream);
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts an attempt. If the effect needs attention instead, another effect can probe the upstream.
+    pub(super) fn call<I>(
+        &mut self,
+        now: Now,
+        position: u64,
+        entry: Entry,
+        definition: &Arc<EffectDef>,
+        throttle: Option<ThrottleId>,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
+        self.start(now, position, entry, definition, throttle, cx);
+        if let Some(upstream) = self.upstream_of(&definition.name) {
+            self.choose_probe(upstream);
+        }
+    }
+
+    /// Stages the start of an attempt and emits the call. An effect that must not or cannot be called needs attention.
+    fn start<I>(
+        &mut self,
+        now: Now,
+        position: u64,
+        mut entry: Entry,
+        definition: &Arc<EffectDef>,
+        throttle: Option<ThrottleId>,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
+        if self.count_interrupted(&mut entry.row) {
+            cx.mark(marks::EFFECT_RESUMED);
+            if let Some(reason) = self.why_not_resumable(&entry.row, definition) {
+                self.hand_to_operator(position, entry, reason, cx);
+                return;
+            }
+        }
+        if self.ends_at(now, position, &entry.row, definition.retry).is_some_and(|end| now.mono >= end) {
+            self.end_out_of_time(position, entry, OUT_OF_TIME, cx);
+            return;
+        }
+
+        let tenant = entry.tenant.clone();
+        let command_id = entry.command_id.clone();
+        let request = match definition.request(&entry.command(), &mut Gas::new(self.config.gas_max)) {
+            Ok(request) => request,
+            Err(error) => {
+                self.hand_to_operator(position, entry, &format!("the request cannot be built: {error}"), cx);
+                return;
+            }
+        };
+
+        // INV-EFF-1: the row says `Started` before the call is released.
+        entry.row.attempts += 1;
+        entry.row.called_at.get_or_insert(now.wall);
+        entry.row.phase = Phase::Started { incarnation: self.attempts.last().incarnation };
+        if !self.config.faults.has(faults::EFFECT_START_NOT_STORED) {
+            entry.write(cx);
+        }
+
+        let give_up_at = now.mono.plus_ms(definition.timeout_ms + self.config.limits.answer_slack_ms);
+        let upstream = self.upstream_of(&definition.name);
+        let Some(tracked) = self.tracked.get_mut(&position) else { return };
+        let token = self.attempts.start(position, give_up_at);
+        tracked.state = State::InFlight { token, upstream, throttle };
+        if let Some(upstream) = upstream {
+            self.on_call_started(upstream, token, position, cx);
+        }
+        if let Some(throttle) = throttle {
+            self.throttles.on_started(now.mono, throttle);
+        }
+
+        cx.emit(Output::Execute {
+            token,
+            idempotency_key: self.idempotency_key(&tenant, &command_id, entry.row.attempts),
+            tenant,
+            effect: entry.row.effect.clone(),
+            attempt: entry.row.attempts,
+            request,
+            timeout_ms: definition.timeout_ms,
+            context: entry.row.call.as_ref().map(|call| call.context.clone()),
+        });
+        self.put_back(position, entry);
+    }
+
+    /// Why an effect must not be called again after an interrupted attempt, if so.
+    fn why_not_resumable(&self, row: &LedgerRow, definition: &EffectDef) -> Option<&'static str> {
+        if definition.delivery == Delivery::AtMostOnce
+            && !self.config.faults.has(faults::EFFECT_RETRY_AT_MOST_ONCE)
+        {
+            Some("it is an at-most-once effect, and an attempt was interrupted")
+        } else if definition.retry.attempts_max.is_some_and(|max| row.attempts_used() >= max) {
+            Some("the maximum number of attempts was made")
+        } else {
+            None
+        }
+    }
+
+    /// INV-EFF-2: the key contains the tenant and the command, but not the attempt. Command ids are unique for one tenant
+    /// only, and a service may work for several tenants.
+    fn idempotency_key(&self, tenant: &TenantId, command_id: &CommandId, attempt: u32) -> String {
+        let key = [tenant.token(), command_id.token()].join(":");
+        if self.config.faults.has(faults::EFFECT_KEY_PER_ATTEMPT) { format!("{key}#{attempt}") } else { key }
+    }
+
+    /// A call has ended: frees its place in its throttle. Returns its upstream.
+    pub(super) fn on_call_ended(&mut self, now: Now, position: u64) -> Option<UpstreamId> {
+        let tracked = self.tracked.get_mut(&position)?;
+        match tracked.state {
+            State::InFlight { token: _, upstream, throttle } => {
+                tracked.state = State::Ready;
+                if let Some(throttle) = throttle {
+                    self.throttles.on_ended(throttle);
+                    self.update_throttle(now.mono, throttle);
+                }
+                upstream
+            }
+            State::Ready
+            | State::AwaitingUpstream { .. }
+            | State::Queued { .. }
+            | State::Selected { .. }
+            | State::Backoff { .. } => None,
+        }
+    }
+}

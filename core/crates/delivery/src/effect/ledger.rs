@@ -1,0 +1,271 @@
+//! The effect ledger: one row for each effect command that this partition has received.
+
+use super::Arrival;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::Reason;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::{EffectCommand, EffectOutcome, SagaRef};
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_manifest::manifest::{KEY_RETENTION_MS, Retry};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The longest stored description of how an attempt ended, in bytes.
+const LAST_BYTES_MAX: usize = 256;
+/// How many unsuccessful attempts a row keeps: the first one, and the last ones.
+const FAILURES_KEPT: usize = 6;
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct LedgerRow {
+    pub effect: Name,
+    pub phase: Phase,
+    /// Attempts started.
+    pub attempts: u32,
+    /// Attempts without an answer: the service may have carried them out.
+    pub ambiguous: u32,
+    /// When the effect was requested.
+    pub since: Wall,
+    /// When its first attempt began. From then on the service may know its idempotency key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub called_at: Option<Wall>,
+    /// It failed, and its saga was told that it may have been carried out nevertheless.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_doubt: bool,
+    /// How its last attempt ended, as text for operators; absent if it succeeded. At most 256 bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<String>,
+    /// Its unsuccessful attempts, oldest first. No decision reads them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<FailedAttempt>,
+    /// The last operator action on this effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub intervention: Option<Intervention>,
+    /// Its result, if it was read from a stream and its saga may still ask for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub answer: Option<Answer>,
+    /// What is needed to call the service. Removed when the effect is settled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub call: Option<Call>,
+}
+
+/// An attempt that did not succeed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FailedAttempt {
+    /// Starts at 1.
+    pub attempt: u32,
+    /// When it ended; `None` if the process ended during the call.
+    pub at: Option<Wall>,
+    pub error: String,
+}
+
+/// The result of an effect.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Answer {
+    pub payload: Value,
+}
+
+/// An operator action on an effect.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Intervention {
+    pub verb: OperatorAction,
+    pub at: Wall,
+    /// Attempts started before the action.
+    pub attempts: u32,
+    pub reason: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OperatorAction {
+    /// The operator had the effect called again.
+    Retried,
+    /// The operator decided how the effect ended.
+    Settled,
+}
+
+impl Intervention {
+    pub(super) fn new(verb: OperatorAction, at: Wall, attempts: u32, reason: &Reason) -> Self {
+        Self { verb, at, attempts, reason: reason.as_str().to_owned() }
+    }
+}
+
+impl Call {
+    pub(super) fn of(command: &EffectCommand, position: u64, arrival: Arrival) -> Self {
+        let EffectCommand { payload, saga, can_be_undone, context, .. } = command;
+        Self {
+            position,
+            payload: payload.clone(),
+            saga: saga.clone(),
+            can_be_undone: *can_be_undone,
+            context: context.clone(),
+            arrival,
+        }
+    }
+}
+
+/// What an effect needs until it is settled.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Call {
+    /// Its position in the index of open effects, also after it has left the index.
+    pub position: u64,
+    pub payload: Value,
+    /// The saga instance that waits for the result.
+    pub saga: Option<SagaRef>,
+    /// Its saga compensates it if it may have been carried out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_be_undone: bool,
+    pub context: Context,
+    /// How the command arrived; its result is returned the same way.
+    #[serde(default, skip_serializing_if = "Arrival::is_delivered")]
+    pub arrival: Arrival,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// No attempt is in flight.
+    Open,
+    /// An attempt is in flight. If that process has ended since, the outcome of the attempt is unknown.
+    Started {
+        /// The incarnation of the process that made the attempt.
+        incarnation: u64,
+    },
+    Settled {
+        outcome: EffectOutcome,
+    },
+    /// An operator has to decide.
+    #[serde(rename = "parked")]
+    NeedsAttention {
+        reason: String,
+    },
+}
+
+/// How long the service is expected to remember an idempotency key. A manifest that allows retries for longer than
+/// [`KEY_RETENTION_MS`] states that the service does.
+fn key_known_ms(retry: Retry) -> u64 {
+    retry.total_ms_max.max(KEY_RETENTION_MS)
+}
+
+impl LedgerRow {
+    /// The row of a new effect.
+    pub(super) const fn open(effect: Name, since: Wall, call: Call) -> Self {
+        Self {
+            effect,
+            phase: Phase::Open,
+            attempts: 0,
+            ambiguous: 0,
+            since,
+            called_at: None,
+            in_doubt: false,
+            last: None,
+            failures: Vec::new(),
+            intervention: None,
+            answer: None,
+            call: Some(call),
+        }
+    }
+
+    /// The row of an effect that is settled at once, without a call.
+    pub(super) const fn settled(effect: Name, since: Wall, outcome: EffectOutcome) -> Self {
+        Self {
+            effect,
+            phase: Phase::Settled { outcome },
+            attempts: 0,
+            ambiguous: 0,
+            since,
+            called_at: None,
+            in_doubt: false,
+            last: None,
+            failures: Vec::new(),
+            intervention: None,
+            answer: None,
+            call: None,
+        }
+    }
+
+    /// The start of the time limit: the request, or the last operator action.
+    pub(super) fn time_limit_since(&self) -> Wall {
+        self.intervention.as_ref().map_or(self.since, |intervention| intervention.at)
+    }
+
+    /// The time that is left for the effect, in milliseconds. A retry by an operator restarts the time limit. It does not
+    /// extend the time for which the service remembers the idempotency key.
+    pub(super) fn remaining_ms(&self, now: Wall, retry: Retry) -> u64 {
+        let remaining_ms = retry.total_ms_max.saturating_sub(now.ms_since(self.time_limit_since()));
+        match self.key_age_ms(now) {
+            // If the key was already too old when the limit began, the operator has accepted that with the retry.
+            Some(age_ms) if self.expired_key_age_ms(retry).is_none() => {
+                remaining_ms.min(key_known_ms(retry).saturating_sub(age_ms))
+            }
+            Some(_) | None => remaining_ms,
+        }
+    }
+
+    /// The age of its idempotency key in milliseconds, if the service may have carried out an attempt under it.
+    fn key_age_ms(&self, at: Wall) -> Option<u64> {
+        (self.ambiguous > 0).then(|| at.ms_since(self.called_at.unwrap_or(self.since)))
+    }
+
+    /// The age of the key when the time limit began, in milliseconds, if the service may have forgotten the key by then.
+    pub(super) fn expired_key_age_ms(&self, retry: Retry) -> Option<u64> {
+        self.key_age_ms(self.time_limit_since()).filter(|age_ms| *age_ms >= key_known_ms(retry))
+    }
+
+    /// Attempts that count towards the limit: those since the last operator action.
+    pub(super) fn attempts_used(&self) -> u32 {
+        self.attempts - self.intervention.as_ref().map_or(0, |intervention| intervention.attempts)
+    }
+
+    /// Whether an operator decided how it ended.
+    #[must_use]
+    pub fn is_settled_by_hand(&self) -> bool {
+        self.intervention.as_ref().is_some_and(|intervention| intervention.verb == OperatorAction::Settled)
+    }
+
+    /// Stores how an unsuccessful attempt ended; `None` after a success.
+    pub(super) fn record_last(&mut self, at: Option<Wall>, last: Option<String>) {
+        self.last = last.map(|mut last| {
+            last.truncate(last.floor_char_boundary(LAST_BYTES_MAX));
+            last
+        });
+        let Some(error) = self.last.clone() else { return };
+        if self.failures.len() >= FAILURES_KEPT {
+            // The first failure stays. The oldest of the others makes room.
+            self.failures.remove(1);
+        }
+        self.failures.push(FailedAttempt { attempt: self.attempts, at, error });
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        cloudlysis_machine::json::encode(self)
+    }
+
+    /// Decodes a row.
+    ///
+    /// # Errors
+    /// [`Halt::Corrupt`] when the bytes are not a ledger row.
+    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
+        serde_json::from_slice(row)
+            .map_err(|error| Halt::Corrupt { table: Table::Effect, detail: error.to_string() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_keeps_its_first_and_its_last_failures() {
+        let mut row =
+            LedgerRow::settled("pay".parse().expect("a name"), Wall::from_ms(0), EffectOutcome::Failed);
+        for attempt in 1..=20 {
+            row.attempts = attempt;
+            row.record_last(Some(Wall::from_ms(attempt.into())), (attempt < 20).then(|| "é".repeat(999)));
+        }
+        let attempts: Vec<u32> = row.failures.iter().map(|failure| failure.attempt).collect();
+        assert_eq!((attempts, &row.last), (vec![1, 15, 16, 17, 18, 19], &None));
+        assert!(row.encode().len() < 2_048);
+    }
+}

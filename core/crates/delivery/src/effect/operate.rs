@@ -1,0 +1,319 @@
+//! Operator actions on one effect: retry it, or decide how it ended.
+//!
+//! ```text
+//! NeedsAttention ─────── retry ──► Open       with the same key; attempts and time limit start again
+//! NeedsAttention, Open ─ settle ─► Settled    (the result goes back the way the command came)
+//! ```
+//!
+//! Every action can be repeated safely. If the effect is already in the requested state, nothing changes, and the answer
+//! says so. An at-most-once effect that may have been carried out is retried only if the operator allows a repetition. If
+//! the service may have forgotten the idempotency key, the effect is retried, and the answer contains a warning.
+//!
+//! Not here: a call in flight. Nobody can decide how it ended while it may still get an answer.
+
+use super::ledger::{Intervention, LedgerRow, OperatorAction, Phase};
+use super::open_effects::Entry;
+use super::registry::{faults, marks};
+use super::{Effects, Ended, Output, State, keys};
+use crate::retention::{self, FinishedKind};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::{Reason, Refusal};
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::envelope::{EffectOutcome, PAYLOAD_BYTES_MAX};
+use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_manifest::manifest::{Delivery, EffectDef};
+use serde_json::Value;
+
+/// An operator action on an effect.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Verb {
+    /// Call the service again. The attempts and the time limit start again.
+    Retry {
+        /// Allows a repetition, although the manifest says at most once and the effect may have been carried out.
+        may_repeat: bool,
+        reason: Reason,
+    },
+    /// The effect has ended.
+    Settle {
+        outcome: EffectOutcome,
+        /// The payload of the result for the saga, instead of an answer of the service. At most [`PAYLOAD_BYTES_MAX`]
+        /// bytes as JSON.
+        payload: Value,
+        reason: Reason,
+    },
+}
+
+impl Verb {
+    /// The name of the action on the command line and in logs.
+    #[must_use]
+    pub const fn as_str(&self) -> &'static str {
+        match self {
+            Self::Retry { may_repeat: false, .. } => "retry",
+            Self::Retry { may_repeat: true, .. } => "retry, though it may repeat",
+            Self::Settle { outcome: EffectOutcome::Succeeded, .. } => "settle as succeeded",
+            Self::Settle { outcome: EffectOutcome::Failed, .. } => "settle as failed",
+        }
+    }
+
+    #[must_use]
+    pub const fn reason(&self) -> &Reason {
+        match self {
+            Self::Retry { reason, .. } | Self::Settle { reason, .. } => reason,
+        }
+    }
+}
+
+/// An operator action, and the effect that it is for.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Operation {
+    pub tenant: TenantId,
+    pub command_id: CommandId,
+    pub verb: Verb,
+}
+
+/// The state of an effect after an operator action.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct EffectAfterCommand {
+    pub effect: Name,
+    /// `None` while the effect is open.
+    pub outcome: Option<EffectOutcome>,
+    /// False if the effect was already in the requested state.
+    pub changed: bool,
+    /// A warning for the operator.
+    pub warning: Option<String>,
+}
+
+/// The result of an operator action.
+#[derive(Clone, PartialEq, Debug)]
+pub enum CommandResult {
+    /// The action was successful, or had no effect because it was done before.
+    Done {
+        operated: EffectAfterCommand,
+        /// The end of the effect, for the saga that waits for it.
+        ended: Option<Box<Ended>>,
+    },
+    /// Nothing has changed.
+    Refused(Refusal),
+}
+
+fn unchanged(row: &LedgerRow, outcome: Option<EffectOutcome>, warning: Option<String>) -> CommandResult {
+    let operated = EffectAfterCommand { effect: row.effect.clone(), outcome, changed: false, warning };
+    CommandResult::Done { operated, ended: None }
+}
+
+/// The warning for a retry after so long that the service may have forgotten the idempotency key.
+fn key_warning(row: &LedgerRow, definition: &EffectDef) -> Option<String> {
+    let hours = row.expired_key_age_ms(definition.retry)? / 3_600_000;
+    Some(format!(
+        "its first attempt began {hours} hours ago and may have been carried out: if the service has \
+         forgotten the idempotency key, it carries out the call again"
+    ))
+}
+
+fn conflict(detail: String) -> CommandResult {
+    CommandResult::Refused(Refusal::Conflict { detail })
+}
+
+fn finished(command_id: &CommandId) -> CommandResult {
+    CommandResult::Refused(Refusal::EffectFinished { id: command_id.clone() })
+}
+
+impl Effects {
+    /// Carries out an operator action.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn operate<I>(
+        &mut self,
+        now: Now,
+        operation: &Operation,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> Result<CommandResult, Halt> {
+        let Operation { tenant, command_id, verb } = operation;
+        let key = keys::effect(tenant, command_id);
+        let Some(row) = cx.txn().get(Table::Effect, &key)? else {
+            return Ok(CommandResult::Refused(Refusal::NotFound { what: format!("effect `{command_id}`") }));
+        };
+
+        let bytes = row.len();
+        let row = Box::new(LedgerRow::decode(row)?);
+        let entry = Entry { key, tenant: tenant.clone(), command_id: command_id.clone(), row, bytes };
+        let result = match verb {
+            Verb::Retry { may_repeat, reason } => self.retry(now, entry, *may_repeat, reason, cx),
+            Verb::Settle { outcome, payload, reason } => {
+                self.settle_by_hand(now, entry, *outcome, payload, reason, cx)?
+            }
+        };
+        self.end_step();
+        Ok(result)
+    }
+
+    /// If an effect is not in the ledger, settles it as failed. So it is never called, even if its command arrives later.
+    /// Returns false, and changes nothing, if the ledger has the effect.
+    ///
+    /// # Errors
+    /// When the ledger cannot be read.
+    pub fn fail_if_unknown<I, O>(
+        &self,
+        now: Now,
+        tenant: &TenantId,
+        command_id: &CommandId,
+        effect: &Name,
+        reason: &str,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<bool, Halt> {
+        let key = keys::effect(tenant, command_id);
+        if cx.txn().get(Table::Effect, &key)?.is_some() {
+            return Ok(false);
+        }
+
+        let verb = OperatorAction::Settled;
+        let reason = reason.to_owned();
+        let row = LedgerRow {
+            intervention: Some(Intervention { verb, at: now.wall, attempts: 0, reason }),
+            ..LedgerRow::settled(effect.clone(), now.wall, EffectOutcome::Failed)
+        };
+        cx.put(Table::Effect, &key, &row.encode());
+        cx.put(Table::Ended, &retention::finished(FinishedKind::Effect, now.wall, &key), b"");
+        Ok(true)
+    }
+
+    /// Opens an effect that needs attention again, behind all open effects.
+    fn retry<I>(
+        &mut self,
+        now: Now,
+        mut entry: Entry,
+        may_repeat: bool,
+        reason: &Reason,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> CommandResult {
+        let row = &mut entry.row;
+        match &row.phase {
+            Phase::Open | Phase::Started { .. } => {
+                // The request is repeated, or the effect is still being retried anyway.
+                let definition = self.config.definitions.get(&row.effect);
+                return unchanged(row, None, definition.and_then(|definition| key_warning(row, definition)));
+            }
+            Phase::Settled { .. } => return finished(&entry.command_id),
+            Phase::NeedsAttention { .. } => {}
+        }
+
+        let effect = row.effect.clone();
+        let Some(definition) = self.config.definitions.get(&effect) else {
+            return conflict(format!("the application does not define effect `{effect}`: settle it by hand"));
+        };
+        let may_repeat = may_repeat || self.config.faults.has(faults::EFFECT_RETRY_IN_DOUBT);
+        if row.ambiguous > 0 && definition.delivery == Delivery::AtMostOnce && !may_repeat {
+            return conflict(format!(
+                "`{effect}` is an at-most-once effect and may have been carried out: ask the service and \
+                 settle it by hand, or retry it with `may_repeat`"
+            ));
+        }
+
+        row.phase = Phase::Open;
+        row.intervention = Some(Intervention::new(OperatorAction::Retried, now.wall, row.attempts, reason));
+        let warning = key_warning(row, definition);
+        cx.mark(marks::EFFECT_RETRIED_BY_HAND);
+        self.remove_from_attention_index(&entry, cx);
+        self.enqueue(now, entry, cx);
+        CommandResult::Done {
+            operated: EffectAfterCommand { effect, outcome: None, changed: true, warning },
+            ended: None,
+        }
+    }
+
+    /// Settles an effect with the result that an operator gives, unless a call of it is in flight.
+    fn settle_by_hand<I>(
+        &mut self,
+        now: Now,
+        mut entry: Entry,
+        outcome: EffectOutcome,
+        payload: &Value,
+        reason: &Reason,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> Result<CommandResult, Halt> {
+        let size = serde_json::to_vec(payload).map_or(usize::MAX, |json| json.len());
+        if size > PAYLOAD_BYTES_MAX {
+            let detail = format!("it has {size} bytes, but at most {PAYLOAD_BYTES_MAX} are allowed");
+            return Ok(CommandResult::Refused(Refusal::Invalid { field: "payload", detail }));
+        }
+
+        let position = entry.row.call.as_ref().map(|call| call.position);
+        let row = &mut entry.row;
+        match row.phase {
+            Phase::Settled { outcome: settled } if settled == outcome && row.is_settled_by_hand() => {
+                let warning =
+                    "it was already settled, and its saga already has the result: nothing was changed";
+                return Ok(unchanged(row, Some(outcome), Some(warning.to_owned())));
+            }
+            Phase::Settled { .. } => return Ok(finished(&entry.command_id)),
+            Phase::NeedsAttention { .. } => self.remove_from_attention_index(&entry, cx),
+            Phase::Open | Phase::Started { .. } => {
+                let position = position.ok_or_else(|| Halt::Corrupt {
+                    table: Table::Effect,
+                    detail: format!("`{}` is open but has no position", entry.command_id),
+                })?;
+                if !self.remove_from_queue(now, position, &row.effect) {
+                    let timeout = "retry after its answer or its timeout";
+                    return Ok(conflict(format!("a call of `{}` is in flight: {timeout}", row.effect)));
+                }
+
+                // An attempt of an earlier process may have been carried out: the row must say so.
+                self.count_interrupted(row);
+                self.close(position, cx);
+            }
+        }
+
+        let row = &mut entry.row;
+        row.intervention = Some(Intervention::new(OperatorAction::Settled, now.wall, row.attempts, reason));
+        cx.mark(marks::EFFECT_SETTLED_BY_HAND);
+        let operated = EffectAfterCommand {
+            effect: row.effect.clone(),
+            outcome: Some(outcome),
+            changed: true,
+            warning: None,
+        };
+        let ended = self.conclude(now, entry, outcome, payload.clone(), cx);
+        let ended = (!self.config.faults.has(faults::EFFECT_SETTLE_UNTOLD)).then(|| Box::new(ended));
+        Ok(CommandResult::Done { operated, ended })
+    }
+
+    fn remove_from_attention_index<I>(&mut self, entry: &Entry, cx: &mut Cx<'_, I, Output>) {
+        cx.delete(Table::EffectNeedsAttention, &entry.key);
+        self.needing_attention -= 1;
+    }
+
+    /// Removes an open effect from the queue in which it waits. Returns false if a call is in flight.
+    fn remove_from_queue(&mut self, now: Now, position: u64, effect: &Name) -> bool {
+        let Some(tracked) = self.tracked.get(&position) else {
+            // It is only on disk, and so in no queue.
+            self.uncount_evicted(position);
+            return true;
+        };
+        match tracked.state {
+            State::InFlight { .. } => return false,
+            State::Ready => {
+                self.ready.remove(&position);
+            }
+            State::Backoff { until } => self.attempts.cancel_wake(position, until),
+            State::AwaitingUpstream { .. } => self.leave_upstream(position),
+            State::Queued { throttle, .. } => {
+                self.leave_throttle_queue(position);
+                self.update_throttle(now.mono, throttle);
+            }
+            State::Selected { throttle } => {
+                self.ready.remove(&position);
+                self.deselect(position);
+                self.update_throttle(now.mono, throttle);
+            }
+        }
+
+        // It may have been chosen as the probe of its upstream.
+        if let Some(upstream) = self.upstream_of(effect) {
+            self.choose_probe(upstream);
+        }
+        true
+    }
+}

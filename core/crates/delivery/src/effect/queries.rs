@@ -1,0 +1,185 @@
+//! Queries on the ledger: lists effects, and shows one.
+//!
+//! Queries read committed rows only, so they can run beside the machine. Lists are limited. Each page contains the key at
+//! which the next page starts.
+
+use super::keys;
+use super::ledger::{LedgerRow, Phase};
+use cloudlysis_consumer::of_tenant::OfTenant;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use serde::{Deserialize, Serialize};
+use std::ops::ControlFlow;
+
+/// The largest number of rows that a list reads to find matches.
+pub const SCANNED_MAX: usize = 10_000;
+
+/// The progress of an effect, as a filter for operators.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// It is not settled: a call is in flight, or will follow.
+    Open,
+    /// An operator has to decide.
+    #[serde(rename = "parked")]
+    NeedsAttention,
+    /// It has ended.
+    Settled,
+}
+
+impl Phase {
+    #[must_use]
+    pub const fn stage(&self) -> Stage {
+        match self {
+            Self::Open | Self::Started { .. } => Stage::Open,
+            Self::NeedsAttention { .. } => Stage::NeedsAttention,
+            Self::Settled { .. } => Stage::Settled,
+        }
+    }
+}
+
+/// A filter for effects. Fields that are `None` match all effects.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct EffectFilter {
+    pub tenant: Option<TenantId>,
+    pub effect: Option<Name>,
+    pub stage: Option<Stage>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct ListedEffect {
+    pub tenant: TenantId,
+    pub command_id: CommandId,
+    pub row: LedgerRow,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct Page {
+    /// Matching effects, in the order of their keys.
+    pub effects: Vec<ListedEffect>,
+    /// The key at which the next page starts; `None` on the last page.
+    pub next: Option<Vec<u8>>,
+}
+
+/// Lists up to `limit` effects, starting at the key `from`.
+///
+/// # Errors
+/// When a row cannot be read.
+pub fn list(txn: &dyn ReadTxn, which: &EffectFilter, from: &[u8], limit: usize) -> Result<Page, Halt> {
+    let txn = &OfTenant(txn, which.tenant.as_ref());
+    if which.stage == Some(Stage::NeedsAttention) {
+        return list_needing_attention(txn, which, from, limit);
+    }
+
+    let mut page = Page { effects: Vec::new(), next: None };
+    let mut scanned = 0;
+    try_scan(txn, Table::Effect, from, &mut |key, row| {
+        if page.effects.len() == limit || scanned == SCANNED_MAX {
+            page.next = Some(key.to_vec());
+            return Ok(ControlFlow::Break(()));
+        }
+        scanned += 1;
+
+        let listed = read(key, row)?;
+        if which.matches(&listed) {
+            page.effects.push(listed);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(page)
+}
+
+/// Like [`list`], but backwards. An id begins with the start time of its saga instance, so the newest effects of a tenant come
+/// first. Effects that need attention keep their order.
+///
+/// # Errors
+/// When a row cannot be read.
+pub fn list_newest(
+    txn: &dyn ReadTxn,
+    which: &EffectFilter,
+    before: &[u8],
+    limit: usize,
+) -> Result<Page, Halt> {
+    if which.stage == Some(Stage::NeedsAttention) {
+        return list(txn, which, before, limit);
+    }
+
+    // The range of the keys of the tenant, or of all keys. The cursor comes from a client, so it is kept in this range.
+    let start = which.tenant.as_ref().map_or_else(|| vec![0], keys::effect_prefix);
+    let last = if which.tenant.is_some() { [&start[..], &[u8::MAX]].concat() } else { vec![u8::MAX] };
+    let end = if before.is_empty() { &last[..] } else { before.clamp(&start[..], &last[..]) };
+
+    let mut page = Page { effects: Vec::new(), next: None };
+    let mut scanned = 0;
+    let mut broken = None;
+    txn.scan_backwards(Table::Effect, &start[..]..end, &mut |key, row| {
+        scanned += 1;
+        match read(key, row) {
+            Ok(listed) if which.matches(&listed) => page.effects.push(listed),
+            Ok(_) => {}
+            Err(halt) => {
+                broken = Some(halt);
+                return ControlFlow::Break(());
+            }
+        }
+
+        if page.effects.len() == limit || scanned == SCANNED_MAX {
+            page.next = Some(key.to_vec());
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    })?;
+    broken.map_or(Ok(page), Err)
+}
+
+/// Effects that need attention have an index, so no other rows are read.
+fn list_needing_attention(
+    txn: &dyn ReadTxn,
+    which: &EffectFilter,
+    from: &[u8],
+    limit: usize,
+) -> Result<Page, Halt> {
+    // One key more than a page may check is read: the next page starts with it.
+    let mut keys = Vec::new();
+    txn.scan(Table::EffectNeedsAttention, from, &mut |key, _| {
+        keys.push(key.to_vec());
+        if keys.len() <= SCANNED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+
+    let mut page = Page { effects: Vec::new(), next: None };
+    for (at, key) in keys.into_iter().enumerate() {
+        if page.effects.len() == limit || at == SCANNED_MAX {
+            page.next = Some(key);
+            break;
+        }
+        let row = txn.get(Table::Effect, &key)?.unwrap_or_default();
+        let listed = read(&key, row)?;
+        if which.matches(&listed) {
+            page.effects.push(listed);
+        }
+    }
+    Ok(page)
+}
+
+fn read(key: &[u8], row: &[u8]) -> Result<ListedEffect, Halt> {
+    let corrupt = || Halt::Corrupt { table: Table::Effect, detail: "the key or the row is invalid".into() };
+    let (tenant, command_id) = keys::parse_effect(key).ok_or_else(corrupt)?;
+    Ok(ListedEffect { tenant, command_id, row: LedgerRow::decode(row)? })
+}
+
+impl EffectFilter {
+    fn matches(&self, ListedEffect { tenant, command_id: _, row }: &ListedEffect) -> bool {
+        self.tenant.as_ref().is_none_or(|wanted| wanted == tenant)
+            && self.effect.as_ref().is_none_or(|wanted| *wanted == row.effect)
+            && self.stage.is_none_or(|wanted| wanted == row.phase.stage())
+    }
+}
+
+/// Shows one effect.
+///
+/// # Errors
+/// When its row cannot be read.
+pub fn show(txn: &dyn ReadTxn, tenant: &TenantId, command_id: &CommandId) -> Result<Option<LedgerRow>, Halt> {
+    txn.get(Table::Effect, &keys::effect(tenant, command_id))?.map(LedgerRow::decode).transpose()
+}

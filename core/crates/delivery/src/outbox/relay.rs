@@ -1,0 +1,460 @@
+//! Attempts: sending lane heads, and handling the answers.
+
+use super::entry::{Body, Entry, Row, corrupt, message_headers};
+use super::given_up::Failure;
+use super::registry::{faults, marks};
+use super::{
+    CommandAccepted, CommandRefused, End, EntryStats, Found, Input, Outbox, Output, Settlement, State,
+    Stored, SubjectEnd, TrackedEntry, keys, parse_key,
+};
+use cloudlysis_consumer::consumer::MessageFingerprint;
+use cloudlysis_machine::backoff::full_jitter_ms;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::outcome::{Outcome, Token};
+use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::answer::{PublishRefused, Published};
+use cloudlysis_machine::wire::envelope::Command;
+use cloudlysis_machine::wire::headers;
+use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::wire::keys::event_message_id;
+use cloudlysis_machine::wire::stream::PlatformStream;
+use cloudlysis_manifest::program::contract::Refusal;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+/// Most entries read from disk in one scan.
+const FILL_MAX: usize = 256;
+
+impl Outbox {
+    /// Handles an input. Returns how an entry ended, if it did.
+    ///
+    /// # Errors
+    /// When the table cannot be read.
+    pub fn handle<I>(
+        &mut self,
+        now: Now,
+        input: Input,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> Result<Option<Settlement>, Halt> {
+        let (token, answer) = match input {
+            Input::CommandAnswered { token, outcome } => (token, Answer::of_command(outcome)),
+            Input::PublishAnswered { token, outcome } => (token, Answer::of_publish(outcome)),
+            Input::MessageRead { token, outcome } => (token, Answer::Looked(outcome)),
+        };
+
+        let Some(position) = self.live_position(token, cx)? else {
+            cx.mark(marks::OUTBOX_STALE);
+            return Ok(None);
+        };
+        self.on_answer(now, position, answer, cx)
+    }
+
+    /// The position of the entry that this token belongs to, if the attempt is still in flight.
+    fn live_position<I>(&mut self, token: Token, cx: &Cx<'_, I, Output>) -> Result<Option<u64>, Halt> {
+        if let Some(position) = self.attempts.finish(token) {
+            return Ok(Some(position));
+        }
+        if self.config.faults.has(faults::OUTBOX_ACCEPT_STALE) {
+            let any = self.tracked.iter().find_map(|(position, tracked)| Some((*position, tracked.token()?)));
+            if let Some((position, token)) = any
+                && self.row(position, cx)?.is_some()
+            {
+                return Ok(self.attempts.finish(token));
+            }
+        }
+        Ok(None)
+    }
+
+    fn row<'v, I>(&self, position: u64, cx: &Cx<'v, I, Output>) -> Result<Option<&'v [u8]>, Halt> {
+        let Some(tracked) = self.tracked.get(&position) else { return Ok(None) };
+        Ok(cx.txn().get(Table::Outbox, &keys::outbox(&tracked.tenant, position))?)
+    }
+
+    pub(super) fn tracked_row<I>(&self, position: u64, cx: &Cx<'_, I, Output>) -> Result<Row, Halt> {
+        let row = self.row(position, cx)?;
+        Row::decode(
+            row.ok_or_else(|| corrupt(&format!("entry {position} is in memory, but not in the table")))?,
+        )
+    }
+
+    /// Handles the answer to an attempt: the entry ends, is retried later, or has its subject read after a conflict.
+    fn on_answer<I>(
+        &mut self,
+        now: Now,
+        position: u64,
+        answer: Answer,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> Result<Option<Settlement>, Halt> {
+        self.leave_flight(position);
+        let Row { entry, enqueued_at } = self.tracked_row(position, cx)?;
+        let failure = match answer {
+            Answer::NotDone => Failure::NotNow,
+            Answer::End(_) | Answer::Unknown | Answer::Conflict | Answer::Looked(_) => Failure::NoAnswer,
+        };
+
+        let end = match answer {
+            // On hold, the answer may come from another log than the one we know, so it proves nothing.
+            Answer::End(End::Accepted(_) | End::Published { .. })
+            | Answer::Conflict
+            | Answer::Looked(Outcome::Done(_))
+                if self.on_hold =>
+            {
+                cx.mark(marks::OUTBOX_HELD);
+                None
+            }
+            Answer::End(End::Refused(_)) if self.config.faults.has(faults::OUTBOX_REFUSAL_IS_SUCCESS) => {
+                Some(End::Accepted(CommandAccepted { seq: 0, version: 0 }))
+            }
+            Answer::End(end) => Some(end),
+            Answer::Unknown => {
+                cx.mark(marks::OUTBOX_RETRY_UNKNOWN);
+                let delete = self.config.faults.has(faults::OUTBOX_DELETE_ON_UNKNOWN);
+                delete.then_some(End::Published { seq: 0 })
+            }
+            Answer::NotDone => {
+                cx.mark(marks::OUTBOX_RETRY_BUSY);
+                None
+            }
+            Answer::Conflict if self.config.faults.has(faults::OUTBOX_CONFLICT_IS_OWN) => {
+                Some(End::Published { seq: 0 })
+            }
+            Answer::Conflict => {
+                if !self.config.faults.has(faults::OUTBOX_CONFLICT_IS_FOREIGN) {
+                    self.read_subject(now, position, &entry, cx);
+                    // The entry was out of flight for a moment: another one of its tenant may have become ready.
+                    self.dispatch_ready(now, None, cx)?;
+                    return Ok(None);
+                }
+                None
+            }
+            Answer::Looked(outcome) => end_after_lookup(outcome, &entry, cx),
+        };
+
+        let Some(end) = end else {
+            self.back_off(now, position, failure, cx);
+            self.dispatch_ready(now, None, cx)?;
+            return Ok(None);
+        };
+
+        // The entry has ended. That leaves room in memory and in flight for others.
+        self.remove(position, cx);
+        self.fill(cx.txn())?;
+        self.dispatch_ready(now, None, cx)?;
+
+        let stored = entry.stored(&end);
+        let took_ms = now.wall.as_ms().saturating_sub(enqueued_at.as_ms());
+        let waited = EntryStats { target: entry.target(), took_ms };
+        Ok(Some(Settlement { origin: entry.origin, end, stored, waited }))
+    }
+
+    /// Handles what is due: entries whose pause is over can be sent again; attempts without an answer count as unknown.
+    pub(super) fn wake<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) {
+        while let Some(position) = self.attempts.pop_due(now.mono) {
+            let Some(tracked) = self.tracked.get_mut(&position) else { continue };
+            match tracked.state {
+                State::Backoff { .. } => {
+                    tracked.state = State::Waiting;
+                    self.fair_queue.add_ready(&tracked.tenant, position);
+                }
+                State::InFlight { token } | State::Looking { token } => {
+                    cx.mark(marks::OUTBOX_RETRY_UNKNOWN);
+                    self.attempts.finish(token);
+                    self.leave_flight(position);
+                    self.back_off(now, position, Failure::NoAnswer, cx);
+                }
+                State::Waiting | State::GivenUp(_) => {}
+            }
+        }
+    }
+
+    /// Reads entries from disk while there is free space in memory, one tenant after the other.
+    pub(super) fn fill(&mut self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        // First the tenants without an entry in memory: each gets one, even if the memory is full (INV-OUT-7).
+        for tenant in self.fair_queue.untracked() {
+            self.fill_from(&tenant, txn)?;
+        }
+        for tenant in self.fair_queue.to_load() {
+            self.fill_from(&tenant, txn)?;
+        }
+        Ok(())
+    }
+
+    /// Reads entries of one tenant into memory, from its cursor on.
+    fn fill_from(&mut self, tenant: &TenantId, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        let free_space = self.fair_queue.free_space(tenant).min(FILL_MAX);
+        if free_space == 0 {
+            return Ok(());
+        }
+        let Some(share) = self.fair_queue.share(tenant) else { return Ok(()) };
+        let cursor = share.cursor;
+
+        let mut found = Vec::new();
+        try_scan(txn, Table::Outbox, &keys::outbox(tenant, cursor), &mut |key, row| {
+            let (row_tenant, position) = parse_key(key)?;
+            let row = Row::decode(row)?;
+            if row_tenant != *tenant {
+                return Ok(ControlFlow::Break(()));
+            }
+
+            // An operator released the entries that are ahead: they are in memory already, or gone.
+            if !share.ahead.contains(&position) {
+                found.push((position, row));
+            }
+            Ok(if found.len() < free_space { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        })?;
+
+        // Rows staged in this step are not visible yet. The code that stages them decides whether they are in memory.
+        if !found.is_empty() {
+            self.fair_queue.loaded(tenant);
+        }
+        for (position, Row { entry, enqueued_at }) in found {
+            self.track(position, &entry, enqueued_at);
+        }
+        Ok(())
+    }
+
+    pub(super) fn track(&mut self, position: u64, entry: &Entry, enqueued_at: Wall) {
+        self.fair_queue.tracked_up_to(entry.tenant(), position);
+        self.append_to_lane(position, entry, enqueued_at);
+    }
+
+    /// Adds the entry at the end of its lane.
+    pub(super) fn append_to_lane(&mut self, position: u64, entry: &Entry, enqueued_at: Wall) {
+        let lane: Arc<str> = entry.lane().into();
+        let queue = self.lanes.entry(Arc::clone(&lane)).or_default();
+        let is_head = queue.is_empty() || self.config.faults.has(faults::OUTBOX_IGNORE_LANE);
+        queue.push_back(position);
+
+        let tenant = entry.tenant().clone();
+        let target = entry.target();
+        let tracked = TrackedEntry { tenant, lane, target, enqueued_at, attempt: 0, state: State::Waiting };
+        self.tracked.insert(position, tracked);
+        if is_head {
+            self.on_lane_head(position);
+        }
+    }
+
+    /// Sends ready entries while there is free space in flight. `fresh` is an entry that was staged in this step, with its
+    /// position: its row cannot be read yet.
+    pub(super) fn dispatch_ready<I>(
+        &mut self,
+        now: Now,
+        fresh: Option<(u64, &Entry)>,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> Result<(), Halt> {
+        if let Some((position, entry)) = fresh
+            && !self.fair_queue.is_ready(entry.tenant(), position)
+        {
+            cx.mark(marks::OUTBOX_LANE_BLOCKED);
+        }
+
+        let extra = usize::from(self.config.faults.has(faults::OUTBOX_ONE_TOO_MANY));
+        while !self.on_hold && self.attempts.in_flight() < self.config.limits.in_flight_max + extra {
+            let Some(position) = self.fair_queue.next_entry() else { break };
+            match fresh {
+                Some((fresh, entry)) if fresh == position => self.dispatch(now, position, entry, cx),
+                _ => {
+                    let Row { entry, .. } = self.tracked_row(position, cx)?;
+                    self.dispatch(now, position, &entry, cx);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts an attempt: submits the command, or publishes the message.
+    fn dispatch<I>(&mut self, now: Now, position: u64, entry: &Entry, cx: &mut Cx<'_, I, Output>) {
+        let token = self.enter_flight(now, position);
+        let Some(tracked) = self.tracked.get_mut(&position) else { return };
+        tracked.attempt += 1;
+        tracked.state = State::InFlight { token };
+
+        let output = match &entry.body {
+            Body::Command(command) => Output::Submit { token, command: command.clone() },
+            Body::Message { stream, subject, tenant, context, payload } => {
+                let stream = stream.stream();
+                let message_headers = if self.config.faults.has(faults::OUTBOX_FRESH_ID_PER_ATTEMPT) {
+                    let mut out = context.headers(tenant);
+                    out.append(
+                        headers::NATS_MSG_ID,
+                        &format!("{subject}#{}.{}", token.incarnation, token.seq),
+                    );
+                    out
+                } else if self.config.faults.has(faults::OUTBOX_ID_NAMES_ATTEMPT) {
+                    message_headers(tenant, context, stream, &format!("{subject}#{}", tracked.attempt))
+                } else {
+                    message_headers(tenant, context, stream, subject)
+                };
+                Output::Publish {
+                    token,
+                    stream,
+                    subject: subject.clone(),
+                    headers: message_headers,
+                    payload: payload.clone(),
+                }
+            }
+        };
+        cx.emit(output);
+    }
+
+    /// After a conflict: reads the message on the subject of the entry, for it may be its own (INV-OUT-6).
+    fn read_subject<I>(&mut self, now: Now, position: u64, entry: &Entry, cx: &mut Cx<'_, I, Output>) {
+        let Body::Message { stream, subject, .. } = &entry.body else { return };
+        let token = self.enter_flight(now, position);
+        if let Some(tracked) = self.tracked.get_mut(&position) {
+            tracked.state = State::Looking { token };
+        }
+        let place = if self.config.faults.has(faults::OUTBOX_LOOKS_AT_LAST) {
+            SubjectEnd::Last
+        } else {
+            SubjectEnd::First
+        };
+        cx.emit(Output::ReadMessage { token, stream: stream.stream(), subject: subject.clone(), place });
+    }
+
+    fn enter_flight(&mut self, now: Now, position: u64) -> Token {
+        if let Some(TrackedEntry { tenant, target, .. }) = self.tracked.get(&position) {
+            self.fair_queue.flight_began(tenant);
+            self.loads.entry(*target).or_default().in_flight += 1;
+        }
+        self.attempts.start(position, now.mono.plus_ms(self.config.limits.attempt_timeout_ms))
+    }
+
+    fn leave_flight(&mut self, position: u64) {
+        let Some(tracked) = self.tracked.get_mut(&position) else { return };
+        match tracked.state {
+            State::InFlight { .. } | State::Looking { .. } => {
+                tracked.state = State::Waiting;
+                self.fair_queue.flight_ended(&tracked.tenant);
+                self.loads.entry(tracked.target).or_default().in_flight -= 1;
+            }
+            State::Waiting | State::Backoff { .. } | State::GivenUp(_) => {}
+        }
+    }
+
+    /// After a failed attempt: waits before the next one, or gives the entry up.
+    fn back_off<I>(&mut self, now: Now, position: u64, failure: Failure, cx: &mut Cx<'_, I, Output>) {
+        if self.give_up_if_due(now, position, failure) {
+            cx.mark(marks::OUTBOX_GAVE_UP);
+            return;
+        }
+        let limits = self.config.limits;
+        let Some(tracked) = self.tracked.get_mut(&position) else { return };
+        let seed = self.config.seed ^ position;
+        let pause = full_jitter_ms(tracked.attempt, limits.backoff_ms, limits.backoff_ms_max, seed);
+        let until = now.mono.plus_ms(pause);
+        tracked.state = State::Backoff { until };
+        self.attempts.wake_at(position, until);
+    }
+
+    /// INV-OUT-2: the only place where a row is removed.
+    pub(super) fn remove<I>(&mut self, position: u64, cx: &mut Cx<'_, I, Output>) {
+        let Some(tracked) = self.tracked.remove(&position) else { return };
+        let TrackedEntry { tenant, lane, target, .. } = tracked;
+        cx.delete(Table::Outbox, &keys::outbox(&tenant, position));
+        self.load_of(target).depth -= u64::from(!self.config.faults.has(faults::OUTBOX_COUNTS_REMOVED));
+
+        if let Some(queue) = self.lanes.get_mut(&lane) {
+            queue.retain(|other| *other != position);
+            match queue.front().copied() {
+                Some(next) => self.on_lane_head(next),
+                None => {
+                    self.lanes.remove(&lane);
+                }
+            }
+        }
+        self.fair_queue.row_removed(&tenant);
+    }
+}
+
+impl Entry {
+    fn subject(&self) -> Option<&str> {
+        match &self.body {
+            Body::Command(_) => None,
+            Body::Message { subject, .. } => Some(subject),
+        }
+    }
+
+    /// The message or the events that the entry left in a stream, if any.
+    fn stored(&self, end: &End) -> Option<Stored> {
+        match (&self.body, end) {
+            (Body::Message { stream, subject, .. }, End::Published { seq }) => {
+                // Only the id counts: a lost or restored runner may have stored this message with another payload.
+                let fingerprint = MessageFingerprint::of_id(subject);
+                Some(Stored { stream: stream.stream(), seq: *seq, fingerprint })
+            }
+            (Body::Command(command), End::Accepted(accepted)) => {
+                let Command { tenant, aggregate, id, command_id, .. } = command;
+                let id = event_message_id(tenant, aggregate, id, Some(command_id));
+                let fingerprint = MessageFingerprint::of_id(&id);
+                Some(Stored { stream: PlatformStream::AggregateEvents, seq: accepted.seq, fingerprint })
+            }
+            (Body::Command(_), End::Published { .. } | End::Refused(_))
+            | (Body::Message { .. }, End::Accepted(_) | End::Refused(_)) => None,
+        }
+    }
+}
+
+/// The answer to an attempt, whether it was a command, a publish or a read.
+enum Answer {
+    End(End),
+    /// It was refused for now.
+    NotDone,
+    Unknown,
+    /// The subject already has a message.
+    Conflict,
+    /// The result of reading that message.
+    Looked(Outcome<Found, Infallible>),
+}
+
+impl Answer {
+    fn of_command(outcome: Outcome<CommandAccepted, CommandRefused>) -> Self {
+        match outcome {
+            Outcome::Done(accepted) => Self::End(End::Accepted(accepted)),
+            Outcome::Refused(CommandRefused::Refusal(refusal)) => Self::End(End::Refused(refusal)),
+            Outcome::Refused(CommandRefused::Busy) => Self::NotDone,
+            Outcome::Unknown => Self::Unknown,
+        }
+    }
+
+    fn of_publish(outcome: Outcome<Published, PublishRefused>) -> Self {
+        match outcome {
+            Outcome::Done(published) => Self::End(End::Published { seq: published.seq }),
+            Outcome::Refused(PublishRefused::Conflict) => Self::Conflict,
+            Outcome::Refused(PublishRefused::Full | PublishRefused::Misconfigured { .. }) => Self::NotDone,
+            Outcome::Refused(PublishRefused::TooLarge) => {
+                let refusal = Refusal::new("too_large", "the message is larger than the broker allows");
+                Self::End(End::Refused(refusal))
+            }
+            Outcome::Unknown => Self::Unknown,
+        }
+    }
+}
+
+/// How an entry ends, by the message that was found under its subject after a conflict; `None` if it must be sent again.
+fn end_after_lookup<I>(
+    outcome: Outcome<Found, Infallible>,
+    entry: &Entry,
+    cx: &mut Cx<'_, I, Output>,
+) -> Option<End> {
+    match outcome {
+        Outcome::Done(Found::Message { seq, msg_id }) if msg_id.as_deref() == entry.subject() => {
+            cx.mark(marks::OUTBOX_FOUND_OWN);
+            Some(End::Published { seq })
+        }
+        Outcome::Done(Found::Message { seq, .. }) => {
+            cx.mark(marks::OUTBOX_FOREIGN);
+            let detail = format!("sequence {seq} already holds another message under this id");
+            Some(End::Refused(Refusal::new("subject_taken", detail)))
+        }
+        Outcome::Done(Found::Nothing) => None,
+        Outcome::Unknown => {
+            cx.mark(marks::OUTBOX_RETRY_UNKNOWN);
+            None
+        }
+        Outcome::Refused(never) => match never {},
+    }
+}

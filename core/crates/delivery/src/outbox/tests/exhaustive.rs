@@ -1,0 +1,65 @@
+//! Explores every order of events for three entries, two of which share a lane.
+
+use super::LIMITS;
+use super::properties::{Kind, World};
+use cloudlysis_machine::testkit::{Committed, explore};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Move {
+    /// A request arrives at its receiver, in time or late.
+    Reach(usize),
+    /// The first request arrives, and will arrive a second time.
+    ReachTwice,
+    /// The relay is told that the result of the first request is unknown.
+    Unanswered {
+        lost: bool,
+    },
+    Answer(usize),
+    /// The first answer arrives, and the result of its commit is unknown.
+    FailCommit(Committed),
+    LoseAnswer,
+    /// All pauses end, and all attempts time out that are old enough.
+    Wait,
+    Crash,
+}
+
+fn possible(world: &World) -> Vec<Move> {
+    let mut moves = vec![Move::Wait, Move::Crash];
+    moves.extend((0..world.requests.len().min(3)).map(Move::Reach));
+    moves.extend((0..world.answers.len().min(2)).map(Move::Answer));
+    if !world.requests.is_empty() {
+        moves.extend([Move::ReachTwice, Move::Unanswered { lost: true }, Move::Unanswered { lost: false }]);
+    }
+    if !world.answers.is_empty() {
+        moves.extend([Move::FailCommit(Committed::Yes), Move::FailCommit(Committed::No), Move::LoseAnswer]);
+    }
+    moves
+}
+
+fn step(world: &mut World, action: &Move) {
+    match action {
+        Move::Reach(nth) => world.reach(*nth, false, false),
+        Move::ReachTwice => world.reach(0, false, true),
+        Move::Unanswered { lost } => world.unanswered(0, *lost),
+        Move::Answer(nth) => world.answer(*nth, false),
+        Move::FailCommit(landed) => {
+            let answer = world.answers.remove(0);
+            let outputs = world.harness.turn_without_answer(*landed, [answer]);
+            world.released(outputs);
+        }
+        Move::LoseAnswer => drop(world.answers.remove(0)),
+        Move::Wait => world.wait(LIMITS.attempt_timeout_ms),
+        Move::Crash => {
+            world.harness.crash();
+            world.wait(0);
+        }
+    }
+}
+
+#[test]
+fn no_order_of_events_loses_an_entry_or_ends_it_twice() {
+    let mut world = World::new(LIMITS);
+    world.enqueue(&[(Kind::Message, 1), (Kind::Message, 1), (Kind::Command, 2)]);
+    let worlds = explore(world, 6, possible, step);
+    assert!(worlds > 15_000, "{worlds}");
+}

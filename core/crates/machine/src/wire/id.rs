@@ -1,0 +1,330 @@
+//! Ids and names: types for tenants, entities, commands and manifest names, with their limits.
+//!
+//! | type | who chooses it | may contain | bytes |
+//! |---|---|---|---|
+//! | [`TenantId`] | operators | `[A-Za-z0-9_-]`, or nothing (the default tenant) | 0–64 |
+//! | [`Name`] | authors of manifests | a letter, then `[A-Za-z0-9_-]` | 1–64 |
+//! | [`EntityId`] | applications | anything but control characters | 1–128, escaped at most 192 |
+//! | [`CommandId`] | callers, or derived | anything but control characters | 1–64, escaped at most 96 |
+//!
+//! With these limits, the longest composed key fits into LMDB's 511 bytes; a test in `keys` checks it.
+
+use super::token;
+use crate::time::Wall;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+use thiserror::Error;
+
+/// The reason why a string is not a valid id of its kind.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum IdError {
+    #[error("{what} is empty")]
+    Empty {
+        /// The kind of id.
+        what: &'static str,
+    },
+    /// Too many bytes.
+    #[error("{what} is {bytes} bytes long; at most {bytes_max} are allowed")]
+    TooLong {
+        /// The kind of id.
+        what: &'static str,
+        /// Its length.
+        bytes: usize,
+        /// The limit.
+        bytes_max: usize,
+    },
+    /// The id is within the limit, but its escaped form for subjects and keys is not.
+    #[error("{what} is {bytes} bytes long after escaping; at most {bytes_max} are allowed")]
+    TooLongEscaped {
+        /// The kind of id.
+        what: &'static str,
+        /// Its escaped length.
+        bytes: usize,
+        /// The limit.
+        bytes_max: usize,
+    },
+    /// A character that this kind of id does not allow.
+    #[error("{what} has {character:?} at byte {at}; allowed are {allowed}")]
+    Character {
+        /// The kind of id.
+        what: &'static str,
+        /// The first character that is not allowed.
+        character: char,
+        /// Its byte offset.
+        at: usize,
+        /// The characters that are allowed.
+        allowed: &'static str,
+    },
+}
+
+struct Rules {
+    what: &'static str,
+    bytes_min: usize,
+    bytes_max: usize,
+    escaped_bytes_max: usize,
+    allowed: &'static str,
+    allows: fn(usize, char) -> bool,
+}
+
+impl Rules {
+    fn check(&self, raw: &str) -> Result<(), IdError> {
+        let what = self.what;
+        if raw.len() < self.bytes_min {
+            return Err(IdError::Empty { what });
+        }
+        if raw.len() > self.bytes_max {
+            return Err(IdError::TooLong { what, bytes: raw.len(), bytes_max: self.bytes_max });
+        }
+
+        // Every kind of id allows plain characters after the first one. So in a plain id, only the first needs a check.
+        let unchecked = if token::is_all_plain(raw) { &raw[..raw.len().min(1)] } else { raw };
+        if let Some((at, character)) = unchecked.char_indices().find(|(at, c)| !(self.allows)(*at, *c)) {
+            return Err(IdError::Character { what, character, at, allowed: self.allowed });
+        }
+
+        let bytes = token::escaped_len(raw);
+        if bytes > self.escaped_bytes_max {
+            return Err(IdError::TooLongEscaped { what, bytes, bytes_max: self.escaped_bytes_max });
+        }
+        Ok(())
+    }
+}
+
+macro_rules! id {
+    ($(#[$doc:meta])* $id:ident, $rules:expr) => {
+        $(#[$doc])*
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub struct $id(Arc<str>);
+
+        impl $id {
+            const RULES: Rules = $rules;
+
+            /// Parses and checks an id.
+            ///
+            /// # Errors
+            /// [`IdError`] with the kind of id and the first problem.
+            pub fn parse(raw: &str) -> Result<Self, IdError> {
+                Self::RULES.check(raw)?;
+                Ok(Self(raw.into()))
+            }
+
+            /// The id as text, not escaped.
+            #[must_use]
+            pub fn as_str(&self) -> &str {
+                &self.0
+            }
+
+            /// The escaped form: see [`token`](super::token).
+            #[must_use]
+            pub fn token(&self) -> String {
+                token::escape(&self.0)
+            }
+
+            /// Reads the id back from its token.
+            #[must_use]
+            pub fn from_token(text: &str) -> Option<Self> {
+                // A plain token is the id itself, except for `_`, which stands for the empty id.
+                let is_unescaped = text.len() > 1 && token::is_all_plain(text);
+                if is_unescaped { Self::parse(text).ok() } else { Self::parse(&token::unescape(text)?).ok() }
+            }
+        }
+
+        impl fmt::Display for $id {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(&self.0)
+            }
+        }
+        impl fmt::Debug for $id {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "{:?}", &self.0)
+            }
+        }
+        impl FromStr for $id {
+            type Err = IdError;
+            fn from_str(raw: &str) -> Result<Self, IdError> {
+                Self::parse(raw)
+            }
+        }
+        impl Serialize for $id {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(&self.0)
+            }
+        }
+        impl<'de> Deserialize<'de> for $id {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let raw = String::deserialize(deserializer)?;
+                Self::parse(&raw).map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+
+id! {
+    /// The owner of the data. The default tenant has the empty id, which is `_` in subjects and keys.
+    TenantId,
+    Rules {
+        what: "tenant id",
+        bytes_min: 0,
+        bytes_max: 64,
+        escaped_bytes_max: 64,
+        allowed: "letters, digits, `_` and `-`",
+        allows: |_, c| c.is_ascii_alphanumeric() || c == '_' || c == '-',
+    }
+}
+
+id! {
+    /// A name from a manifest: an aggregate type, command, event type, saga, effect, view or work item.
+    Name,
+    Rules {
+        what: "name",
+        bytes_min: 1,
+        bytes_max: 64,
+        escaped_bytes_max: 64,
+        allowed: "a letter, then letters, digits, `_` and `-`",
+        allows: |at, c| c.is_ascii_alphabetic() || (at > 0 && (c.is_ascii_digit() || c == '_' || c == '-')),
+    }
+}
+
+id! {
+    /// An id that the application chooses: of an aggregate, of a view row, or the correlation id of a saga instance.
+    EntityId,
+    Rules {
+        what: "id",
+        bytes_min: 1,
+        bytes_max: 128,
+        escaped_bytes_max: 192,
+        allowed: "all characters except control characters",
+        allows: |_, c| !c.is_control(),
+    }
+}
+
+id! {
+    /// Identifies one command permanently: the same id always gets the same answer.
+    CommandId,
+    Rules {
+        what: "command id",
+        bytes_min: 1,
+        bytes_max: 64,
+        escaped_bytes_max: 96,
+        allowed: "all characters except control characters",
+        allows: |_, c| !c.is_control(),
+    }
+}
+
+id! {
+    /// One of several projection nodes of a partition.
+    ReplicaName,
+    Rules {
+        what: "replica name",
+        bytes_min: 1,
+        bytes_max: 48,
+        escaped_bytes_max: 48,
+        allowed: "letters, digits, `_` and `-`",
+        allows: |_, c| c.is_ascii_alphanumeric() || c == '_' || c == '-',
+    }
+}
+
+impl TenantId {
+    /// The tenant of an installation that does not use tenants.
+    #[must_use]
+    pub fn default_tenant() -> Self {
+        Self("".into())
+    }
+}
+
+/// Derives a 128-bit id from `parts`: the same parts always give the same id.
+///
+/// Each part is hashed with its length, so `["ab", "c"]` and `["a", "bc"]` give different ids.
+#[must_use]
+pub fn derive_hex(parts: &[&str]) -> String {
+    use sha2::{Digest, Sha256};
+    let mut hash = Sha256::new();
+    for part in parts {
+        hash.update((part.len() as u64).to_be_bytes());
+        hash.update(part.as_bytes());
+    }
+    let digest = hash.finalize();
+
+    // The first 16 bytes as hex digits: for each byte the high four bits, then the low four.
+    let digits = (0..32).map(|at| b"0123456789abcdef"[usize::from(digest[at / 2] >> (4 - at % 2 * 4) & 15)]);
+    String::from_utf8(digits.collect()).expect("digits are ASCII")
+}
+
+impl CommandId {
+    /// The id of a work item that was caused by `parts`. The same causes give the same id, also after a restart.
+    #[must_use]
+    pub fn derive(parts: &[&str]) -> Self {
+        Self(format!("w-{}", derive_hex(parts)).into())
+    }
+
+    /// Like [`derive`](Self::derive), but the id begins with a time, which must depend on `parts` alone. Ids from about the
+    /// same time are neighbours in every ordered table, so rows that are written together are on the same page.
+    #[must_use]
+    pub fn derive_at(began_at: Option<Wall>, parts: &[&str]) -> Self {
+        match began_at {
+            Some(at) => Self(format!("w-{:012x}{}", at.as_ms(), derive_hex(parts)).into()),
+            None => Self::derive(parts),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_name_the_problem() {
+        let message = |result: Result<EntityId, IdError>| result.expect_err("refused").to_string();
+        assert_eq!(message(EntityId::parse("")), "id is empty");
+        assert_eq!(
+            message(EntityId::parse(&"x".repeat(5_000))),
+            "id is 5000 bytes long; at most 128 are allowed"
+        );
+        assert_eq!(
+            message(EntityId::parse("a\0b")),
+            "id has '\\0' at byte 1; allowed are all characters except control characters"
+        );
+        assert_eq!(
+            message(EntityId::parse(&".".repeat(100))),
+            "id is 300 bytes long after escaping; at most 192 are allowed"
+        );
+        assert!(TenantId::parse("a.b").is_err());
+        assert!(TenantId::parse("").is_ok());
+        assert!(Name::parse("1st").is_err());
+        assert!(Name::parse("order_placed").is_ok());
+    }
+
+    #[test]
+    fn ids_with_subject_syntax_are_accepted_and_escaped() {
+        for raw in ["o.1", "*", ">", "a b", "x=y", "ü", "tenant.>"] {
+            let id = EntityId::parse(raw).expect("legal");
+            assert_eq!(EntityId::from_token(&id.token()), Some(id));
+        }
+    }
+
+    #[test]
+    fn derived_ids_depend_on_the_boundaries_between_parts() {
+        assert_ne!(derive_hex(&["ab", "c"]), derive_hex(&["a", "bc"]));
+        assert_ne!(derive_hex(&["a", ""]), derive_hex(&["a"]));
+        assert_eq!(CommandId::derive(&["a", "b"]), CommandId::derive(&["a", "b"]));
+        assert!(CommandId::parse(CommandId::derive(&["a"]).as_str()).is_ok());
+    }
+
+    #[test]
+    fn derived_ids_sort_by_start_time() {
+        let at = |ms| CommandId::derive_at(Some(Wall::from_ms(ms)), &["a"]);
+        let in_order = [0, 9, 10, 255, 1_795_238_040_123, 253_402_300_799_999, u64::MAX].map(at);
+        assert!(in_order.is_sorted(), "{in_order:?}");
+        assert!(in_order.iter().all(|id| CommandId::parse(id.as_str()).is_ok()));
+        assert_eq!(CommandId::derive_at(None, &["a"]), CommandId::derive(&["a"]));
+        assert_ne!(at(7), CommandId::derive_at(Some(Wall::from_ms(7)), &["b"]));
+    }
+
+    #[test]
+    fn deserialisation_validates() {
+        assert!(serde_json::from_str::<TenantId>("\"a.b\"").is_err());
+        assert_eq!(serde_json::from_str::<Name>("\"order\"").expect("legal").as_str(), "order");
+    }
+}

@@ -1,0 +1,21 @@
+//! Everything that crosses a process boundary: ids, subjects, names of streams and consumers, headers, message
+//! context, envelopes, and the meaning of the broker's answers.
+//!
+//! Input is parsed once, where it enters, into types that cannot hold an invalid value. Envelopes are tolerant: unknown
+//! fields are ignored, and optional fields may be missing. Escaping is injective: two different ids never have the same
+//! subject token, store key or consumer name.
+
+pub mod answer;
+pub mod context;
+pub mod envelope;
+pub mod fingerprint;
+pub mod header_block;
+pub mod headers;
+pub mod id;
+pub mod jetstream;
+pub mod keys;
+pub mod precondition;
+pub mod registry;
+pub mod stream;
+pub mod subject;
+pub mod token;

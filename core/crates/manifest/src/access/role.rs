@@ -1,0 +1,162 @@
+//! `access/*.yaml`: a role, and what it may do.
+//!
+//! ```yaml
+//! role: clerk
+//! commands: { order.place: {}, order.cancel: { when: payload.reason != "" }, stock.*: {} }
+//! signals: { checkout.hurry: {} }
+//! views: { order_summary: { rows: row.clerk == caller.id, hide: [margin] } }
+//! admin: [read, saga.show]
+//! ```
+//!
+//! Roles are read last, because every name in them is checked against the other manifests.
+
+use super::Lines;
+use super::rows::RowRule;
+use super::verb::AdminVerb;
+use crate::program::dag::Expression;
+use crate::program::fields::KnownFields;
+use crate::program::reader::{Fields, Reader};
+use crate::program::shared_definitions;
+use crate::source::yaml::{Node, first_of};
+use crate::source::{Diagnostic, SourceFile};
+use cloudlysis_machine::wire::id::Name;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The built-in role of runners. It may send all commands, because saga instances can outlive their manifests.
+pub const NODE_ROLE: &str = "node";
+
+pub type Roles = BTreeMap<Name, Arc<Role>>;
+
+/// By aggregate type and command, or by saga and signal.
+type Rules = BTreeMap<String, BTreeMap<String, Rule>>;
+/// The commands of each aggregate type, or the signals of each saga.
+pub(crate) type Messages<'a> = BTreeMap<&'a str, Vec<&'a str>>;
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Rule {
+    /// The file and the line.
+    pub(super) origin: Arc<str>,
+    pub(super) when: Option<Expression>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Role {
+    pub(crate) commands: Rules,
+    pub(crate) signals: Rules,
+    /// With the origin of each rule.
+    pub(crate) views: BTreeMap<String, (Arc<str>, Arc<RowRule>)>,
+    /// With the origin of each verb.
+    pub(super) admin: BTreeMap<AdminVerb, Arc<str>>,
+}
+
+/// The names in the other manifests that a role can refer to.
+pub(crate) struct Targets<'a> {
+    pub(crate) commands: Messages<'a>,
+    pub(crate) signals: Messages<'a>,
+    /// Each view, with the fields that its rows are known to have.
+    pub(crate) views: BTreeMap<&'a str, &'a KnownFields>,
+}
+
+pub(crate) fn read_all(
+    targets: &Targets<'_>,
+    files: &[(&SourceFile, Node)],
+    errors: &mut Vec<Diagnostic>,
+) -> Roles {
+    let mut roles = Roles::new();
+    for (file, node) in files {
+        let reader = &mut Reader::new(&file.path, errors);
+        let lines = Lines::of(file);
+        shared_definitions::use_stored(node, reader);
+        reader.set_fields("caller", KnownFields::named(&["id", "name", "kind"]));
+
+        let mut fields = Fields::of(node, "role", reader);
+        let name = fields.required("role", reader).and_then(|name| reader.name(name));
+
+        let mut role = Role::default();
+        if let Some(rules) = fields.optional("commands") {
+            role.commands = read_rules(rules, "aggregate", "command", &targets.commands, &lines, reader);
+        }
+        if let Some(rules) = fields.optional("signals") {
+            role.signals = read_rules(rules, "saga", "signal", &targets.signals, &lines, reader);
+        }
+
+        for (key, rule) in fields.optional("views").map(|views| reader.entries(views)).unwrap_or_default() {
+            let Some(row_fields) = targets.views.get(key.text.as_str()) else {
+                reader.unknown(key.span, "view", &key.text, targets.views.keys().copied());
+                continue;
+            };
+            if let Some(rule) = RowRule::read(rule, node.field("define"), row_fields, reader) {
+                role.views.insert(key.text.clone(), (lines.origin(key.span), Arc::new(rule)));
+            }
+        }
+
+        for item in fields.optional("admin").map(|verbs| reader.items(verbs)).unwrap_or_default() {
+            let Some(word) = reader.one_of(item, "operator verb", AdminVerb::words()) else { continue };
+            let verbs = AdminVerb::ALL.iter().filter(|verb| verb.name() == word || verb.group() == word);
+            role.admin.extend(verbs.map(|verb| (*verb, lines.origin(item.span))));
+        }
+
+        shared_definitions::accept(&mut fields);
+        fields.finish(reader);
+
+        let Some(name) = name else { continue };
+        if name.as_str() == NODE_ROLE {
+            let message = format!("`{NODE_ROLE}` is the built-in role of runners");
+            reader.error(first_of(node), message, Some("choose another name".to_owned()));
+        } else if roles.insert(name.clone(), Arc::new(role)).is_some() {
+            reader.error(first_of(node), format!("role `{name}` is defined twice"), None);
+        }
+    }
+    roles
+}
+
+/// Reads the rules for commands or for signals. The two kinds are words for messages, such as `aggregate` and `command`.
+fn read_rules(
+    node: &Node,
+    receiver_kind: &str,
+    kind: &str,
+    known: &Messages<'_>,
+    lines: &Lines<'_>,
+    reader: &mut Reader<'_>,
+) -> Rules {
+    let mut all = Rules::new();
+    for (key, node) in reader.entries(node) {
+        let mut fields = Fields::of(node, "rule", reader);
+        let when = fields.optional("when");
+        fields.finish(reader);
+
+        let inputs = ["caller", "claims", "tenant", "id", "payload"];
+        let when = match when {
+            Some(when) => {
+                let Some(condition) = Expression::compile(when, &inputs, reader) else { continue };
+                Some(condition)
+            }
+            None => None,
+        };
+        let rule = Rule { origin: lines.origin(key.span), when };
+
+        let Some((receiver, name)) = key.text.split_once('.') else {
+            let message = format!("`{}` does not have the form `{receiver_kind}.{kind}`", key.text);
+            reader.error(key.span, message, None);
+            continue;
+        };
+        let Some(names) = known.get(receiver) else {
+            reader.unknown(key.span, receiver_kind, receiver, known.keys().copied());
+            continue;
+        };
+
+        let rules = all.entry(receiver.to_owned()).or_default();
+        if name == "*" {
+            // A rule for one name has priority, whether it stands before or after the wildcard.
+            for name in names {
+                rules.entry((*name).to_owned()).or_insert_with(|| rule.clone());
+            }
+        } else if names.contains(&name) {
+            rules.insert(name.to_owned(), rule);
+        } else {
+            reader.unknown(key.span, kind, name, names.iter().copied());
+        }
+    }
+    all
+}

@@ -1,0 +1,23 @@
+//! The manifests of an application: how they are read and checked, and how their programs run.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`source`] | files, YAML, and diagnostics with their positions |
+//! | [`program`] | expressions, templates and programs |
+//! | [`query`] | the syntax of filters, sort orders and indexes |
+//! | [`access`] | roles and grants: who may do what, for which tenant |
+//! | [`manifest`] | the application, with all its definitions |
+//!
+//! Each module imports only those above it.
+
+#![forbid(unsafe_code)]
+
+pub mod access;
+pub mod manifest;
+pub mod program;
+pub mod query;
+pub mod source;
+mod testkit;
+
+#[cfg(test)]
+shop_fixture!();

@@ -1,0 +1,207 @@
+//! `aggregates/*.yaml`: the commands and events of an aggregate, and how events change its state.
+//!
+//! ```yaml
+//! aggregate: order
+//! initial_state: { status: new }
+//! commands:
+//!   place:                                 # decide {state, command} → {events | refusal}
+//!     - when: state.status != 'new'
+//!       refusal: { code: already_placed, message: the order exists }
+//!     - events:
+//!         - type: order_placed
+//!           payload: { sku: = command.payload.sku }
+//! events:
+//!   order_placed:                          # evolve {state, event} → {state}
+//!     set: { status: placed, sku: = event.payload.sku }
+//! ```
+//!
+//! An event that was renamed lists its former names: see [`renamed`].
+
+use super::renamed::Upcast;
+use super::schemas::PayloadSchemas;
+use super::{known_fields, renamed};
+use crate::program::contract::{DECIDE, EVOLVE, STATE_BYTES_MAX};
+use crate::program::dag::DagProgram;
+use crate::program::fields::KnownFields;
+use crate::program::payload::PayloadSchema;
+use crate::program::reader::{Fields, Reader};
+use crate::program::shared_definitions;
+use crate::source::yaml::{Node, Span, Yaml};
+use cloudlysis_machine::wire::envelope::COMMAND_REFUSED;
+use cloudlysis_machine::wire::id::{Name, derive_hex};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// A part of every [`fold`](AggregateDef::fold). Increase it when programs give different results for the same manifest.
+const FOLD_REVISION: &str = "1";
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct AggregateDef {
+    pub name: Name,
+    /// The state before the first event.
+    pub initial_state: Value,
+    /// The `decide` programs, by command.
+    pub commands: BTreeMap<Name, DagProgram>,
+    /// The `evolve` programs, by event type.
+    pub events: BTreeMap<Name, DagProgram>,
+    /// The current names of renamed events, by former name.
+    pub renamed: BTreeMap<Name, Name>,
+    /// How payloads that were stored in an earlier form are converted, by event type.
+    pub upcasts: BTreeMap<Name, Upcast>,
+    /// A hash that changes when the same events may lead to another state. A stored state with another hash is computed
+    /// again from the events.
+    pub fold: String,
+    /// The schemas of payloads.
+    pub schemas: PayloadSchemas,
+    /// What is known of the payloads of its events.
+    pub(super) payloads: BTreeMap<String, KnownFields>,
+}
+
+impl AggregateDef {
+    pub(super) fn read<'n>(node: &'n Node, reader: &mut Reader<'_>) -> Option<Self> {
+        let mut fields = Fields::of(node, "aggregate", reader);
+        let name = fields.required("aggregate", reader).and_then(|name| reader.name(name));
+        let initial = fields.required("initial_state", reader);
+        let commands_node = fields.required("commands", reader);
+        let events_node = fields.required("events", reader);
+        let schemas_node = fields.optional("schemas");
+        shared_definitions::accept(&mut fields);
+        fields.finish(reader);
+
+        // Find out which fields exist before programs are compiled, so that reads of other fields get a warning.
+        let programs = |node: Option<&'n Node>| match node.map(|node| &node.value) {
+            Some(Yaml::Map(programs)) => programs.iter().map(|(_, program)| program).collect(),
+            _ => Vec::new(),
+        };
+        let initial_fields = initial.map(KnownFields::of_template).unwrap_or_default();
+        let state = known_fields::written(initial_fields, &programs(events_node), &["state", "set"]);
+        let schemas = PayloadSchemas::read(schemas_node, reader);
+        let mut payloads = known_fields::payloads(&programs(commands_node));
+        payloads.extend(schemas.events.iter().map(|(event, schema)| (event.to_string(), schema.fields())));
+        reader.set_fields("state", state);
+        reader.set_fields("command", known_fields::command());
+
+        if let Some(node) = initial {
+            check_initial_size(node, reader);
+        }
+
+        let Events { programs: events, renamed, upcasts } = read_events(events_node, &payloads, reader);
+        let commands = read_commands(commands_node, &events, &schemas, reader);
+        if let Some(node) = schemas_node {
+            schemas.check(node, &commands, &events, reader);
+        }
+
+        let initial_state = initial?.to_json();
+        let events_json = events_node?.to_json().to_string();
+        let fold = derive_hex(&["fold", FOLD_REVISION, &initial_state.to_string(), &events_json]);
+        Some(Self { name: name?, initial_state, commands, events, renamed, upcasts, fold, schemas, payloads })
+    }
+
+    /// The event type with which a stored event is handled: its current name and its program.
+    #[must_use]
+    pub fn event(&self, stored: &Name) -> Option<(&Name, &DagProgram)> {
+        self.events.get_key_value(stored).or_else(|| self.events.get_key_value(self.renamed.get(stored)?))
+    }
+}
+
+/// The section `events`. The fields are those of [`AggregateDef`].
+struct Events {
+    programs: BTreeMap<Name, DagProgram>,
+    renamed: BTreeMap<Name, Name>,
+    upcasts: BTreeMap<Name, Upcast>,
+}
+
+fn read_events(
+    section: Option<&Node>,
+    payloads: &BTreeMap<String, KnownFields>,
+    reader: &mut Reader<'_>,
+) -> Events {
+    let mut programs = BTreeMap::new();
+    let mut former = Vec::new();
+    let mut upcasts = BTreeMap::new();
+    for (key, program) in section.map(|node| reader.entries(node)).unwrap_or_default() {
+        let Some(name) = reader.key_name(key) else { continue };
+        if name.as_str() == COMMAND_REFUSED {
+            let message = format!("the event type `{COMMAND_REFUSED}` is reserved");
+            let help = "choose another name: the platform records refused commands under this one";
+            reader.error(key.span, message, Some(help.to_owned()));
+        }
+
+        let mut program = renamed::split(key, program, &mut former, reader);
+        // An upcast reads payloads in an earlier form, whose fields are unknown.
+        reader.set_fields("event", known_fields::event());
+        upcasts.extend(Upcast::split(&mut program, reader).map(|upcast| (name.clone(), upcast)));
+
+        let payload = payloads.get(name.as_str()).cloned().unwrap_or_default();
+        reader.set_fields("event", known_fields::event().with("payload", payload));
+        programs.insert(name, DagProgram::compile(&program, EVOLVE, reader));
+    }
+
+    let renamed = renamed::check(&former, &programs.keys().map(Name::as_str).collect(), reader);
+    Events { programs, renamed, upcasts }
+}
+
+fn read_commands(
+    section: Option<&Node>,
+    events: &BTreeMap<Name, DagProgram>,
+    schemas: &PayloadSchemas,
+    reader: &mut Reader<'_>,
+) -> BTreeMap<Name, DagProgram> {
+    let mut commands = BTreeMap::new();
+    for (key, program) in section.map(|node| reader.entries(node)).unwrap_or_default() {
+        check_emitted(program, events, reader);
+        if let Some(name) = reader.key_name(key) {
+            let payload = schemas.commands.get(&name).map(PayloadSchema::fields).unwrap_or_default();
+            reader.set_fields("command", known_fields::command().with("payload", payload));
+            commands.insert(name, DagProgram::compile(program, DECIDE, reader));
+        }
+    }
+    commands
+}
+
+/// Checks that the event types that a command names literally are declared by the aggregate.
+fn check_emitted(program: &Node, events: &BTreeMap<Name, DagProgram>, reader: &mut Reader<'_>) {
+    let mut emitted: Vec<(&str, Span)> = Vec::new();
+    collect_emitted(program, &mut emitted);
+    for (kind, span) in emitted {
+        if !kind.starts_with('=') && !events.keys().any(|known| known.as_str() == kind) {
+            let close = crate::source::suggest::closest(kind, events.keys().map(Name::as_str));
+            let help = match close {
+                Some(close) => format!("did you mean `{close}`?"),
+                None => "declare it under `events`, with a program that changes the state".to_owned(),
+            };
+            reader.error(span, format!("event `{kind}` is not declared by this aggregate"), Some(help));
+        }
+    }
+}
+
+fn collect_emitted<'n>(program: &'n Node, out: &mut Vec<(&'n str, Span)>) {
+    match &program.value {
+        Yaml::List(cases) => cases.iter().for_each(|case| collect_emitted(case, out)),
+        Yaml::Map(entries) => {
+            for (key, value) in entries {
+                match (key.text.as_str(), &value.value) {
+                    ("cases", _) => collect_emitted(value, out),
+                    ("events", Yaml::List(events)) => out.extend(events.iter().filter_map(type_of)),
+                    _ => {}
+                }
+            }
+        }
+        Yaml::Null | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) | Yaml::Text(_) => {}
+    }
+}
+
+/// The `type` of an event as it is written, and its position.
+fn type_of(event: &Node) -> Option<(&str, Span)> {
+    let kind = event.field("type")?;
+    let Yaml::Text(text) = &kind.value else { return None };
+    Some((text, kind.span))
+}
+
+fn check_initial_size(node: &Node, reader: &mut Reader<'_>) {
+    let bytes = node.to_json().to_string().len();
+    if bytes > STATE_BYTES_MAX {
+        let message = format!("`initial_state` has {bytes} bytes; at most {STATE_BYTES_MAX} are allowed");
+        reader.error(node.span, message, None);
+    }
+}

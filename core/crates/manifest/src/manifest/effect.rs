@@ -1,0 +1,296 @@
+//! `effects/*.yaml`: a call to a service, through one of the [providers](super::provider).
+//!
+//! ```yaml
+//! effect: charge_card
+//! http:
+//!   method: POST
+//!   url: "${var:services}/payments/charges"
+//!   headers: { x-shop: "= command.tenant_id" }
+//!   body: { order: = command.payload.order, cents: = command.payload.cents }
+//! timeout_ms: 2000
+//! delivery: at_least_once                  # or at_most_once
+//! retry: { backoff_ms: 100, backoff_ms_max: 10000 }   # and attempts_max (default: no limit), total_ms_max (23 hours)
+//! upstream: payments                       # default: host and port of the URL, or the subject, or the effect's name
+//! succeeded: [200, 201]                    # default: 200–299
+//! failed: [402]                            # default: 400–499 except 408, 409, 423, 425 and 429
+//! limits: { key: = command.tenant_id, in_flight_max: 4, per_second: 10 }   # default: none
+//! ```
+//!
+//! If a status is in neither list, or if there is no answer, the call is retried. There are at most `attempts_max` attempts,
+//! and none starts later than `total_ms_max` after the effect was requested. Then the effect needs manual action. By
+//! default, this happens before services forget the idempotency key. The statuses 409, 423, 425 and 429 also mean that this
+//! attempt did nothing: another request with the same key is still being processed, or there are too many requests.
+//!
+//! When an upstream does not answer, all its effects wait (`cloudlysis_delivery::effect`); `builtin` has no upstream.
+//! [`limits`](super::limits) apply to all calls, including retries. `${var:NAME}` is replaced by a variable of the
+//! application.
+
+use super::limits::EffectLimits;
+use super::provider::{EffectRequest, Provider};
+use super::secret::SecretHeader;
+use crate::program::reader::{Fields, Reader};
+use crate::program::{Gas, ProgramError, shared_definitions};
+use crate::source::yaml::Node;
+use cloudlysis_machine::wire::id::Name;
+use serde_json::Value;
+
+/// The longest timeout of one attempt, in milliseconds.
+pub(super) const TIMEOUT_MS_MAX: u64 = 300_000;
+
+/// The longest time for all attempts together, in milliseconds: thirty days.
+pub(super) const TOTAL_MS_MAX: u64 = 30 * 86_400_000;
+
+/// How long we expect a service to remember an idempotency key, in milliseconds. Many services forget it after a day.
+pub const KEY_RETENTION_MS: u64 = 23 * 3_600_000;
+
+/// Statuses that mean "not now": this attempt did nothing.
+pub const NOT_NOW_STATUSES: [u16; 4] = [409, 423, 425, 429];
+
+/// Statuses besides 4xx that will not change with a retry: moved to another address, not implemented, HTTP version not
+/// supported.
+const NOT_HERE: [u16; 4] = [307, 308, 501, 505];
+
+/// The delivery guarantee of an effect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Delivery {
+    /// At least once, with one idempotency key for all attempts. It is exactly once if the service respects the key.
+    AtLeastOnce,
+    /// At most once: after an attempt without an answer, the effect needs manual action.
+    AtMostOnce,
+}
+
+/// The rules for retries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Retry {
+    /// The maximum number of attempts; `None` for no limit.
+    pub attempts_max: Option<u32>,
+    /// The latest start of an attempt after the effect was requested, in milliseconds.
+    pub total_ms_max: u64,
+    /// The first backoff, in milliseconds.
+    pub backoff_ms: u64,
+    /// The longest backoff, in milliseconds.
+    pub backoff_ms_max: u64,
+}
+
+/// The meaning of a status.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Meaning {
+    /// The effect was carried out.
+    Succeeded,
+    /// This attempt was refused. An earlier attempt may have been carried out.
+    Failed,
+    /// This attempt did nothing: retry later.
+    NotNow,
+    /// It is unknown whether the effect was carried out: retry.
+    Unclear,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct EffectDef {
+    pub name: Name,
+    provider: Provider,
+    /// The service, for the circuit breaker; `None` for `builtin`.
+    pub upstream: Option<String>,
+    /// The timeout of one attempt, in milliseconds.
+    pub timeout_ms: u64,
+    pub delivery: Delivery,
+    pub retry: Retry,
+    /// The limits for calls in flight and calls per second.
+    pub limits: Option<EffectLimits>,
+    succeeded: Option<Vec<u16>>,
+    failed: Option<Vec<u16>>,
+}
+
+impl EffectDef {
+    pub(super) fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+        let mut fields = Fields::of(node, "effect", reader);
+        let name = fields.required("effect", reader).and_then(|name| reader.name(name));
+        let provider = Provider::read(&mut fields, node.span, reader);
+        let upstream = fields.optional("upstream");
+        let timeout_ms = fields.optional("timeout_ms");
+        let delivery = fields.optional("delivery");
+        let retry = fields.optional("retry");
+        let limits = fields.optional("limits");
+        let succeeded = fields.optional("succeeded");
+        let failed = fields.optional("failed");
+        shared_definitions::accept(&mut fields);
+        fields.finish(reader);
+
+        let timeout_ms = timeout_ms.map_or(Some(10_000), |node| reader.integer(node, 1, TIMEOUT_MS_MAX));
+        let delivery = delivery.map_or(Some(Delivery::AtLeastOnce), |node| read_delivery(node, reader));
+        let retry = read_retry(retry, reader);
+        let limits = limits.map(|node| EffectLimits::read(node, reader));
+        let upstream = read_upstream(upstream, name.as_ref(), provider.as_ref(), reader);
+        let succeeded = succeeded.map(|node| read_statuses(node, &[], reader));
+        let failed = failed.map(|node| read_statuses(node, succeeded.as_deref().unwrap_or_default(), reader));
+
+        Some(Self {
+            name: name?,
+            provider: provider?,
+            upstream: upstream?,
+            timeout_ms: timeout_ms?,
+            delivery: delivery?,
+            retry: retry?,
+            limits: match limits {
+                Some(limits) => Some(limits?),
+                None => None,
+            },
+            succeeded,
+            failed,
+        })
+    }
+
+    /// Builds the request for a command.
+    ///
+    /// # Errors
+    /// [`ProgramError`] when an expression fails or gives a value of the wrong type.
+    pub fn request(&self, command: &Value, gas: &mut Gas) -> Result<EffectRequest, ProgramError> {
+        self.provider.fill(command, gas)
+    }
+
+    /// The target in the form that [`Egress`](super::Egress) uses; `None` if an expression computes it.
+    pub(super) fn target(&self) -> Option<String> {
+        self.provider.target()
+    }
+
+    /// The headers that contain secrets.
+    #[must_use]
+    pub fn secret_headers(&self) -> &[SecretHeader] {
+        self.provider.secret_headers()
+    }
+
+    /// The meaning of a status for this effect.
+    #[must_use]
+    pub fn meaning(&self, status: u16) -> Meaning {
+        // A list in the manifest replaces the default.
+        let matches = |list: &Option<Vec<u16>>, default: bool| {
+            list.as_ref().map_or(default, |list| list.contains(&status))
+        };
+
+        // 408 is a timeout of the request, so a retry can succeed.
+        let is_final_client_error =
+            (400..500).contains(&status) && status != 408 && !NOT_NOW_STATUSES.contains(&status);
+        let is_failure = is_final_client_error || NOT_HERE.contains(&status);
+
+        // After a write, 303 says that it was done, and where the result is.
+        let is_success = (200..300).contains(&status) || (status == 303 && self.provider.is_write_request());
+
+        if matches(&self.succeeded, is_success) {
+            Meaning::Succeeded
+        } else if matches(&self.failed, is_failure) {
+            Meaning::Failed
+        } else if NOT_NOW_STATUSES.contains(&status) {
+            Meaning::NotNow
+        } else {
+            Meaning::Unclear
+        }
+    }
+}
+
+/// The upstream from the manifest, or the default of the provider. Returns `None` after an error, and `Some(None)` for
+/// `builtin`, which has no upstream.
+fn read_upstream(
+    node: Option<&Node>,
+    effect: Option<&Name>,
+    provider: Option<&Provider>,
+    reader: &mut Reader<'_>,
+) -> Option<Option<String>> {
+    let provider = provider?;
+    match node {
+        Some(node) if provider.sends_request() => Some(Some(reader.name(node)?.to_string())),
+        Some(node) => {
+            reader.error(
+                node.span,
+                "`builtin` calls no service, so it cannot have an `upstream`".into(),
+                None,
+            );
+            None
+        }
+        None if provider.sends_request() => Some(Some(provider.upstream().unwrap_or(effect?.to_string()))),
+        None => Some(None),
+    }
+}
+
+fn read_delivery(node: &Node, reader: &mut Reader<'_>) -> Option<Delivery> {
+    match reader.text(node)?.as_str() {
+        "at_least_once" => Some(Delivery::AtLeastOnce),
+        "at_most_once" => Some(Delivery::AtMostOnce),
+        _ => {
+            reader.error(node.span, "expected `at_least_once` or `at_most_once`".into(), None);
+            None
+        }
+    }
+}
+
+fn read_retry(node: Option<&Node>, reader: &mut Reader<'_>) -> Option<Retry> {
+    let default =
+        Retry { attempts_max: None, total_ms_max: KEY_RETENTION_MS, backoff_ms: 100, backoff_ms_max: 10_000 };
+    let Some(node) = node else { return Some(default) };
+
+    let mut fields = Fields::of(node, "retry policy", reader);
+    let attempts = fields.optional("attempts_max");
+    let total = fields.optional("total_ms_max");
+    let backoff = fields.optional("backoff_ms");
+    let backoff_max = fields.optional("backoff_ms_max");
+    fields.finish(reader);
+
+    let attempts_max = match attempts {
+        Some(node) => Some(u32::try_from(reader.integer(node, 1, 1_000)?).unwrap_or(1_000)),
+        None => None,
+    };
+    let total_ms_max = total.map_or(Some(KEY_RETENTION_MS), |node| reader.integer(node, 1, TOTAL_MS_MAX))?;
+    let backoff_ms = backoff.map_or(Some(default.backoff_ms), |node| reader.integer(node, 1, 3_600_000))?;
+    let backoff_ms_max = backoff_max.map_or(Some(default.backoff_ms_max.max(backoff_ms)), |node| {
+        reader.integer(node, backoff_ms, 86_400_000)
+    })?;
+    Some(Retry { attempts_max, total_ms_max, backoff_ms, backoff_ms_max })
+}
+
+/// Reads a list of statuses. A status for success cannot also be one for failure.
+fn read_statuses(node: &Node, succeeded: &[u16], reader: &mut Reader<'_>) -> Vec<u16> {
+    let mut statuses = Vec::new();
+    for item in reader.items(node) {
+        let status = reader.integer(item, 100, 599).and_then(|status| u16::try_from(status).ok());
+        if let Some(status) = status.filter(|status| succeeded.contains(status)) {
+            let help = Some("a status can be in one of the lists only: remove it from the other".to_owned());
+            reader.error(item.span, format!("{status} is in both `succeeded` and `failed`"), help);
+        }
+        statuses.extend(status);
+    }
+    statuses
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{KEY_RETENTION_MS, Meaning, Name};
+    use crate::shop::shop_with;
+
+    fn meanings(more: &str, statuses: &[u16]) -> Vec<Meaning> {
+        meanings_of("GET", more, statuses)
+    }
+
+    fn meanings_of(method: &str, more: &str, statuses: &[u16]) -> Vec<Meaning> {
+        let text = format!("effect: ask\nhttp: {{ method: {method}, url: http://127.0.0.1:7070/x }}\n{more}");
+        let app = shop_with(&[("effects/ask.yaml", &text)]);
+        let definition = &app.effects[&Name::parse("ask").expect("a name")];
+        assert_eq!(definition.retry.total_ms_max, KEY_RETENTION_MS);
+        statuses.iter().map(|status| definition.meaning(*status)).collect()
+    }
+
+    #[test]
+    fn the_manifest_or_the_defaults_determine_the_meaning_of_a_status() {
+        use Meaning::{Failed, NotNow, Succeeded, Unclear};
+        assert_eq!(
+            meanings("", &[200, 299, 400, 401, 404, 422]),
+            [Succeeded, Succeeded, Failed, Failed, Failed, Failed]
+        );
+        assert_eq!(meanings("", &[307, 308, 501, 505]), [Failed; 4]);
+        assert_eq!(meanings("", &[409, 423, 425, 429]), [NotNow; 4]);
+        assert_eq!(meanings("", &[302, 303, 408, 500, 503]), [Unclear; 5]);
+        assert_eq!(meanings_of("POST", "", &[302, 303]), [Unclear, Succeeded], "see other: it is done");
+        assert_eq!(meanings_of("POST", "succeeded: [200]", &[303]), [Unclear]);
+        let listed = "succeeded: [200, 404]\nfailed: [402, 409]\n";
+        assert_eq!(meanings(listed, &[404, 409, 402, 423]), [Succeeded, Failed, Failed, NotNow]);
+        assert_eq!(meanings(listed, &[201, 422]), [Unclear; 2]);
+    }
+}

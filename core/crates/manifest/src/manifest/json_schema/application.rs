@@ -1,0 +1,200 @@
+//! The schemas of `app.yaml`, `definitions.yaml`, aggregates, projections and sagas.
+
+use super::parts::{
+    Field, by_name, by_trigger, choice, expression, field, list, name, object, reference, such_as, text,
+    value,
+};
+use super::programs;
+use crate::access::AdminVerb;
+use serde_json::{Value, json};
+
+pub(super) fn app() -> Value {
+    let service = object(
+        "dev service",
+        vec![
+            field("name", "required", "the name of the service, for messages", text()),
+            field("command", "required", "the program and its arguments", list(text())),
+            field("ready", "required", "a URL that answers 200 when the service is ready", text()),
+        ],
+    );
+    let services = "programs that `cloudlysis dev --services` starts";
+    let dev = object("dev section", vec![field("services", "none", services, list(service))]);
+
+    let vars = json!({ "type": "object", "additionalProperties": { "type": "string" } });
+    let egress = such_as(text(), [json!("payments.internal:443"), json!("nats:payments.>")]);
+    let renamed = "its name before, if you rename it";
+    let values = "values for `${var:NAME}` in any manifest. `--var NAME=VALUE` or `CLOUDLYSIS_VARS__NAME` replace \
+                  them when a node starts";
+    let targets = "where effects may call: `host:port`, or `nats:SUBJECT` with wildcards";
+
+    object(
+        "application",
+        vec![
+            field("app", "required", "the name. Streams and data directories belong to it", name()),
+            field("renamed_from", "none", renamed, name()),
+            field("vars", "none", values, vars),
+            field("egress", "nothing", targets, list(egress)),
+            field("dev", "none", "settings for `cloudlysis dev`", dev),
+        ],
+    )
+}
+
+/// Constants and functions, by name. Their values are not restricted.
+pub(super) fn definitions() -> Value {
+    json!({
+        "type": "object",
+        "title": "definitions",
+        "description": "Constants and functions for the expressions of all manifests.",
+        "propertyNames": { "pattern": r"^[A-Za-z_][A-Za-z0-9_]*\s*(\(.*\))?$" },
+        "additionalProperties": value(),
+    })
+}
+
+pub(super) fn define() -> Field {
+    let text = "constants and functions for this file only, as in `definitions.yaml`";
+    field("define", "none", text, json!({ "type": "object", "additionalProperties": value() }))
+}
+
+pub(super) fn aggregate() -> Value {
+    let schema = || by_name(json!({ "type": ["object", "string", "boolean"] }));
+    let events = "the same for the payloads of events. Other payloads are an error of the program";
+    let commands = "JSON Schema (2020-12) of the payload, or the path of a file in `schemas`. Other payloads are \
+                    refused";
+    let schemas = object(
+        "list of schemas",
+        vec![field("commands", "none", commands, schema()), field("events", "none", events, schema())],
+    );
+
+    let decide = "a program that reads `state` and `command`, and gives `events` or a `refusal`";
+    let evolve = "a program that reads `state` and `event`, and changes the state";
+    object(
+        "aggregate",
+        vec![
+            field("aggregate", "required", "the type", name()),
+            field("initial_state", "required", "the state before the first event", value()),
+            field("commands", "required", decide, programs::programs("command")),
+            field("events", "required", evolve, programs::programs("event")),
+            field("schemas", "none", "schemas of payloads", schemas),
+            define(),
+        ],
+    )
+}
+
+pub(super) fn projection() -> Value {
+    let project =
+        "a program that reads `view` (the row, `null` if there is none) and `event`, and changes the row";
+    let row = such_as(expression(), [json!("event.aggregate_id")]);
+    let source = object(
+        "source of a projection",
+        vec![
+            field(
+                "for_each",
+                "",
+                "a list, from `event`. `view_id` and `project` run for each `item` of it",
+                such_as(expression(), [json!("[1, 2]")]),
+            ),
+            field("view_id", "required", "which row, from `event`. `null`: none", row),
+            field("project", "required", project, reference("row")),
+        ],
+    );
+
+    object(
+        "projection",
+        vec![
+            field("projection", "required", "the name of the view", name()),
+            field("on", "required", "how an event changes the view", by_trigger(source)),
+            field(
+                "indexes",
+                "",
+                "for each name, the fields by which queries can sort and search",
+                by_name(such_as(list(such_as(text(), [json!("seq")])), [json!(["seq"])])),
+            ),
+            field("expires", "", "the field with the time at which a row expires", text()),
+            field(
+                "promote",
+                "`auto`",
+                "`manual`: a new version answers queries only after `view promote`",
+                choice(&["auto", "manual"]),
+            ),
+            define(),
+        ],
+    )
+}
+
+pub(super) fn saga() -> Value {
+    let correlate = "the id of the instance that an event belongs to. `null`: none";
+    let id = such_as(expression(), [json!("event.aggregate_id")]);
+    let starts =
+        "events that begin an instance. They must be in `correlate`. `schedule.NAME` needs no `correlate`";
+    let undo = "a program that gives the `work` which undoes this step. A step without one is not undone";
+    object(
+        "saga",
+        vec![
+            field("saga", "required", "the name", name()),
+            field("correlate", "none", correlate, by_trigger(id)),
+            field("starts_on", "required", starts, list(text())),
+            field(
+                "on_event",
+                "required",
+                "a program that reads `state` and `event`, and says what to do",
+                by_trigger(programs::of_saga("reaction")),
+            ),
+            field("compensation", "none", undo, by_name(programs::of_saga("compensation"))),
+            define(),
+        ],
+    )
+}
+
+pub(super) fn role() -> Value {
+    let rule = object(
+        "rule",
+        vec![field(
+            "when",
+            "none",
+            "a condition that reads `payload`, `id`, `tenant`, `caller` and `claims`",
+            expression(),
+        )],
+    );
+    let rules = json!({ "type": "object", "additionalProperties": rule });
+
+    let view = object(
+        "rule for a view",
+        vec![
+            field(
+                "rows",
+                "none",
+                "the condition for visible rows. It reads `row`, `id`, `tenant`, `caller` and `claims`",
+                expression(),
+            ),
+            field(
+                "hide",
+                "none",
+                "fields that are left out, such as `margin` or `customer.email`. `lines.price` covers every item of the list `lines`",
+                list(text()),
+            ),
+        ],
+    );
+
+    let verbs: Vec<&str> = AdminVerb::words().collect();
+    object(
+        "role",
+        vec![
+            field("role", "required", "the name", name()),
+            field(
+                "commands",
+                "none",
+                "a command that the role may send. `AGGREGATE.*`: all commands without a rule of their own",
+                rules.clone(),
+            ),
+            field(
+                "signals",
+                "none",
+                "a signal that the role may send. `SAGA.*`: all signals without a rule of their own",
+                rules,
+            ),
+            field("views", "none", "a view that the role may query", by_name(view)),
+            field("admin", "none", "operator verbs, or groups of them", list(choice(&verbs))),
+            define(),
+        ],
+    )
+}

@@ -1,0 +1,127 @@
+//! The schema of effects.
+
+use super::application::define;
+use super::parts::{
+    Field, choice, expression, field, list, name, object, such_as, text, value, whole, with_one_of,
+};
+use crate::manifest::{effect, limits, provider};
+use serde_json::{Value, json};
+
+pub(super) fn effect() -> Value {
+    let url = such_as(text(), [json!("${var:services}/payments/charges")]);
+    let http = object(
+        "http request",
+        [
+            field(
+                "method",
+                "required",
+                "`GET`, `POST`, `PUT`, `PATCH` or `DELETE`",
+                choice(&provider::METHODS),
+            ),
+            field("url", "required", "the URL, which `egress` must allow", url),
+        ]
+        .into_iter()
+        .chain(message())
+        .collect(),
+    );
+
+    let subject =
+        field("subject", "required", "the subject of the service, which `egress` must allow", text());
+    let nats = object("nats request", [subject].into_iter().chain(message()).collect());
+
+    let status = json!({ "type": ["integer", "string"] });
+    let builtin = object(
+        "builtin",
+        vec![
+            field("status", "200", "the status of the answer", status),
+            field("body", "none", "the body of the answer", value()),
+            field("delay_ms", "0", "when the answer comes", whole(0, provider::DELAY_MS_MAX)),
+        ],
+    );
+
+    let statuses = || list(whole(100, 599));
+    let delivery =
+        "`at_most_once`: after an attempt without an answer it is not repeated, and needs manual action";
+    let upstream = "effects with the same upstream wait together when it does not answer";
+    let effect = object(
+        "effect",
+        vec![
+            field("effect", "required", "the name", name()),
+            field("http", "", "an HTTP request. One of `http`, `nats` and `builtin` is required", http),
+            field("nats", "", "a request to a NATS service, with `headers` and `body` as for `http`", nats),
+            field("builtin", "", "no call, for development", builtin),
+            field("timeout_ms", "10000", "how long one attempt may take", whole(1, effect::TIMEOUT_MS_MAX)),
+            field("delivery", "`at_least_once`", delivery, choice(&["at_least_once", "at_most_once"])),
+            field("retry", "", "when a call is repeated", retry()),
+            field("succeeded", "200–299", "which statuses mean done", statuses()),
+            field(
+                "failed",
+                "400–499, except 408, 409, 423, 425, 429",
+                "which statuses mean refused. Others are tried again",
+                statuses(),
+            ),
+            field("upstream", "host and port, or subject", upstream, name()),
+            field("limits", "none", "limits for calls at once and in a second", limits()),
+            define(),
+        ],
+    );
+    with_one_of(effect, &["http", "nats", "builtin"])
+}
+
+/// The fields that HTTP requests and NATS requests have in common.
+fn message() -> [Field; 2] {
+    let headers =
+        "headers as text or expressions. `${secret:NAME}` may only stand here, without an expression";
+    [
+        field("headers", "none", headers, json!({ "type": "object", "additionalProperties": text() })),
+        field("body", "none", "the body, which is sent as JSON", value()),
+    ]
+}
+
+fn retry() -> Value {
+    object(
+        "retry policy",
+        vec![
+            field("attempts_max", "no limit", "how many attempts there are at most", whole(1, 1_000)),
+            field(
+                "total_ms_max",
+                "82800000",
+                "when the last attempt may start, after the effect was requested. The default is 23 hours",
+                whole(1, effect::TOTAL_MS_MAX),
+            ),
+            field(
+                "backoff_ms",
+                "100",
+                "the delay before the second attempt. Later delays are longer",
+                whole(1, 3_600_000),
+            ),
+            field("backoff_ms_max", "10000", "the longest delay", whole(1, 86_400_000)),
+        ],
+    )
+}
+
+fn limits() -> Value {
+    let key = such_as(expression(), [json!("= command.tenant_id")]);
+    let mut limits = object(
+        "limits",
+        vec![
+            field("key", "one for all calls", "calls with the same key share the limits", key),
+            field(
+                "in_flight_max",
+                "no limit",
+                "how many calls may wait for an answer",
+                whole(1, limits::IN_FLIGHT_MAX),
+            ),
+            field(
+                "per_second",
+                "no limit",
+                "how many calls may start in a second",
+                whole(1, limits::PER_SECOND_MAX),
+            ),
+            field("burst", "1", "how many of them may start at once", whole(1, limits::PER_SECOND_MAX)),
+        ],
+    );
+    limits["anyOf"] = json!([{ "required": ["in_flight_max"] }, { "required": ["per_second"] }]);
+    limits["dependencies"] = json!({ "burst": ["per_second"] });
+    limits
+}

@@ -1,0 +1,146 @@
+//! The schema of tests: `tests/*.yaml`, for `cloudlysis test`.
+
+use super::parts::{
+    Field, by_name, choice, field, list, name, object, such_as, text, value, whole, with_one_of,
+};
+use serde_json::{Value, json};
+
+/// The fields of which a step has exactly one.
+const ACTIONS: [&str; 7] = ["command", "event", "signal", "schedule", "answer", "wait", "until"];
+
+pub(super) fn tests() -> Value {
+    let steps = with_one_of(object("step", step()), &ACTIONS);
+    let given = with_one_of(object("event or command", target()), &["command", "event"]);
+    let services = "how services answer, by effect. A list answers one call after the other";
+    let fields = vec![
+        field("test", "required", "what the test shows", text()),
+        field("tenant", "the default tenant", "whose commands these are", text()),
+        field("at", "2026-01-01T12:00:00Z", "when the test begins", text()),
+        field("given", "none", "what happened before: events and commands", list(given)),
+        field("effects", "none", services, answers()),
+        field(
+            "steps",
+            "none",
+            "what the test does. A test with one step can have its fields instead",
+            list(steps),
+        ),
+    ];
+    list(object("test", fields.into_iter().chain(step()).chain(super::simulation::saved_world()).collect()))
+}
+
+/// A command or an event.
+fn target() -> Vec<Field> {
+    let named = |example: &str| such_as(text(), [json!(example)]);
+    vec![
+        field("command", "", "sends a command: `AGGREGATE.NAME`", named("order.place")),
+        field("event", "", "appends an event: `AGGREGATE.NAME`", named("order.order_placed")),
+        field("id", "", "the id of the aggregate or of the saga instance", text()),
+        field("payload", "none", "what comes with it, as any JSON. Texts are no expressions", value()),
+    ]
+}
+
+fn step() -> Vec<Field> {
+    let mut fields = target();
+    fields.extend([
+        field("signal", "", "sends a signal to a saga instance: `SAGA.NAME`", text()),
+        field("schedule", "", "fires one occurrence of this schedule", name()),
+        field("answer", "", "like `effects`, from now on. Calls in flight are answered first", answers()),
+        field("wait", "", "lets this much time pass", such_as(text(), [json!("15m")])),
+        field("until", "", "lets time pass until then", such_as(text(), [json!("2026-06-01T10:00:00Z")])),
+        field("then", "nothing", "what is expected after the step. Other things are not compared", then()),
+    ]);
+    fields
+}
+
+fn answers() -> Value {
+    let answer = || {
+        let answer = object(
+            "answer",
+            vec![
+                field("succeeded", "", "the effect is done, with this body", value()),
+                field("failed", "", "the effect is refused, with this body", value()),
+                field("status", "", "the status of the answer", whole(100, 599)),
+                field("body", "none", "the body of an answer with `status`", value()),
+            ],
+        );
+        with_one_of(answer, &["succeeded", "failed", "status"])
+    };
+    by_name(json!({ "if": { "type": "array" }, "then": { "items": answer() }, "else": answer() }))
+}
+
+/// The field `then` of a step: what the test expects.
+fn then() -> Value {
+    let by_id = || json!({ "type": "object", "additionalProperties": value() });
+
+    let statuses = choice(&["running", "compensating", "completed", "compensated", "killed"]);
+    let mut instance = object(
+        "saga instance",
+        vec![
+            field("status", "", "how far it is, as `saga show` prints it", statuses),
+            field("state", "", "its state", value()),
+        ],
+    );
+    instance["type"] = json!(["object", "null"]);
+
+    let mut refusal = object(
+        "refusal",
+        vec![field("code", "", "its code", text()), field("message", "", "its message", text())],
+    );
+    refusal["type"] = json!(["object", "null"]);
+
+    let event = object(
+        "event",
+        vec![
+            field("event", "required", "`AGGREGATE.NAME`", text()),
+            field("id", "", "the id of the aggregate", text()),
+            field("payload", "", "fields of its payload", value()),
+        ],
+    );
+    let causes = json!({ "type": ["integer", "array"], "items": text(), "minimum": 0 });
+    let instances = json!({ "type": "object", "additionalProperties": instance });
+
+    object(
+        "`then`",
+        vec![
+            field("refusal", "", "the command or signal is refused", refusal),
+            field("events", "", "all new events, in order", list(event)),
+            field("state", "", "`AGGREGATE/ID`: the state of the aggregate", by_id()),
+            field("views", "", "`VIEW/ID`: the row, or `null`", by_id()),
+            field("sagas", "", "`SAGA/ID`: the instance, or `null`", instances),
+            field("work", "", "what sagas requested, in order", list(work())),
+            field("requests", "", "the requests to services, in order", list(request())),
+            field("timers", "", "the names of the pending timers, in order of time", list(name())),
+            field("dead_letters", "", "how many keys were blocked, or a part of each cause", causes),
+            field("manual_action", "", "the effects that only an operator can continue", list(name())),
+        ],
+    )
+}
+
+fn work() -> Value {
+    object(
+        "work item",
+        vec![
+            field("saga", "", "`SAGA/ID`", text()),
+            field("name", "", "the name of the step", name()),
+            field("command", "", "`AGGREGATE.NAME`", text()),
+            field("id", "", "the id of the aggregate", text()),
+            field("effect", "", "the name of the effect", name()),
+            field("payload", "", "fields of its payload", value()),
+        ],
+    )
+}
+
+fn request() -> Value {
+    object(
+        "request",
+        vec![
+            field("effect", "", "the name of the effect", name()),
+            field("method", "", "the method", text()),
+            field("url", "", "the URL", text()),
+            field("subject", "", "the subject of a NATS service", text()),
+            field("headers", "", "headers, by name", json!({ "type": "object" })),
+            field("body", "", "fields of the body", value()),
+            field("attempts", "", "how often it was sent", whole(1, u64::from(u32::MAX))),
+        ],
+    )
+}

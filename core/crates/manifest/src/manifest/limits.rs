@@ -1,0 +1,118 @@
+//! `limits` of an effect: how many calls may be in flight, and how many may start per second, for each key.
+//!
+//! ```yaml
+//! limits:
+//!   key: = command.tenant_id               # default: one key for all commands of the effect
+//!   in_flight_max: 4                       # calls in flight
+//!   per_second: 10                         # calls that start per second
+//!   burst: 5                               # calls that may start at the same time; default: 1
+//! ```
+//!
+//! At least one of `in_flight_max` and `per_second` is required. A limit protects the service, so tenants with the same key
+//! share it; to give each tenant its own limit, include the tenant id in the key. In any second, at most
+//! `per_second + burst - 1` calls start for one key.
+
+use super::provider::INPUTS;
+use crate::program::dag::Expression;
+use crate::program::reader::{Fields, Reader};
+use crate::program::{Gas, Inputs, ProgramError};
+use crate::source::exact;
+use crate::source::yaml::Node;
+use serde_json::Value;
+
+/// The largest allowed value of `in_flight_max`.
+pub(super) const IN_FLIGHT_MAX: u64 = 10_000;
+
+/// The largest allowed value of `per_second` and of `burst`.
+pub(super) const PER_SECOND_MAX: u64 = 10_000;
+
+const KEY_BYTES_MAX: usize = 256;
+
+/// The limits of an effect, and the expression for the key.
+#[derive(Clone, PartialEq, Debug)]
+pub struct EffectLimits {
+    key: Option<Expression>,
+    /// The limits for each key.
+    pub each: CallLimits,
+}
+
+/// The limits for one key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CallLimits {
+    /// The maximum number of calls in flight; `None` for no limit.
+    pub in_flight_max: Option<u64>,
+    /// The maximum rate at which calls start; `None` for no limit.
+    pub rate: Option<Rate>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Rate {
+    /// The average number per second.
+    pub per_second: u64,
+    /// The maximum number at the same time, after a pause.
+    pub burst: u64,
+}
+
+impl EffectLimits {
+    pub(super) fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+        let mut fields = Fields::of(node, "limits", reader);
+        let key = fields.optional("key");
+        let in_flight_max = fields.optional("in_flight_max");
+        let per_second = fields.optional("per_second");
+        let burst = fields.optional("burst");
+        fields.finish(reader);
+
+        if in_flight_max.is_none() && per_second.is_none() {
+            let help = Some("set `in_flight_max`, `per_second` or both".to_owned());
+            reader.error(node.span, "`limits` sets no limit".into(), help);
+        }
+        if let (Some(burst), None) = (burst, per_second) {
+            reader.error(burst.span, "`burst` requires `per_second`".into(), None);
+        }
+
+        let key = key.map(|node| Expression::compile(node, &INPUTS, reader));
+        let in_flight_max = in_flight_max.map(|node| reader.integer(node, 1, IN_FLIGHT_MAX));
+        let per_second = per_second.map(|node| reader.integer(node, 1, PER_SECOND_MAX));
+        let burst = burst.map_or(Some(1), |node| reader.integer(node, 1, PER_SECOND_MAX));
+
+        // Only now return for an invalid value, so that all errors are reported.
+        let rate = match per_second {
+            Some(per_second) => Some(Rate { per_second: per_second?, burst: burst? }),
+            None => None,
+        };
+        let in_flight_max = match in_flight_max {
+            Some(max) => Some(max?),
+            None => None,
+        };
+        let key = match key {
+            Some(key) => Some(key?),
+            None => None,
+        };
+        Some(Self { key, each: CallLimits { in_flight_max, rate } })
+    }
+
+    /// The key for a command. It is empty if the manifest has no `key`.
+    ///
+    /// # Errors
+    /// [`ProgramError`] when the expression fails, or when its result is not a text or a number of at most 256 bytes.
+    pub fn key(&self, command: &Value, gas: &mut Gas) -> Result<String, ProgramError> {
+        let Some(key) = &self.key else { return Ok(String::new()) };
+        let inputs: &Inputs<'_> = &[("command", command)];
+        let key = match key.run(inputs, gas)? {
+            Value::String(text) => text,
+            Value::Number(number) => {
+                exact::whole(&number).map_or_else(|| number.to_string(), |whole| whole.to_string())
+            }
+            other @ (Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_)) => {
+                let detail = format!("the result is {other}, but must be text or a number");
+                return Err(ProgramError::Output { detail });
+            }
+        };
+
+        if key.len() > KEY_BYTES_MAX {
+            let detail = format!("the result has {} bytes; at most {KEY_BYTES_MAX} are allowed", key.len());
+            return Err(ProgramError::Output { detail });
+        }
+        Ok(key)
+    }
+}

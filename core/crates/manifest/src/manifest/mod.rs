@@ -1,0 +1,65 @@
+//! Manifests: an application is a folder of YAML files. All files are read and checked before anything runs.
+//!
+//! ```text
+//! shop/
+//!   app.yaml             name, variables, egress allow-list, services for development
+//!   definitions.yaml     constants and functions for the expressions of all files
+//!   schemas/*            JSON Schema files for payloads
+//!   aggregates/*.yaml    state, commands (decide), events (evolve)
+//!   projections/*.yaml   which events feed which view, and how
+//!   sagas/*.yaml         correlation, on_event, timers, signals, compensation
+//!   schedules/*.yaml     sagas, commands and effects that are started regularly
+//!   effects/*.yaml       calls to services: request, timeout, retry, meaning of statuses
+//!   access/*.yaml        roles: what callers may do
+//! ```
+//!
+//! Loading does not stop at the first error: it reports all errors that it can find, with their positions in the files.
+//! Unknown fields are errors, with a proposal for the correct name. References between files (to events, effects and
+//! aggregates) are checked.
+//!
+//! This module does not read from disk: the caller passes the paths and texts of the files.
+
+mod aggregate;
+mod app;
+mod effect;
+mod egress;
+pub mod json_schema;
+mod known_fields;
+mod limits;
+mod native;
+mod occurrence;
+mod parts;
+mod projection;
+mod provider;
+mod renamed;
+mod roles;
+mod saga;
+mod schedule;
+mod schemas;
+mod secret;
+mod timer;
+mod trigger;
+mod unhandled;
+mod variables;
+
+#[cfg(test)]
+mod tests;
+
+pub use crate::program::shared_definitions::SharedDefinitions;
+pub use crate::source::{Diagnostic, SourceFile};
+pub use aggregate::AggregateDef;
+pub use app::{App, DevService};
+pub use effect::{Delivery, EffectDef, KEY_RETENTION_MS, Meaning, NOT_NOW_STATUSES, Retry};
+pub use egress::Egress;
+pub use limits::{CallLimits, EffectLimits, Rate};
+pub use native::{Native, SagaProgram};
+pub use occurrence::{FilledTarget, FiredBy};
+pub use projection::{ProjectionDef, ProjectionSource};
+pub use provider::{BuiltinRequest, EffectRequest, HttpRequest, NatsRequest};
+pub use renamed::{EventNames, Upcast};
+pub use saga::SagaDef;
+pub use schedule::{CatchUp, Overlap, ROWS_MAX, ScheduleDef, ScheduleTarget};
+pub use schemas::PayloadSchemas;
+pub use secret::{SecretHeader, SecretName, SecretPart};
+pub use trigger::{Trigger, WorkKind, WorkOutcome};
+pub use variables::Overrides;

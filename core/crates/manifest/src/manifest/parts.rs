@@ -1,0 +1,382 @@
+//! The definitions of an application by kind, and the checks of references between them.
+//!
+//! An error in a file is reported only for that file, and not for every reference to the definitions in it. So the names
+//! that an invalid file would define count as known.
+
+use super::aggregate::AggregateDef;
+use super::effect::EffectDef;
+use super::egress::{self, Egress};
+use super::projection::ProjectionDef;
+use super::renamed::EventNames;
+use super::saga::SagaDef;
+use super::schedule::{ROWS_MAX, ScheduleDef, ScheduleTarget};
+use super::trigger::{Trigger, WorkKind, WorkOutcome};
+use super::unhandled;
+use crate::program::fields::KnownFields;
+use crate::program::reader::Reader;
+use crate::source::SourceFile;
+use crate::source::diagnostic::Diagnostic;
+use crate::source::suggest::proposal;
+use crate::source::yaml::{Node, Span, Yaml, first_of};
+use cloudlysis_machine::wire::id::Name;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// All definitions of one kind, each with its file.
+pub(super) struct Kind<D> {
+    /// The name of the field that contains the definition's name.
+    word: &'static str,
+    read: fn(&Node, &mut Reader<'_>) -> Option<D>,
+    name: fn(&D) -> &Name,
+    /// By name: the path of the file, its YAML, and the definition.
+    defs: BTreeMap<Name, (String, Node, D)>,
+    /// The names that invalid files would define.
+    invalid: BTreeSet<String>,
+}
+
+impl<D> Kind<D> {
+    const fn new(
+        word: &'static str,
+        read: fn(&Node, &mut Reader<'_>) -> Option<D>,
+        name: fn(&D) -> &Name,
+    ) -> Self {
+        Self { word, read, name, defs: BTreeMap::new(), invalid: BTreeSet::new() }
+    }
+
+    /// Adds the definition in a file, or only its name if the definition is invalid.
+    fn add(&mut self, file: &SourceFile, node: Node, reader: &mut Reader<'_>) {
+        let Some(def) = (self.read)(&node, reader) else { return self.add_invalid(file) };
+        let name = (self.name)(&def).clone();
+        if let Some((other, _, _)) = self.defs.get(&name) {
+            reader.error(first_of(&node), format!("`{name}` is already defined in {other}"), None);
+            return;
+        }
+        self.defs.insert(name, (file.path.clone(), node, def));
+    }
+
+    /// Handles an invalid file: guesses the name of its definition from the file name and from the line with the name field.
+    fn add_invalid(&mut self, file: &SourceFile) {
+        let stem = file.path.rsplit('/').next().and_then(|name| name.split('.').next());
+        let named =
+            file.text.lines().find_map(|line| line.strip_prefix(self.word)?.trim_start().strip_prefix(':'));
+        let named = named.and_then(|rest| rest.split_whitespace().next());
+        let names = stem.into_iter().chain(named.map(|name| name.trim_matches(['"', '\''])));
+        self.invalid.extend(names.map(str::to_owned));
+    }
+
+    fn get(&self, name: &Name) -> Option<&D> {
+        self.defs.get(name).map(|(_, _, def)| def)
+    }
+
+    /// Adds an error for an unknown name, except if an invalid file would define it.
+    fn report_unknown(&self, name: &Name, span: Span, reader: &mut Reader<'_>) {
+        if !self.invalid.contains(name.as_str()) {
+            let message = format!("unknown {} `{name}`", self.word);
+            report_unknown(message, name, self.defs.keys(), span, reader);
+        }
+    }
+
+    pub(super) fn into_defs(self) -> BTreeMap<Name, Arc<D>> {
+        self.defs.into_iter().map(|(name, (_, _, def))| (name, Arc::new(def))).collect()
+    }
+}
+
+/// The definitions of an application.
+pub(super) struct Parts {
+    pub(super) aggregates: Kind<AggregateDef>,
+    pub(super) projections: Kind<ProjectionDef>,
+    pub(super) sagas: Kind<SagaDef>,
+    pub(super) effects: Kind<EffectDef>,
+    pub(super) schedules: Kind<ScheduleDef>,
+    /// What is known of the payloads of events. Aggregates are read before the files that use their events.
+    payloads: Arc<BTreeMap<(String, String), KnownFields>>,
+}
+
+impl Default for Parts {
+    fn default() -> Self {
+        Self {
+            aggregates: Kind::new("aggregate", AggregateDef::read, |def| &def.name),
+            projections: Kind::new("projection", ProjectionDef::read, |def| &def.name),
+            sagas: Kind::new("saga", SagaDef::read, |def| &def.name),
+            effects: Kind::new("effect", EffectDef::read, |def| &def.name),
+            schedules: Kind::new("schedule", ScheduleDef::read, |def| &def.name),
+            payloads: Arc::default(),
+        }
+    }
+}
+
+impl Parts {
+    /// Reads a file. Its folder determines the kind of the definition.
+    pub(super) fn read(&mut self, file: &SourceFile, node: Node, reader: &mut Reader<'_>) {
+        match folder(file) {
+            "aggregates" => {
+                self.aggregates.add(file, node, reader);
+
+                // The cache lacks the events of this aggregate.
+                self.payloads = Arc::default();
+            }
+            "projections" => {
+                reader.set_payloads(self.payloads());
+                self.projections.add(file, node, reader);
+            }
+            "sagas" => {
+                reader.set_payloads(self.payloads());
+                self.sagas.add(file, node, reader);
+            }
+            "effects" => self.effects.add(file, node, reader),
+            "schedules" => self.schedules.add(file, node, reader),
+            folder => {
+                let help = "manifests must be in aggregates/, projections/, sagas/, schedules/ or effects/"
+                    .to_owned();
+                reader.error(Span::default(), format!("unexpected file or folder `{folder}`"), Some(help));
+            }
+        }
+    }
+
+    /// What is known of the payloads of all events. It is computed when it is first needed, and then cached.
+    fn payloads(&mut self) -> Arc<BTreeMap<(String, String), KnownFields>> {
+        if self.payloads.is_empty() {
+            let all = self.aggregates.defs.iter().flat_map(|(aggregate, (_, _, def))| {
+                let payloads = def.payloads.iter();
+                payloads.map(move |(event, fields)| ((aggregate.to_string(), event.clone()), fields.clone()))
+            });
+            self.payloads = Arc::new(all.collect());
+        }
+        Arc::clone(&self.payloads)
+    }
+
+    /// Notes a file that could not be parsed.
+    pub(super) fn add_invalid(&mut self, file: &SourceFile) {
+        match folder(file) {
+            "aggregates" => self.aggregates.add_invalid(file),
+            "projections" => self.projections.add_invalid(file),
+            "sagas" => self.sagas.add_invalid(file),
+            "effects" => self.effects.add_invalid(file),
+            "schedules" => self.schedules.add_invalid(file),
+            _ => {}
+        }
+    }
+
+    /// Checks the references between definitions.
+    pub(super) fn resolve(&mut self, egress: Option<&Egress>, errors: &mut Vec<Diagnostic>) {
+        // Projections and sagas can learn the former names of events only now that all aggregates are read.
+        let names = EventNames::of(self.aggregates.defs.iter().map(|(name, (_, _, def))| (name, def)));
+        self.projections.defs.values_mut().for_each(|(_, _, def)| def.set_event_names(&names));
+        self.sagas.defs.values_mut().for_each(|(_, _, def)| def.names = names.clone());
+
+        for (file, node, def) in self.projections.defs.values() {
+            let mut reader = Reader::new(file, errors);
+            for (aggregate, event) in def.on.keys() {
+                self.check_event(aggregate, event, key_span(node, "on", aggregate, event), &mut reader);
+            }
+        }
+        for (file, node, def) in self.sagas.defs.values() {
+            self.resolve_saga(node, def, &mut Reader::new(file, errors));
+        }
+
+        self.resolve_schedules(errors);
+        if let Some(egress) = egress {
+            self.resolve_calls(egress, errors);
+        }
+    }
+
+    /// Checks the events, schedules and work items that a saga names.
+    fn resolve_saga(&self, node: &Node, def: &SagaDef, reader: &mut Reader<'_>) {
+        for (aggregate, event) in def.correlate.keys() {
+            self.check_event(aggregate, event, key_span(node, "correlate", aggregate, event), reader);
+        }
+
+        for trigger in def.on_event.keys() {
+            match trigger {
+                Trigger::Event { aggregate, event } => {
+                    let span = key_span(node, "on_event", aggregate, event);
+                    self.check_event(aggregate, event, span, reader);
+                }
+                Trigger::Schedule { schedule } => {
+                    let word = Name::parse("schedule").expect("a name");
+                    let span = key_span(node, "on_event", &word, schedule);
+                    self.check_schedule_of_saga(&def.name, schedule, span, reader);
+                }
+                Trigger::Work { .. } | Trigger::Timer { .. } | Trigger::Signal { .. } => {}
+            }
+        }
+
+        for (work, (kind, span)) in &def.works {
+            self.check_work(work, kind, *span, reader);
+        }
+
+        let place = |work: &Name, outcome: WorkOutcome| {
+            let outcome = Name::parse(outcome.as_str()).expect("a name");
+            key_span(node, "on_event", work, &outcome)
+        };
+        unhandled::check(def, place, |work| self.may_refuse(def, work), reader);
+    }
+
+    /// If the target of an effect is known before it runs, `egress` must allow it. Otherwise every call would be refused,
+    /// and sagas would take that for a failure.
+    fn resolve_calls(&self, egress: &Egress, errors: &mut Vec<Diagnostic>) {
+        for (file, node, def) in self.effects.defs.values() {
+            let Some(target) = def.target() else { continue };
+            let allowed = match target.strip_prefix(egress::NATS) {
+                Some(subject) => egress.allows_subject(subject),
+                None => egress.allows_target(&target),
+            };
+            if !allowed {
+                let message =
+                    format!("`{target}` is not in `egress` of app.yaml, so every call would be refused");
+                let help = format!("`egress` allows {egress}");
+                Reader::new(file, errors).error(target_span(node), message, Some(help));
+            }
+        }
+    }
+
+    /// Checks the target of each schedule, and the limit for the tenants of all schedules together.
+    fn resolve_schedules(&self, errors: &mut Vec<Diagnostic>) {
+        let mut rows = 0;
+        for (file, node, def) in self.schedules.defs.values() {
+            let mut reader = Reader::new(file, errors);
+            rows += def.tenants.len();
+            if rows > ROWS_MAX {
+                let message = format!("all schedules together have more than {ROWS_MAX} tenants");
+                reader.error(field_span(node, "tenants"), message, None);
+            }
+            match &def.target {
+                ScheduleTarget::Saga { saga, .. } => {
+                    self.check_saga_of_schedule(&def.name, saga, node, &mut reader)
+                }
+                ScheduleTarget::Command { aggregate, command, .. } => {
+                    self.check_command(aggregate, command, field_span(node, "command"), &mut reader);
+                }
+                ScheduleTarget::Effect { effect, .. } => {
+                    self.check_effect(effect, field_span(node, "effect"), &mut reader);
+                }
+            }
+        }
+    }
+
+    /// The saga of a schedule must react to the schedule.
+    fn check_saga_of_schedule(&self, schedule: &Name, saga: &Name, node: &Node, reader: &mut Reader<'_>) {
+        let span = field_span(node, "saga");
+        let Some(def) = self.sagas.get(saga) else {
+            return self.sagas.report_unknown(saga, span, reader);
+        };
+        if !def.on_event.contains_key(&Trigger::Schedule { schedule: schedule.clone() }) {
+            let help = format!("add `schedule.{schedule}` to its `on_event`");
+            reader.error(span, format!("saga `{saga}` does not react to schedule `{schedule}`"), Some(help));
+        }
+    }
+
+    /// A schedule to which a saga reacts must have this saga as its target.
+    fn check_schedule_of_saga(&self, saga: &Name, schedule: &Name, span: Span, reader: &mut Reader<'_>) {
+        let Some(def) = self.schedules.get(schedule) else {
+            return self.schedules.report_unknown(schedule, span, reader);
+        };
+        if !matches!(&def.target, ScheduleTarget::Saga { saga: named, .. } if named == saga) {
+            let help = format!("set `saga: {{ name: {saga} }}` in the schedule");
+            reader.error(
+                span,
+                format!("the target of schedule `{schedule}` is not saga `{saga}`"),
+                Some(help),
+            );
+        }
+    }
+
+    fn check_command(&self, aggregate: &Name, command: &Name, span: Span, reader: &mut Reader<'_>) {
+        match self.aggregates.get(aggregate) {
+            Some(def) if !def.commands.contains_key(command) => {
+                let message = format!("`{aggregate}` has no command `{command}`");
+                report_unknown(message, command, def.commands.keys(), span, reader);
+            }
+            Some(_) => {}
+            None => self.aggregates.report_unknown(aggregate, span, reader),
+        }
+    }
+
+    /// Whether a step of a saga can fail: an effect always can, a command only if its program can refuse it.
+    fn may_refuse(&self, saga: &SagaDef, work: &Name) -> bool {
+        match saga.works.get(work) {
+            Some((WorkKind::Command { aggregate, command }, _)) => {
+                let program = self.aggregates.get(aggregate).and_then(|def| def.commands.get(command));
+                program.is_some_and(|program| !program.always_has_section("events"))
+            }
+            Some((WorkKind::Effect { .. }, _)) => true,
+            None => false,
+        }
+    }
+
+    fn check_effect(&self, effect: &Name, span: Span, reader: &mut Reader<'_>) {
+        if self.effects.get(effect).is_none() {
+            self.effects.report_unknown(effect, span, reader);
+        }
+    }
+
+    fn check_event(&self, aggregate: &Name, event: &Name, span: Span, reader: &mut Reader<'_>) {
+        let Some(def) = self.aggregates.get(aggregate) else {
+            return self.aggregates.report_unknown(aggregate, span, reader);
+        };
+        if let Some(today) = def.renamed.get(event) {
+            let message = format!("event `{event}` of `{aggregate}` was renamed to `{today}`");
+            return reader.error(
+                span,
+                message,
+                Some("use the new name: it includes the old events".to_owned()),
+            );
+        }
+        if !def.events.contains_key(event) {
+            let message = format!("`{aggregate}` has no event `{event}`");
+            report_unknown(message, event, def.events.keys(), span, reader);
+        }
+    }
+
+    fn check_work(&self, work: &Name, kind: &WorkKind, span: Span, reader: &mut Reader<'_>) {
+        if self.aggregates.get(work).is_some() {
+            let message = format!(
+                "work item `{work}` has the name of an aggregate: its outcomes would be read as events"
+            );
+            reader.error(span, message, Some("choose another name".into()));
+        }
+        match kind {
+            WorkKind::Command { aggregate, command } => self.check_command(aggregate, command, span, reader),
+            WorkKind::Effect { effect } => self.check_effect(effect, span, reader),
+        }
+    }
+}
+
+/// Adds an error for an unknown name, with the most similar known name.
+fn report_unknown<'k>(
+    message: String,
+    name: &Name,
+    known: impl Iterator<Item = &'k Name>,
+    span: Span,
+    reader: &mut Reader<'_>,
+) {
+    reader.error(span, message, Some(proposal(name.as_str(), known.map(Name::as_str))));
+}
+
+/// The folder of a file.
+fn folder(file: &SourceFile) -> &str {
+    file.path.split('/').next().unwrap_or_default()
+}
+
+/// The position of the target of an effect.
+fn target_span(node: &Node) -> Span {
+    let Yaml::Map(fields) = &node.value else { return node.span };
+    let http = fields.iter().find(|(key, _)| key.text == "http").map(|(_, http)| field_span(http, "url"));
+    let nats = fields.iter().find(|(key, _)| key.text == "nats").map(|(_, nats)| field_span(nats, "subject"));
+    http.or(nats).unwrap_or(node.span)
+}
+
+/// The position of the value of a field.
+fn field_span(node: &Node, field: &str) -> Span {
+    let Yaml::Map(fields) = &node.value else { return node.span };
+    fields.iter().find(|(key, _)| key.text == field).map_or(node.span, |(_, value)| value.span)
+}
+
+/// The position of the key in `section: { aggregate.event: … }`.
+fn key_span(node: &Node, section: &str, aggregate: &Name, event: &Name) -> Span {
+    let wanted = format!("{aggregate}.{event}");
+    let Yaml::Map(fields) = &node.value else { return node.span };
+    let Some((_, section)) = fields.iter().find(|(key, _)| key.text == section) else { return node.span };
+    let Yaml::Map(entries) = &section.value else { return section.span };
+    entries.iter().find(|(key, _)| key.text == wanted).map_or(section.span, |(key, _)| key.span)
+}

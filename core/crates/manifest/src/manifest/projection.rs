@@ -1,0 +1,267 @@
+//! `projections/*.yaml`: a view, and how events change its rows.
+//!
+//! ```yaml
+//! projection: order_summary
+//! indexes: { by_status: [status, -cents] }
+//! on:
+//!   order.order_placed:
+//!     view_id: event.aggregate_id          # the id of the row; null for none
+//!     project:                             # project {view, event} → {view | delete}
+//!       set: { status: placed, sku: = event.payload.sku }
+//! ```
+
+use super::known_fields;
+use super::renamed::EventNames;
+use crate::program::contract::PROJECT;
+use crate::program::dag::{Contract, DagProgram, Expression};
+use crate::program::fields::KnownFields;
+use crate::program::reader::{Fields, Reader};
+use crate::program::shared_definitions;
+use crate::query::{Field, SortField, index, parse};
+use crate::source::yaml::Node;
+use cloudlysis_machine::calendar::Zones;
+use cloudlysis_machine::wire::id::{Name, derive_hex};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// Each index makes every change of a row slower.
+const INDEXES_MAX: usize = 16;
+/// The name of the field, and of the index that finds expired rows.
+const EXPIRES: &str = "expires";
+
+/// What earlier definitions of a view need from the application.
+#[derive(Clone, Debug)]
+struct Environment(Zones, EventNames);
+
+/// Always equal: it is not a part of the definition.
+impl PartialEq for Environment {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct ProjectionDef {
+    pub name: Name,
+    /// The events that change the view, by aggregate type and event type.
+    pub on: BTreeMap<(Name, Name), ProjectionSource>,
+    /// The fields that the programs give to a row.
+    pub row: KnownFields,
+    /// The same with the fields inside them, for roles that hide some.
+    pub(crate) nested_row: KnownFields,
+    pub indexes: BTreeMap<Name, Vec<SortField>>,
+    /// The field with the time at which a row expires.
+    pub expires: Option<Field>,
+    /// A new version answers queries only after `view promote`.
+    pub is_promoted_manually: bool,
+    /// The part of the manifest that makes rows.
+    pub manifest: Value,
+    environment: Environment,
+    /// A hash that changes with that part. Another hash makes a new version of the view.
+    pub hash: String,
+    /// How events changed.
+    pub names: EventNames,
+}
+
+/// How one event type changes a view.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ProjectionSource {
+    /// A list. The other two run once for each `item` of it.
+    pub for_each: Option<Expression>,
+    /// The id of the row, computed from `event`.
+    pub view_id: Expression,
+    /// The program that computes the new content of the row.
+    pub project: DagProgram,
+}
+
+impl ProjectionDef {
+    pub(super) fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+        let mut fields = Fields::of(node, "projection", reader);
+        let name = fields.required("projection", reader).and_then(|name| reader.name(name));
+        let on_node = fields.required("on", reader);
+        let indexes = fields.optional("indexes");
+        let expires = fields.optional(EXPIRES);
+        let promote = fields
+            .optional("promote")
+            .and_then(|node| reader.one_of(node, "promotion", ["auto", "manual"].into_iter()));
+        shared_definitions::accept(&mut fields);
+        fields.finish(reader);
+
+        let sources = on_node.map(|node| reader.entries(node)).unwrap_or_default();
+        let programs: Vec<&Node> = sources.iter().filter_map(|(_, source)| source.field("project")).collect();
+        let row = known_fields::written(KnownFields::named(&[]), &programs, &["view", "set"]);
+        reader.set_fields("view", row.clone());
+
+        let mut on = BTreeMap::new();
+        for (key, source) in on_node.map(|node| reader.entries(node)).unwrap_or_default() {
+            let trigger = event_key(&key.text);
+            if trigger.is_none() {
+                let message = format!("`{}` does not have the form `aggregate.event`", key.text);
+                reader.error(key.span, message, None);
+            }
+            if let Some((aggregate, event)) = &trigger {
+                let event = known_fields::event_of(aggregate.as_str(), event.as_str(), reader);
+                reader.set_fields("event", event);
+            }
+            let source = read_source(source, reader);
+            on.extend(trigger.zip(source));
+        }
+
+        let mut indexes = indexes.map(|node| read_indexes(node, &row, reader)).unwrap_or_default();
+        let expires = expires.and_then(|node| read_expires(node, &row, reader));
+        if let Some(field) = &expires {
+            indexes.insert(Name::parse(EXPIRES).expect("a name"), vec![SortField::ascending(field.clone())]);
+        }
+
+        // Indexes and the way of promotion do not change rows, so a change of them makes no new version.
+        let mut manifest = node.to_json();
+        manifest.as_object_mut()?.retain(|field, _| field != "indexes" && field != "promote");
+        let hash = derive_hex(&["projection", &manifest.to_string()]);
+        Some(Self {
+            name: name?,
+            indexes,
+            expires,
+            is_promoted_manually: promote == Some("manual"),
+            manifest,
+            environment: Environment(reader.zones().clone(), EventNames::default()),
+            on,
+            row,
+            nested_row: known_fields::nested_in_rows(&programs),
+            hash,
+            names: EventNames::default(),
+        })
+    }
+
+    /// Sets the former names of events. If the view uses events that were renamed, its hash changes, because rows that were
+    /// built without the old events are incomplete.
+    pub(super) fn set_event_names(&mut self, names: &EventNames) {
+        let uses = |kind: &Name, event: &Name| self.on.contains_key(&(kind.clone(), event.clone()));
+        let renamed = names.former(uses);
+        let names_of_view = names.only(uses);
+
+        if !renamed.is_empty() {
+            let manifest_hash = std::mem::take(&mut self.hash);
+            let mut parts = vec!["renamed", manifest_hash.as_str()];
+            parts.extend(renamed);
+            self.hash = derive_hex(&parts);
+        }
+        self.names = names_of_view;
+
+        // An earlier version may use other events, so it needs the names of all.
+        let Environment(_, all_names) = &mut self.environment;
+        *all_names = names.clone();
+    }
+
+    /// Compiles the stored manifest of an earlier version. It reads events as the application defines them today.
+    pub fn earlier(&self, manifest: &Value, hash: &str) -> Option<Self> {
+        let Environment(zones, names) = &self.environment;
+        let node = Node::of_json(manifest);
+        let mut errors = Vec::new();
+        let mut reader = Reader::new("", &mut errors).for_stored_definition().with_zones(zones);
+        shared_definitions::use_stored(&node, &mut reader);
+
+        let definition = Self::read(&node, &mut reader)?;
+        if errors.iter().any(|error| !error.is_warning) {
+            return None;
+        }
+        Some(Self { hash: hash.to_owned(), names: names.clone(), ..definition })
+    }
+
+    /// Finds the program for a stored event. Returns it with the name that the event has in this definition.
+    #[must_use]
+    pub fn source<'e>(
+        &'e self,
+        aggregate: &Name,
+        stored: &'e Name,
+    ) -> Option<(&'e Name, &'e ProjectionSource)> {
+        let on = |event: &Name| self.on.get(&(aggregate.clone(), event.clone()));
+        let event = self.names.known(aggregate, stored, |event| on(event).is_some())?;
+        Some((event, on(event)?))
+    }
+
+    /// The aggregate types whose events the view uses, without duplicates.
+    #[must_use]
+    pub fn aggregates(&self) -> Vec<Name> {
+        let mut kinds: Vec<Name> = self.on.keys().map(|(kind, _)| kind.clone()).collect();
+        kinds.dedup();
+        kinds
+    }
+}
+
+fn read_indexes(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> BTreeMap<Name, Vec<SortField>> {
+    let mut indexes = BTreeMap::new();
+    for (key, list) in reader.entries(node) {
+        let fields: Option<Vec<SortField>> =
+            reader.items(list).iter().map(|item| read_field(item, row, reader)).collect();
+        let Some((name, fields)) = reader.key_name(key).zip(fields) else { continue };
+
+        let is_repeated = |at: usize| fields[..at].iter().any(|other| other.field == fields[at].field);
+        let has_valid_count = (1..=index::FIELDS_MAX).contains(&fields.len());
+        let error = if !has_valid_count || (0..fields.len()).any(is_repeated) {
+            format!("index `{name}` needs 1 to {} different fields", index::FIELDS_MAX)
+        } else if fields.iter().any(|one| one.field == Field::ID) {
+            format!("remove `id` from `{name}`: every index ends with it")
+        } else if name.as_str() == EXPIRES {
+            format!("the name `{EXPIRES}` is reserved")
+        } else if indexes.len() == INDEXES_MAX {
+            format!("a view can have at most {INDEXES_MAX} indexes")
+        } else {
+            indexes.insert(name, fields);
+            continue;
+        };
+        reader.error(key.span, error, None);
+    }
+    indexes
+}
+
+/// Reads one entry of `on`.
+fn read_source(node: &Node, reader: &mut Reader<'_>) -> Option<ProjectionSource> {
+    let mut fields = Fields::of(node, "source of a projection", reader);
+    let for_each = fields.optional("for_each");
+    let inputs: &[&str] = if for_each.is_some() { &["view", "event", "item"] } else { PROJECT.inputs };
+    let for_each = for_each.and_then(|node| Expression::compile(node, &["event"], reader));
+    let view_id = fields.required("view_id", reader);
+    let project = fields.required("project", reader);
+    fields.finish(reader);
+
+    // The id selects the row, so it cannot use the first input, `view`.
+    let view_id = view_id.and_then(|node| Expression::compile(node, &inputs[1..], reader));
+    let project = project.map(|node| DagProgram::compile(node, Contract { inputs, ..PROJECT }, reader));
+    Some(ProjectionSource { for_each, view_id: view_id?, project: project? })
+}
+
+/// Reads the field that has the time at which a row expires.
+fn read_expires(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> Option<Field> {
+    // A duration such as `30m` is a likely mistake. It gets the help below instead of a syntax error.
+    let is_duration = node.to_json().as_str().is_some_and(|text| text.starts_with(char::is_numeric));
+    let time = if is_duration { None } else { read_field(node, row, reader)?.field.as_time() };
+    if time.is_none() {
+        let message = "`expires` must name a field of the row that has a time";
+        let help = "set a field such as `until: = timestamp(event.timestamp) + duration('30m')`, and write `expires: until`";
+        reader.error(node.span, message.into(), Some(help.into()));
+    }
+    time
+}
+
+/// Reads one field with its direction, such as `-cents`. The rows of the view must have it.
+fn read_field(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> Option<SortField> {
+    let help = "write the name of a field, such as `status`, `customer.city` or `decimal(total)`".to_owned();
+    let (message, help) = match parse::sort(&reader.text(node)?).as_deref() {
+        Ok([one]) => {
+            match one.field.path().and_then(|path| row.missing(&[&["view".to_owned()], path].concat())) {
+                None => return Some(one.clone()),
+                Some(missing) => missing,
+            }
+        }
+        Ok(_) => ("expected one field".to_owned(), help),
+        Err(error) => (error.to_string(), help),
+    };
+    reader.error(node.span, message, Some(help));
+    None
+}
+
+/// Splits `aggregate.event` into its two names.
+pub(super) fn event_key(text: &str) -> Option<(Name, Name)> {
+    let (aggregate, event) = text.split_once('.')?;
+    Some((Name::parse(aggregate).ok()?, Name::parse(event).ok()?))
+}

@@ -1,0 +1,460 @@
+//! `http`, `nats` and `builtin` of an effect: the kinds of calls, and the request that is built from a command.
+//!
+//! ```yaml
+//! http:                                    # a request with `Idempotency-Key`
+//!   method: POST
+//!   url: "${var:services}/payments/charges"
+//!   headers: { x-shop: "= command.tenant_id" }
+//!   body: { order: = command.payload.order }
+//! nats:                                    # a request to a service on our NATS server, with `Idempotency-Key`
+//!   subject: "payments.charge"
+//!   headers: { x-shop: "= command.tenant_id" }
+//!   body: { order: = command.payload.order }
+//! builtin:                                 # for development and benchmarks: no service is called
+//!   status: 200
+//!   body: { charge: "= 'c-' + command.payload.order" }
+//!   delay_ms: 50
+//! ```
+//!
+//! Exactly one of them is required. Each gives a status. For a NATS service, it is the `Nats-Service-Error-Code`, or 200 if
+//! there is none. A literal header may contain [secrets](super::secret). It is an error if a literal value can never be
+//! sent, or if `egress` does not allow a literal target.
+//!
+//! Not here: the meaning of a status, and the list of allowed targets ([`Egress`](super::Egress)).
+
+use super::egress::{self, Egress, NATS, TargetError};
+use super::secret::SecretHeader;
+use crate::program::dag::ValueTemplate;
+use crate::program::reader::{Fields, Reader};
+use crate::program::{Gas, Inputs, ProgramError};
+use crate::source::exact;
+use crate::source::yaml::{Node, Span, Yaml};
+use cloudlysis_machine::wire::subject::Subject;
+use serde_json::Value;
+use std::sync::Arc;
+
+/// The input of the expressions: `command`, with `payload`, `command_id` and `tenant_id`.
+pub(super) const INPUTS: [&str; 1] = ["command"];
+
+/// The longest delay of a built-in answer, in milliseconds.
+pub(super) const DELAY_MS_MAX: u64 = 60_000;
+
+/// The methods that a request can have.
+pub(super) const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
+
+/// Headers that the platform sets itself, or that would make the request invalid.
+const RESERVED_HEADERS: [&str; 3] = ["idempotency-key", "host", "content-length"];
+
+/// A request that is ready to be sent.
+#[derive(Clone, PartialEq, Debug)]
+pub enum EffectRequest {
+    Http(HttpRequest),
+    Nats(NatsRequest),
+    /// No service is called.
+    Builtin(BuiltinRequest),
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct HttpRequest {
+    pub method: &'static str,
+    pub url: String,
+    /// The headers, except for those that the provider sets.
+    pub headers: Vec<(String, String)>,
+    /// Headers that contain secrets. Only the provider knows the values of the secrets.
+    pub secret_headers: Arc<[SecretHeader]>,
+    /// The body, sent as JSON.
+    pub body: Option<Value>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct NatsRequest {
+    /// The subject of the service.
+    pub subject: String,
+    /// The headers, except for those that the provider sets.
+    pub headers: Vec<(String, String)>,
+    /// Headers that contain secrets. Only the provider knows the values of the secrets.
+    pub secret_headers: Arc<[SecretHeader]>,
+    /// The body, sent as JSON.
+    pub body: Option<Value>,
+}
+
+/// An answer that is given without calling a service.
+#[derive(Clone, PartialEq, Debug)]
+pub struct BuiltinRequest {
+    /// The status, 100 to 599.
+    pub status: u16,
+    pub body: Value,
+    /// The delay of the answer, in milliseconds.
+    pub delay_ms: u64,
+}
+
+impl EffectRequest {
+    /// The URL or the subject, for messages.
+    #[must_use]
+    pub fn target(&self) -> &str {
+        match self {
+            Self::Http(request) => &request.url,
+            Self::Nats(request) => &request.subject,
+            Self::Builtin(_) => "builtin",
+        }
+    }
+
+    /// The body of the request, or of the built-in answer.
+    #[must_use]
+    pub const fn body(&self) -> Option<&Value> {
+        match self {
+            Self::Http(request) => request.body.as_ref(),
+            Self::Nats(request) => request.body.as_ref(),
+            Self::Builtin(request) => Some(&request.body),
+        }
+    }
+
+    /// Why `egress` forbids the request; `None` if it allows it.
+    #[must_use]
+    pub fn forbidden_by(&self, egress: &Egress) -> Option<String> {
+        let (target, is_allowed) = match self {
+            Self::Http(request) => {
+                let target = authority(&request.url).and_then(|target| egress::target(&target).ok());
+                let Some(target) = target else { return Some(format!("`{}` is not a URL", request.url)) };
+                let is_allowed = egress.allows_target(&target);
+                (target, is_allowed)
+            }
+            Self::Nats(request) => {
+                (format!("{NATS}{}", request.subject), egress.allows_subject(&request.subject))
+            }
+            Self::Builtin(_) => return None,
+        };
+        (!is_allowed).then(|| format!("{target} is not in the application's egress list"))
+    }
+
+    /// The headers, except for those that the provider sets.
+    #[must_use]
+    pub fn headers(&self) -> &[(String, String)] {
+        match self {
+            Self::Http(request) => &request.headers,
+            Self::Nats(request) => &request.headers,
+            Self::Builtin(_) => &[],
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Provider {
+    Http { method: &'static str, url: ValueTemplate, message: Message },
+    Nats { subject: ValueTemplate, message: Message },
+    Builtin { status: Option<ValueTemplate>, body: Option<ValueTemplate>, delay_ms: u64 },
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Message {
+    headers: Vec<(String, ValueTemplate)>,
+    secret_headers: Arc<[SecretHeader]>,
+    body: Option<ValueTemplate>,
+}
+
+struct Filled {
+    headers: Vec<(String, String)>,
+    body: Option<Value>,
+}
+
+impl Provider {
+    /// Reads `http`, `nats` or `builtin` from the fields of an effect.
+    pub(super) fn read(fields: &mut Fields<'_>, span: Span, reader: &mut Reader<'_>) -> Option<Self> {
+        let http = fields.optional("http");
+        let nats = fields.optional("nats");
+        let builtin = fields.optional("builtin");
+        match (http, nats, builtin) {
+            (Some(node), None, None) => Self::read_http(node, reader),
+            (None, Some(node), None) => Self::read_nats(node, reader),
+            (None, None, Some(node)) => Self::read_builtin(node, reader),
+            (None, None, None) => {
+                let help = Some("add `http`, `nats` or `builtin`".to_owned());
+                reader.error(span, "the effect does not say how it is carried out".into(), help);
+                None
+            }
+            (..) => {
+                let message = "only one of `http`, `nats` and `builtin` is allowed".to_owned();
+                reader.error(span, message, None);
+                None
+            }
+        }
+    }
+
+    fn read_http(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+        let mut fields = Fields::of(node, "http request", reader);
+        let method = fields.required("method", reader).and_then(|node| read_method(node, reader));
+        let url = fields.required("url", reader).and_then(|node| read_target(node, check_url, reader));
+        let message = Message::read(&mut fields, Protocol::Http, reader);
+        fields.finish(reader);
+        Some(Self::Http { method: method?, url: url?, message })
+    }
+
+    fn read_nats(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+        let mut fields = Fields::of(node, "nats request", reader);
+        let subject =
+            fields.required("subject", reader).and_then(|node| read_target(node, check_subject, reader));
+        let message = Message::read(&mut fields, Protocol::Nats, reader);
+        fields.finish(reader);
+        Some(Self::Nats { subject: subject?, message })
+    }
+
+    fn read_builtin(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+        let mut fields = Fields::of(node, "builtin", reader);
+        let mut compile = |name, reader: &mut Reader<'_>| {
+            fields.optional(name).map(|node| ValueTemplate::compile(node, &INPUTS, reader))
+        };
+        let status = compile("status", reader);
+        let body = compile("body", reader);
+        let delay_ms = fields.optional("delay_ms");
+        fields.finish(reader);
+        let delay_ms = delay_ms.map_or(Some(0), |node| reader.integer(node, 0, DELAY_MS_MAX))?;
+        Some(Self::Builtin { status, body, delay_ms })
+    }
+
+    /// The default upstream: `host:port`, or `nats:<subject>`. `None` if an expression computes the target.
+    pub(super) fn upstream(&self) -> Option<String> {
+        match self {
+            Self::Http { url, .. } => authority(url.literal()?),
+            Self::Nats { subject, .. } => Some(format!("{NATS}{}", subject.literal()?)),
+            Self::Builtin { .. } => None,
+        }
+    }
+
+    /// The target in the form that [`Egress`](super::Egress) uses; `None` if an expression computes it.
+    pub(super) fn target(&self) -> Option<String> {
+        let known = |template: &'_ ValueTemplate| {
+            template.literal().filter(|text| !text.contains("${")).map(str::to_owned)
+        };
+        match self {
+            Self::Http { url, .. } => egress::target(&authority(&known(url)?)?).ok(),
+            Self::Nats { subject, .. } => Some(format!("{NATS}{}", known(subject)?)),
+            Self::Builtin { .. } => None,
+        }
+    }
+
+    /// Whether the request changes something. Then status 303 means that it was done, and where the result is. For a `GET`,
+    /// 303 is only a redirect.
+    pub(super) fn is_write_request(&self) -> bool {
+        matches!(self, Self::Http { method, .. } if *method != "GET")
+    }
+
+    /// The headers that contain secrets.
+    pub(super) fn secret_headers(&self) -> &[SecretHeader] {
+        match self {
+            Self::Http { message, .. } | Self::Nats { message, .. } => &message.secret_headers,
+            Self::Builtin { .. } => &[],
+        }
+    }
+
+    /// Whether a service is called.
+    pub(super) const fn sends_request(&self) -> bool {
+        match self {
+            Self::Http { .. } | Self::Nats { .. } => true,
+            Self::Builtin { .. } => false,
+        }
+    }
+
+    pub(super) fn fill(&self, command: &Value, gas: &mut Gas) -> Result<EffectRequest, ProgramError> {
+        let inputs: &Inputs<'_> = &[("command", command)];
+        match self {
+            Self::Http { method, url, message } => {
+                let Filled { headers, body } = message.fill(inputs, gas)?;
+                let secret_headers = Arc::clone(&message.secret_headers);
+                let url = line(url, "the URL", inputs, gas)?;
+                Ok(EffectRequest::Http(HttpRequest { method, url, headers, secret_headers, body }))
+            }
+            Self::Nats { subject, message } => {
+                let Filled { headers, body } = message.fill(inputs, gas)?;
+                let secret_headers = Arc::clone(&message.secret_headers);
+                let subject = line(subject, "the subject", inputs, gas)?;
+                Ok(EffectRequest::Nats(NatsRequest { subject, headers, secret_headers, body }))
+            }
+            Self::Builtin { status, body, delay_ms } => {
+                let status = match status {
+                    Some(template) => status_code(&template.run(inputs, gas)?)?,
+                    None => 200,
+                };
+                let body = body.as_ref().map(|body| body.run(inputs, gas)).transpose()?.unwrap_or_default();
+                Ok(EffectRequest::Builtin(BuiltinRequest { status, body, delay_ms: *delay_ms }))
+            }
+        }
+    }
+}
+
+/// The protocol of a request. It determines which characters a header may contain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    Http,
+    Nats,
+}
+
+impl Message {
+    fn read(fields: &mut Fields<'_>, protocol: Protocol, reader: &mut Reader<'_>) -> Self {
+        let headers_node = fields.optional("headers");
+        let body = fields.optional("body").map(|node| ValueTemplate::compile(node, &INPUTS, reader));
+
+        let mut headers = Vec::new();
+        let mut secret_headers = Vec::new();
+        for (key, value) in headers_node.map(|node| reader.entries(node)).unwrap_or_default() {
+            let name = key.text.to_ascii_lowercase();
+            let is_valid_name =
+                !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
+            if !is_valid_name || RESERVED_HEADERS.contains(&name.as_str()) || name.starts_with("nats-") {
+                let message = format!("header `{}` cannot be set: the name is invalid or reserved", key.text);
+                reader.error(key.span, message, None);
+            }
+
+            if !check_header(value, protocol, reader) {
+                continue;
+            }
+            match SecretHeader::read(&name, value, reader) {
+                Some(header) => secret_headers.push(header),
+                None => headers.push((name, ValueTemplate::compile(value, &INPUTS, reader))),
+            }
+        }
+        Self { headers, secret_headers: secret_headers.into(), body }
+    }
+
+    fn fill(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Filled, ProgramError> {
+        let mut headers = Vec::with_capacity(self.headers.len());
+        for (name, template) in &self.headers {
+            headers.push((name.clone(), line(template, "a header", inputs, gas)?));
+        }
+        Ok(Filled { headers, body: self.body.as_ref().map(|body| body.run(inputs, gas)).transpose()? })
+    }
+}
+
+/// Evaluates a template that must give one line of text.
+fn line(
+    template: &ValueTemplate,
+    what: &str,
+    inputs: &Inputs<'_>,
+    gas: &mut Gas,
+) -> Result<String, ProgramError> {
+    let value = template.run(inputs, gas)?;
+    match value.as_str() {
+        Some(text) if !text.contains(['\r', '\n']) => Ok(text.to_owned()),
+        Some(_) | None => {
+            Err(ProgramError::Output { detail: format!("{what} is {value}, but must be one line of text") })
+        }
+    }
+}
+
+/// The status that a built-in effect answers with.
+fn status_code(status: &Value) -> Result<u16, ProgramError> {
+    let whole = status.as_number().and_then(exact::whole);
+    match whole.and_then(|number| u16::try_from(number).ok()) {
+        Some(code @ 100..600) => Ok(code),
+        Some(_) | None => {
+            let detail = format!("the status is {status}, but must be a number from 100 to 599");
+            Err(ProgramError::Output { detail })
+        }
+    }
+}
+
+/// Checks that a literal header value can be sent. Errors are added to the reader.
+fn check_header(node: &Node, protocol: Protocol, reader: &mut Reader<'_>) -> bool {
+    let is_allowed = |c: char| protocol == Protocol::Nats || c == '\t' || c == ' ' || c.is_ascii_graphic();
+    let (message, help) = match &node.value {
+        Yaml::Text(text) if text.starts_with('=') => return true,
+        Yaml::Text(text) if text.contains(['\r', '\n']) => {
+            ("a header must be one line of text".to_owned(), "remove the line breaks".to_owned())
+        }
+        Yaml::Text(text) => match text.chars().find(|c| !is_allowed(*c)) {
+            Some(c) => {
+                let help = "use ASCII letters, digits and symbols, spaces and tabs".to_owned();
+                (format!("the header contains {c:?}, which cannot be sent over HTTP"), help)
+            }
+            None => return true,
+        },
+        Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) => {
+            let help = format!("write it as text: \"{}\"", node.to_json());
+            (format!("the value of a header must be text, but this is {}", node.kind()), help)
+        }
+        Yaml::Null | Yaml::List(_) | Yaml::Map(_) => {
+            let help = "use text, or an expression that returns text".to_owned();
+            (format!("the value of a header must be text, but this is {}", node.kind()), help)
+        }
+    };
+    reader.error(node.span, message, Some(help));
+    false
+}
+
+/// Reads the URL or the subject. A literal is checked.
+fn read_target(
+    node: &Node,
+    check: fn(&str) -> Result<(), TargetError>,
+    reader: &mut Reader<'_>,
+) -> Option<ValueTemplate> {
+    let text = reader.text(node)?;
+    // A remaining placeholder is already reported as an error.
+    let is_known = !text.starts_with('=') && !text.contains("${");
+    match check(&text) {
+        Err(TargetError { message, help }) if is_known => {
+            reader.error(node.span, message, Some(help));
+            None
+        }
+        Ok(()) | Err(TargetError { .. }) => Some(ValueTemplate::compile(node, &INPUTS, reader)),
+    }
+}
+
+fn check_subject(subject: &str) -> Result<(), TargetError> {
+    let invalid = |error| TargetError {
+        message: format!("`{subject}` is not a valid subject"),
+        help: format!("{error}"),
+    };
+    Subject::parse(subject).map(drop).map_err(invalid)
+}
+
+fn check_url(url: &str) -> Result<(), TargetError> {
+    let invalid = |message: String, help: &str| Err(TargetError { message, help: help.to_owned() });
+    if url.contains(char::is_control) {
+        return invalid("a URL must be one line of text".into(), "remove line breaks and control characters");
+    }
+    let Some((scheme, _)) = url.split_once("://") else {
+        return invalid(format!("`{url}` is not a URL"), "it must begin with `http://` or `https://`");
+    };
+    if !["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known)) {
+        return invalid(format!("scheme `{scheme}` is not supported"), "use `http` or `https`");
+    }
+    let Some(authority) = authority(url) else {
+        return invalid(format!("`{url}` has no host"), "for example `https://example.com/path`");
+    };
+
+    // The client converts names in other scripts when it makes the call, so their final form is not known here.
+    if authority.is_ascii() && !authority.contains('%') {
+        egress::target(&authority).map(drop)
+    } else {
+        Ok(())
+    }
+}
+
+/// The `host:port` of a URL, in lower case.
+fn authority(url: &str) -> Option<String> {
+    let (scheme, rest) = url.split_once("://")?;
+    let port = match scheme.to_ascii_lowercase().as_str() {
+        "http" => 80,
+        "https" => 443,
+        _ => return None,
+    };
+
+    // Cut off the path, the user, and a colon without a port. Colons inside `[…]` belong to an IPv6 address.
+    let host = rest.split(['/', '\\', '?', '#']).next()?;
+    let host = host.rsplit('@').next()?.to_ascii_lowercase();
+    let host = host.strip_suffix(':').unwrap_or(&host);
+    let has_port = host.rsplit(']').next()?.contains(':');
+    if host.is_empty() {
+        return None;
+    }
+    Some(if has_port { host.to_owned() } else { format!("{host}:{port}") })
+}
+
+fn read_method(node: &Node, reader: &mut Reader<'_>) -> Option<&'static str> {
+    let text = reader.text(node)?;
+    let method = METHODS.into_iter().find(|method| *method == text);
+    if method.is_none() {
+        let help = Some(format!("use one of {}", METHODS.join(", ")));
+        reader.error(node.span, format!("unknown method `{text}`"), help);
+    }
+    method
+}

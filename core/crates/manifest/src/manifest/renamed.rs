@@ -1,0 +1,286 @@
+//! Events that changed. The stream contains the old names and payloads for ever, so an event lists its former names, and
+//! says how an old payload becomes one of today.
+//!
+//! ```yaml
+//! events:
+//!   order_placed:
+//!     renamed_from: placed                           # or a list
+//!     upcast:                                        # the first case that applies; none for payloads of today
+//!       - when: "!has(event.payload.cents)"
+//!         payload: "= event.payload.merge({'cents': event.payload.euros * 100})"
+//!     set: { status: placed, cents: = event.payload.cents }
+//! ```
+//!
+//! Aggregates, projections and sagas read an event with a former name like one with the current name. A saga instance that
+//! started with an earlier manifest uses the name of that time, and also receives events with the new name.
+
+use super::aggregate::AggregateDef;
+use crate::program::contract::{self, UPCAST};
+use crate::program::dag::DagProgram;
+use crate::program::reader::Reader;
+use crate::program::{Gas, ProgramError};
+use crate::source::yaml::{Key, Node, Span, Yaml};
+use cloudlysis_machine::wire::envelope::COMMAND_REFUSED;
+use cloudlysis_machine::wire::id::Name;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const RENAMED_FROM: &str = "renamed_from";
+const UPCAST_FIELD: &str = "upcast";
+
+/// The program that converts the payloads of an event, and its text.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Upcast {
+    program: DagProgram,
+    text: String,
+}
+
+impl Upcast {
+    /// Removes the conversion of payloads from the program of an event.
+    pub(super) fn split(program: &mut Node, reader: &mut Reader<'_>) -> Option<Self> {
+        let Yaml::Map(fields) = &mut program.value else { return None };
+        let at = fields.iter().position(|(field, _)| field.text == UPCAST_FIELD)?;
+        let (_, upcast) = fields.remove(at);
+        let program = DagProgram::compile(&upcast, UPCAST, reader);
+        Some(Self { program, text: upcast.to_json().to_string() })
+    }
+
+    /// Converts the payload in the input of a program.
+    pub fn apply(&self, event: Value, gas: &mut Gas) -> Result<Value, ProgramError> {
+        contract::upcast(&self.program, event, gas)
+    }
+}
+
+/// The former names of one aggregate's events, each with the key of the event and the position of the former name.
+pub(super) type Renamed<'n> = Vec<(Name, &'n Key, Span)>;
+
+/// Removes the former names from the program of an event, and adds them to `renamed`.
+pub(super) fn split<'n>(
+    key: &'n Key,
+    program: &Node,
+    renamed: &mut Renamed<'n>,
+    reader: &mut Reader<'_>,
+) -> Node {
+    let mut program = program.clone();
+    let Yaml::Map(fields) = &mut program.value else { return program };
+    let Some(at) = fields.iter().position(|(field, _)| field.text == RENAMED_FROM) else { return program };
+    let (_, former_names) = fields.remove(at);
+
+    let names = match &former_names.value {
+        Yaml::List(names) => names.as_slice(),
+        Yaml::Null | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) | Yaml::Text(_) | Yaml::Map(_) => {
+            std::slice::from_ref(&former_names)
+        }
+    };
+    renamed.extend(names.iter().filter_map(|name| Some((reader.name(name)?, key, name.span))));
+    program
+}
+
+/// Checks the former names. Returns the current names by former name.
+pub(super) fn check(
+    renamed: &Renamed<'_>,
+    events: &BTreeSet<&str>,
+    reader: &mut Reader<'_>,
+) -> BTreeMap<Name, Name> {
+    let mut known = BTreeMap::<Name, Name>::new();
+    for (former, key, span) in renamed {
+        let Ok(current) = Name::parse(&key.text) else { continue };
+        let is_circular = renamed
+            .iter()
+            .any(|(name, key, _)| name.as_str() == current.as_str() && key.text == former.as_str());
+        let error = if *former == current {
+            Some((format!("`{current}` is its own former name"), "remove it".to_owned()))
+        } else if former.as_str() == COMMAND_REFUSED {
+            Some((format!("`{former}` is reserved"), "no event ever had this name".to_owned()))
+        } else if is_circular {
+            let help = "an event has one current name: list only the others as former names";
+            Some((format!("`{current}` and `{former}` are former names of each other"), help.to_owned()))
+        } else if events.contains(former.as_str()) {
+            let help = format!("remove the event `{former}`, or give `{current}` another former name");
+            Some((format!("`{former}` is still an event of this aggregate"), help))
+        } else {
+            known.get(former).map(|other| {
+                let message = format!("`{former}` is already a former name of `{other}`");
+                (message, "a former name can belong to one event only".to_owned())
+            })
+        };
+
+        match error {
+            Some((message, help)) => reader.error(*span, message, Some(help)),
+            None => drop(known.insert(former.clone(), current)),
+        }
+    }
+    known
+}
+
+/// How events changed: the current names of renamed events, by aggregate type and former name, and the conversions of
+/// payloads, by aggregate type and current name.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct EventNames {
+    current: Arc<BTreeMap<(Name, Name), Name>>,
+    upcasts: Arc<BTreeMap<(Name, Name), Upcast>>,
+}
+
+impl EventNames {
+    pub(super) fn of<'a>(aggregates: impl Iterator<Item = (&'a Name, &'a AggregateDef)>) -> Self {
+        let mut current = BTreeMap::new();
+        let mut upcasts = BTreeMap::new();
+        for (kind, def) in aggregates {
+            let renamed = def.renamed.iter();
+            current.extend(renamed.map(|(former, name)| ((kind.clone(), former.clone()), name.clone())));
+            let converted = def.upcasts.iter();
+            upcasts.extend(converted.map(|(event, upcast)| ((kind.clone(), event.clone()), upcast.clone())));
+        }
+        Self { current: Arc::new(current), upcasts: Arc::new(upcasts) }
+    }
+
+    /// Converts the payload in the input of a program, if it is stored in an earlier form.
+    pub fn upcast(
+        &self,
+        aggregate: &Name,
+        event_type: &Name,
+        event: Value,
+        gas: &mut Gas,
+    ) -> Result<Value, ProgramError> {
+        // Most applications have no upcasts. This saves building a key for each event.
+        if self.upcasts.is_empty() {
+            return Ok(event);
+        }
+
+        let key = (aggregate.clone(), event_type.clone());
+        let key = self.current.get(&key).map_or(key, |current| (aggregate.clone(), current.clone()));
+        match self.upcasts.get(&key) {
+            Some(upcast) => upcast.apply(event, gas),
+            None => Ok(event),
+        }
+    }
+
+    /// The part that concerns those events for which `uses` returns true.
+    pub(super) fn only(&self, uses: impl Fn(&Name, &Name) -> bool) -> Self {
+        let current = self.current.iter().filter(|((kind, _), current)| uses(kind, current));
+        let upcasts = self.upcasts.iter().filter(|((kind, event), _)| uses(kind, event));
+        Self {
+            current: Arc::new(current.map(|(key, name)| (key.clone(), name.clone())).collect()),
+            upcasts: Arc::new(upcasts.map(|(key, upcast)| (key.clone(), upcast.clone())).collect()),
+        }
+    }
+
+    /// The former names and the conversions of those events for which `uses` returns true, in order. They are part of the
+    /// hash of a definition.
+    pub(super) fn former(&self, uses: impl Fn(&Name, &Name) -> bool) -> Vec<&str> {
+        let events = self.current.iter().filter(|((kind, _), current)| uses(kind, current));
+        let names =
+            events.flat_map(|((kind, former), current)| [kind.as_str(), former.as_str(), current.as_str()]);
+        let upcasts = self.upcasts.iter().filter(|((kind, event), _)| uses(kind, event));
+        names.chain(upcasts.map(|(_, upcast)| upcast.text.as_str())).collect()
+    }
+
+    /// The name of a stored event in a definition; `knows` says whether the definition contains a name. Returns `None` if
+    /// the definition does not contain the event.
+    #[must_use]
+    pub fn known<'e>(
+        &'e self,
+        aggregate: &Name,
+        stored: &'e Name,
+        knows: impl Fn(&Name) -> bool,
+    ) -> Option<&'e Name> {
+        if knows(stored) {
+            return Some(stored);
+        }
+        if self.current.is_empty() {
+            return None;
+        }
+
+        let current = self.current.get(&(aggregate.clone(), stored.clone())).unwrap_or(stored);
+        if knows(current) {
+            return Some(current);
+        }
+
+        // The definition is older than the renaming, so it may know a former name.
+        let former = self.current.iter().filter(|((kind, _), name)| kind == aggregate && *name == current);
+        former.map(|((_, name), _)| name).find(|name| knows(name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{App, SourceFile};
+    use cloudlysis_machine::wire::id::Name;
+    use std::collections::BTreeMap;
+
+    const VIEW: &str = "
+projection: carts
+on: { cart.added: { view_id: event.aggregate_id, project: { view: { type: = event.type } } } }
+";
+
+    fn load(events: &str, view: &str) -> Result<App, Vec<String>> {
+        let cart = format!("aggregate: cart\ninitial_state: {{}}\ncommands: {{}}\nevents: {events}\n");
+        let files =
+            [("app.yaml", "app: a\n"), ("aggregates/cart.yaml", &cart), ("projections/carts.yaml", view)];
+        let files = files.map(|(path, text)| SourceFile { path: path.into(), text: text.into() });
+        let messages =
+            |errors: Vec<super::super::Diagnostic>| errors.into_iter().map(|error| error.message).collect();
+        App::load(&files, &BTreeMap::new()).map_err(messages)
+    }
+
+    fn name(text: &str) -> Name {
+        text.parse().expect("a name")
+    }
+
+    #[test]
+    fn a_former_name_must_belong_to_exactly_one_event() {
+        for (events, message) in [
+            ("{ added: { renamed_from: added } }", "`added` is its own former name"),
+            ("{ added: { renamed_from: put }, put: {} }", "`put` is still an event of this aggregate"),
+            (
+                "{ added: { renamed_from: put }, set: { renamed_from: put } }",
+                "`put` is already a former name of `added`",
+            ),
+            ("{ added: { renamed_from: [put, put] } }", "`put` is already a former name of `added`"),
+            ("{ added: { renamed_from: command_refused } }", "`command_refused` is reserved"),
+            ("{ added: { renamed_from: 7 } }", "expected text, found a number"),
+        ] {
+            assert_eq!(load(events, VIEW).map(|app| app.name), Err(vec![message.to_owned()]), "{events}");
+        }
+        let circle = load("{ added: { renamed_from: put }, put: { renamed_from: added } }", VIEW);
+        let message = |current, former| format!("`{current}` and `{former}` are former names of each other");
+        assert_eq!(circle.map(|app| app.name), Err(vec![message("added", "put"), message("put", "added")]));
+    }
+
+    #[test]
+    fn a_view_gets_events_with_former_names_and_is_rebuilt() {
+        let original = load("{ added: {} }", VIEW).expect("loads");
+        let app = load("{ added: { renamed_from: [put, laid] }, gone: { renamed_from: left } }", VIEW)
+            .expect("loads");
+        let of = |app: &App| app.projections[&name("carts")].clone();
+        let view = of(&app);
+        for stored in ["added", "put", "laid"] {
+            let known = name("added");
+            let stored = name(stored);
+            assert_eq!(view.source(&name("cart"), &stored).map(|found| found.0), Some(&known), "{stored}");
+        }
+        assert!(view.source(&name("cart"), &name("left")).is_none(), "it does not listen to that");
+        assert_ne!(view.hash, of(&original).hash);
+        let unrelated = load("{ added: {}, gone: { renamed_from: left } }", VIEW).expect("loads");
+        assert_eq!(of(&unrelated), of(&original), "what it does not listen to does not matter");
+        let old = VIEW.replace("cart.added", "cart.put");
+        let refused = load("{ added: { renamed_from: put } }", &old).map(|app| app.name);
+        assert_eq!(refused, Err(vec!["event `put` of `cart` was renamed to `added`".to_owned()]));
+    }
+
+    #[test]
+    fn a_definition_with_a_former_name_gets_events_with_all_names() {
+        let app = load("{ added: { renamed_from: [put, laid] } }", VIEW).expect("loads");
+        let names = &app.projections[&name("carts")].names;
+        let known = |stored: &str, wanted: &str| {
+            names
+                .known(&name("cart"), &name(stored), |event| event.as_str() == wanted)
+                .map(ToString::to_string)
+        };
+        assert_eq!(known("added", "put"), Some("put".to_owned()));
+        assert_eq!(known("laid", "put"), Some("put".to_owned()));
+        assert_eq!(known("added", "other"), None);
+        assert_eq!(names.known(&name("order"), &name("put"), |event| event.as_str() == "added"), None);
+    }
+}

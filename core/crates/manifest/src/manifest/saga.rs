@@ -1,0 +1,468 @@
+//! `sagas/*.yaml`: which events belong to one instance, what the instance does next, and how its steps are compensated.
+//!
+//! ```yaml
+//! saga: checkout
+//! correlate:                               # the instance that an event belongs to
+//!   order.order_placed: event.aggregate_id
+//! starts_on: [order.order_placed]
+//! on_event:                                # {state, event} → {state, work, complete | compensate}
+//!   order.order_placed:
+//!     work:
+//!       - name: reserve
+//!         command: { aggregate: stock, id: = event.payload.sku, name: reserve, payload: { qty: 1 } }
+//!   reserve.accepted:
+//!     work: [{ name: charge, effect: { name: charge_card, payload: {} } }]
+//!   reserve.refused: { compensate: true }
+//!   charge.succeeded: { complete: true }
+//!   charge.failed: { compensate: true }
+//! compensation:                            # compensates a work item that was done, or may have been done
+//!   reserve:
+//!     work: [{ name: release, command: { aggregate: stock, id: = state.sku, name: release } }]
+//! ```
+//!
+//! A program may also be [native](super::native), in Rust. `work.accepted` and `work.refused` are the outcomes of commands,
+//! `work.succeeded` and `work.failed` those of effects. Timers and signals are described in [`timer`]. `schedule.nightly`
+//! is an occurrence of that [schedule](super::schedule). The schedule itself determines the instance, so a saga that is
+//! started only by schedules needs no `correlate`.
+
+use super::known_fields;
+use super::native::{self, ASKS, SagaProgram};
+use super::projection::event_key;
+use super::renamed::EventNames;
+use super::timer::{self, FIRED, SIGNAL};
+use super::trigger::{SCHEDULE, Trigger, WorkKind, WorkOutcome};
+use crate::program::contract::{COMPENSATION, ON_EVENT};
+use crate::program::dag::Expression;
+use crate::program::fields::KnownFields;
+use crate::program::reader::{Fields, Reader};
+use crate::program::{Natives, shared_definitions};
+use crate::source::yaml::{Key, Node, Span, Yaml};
+use cloudlysis_machine::wire::id::{Name, derive_hex};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct SagaDef {
+    pub name: Name,
+    /// The correlation id for an event, by aggregate type and event type.
+    pub correlate: BTreeMap<(Name, Name), Expression>,
+    /// The aggregate events that may start an instance.
+    pub starts_on: BTreeSet<(Name, Name)>,
+    /// The schedules whose occurrences may start an instance.
+    pub starts_on_schedules: BTreeSet<Name>,
+    /// The programs, by trigger.
+    pub on_event: BTreeMap<Trigger, SagaProgram>,
+    /// The compensations, by work item.
+    pub compensation: BTreeMap<Name, SagaProgram>,
+    /// The manifest as JSON, without positions and comments. It is stored for the instances that start with it.
+    pub canonical: String,
+    /// The hash of `canonical`. It is stored with every instance.
+    pub hash: String,
+    pub names: EventNames,
+    /// The work items that the saga may start, with their positions.
+    pub(crate) works: BTreeMap<Name, (WorkKind, Span)>,
+}
+
+impl SagaDef {
+    pub(super) fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+        let mut fields = Fields::of(node, "saga", reader);
+        let name = fields.required("saga", reader).and_then(|name| reader.name(name));
+        let correlate_node = fields.optional("correlate");
+        let starts_node = fields.required("starts_on", reader);
+        let on_event_node = fields.required("on_event", reader);
+        let compensation_node = fields.optional("compensation");
+        shared_definitions::accept(&mut fields);
+        fields.finish(reader);
+
+        // Collect all work items and timers first: a trigger can name one that a later program starts.
+        let mut works = BTreeMap::new();
+        for section in on_event_node.into_iter().chain(compensation_node) {
+            for (_, program) in reader.entries(section) {
+                collect_works(program, &mut works, reader);
+            }
+        }
+
+        let mut timers = BTreeMap::new();
+        let programs = on_event_node.map(|node| reader.entries(node)).unwrap_or_default();
+        for (_, program) in programs {
+            timer::collect(program, &mut timers, reader);
+            native::timers_set(program, &mut timers, reader);
+        }
+        for (_, program) in programs {
+            timer::check_cancelled(program, &timers, reader);
+        }
+
+        let correlate = read_correlate(correlate_node, reader);
+        let StartsOn { events: starts_on, schedules: starts_on_schedules } =
+            StartsOn::read(starts_node, &correlate, reader);
+
+        let written: Vec<&Node> = programs.iter().map(|(_, program)| program).collect();
+        let state = known_fields::written(KnownFields::named(&[]), &written, &["state", "set"]);
+        reader.set_fields("state", state);
+        let known = Known { works: &works, timers: &timers, correlate: &correlate };
+        let on_event = read_on_event(on_event_node, &known, reader);
+
+        check_reactions(&on_event, &timers, &starts_on_schedules, reader);
+
+        let compensation = read_compensation(compensation_node, &works, reader);
+
+        let canonical = node.to_json().to_string();
+        let hash = derive_hex(&["saga", &canonical]);
+        let starts_on_schedules = starts_on_schedules.into_keys().collect();
+        let name = name?;
+        Some(Self {
+            name,
+            correlate,
+            starts_on,
+            starts_on_schedules,
+            on_event,
+            compensation,
+            canonical,
+            hash,
+            names: EventNames::default(),
+            works,
+        })
+    }
+
+    /// Reads a stored definition ([`canonical`](Self::canonical)).
+    ///
+    /// # Errors
+    /// A message that says why the definition is invalid.
+    pub fn of_canonical(json: &str, natives: &Natives) -> Result<Self, String> {
+        let value: serde_json::Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        let mut errors = Vec::new();
+        let node = Node::of_json(&value);
+        let mut reader = Reader::new("stored definition of a saga", &mut errors)
+            .for_stored_definition()
+            .with_natives(natives);
+
+        shared_definitions::use_stored(&node, &mut reader);
+        let definition = Self::read(&node, &mut reader);
+        drop(reader);
+
+        match (errors.first(), definition) {
+            (None, Some(definition)) => Ok(definition),
+            (Some(error), _) => Err(error.message.clone()),
+            (None, None) => Err("it is not the definition of a saga".to_owned()),
+        }
+    }
+
+    /// Finds the event type of this definition, and the correlation expression, for an event that is stored with this name.
+    /// Returns `None` if the saga does not use the event.
+    pub fn trigger(&self, aggregate: &Name, stored: &Name) -> Option<(&(Name, Name), &Expression)> {
+        let is_correlated = |event: &Name| self.correlate.contains_key(&(aggregate.clone(), event.clone()));
+        let event = self.names.known(aggregate, stored, is_correlated)?;
+        self.correlate.get_key_value(&(aggregate.clone(), event.clone()))
+    }
+
+    /// The aggregate types whose events the saga uses, without duplicates.
+    #[must_use]
+    pub fn aggregates(&self) -> Vec<Name> {
+        let mut kinds: Vec<Name> = self.correlate.keys().map(|(kind, _)| kind.clone()).collect();
+        kinds.dedup();
+        kinds
+    }
+
+    /// The outcomes of a work item: the one for success, then the one for failure. `None` if the saga has no such work item.
+    #[must_use]
+    pub fn outcomes_of(&self, work: &Name) -> Option<(WorkOutcome, WorkOutcome)> {
+        self.works.get(work).map(|(kind, _)| kind.outcomes())
+    }
+
+    /// The work items that the saga may start, by name.
+    pub fn steps(&self) -> impl Iterator<Item = (&Name, &WorkKind)> {
+        self.works.iter().map(|(name, (kind, _))| (name, kind))
+    }
+
+    /// The effects that the saga may start, without duplicates.
+    #[must_use]
+    pub fn effects(&self) -> BTreeSet<Name> {
+        self.works
+            .values()
+            .filter_map(|(kind, _)| match kind {
+                WorkKind::Effect { effect } => Some(effect.clone()),
+                WorkKind::Command { .. } => None,
+            })
+            .collect()
+    }
+}
+
+/// Checks that the saga reacts to each of its timers, and to each schedule that starts it.
+fn check_reactions(
+    on_event: &BTreeMap<Trigger, SagaProgram>,
+    timers: &BTreeMap<Name, Span>,
+    schedules: &BTreeMap<Name, Span>,
+    reader: &mut Reader<'_>,
+) {
+    for (name, span) in timers {
+        if !on_event.contains_key(&Trigger::Timer { timer: name.clone() }) {
+            let help = format!("add `{name}.{FIRED}` to `on_event`");
+            reader.error(*span, format!("nothing reacts to timer `{name}`"), Some(help));
+        }
+    }
+    for (schedule, span) in schedules {
+        if !on_event.contains_key(&Trigger::Schedule { schedule: schedule.clone() }) {
+            let help = format!("add `{SCHEDULE}.{schedule}` to `on_event`");
+            reader.error(*span, format!("nothing reacts to schedule `{schedule}`"), Some(help));
+        }
+    }
+}
+
+fn report_unknown_work(key: &Key, works: &BTreeMap<Name, (WorkKind, Span)>, reader: &mut Reader<'_>) {
+    let help = crate::source::suggest::closest(&key.text, works.keys().map(Name::as_str))
+        .map(|close| format!("did you mean `{close}`?"));
+    reader.error(key.span, format!("no work item is named `{}`", key.text), help);
+}
+
+/// Everything a saga can react to, except for signals and schedules.
+struct Known<'s> {
+    works: &'s BTreeMap<Name, (WorkKind, Span)>,
+    timers: &'s BTreeMap<Name, Span>,
+    correlate: &'s BTreeMap<(Name, Name), Expression>,
+}
+
+/// Reads a key of `on_event`. All kinds of triggers have the form `first.second`, so the names decide which kind it is.
+fn read_trigger(key: &Key, known: &Known<'_>, reader: &mut Reader<'_>) -> Option<Trigger> {
+    let Known { works, timers, correlate } = known;
+    let Some((first, second)) = event_key(&key.text) else {
+        let message = format!(
+            "`{}` is not a valid trigger: expected `aggregate.event`, `work.outcome`, `timer.{FIRED}`, \
+             `{SIGNAL}.name` or `{SCHEDULE}.name`",
+            key.text
+        );
+        reader.error(key.span, message, None);
+        return None;
+    };
+
+    if first.as_str() == SIGNAL {
+        return Some(Trigger::Signal { signal: second });
+    }
+
+    // An aggregate may be named `schedule`, and an event `fired`. Then `correlate` lists it.
+    let is_event = correlate.contains_key(&(first.clone(), second.clone()));
+    if first.as_str() == SCHEDULE && !is_event {
+        return Some(Trigger::Schedule { schedule: second });
+    }
+    if second.as_str() == FIRED && !is_event {
+        if !timers.contains_key(&first) {
+            timer::report_unknown(&first, key.span, timers, reader);
+            return None;
+        }
+        return Some(Trigger::Timer { timer: first });
+    }
+
+    if let Some((kind, _)) = works.get(&first) {
+        let allowed: [WorkOutcome; 2] = kind.outcomes().into();
+        let outcome = WorkOutcome::parse(second.as_str()).filter(|outcome| allowed.contains(outcome));
+        if outcome.is_none() {
+            let help =
+                format!("the outcome of `{first}` is `{}` or `{}`", allowed[0].as_str(), allowed[1].as_str());
+            reader.error(key.span, format!("work item `{first}` has no outcome `{second}`"), Some(help));
+        }
+        return Some(Trigger::Work { work: first, outcome: outcome? });
+    }
+
+    // A key such as `resreve.accepted` is more likely a misspelt work item than an event.
+    if WorkOutcome::parse(second.as_str()).is_some() && !is_event {
+        report_unknown_work(&Key { text: first.to_string(), span: key.span }, works, reader);
+        return None;
+    }
+    if !is_event {
+        let help = "add it to `correlate`, with an expression that returns the correlation id".to_owned();
+        reader.error(key.span, format!("`{}` is missing from `correlate`", key.text), Some(help));
+        return None;
+    }
+    Some(Trigger::Event { aggregate: first, event: second })
+}
+
+fn read_correlate(section: Option<&Node>, reader: &mut Reader<'_>) -> BTreeMap<(Name, Name), Expression> {
+    let mut correlate = BTreeMap::new();
+    for (key, source) in section.map(|node| reader.entries(node)).unwrap_or_default() {
+        let expression = Expression::compile(source, &["event"], reader);
+        let Some(event) = event_key(&key.text) else {
+            let message = format!("`{}` does not have the form `aggregate.event`", key.text);
+            reader.error(key.span, message, None);
+            continue;
+        };
+        if let Some(expression) = expression {
+            correlate.insert(event, expression);
+        }
+    }
+    correlate
+}
+
+/// The section `starts_on`.
+#[derive(Default)]
+struct StartsOn {
+    events: BTreeSet<(Name, Name)>,
+    schedules: BTreeMap<Name, Span>,
+}
+
+impl StartsOn {
+    fn read(
+        section: Option<&Node>,
+        correlate: &BTreeMap<(Name, Name), Expression>,
+        reader: &mut Reader<'_>,
+    ) -> Self {
+        let mut starts_on = Self::default();
+        for item in section.map(|node| reader.items(node)).unwrap_or_default() {
+            let Some(text) = reader.text(item) else { continue };
+            match event_key(&text) {
+                Some(event) if correlate.contains_key(&event) => {
+                    starts_on.events.insert(event);
+                }
+                Some((first, schedule)) if first.as_str() == SCHEDULE => {
+                    starts_on.schedules.insert(schedule, item.span);
+                }
+                _ => {
+                    let message = format!("`{text}` is missing from `correlate`");
+                    let help = "add it to `correlate`, with an expression that returns the correlation id";
+                    reader.error(item.span, message, Some(help.into()));
+                }
+            }
+        }
+        starts_on
+    }
+}
+
+fn read_on_event(
+    section: Option<&Node>,
+    known: &Known<'_>,
+    reader: &mut Reader<'_>,
+) -> BTreeMap<Trigger, SagaProgram> {
+    let mut on_event = BTreeMap::new();
+    for (key, program) in section.map(|node| reader.entries(node)).unwrap_or_default() {
+        let trigger = read_trigger(key, known, reader);
+        let fields = trigger.as_ref().map(|trigger| known_fields::of_trigger(trigger, reader));
+        reader.set_fields("event", fields.unwrap_or(KnownFields::Any));
+
+        let compiled = SagaProgram::read(program, ON_EVENT, reader);
+        on_event.extend(trigger.zip(compiled));
+    }
+    on_event
+}
+
+fn read_compensation(
+    section: Option<&Node>,
+    works: &BTreeMap<Name, (WorkKind, Span)>,
+    reader: &mut Reader<'_>,
+) -> BTreeMap<Name, SagaProgram> {
+    let mut compensation = BTreeMap::new();
+    for (key, program) in section.map(|node| reader.entries(node)).unwrap_or_default() {
+        reader.set_fields("event", KnownFields::Any);
+        let compiled = SagaProgram::read(program, COMPENSATION, reader);
+
+        let Some(work) = reader.key_name(key) else { continue };
+        if !works.contains_key(&work) {
+            report_unknown_work(key, works, reader);
+        }
+        compensation.extend(compiled.map(|compiled| (work, compiled)));
+    }
+    compensation
+}
+
+/// Collects the work items in the `work` sections of a program. Their names are literals, so that references to them can be
+/// checked.
+fn collect_works(program: &Node, out: &mut BTreeMap<Name, (WorkKind, Span)>, reader: &mut Reader<'_>) {
+    match &program.value {
+        Yaml::List(cases) => cases.iter().for_each(|case| collect_works(case, out, reader)),
+        Yaml::Map(entries) => {
+            for (key, value) in entries {
+                match key.text.as_str() {
+                    "cases" => collect_works(value, out, reader),
+                    "work" => {
+                        for item in reader.items(value) {
+                            let work = read_work(item, Item::Written, reader);
+                            declare(work, item.span, out, reader);
+                        }
+                    }
+                    ASKS => {
+                        for item in reader.items(value) {
+                            // The errors are reported when the program itself is read.
+                            let mut errors = Vec::new();
+                            let ask = read_work(item, Item::Declared, &mut Reader::new("", &mut errors));
+                            declare(ask, item.span, out, reader);
+                        }
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Yaml::Null | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) | Yaml::Text(_) => {}
+    }
+}
+
+/// How a work item appears in a manifest: with all its fields (`work`), or only as a declaration (`asks`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Item {
+    Written,
+    Declared,
+}
+
+/// Reads the name of a work item, and which command or effect it is. Its other fields are only allowed here: they are
+/// compiled with the program.
+pub(super) fn read_work(item: &Node, form: Item, reader: &mut Reader<'_>) -> Option<(Name, WorkKind)> {
+    let mut fields = Fields::of(item, "work item", reader);
+    if form == Item::Written {
+        fields.allow("for");
+        fields.allow("if");
+        fields.allow("item");
+    }
+    let name = fields.required("name", reader).and_then(|node| reader.name(node));
+    let command = fields.optional("command");
+    let effect = fields.optional("effect");
+    fields.finish(reader);
+
+    let kind = match (command, effect) {
+        (Some(node), None) => read_command(node, form, reader),
+        (None, Some(node)) => read_effect(node, form, reader),
+        (None, None) | (Some(_), Some(_)) => {
+            reader.error(item.span, "a work item must have either a `command` or an `effect`".into(), None);
+            None
+        }
+    };
+    name.zip(kind)
+}
+
+/// Reads the `command` of a work item. A declaration has no id and no payload.
+fn read_command(node: &Node, form: Item, reader: &mut Reader<'_>) -> Option<WorkKind> {
+    let mut fields = Fields::of(node, "command of a work item", reader);
+    let aggregate = fields.required("aggregate", reader).and_then(|node| reader.name(node));
+    let command = fields.required("name", reader).and_then(|node| reader.name(node));
+    if form == Item::Written {
+        fields.check_present("id", reader);
+        fields.allow("payload");
+    }
+    fields.finish(reader);
+    Some(WorkKind::Command { aggregate: aggregate?, command: command? })
+}
+
+/// Reads the `effect` of a work item. A declaration has no payload.
+fn read_effect(node: &Node, form: Item, reader: &mut Reader<'_>) -> Option<WorkKind> {
+    let mut fields = Fields::of(node, "effect of a work item", reader);
+    let effect = fields.required("name", reader).and_then(|node| reader.name(node));
+    if form == Item::Written {
+        fields.allow("payload");
+    }
+    fields.finish(reader);
+    Some(WorkKind::Effect { effect: effect? })
+}
+
+/// Adds a work item. It is an error if the same name is already used for another command or effect.
+fn declare(
+    work: Option<(Name, WorkKind)>,
+    span: Span,
+    out: &mut BTreeMap<Name, (WorkKind, Span)>,
+    reader: &mut Reader<'_>,
+) {
+    if let Some((name, kind)) = work {
+        match out.get(&name) {
+            Some((known, _)) if *known != kind => {
+                let message = format!("work item `{name}` is already defined differently in this saga");
+                reader.error(span, message, Some("choose another name".into()));
+            }
+            _ => {
+                out.insert(name, (kind, span));
+            }
+        }
+    }
+}

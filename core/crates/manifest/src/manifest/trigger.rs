@@ -1,0 +1,107 @@
+//! What a saga reacts to, and the kinds and outcomes of its work items.
+
+use super::timer::{FIRED, SIGNAL};
+use cloudlysis_machine::wire::id::Name;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Something that a saga reacts to.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Trigger {
+    Event {
+        aggregate: Name,
+        event: Name,
+    },
+    /// The outcome of a work item of the instance.
+    Work {
+        work: Name,
+        outcome: WorkOutcome,
+    },
+    /// A timer of the instance fired.
+    Timer {
+        timer: Name,
+    },
+    /// A signal from outside.
+    Signal {
+        signal: Name,
+    },
+    Schedule {
+        schedule: Name,
+    },
+}
+
+/// As a manifest writes it: `payment.succeeded`.
+impl fmt::Display for Trigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Event { aggregate, event } => write!(f, "{aggregate}.{event}"),
+            Self::Work { work, outcome } => write!(f, "{work}.{}", outcome.as_str()),
+            Self::Timer { timer } => write!(f, "{timer}.{FIRED}"),
+            Self::Signal { signal } => write!(f, "{SIGNAL}.{signal}"),
+            Self::Schedule { schedule } => write!(f, "{SCHEDULE}.{schedule}"),
+        }
+    }
+}
+
+/// The beginning of a schedule's trigger, as in `schedule.nightly`.
+pub(super) const SCHEDULE: &str = "schedule";
+
+/// The outcome of a work item.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WorkOutcome {
+    /// The aggregate accepted the command.
+    Accepted,
+    /// The aggregate refused the command.
+    Refused,
+    /// The effect was carried out.
+    Succeeded,
+    /// The effect was definitely refused.
+    Failed,
+}
+
+impl WorkOutcome {
+    /// The name in manifests and events.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Accepted => "accepted",
+            Self::Refused => "refused",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+        }
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        [Self::Accepted, Self::Refused, Self::Succeeded, Self::Failed]
+            .into_iter()
+            .find(|outcome| outcome.as_str() == text)
+    }
+
+    /// Whether the work item was done: accepted or succeeded.
+    #[must_use]
+    pub const fn is_done(self) -> bool {
+        match self {
+            Self::Accepted | Self::Succeeded => true,
+            Self::Refused | Self::Failed => false,
+        }
+    }
+}
+
+/// The kind of a work item. It determines the possible outcomes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum WorkKind {
+    Command { aggregate: Name, command: Name },
+    Effect { effect: Name },
+}
+
+impl WorkKind {
+    /// The outcomes of this kind: the one for success, then the one for failure.
+    pub(super) const fn outcomes(&self) -> (WorkOutcome, WorkOutcome) {
+        match self {
+            Self::Command { .. } => (WorkOutcome::Accepted, WorkOutcome::Refused),
+            Self::Effect { .. } => (WorkOutcome::Succeeded, WorkOutcome::Failed),
+        }
+    }
+}

@@ -1,0 +1,486 @@
+//! The contracts of programs: which inputs each kind of program gets, and what its output means.
+//!
+//! The output of a program consists of JSON sections. This module converts them into typed decisions. If an output does
+//! not fit the contract, the result is a [`ProgramError::Output`] with the reason. Sizes are checked here too, so that a
+//! program can never produce something that does not fit into a message.
+
+use super::dag::{Contract, Section};
+use super::payload::FieldError;
+use super::{Gas, Inputs, Program, ProgramError};
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::envelope::{Event, PAYLOAD_BYTES_MAX};
+use cloudlysis_machine::wire::id::{EntityId, Name};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// The maximum number of events of one command.
+pub const EVENTS_MAX: usize = 16;
+/// The maximum number of work items in one reaction.
+pub const WORK_MAX: usize = 100;
+/// The largest `item` of a work item, in bytes of JSON.
+pub const ITEM_BYTES_MAX: usize = 4 << 10;
+/// The maximum number of timers that one reaction sets.
+pub const TIMERS_MAX: usize = 16;
+/// The longest time a timer may wait: ten years, in milliseconds.
+pub const TIMER_MS_MAX: u64 = 10 * 366 * 24 * 3_600_000;
+/// The largest state or view row, in bytes of JSON.
+pub const STATE_BYTES_MAX: usize = 256 << 10;
+
+/// The maximum number of items in a section.
+pub(super) fn items_max(section: &str) -> Option<usize> {
+    match section {
+        "events" => Some(EVENTS_MAX),
+        "work" => Some(WORK_MAX),
+        "timers" => Some(TIMERS_MAX),
+        _ => None,
+    }
+}
+
+/// `decide {state, command} → {events | refusal}`.
+pub const DECIDE: Contract = Contract {
+    inputs: &["state", "command"],
+    sections: &[Section::Template("events"), Section::Template("refusal")],
+};
+
+/// `evolve {state, event} → {state}`; `set` replaces single fields.
+pub const EVOLVE: Contract = Contract {
+    inputs: &["state", "event"],
+    sections: &[Section::Template("state"), Section::Template("set")],
+};
+
+/// `project {view, event} → {view | delete}`; `set` replaces single fields.
+pub const PROJECT: Contract = Contract {
+    inputs: &["view", "event"],
+    sections: &[Section::Template("view"), Section::Template("set"), Section::Expression("delete")],
+};
+
+/// `on_event {state, event} → {state, work, timers, cancel, complete | compensate}`; `set` replaces single fields.
+pub const ON_EVENT: Contract = Contract {
+    inputs: &["state", "event"],
+    sections: &[
+        Section::Template("state"),
+        Section::Template("set"),
+        Section::Template("work"),
+        Section::Template("timers"),
+        Section::Template("cancel"),
+        Section::Expression("complete"),
+        Section::Expression("compensate"),
+    ],
+};
+
+/// `compensation {state, event} → {work}` for one work item.
+pub const COMPENSATION: Contract =
+    Contract { inputs: &["state", "event"], sections: &[Section::Template("work")] };
+
+/// `upcast {event} → {payload}`: converts the payload of an event that was stored in an earlier form.
+pub const UPCAST: Contract = Contract { inputs: &["event"], sections: &[Section::Template("payload")] };
+
+/// The result of a command.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Decision {
+    /// The events to append; at least one.
+    Events(Vec<Event>),
+    /// The command is refused.
+    Refused(Refusal),
+}
+
+/// The reason why an aggregate refuses a command.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Refusal {
+    /// A stable code, for programs.
+    pub code: String,
+    /// A text, for people.
+    pub message: String,
+    /// The wrong fields, if the payload does not match its schema.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub errors: Vec<FieldError>,
+}
+
+impl Refusal {
+    /// A refusal with a code and a message.
+    #[must_use]
+    pub fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
+        Self { code: code.into(), message: message.into(), errors: Vec::new() }
+    }
+
+    /// The refusal of a payload that does not match its schema.
+    #[must_use]
+    pub fn invalid_payload(errors: Vec<FieldError>) -> Self {
+        let fields: Vec<String> =
+            errors.iter().map(|error| format!("`{}`: {}", error.field, error.message)).collect();
+        Self { code: "invalid_payload".to_owned(), message: fields.join("; "), errors }
+    }
+}
+
+/// The result of a projection.
+#[derive(Clone, PartialEq, Debug)]
+pub enum RowChange {
+    /// The new content of the row.
+    Row(Value),
+    /// The row is deleted.
+    Deleted,
+    Unchanged,
+}
+
+/// The reaction of a saga to an event.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Reaction {
+    /// The new state of the instance.
+    pub state: Value,
+    /// The commands and effects to start.
+    pub work: Vec<WorkItem>,
+    /// The timers to set.
+    pub timers: Vec<TimerItem>,
+    /// The timers to cancel.
+    pub cancel: Vec<Name>,
+    /// The status of the instance after the reaction.
+    pub then: Then,
+    /// The program returned no section.
+    pub is_empty: bool,
+}
+
+/// A timer that a saga sets.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TimerItem {
+    /// Its name in the manifest.
+    pub name: Name,
+    pub due: TimerDue,
+}
+
+/// When a timer is due.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TimerDue {
+    /// After this number of milliseconds, counted from the reaction.
+    AfterMs(u64),
+    /// At this time.
+    At(Wall),
+}
+
+/// The status of a saga instance after a reaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Then {
+    /// The instance waits for the next event.
+    Continue,
+    /// The instance is finished.
+    Complete,
+    /// The instance runs its compensations, last step first.
+    Compensate,
+}
+
+/// A step of a saga: a command or an effect.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct WorkItem {
+    /// Its name in the manifest.
+    pub name: Name,
+    /// A value that its outcome and its compensation can read: which of several work items with one name it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub item: Option<Value>,
+    #[serde(flatten)]
+    pub target: Target,
+}
+
+/// The command or the effect of a work item.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Target {
+    Command(CommandTarget),
+    Effect {
+        name: Name,
+        #[serde(default)]
+        payload: Value,
+    },
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CommandTarget {
+    pub aggregate: Name,
+    pub id: EntityId,
+    pub name: Name,
+    #[serde(default)]
+    pub payload: Value,
+}
+
+fn invalid_output(detail: impl Into<String>) -> ProgramError {
+    ProgramError::Output { detail: detail.into() }
+}
+
+/// Returns the value if its JSON has at most `bytes_max` bytes.
+fn bounded(value: Value, what: &str, bytes_max: usize) -> Result<Value, ProgramError> {
+    check_size(&value, what, bytes_max)?;
+    Ok(value)
+}
+
+fn check_size(value: &Value, what: &str, bytes_max: usize) -> Result<(), ProgramError> {
+    let too_large =
+        |bytes| Err(invalid_output(format!("{what} has {bytes} bytes; at most {bytes_max} are allowed")));
+    cloudlysis_machine::json::size_above(value, bytes_max).map_or(Ok(()), too_large)
+}
+
+/// Applies the section named `replace` (`state` or `view`: the whole value) and then `set` (single fields) to the current
+/// value. Returns `None` if the output has neither.
+fn next_value(
+    sections: &mut Map<String, Value>,
+    replace: &str,
+    current: &Value,
+) -> Result<Option<Value>, ProgramError> {
+    let base = sections.remove(replace);
+    let Some(set) = sections.remove("set") else {
+        return base.map(|value| bounded(value, replace, STATE_BYTES_MAX)).transpose();
+    };
+    let Value::Object(set) = set else { return Err(invalid_output("`set` must be an object")) };
+
+    let mut next = match base.unwrap_or_else(|| current.clone()) {
+        Value::Object(fields) => fields,
+        Value::Null => Map::new(),
+        Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {
+            return Err(invalid_output("`set` requires an object, but the current value is not one"));
+        }
+    };
+    next.extend(set);
+    bounded(Value::Object(next), replace, STATE_BYTES_MAX).map(Some)
+}
+
+/// Runs a program, and returns the sections of its output.
+fn run_for_sections(
+    program: &dyn Program,
+    inputs: &Inputs<'_>,
+    gas: &mut Gas,
+) -> Result<Map<String, Value>, ProgramError> {
+    let Value::Object(sections) = program.run(inputs, gas)? else {
+        return Err(invalid_output("the program must return an object of sections"));
+    };
+    Ok(sections)
+}
+
+fn take_flag(sections: &mut Map<String, Value>, name: &str) -> Result<bool, ProgramError> {
+    match sections.remove(name) {
+        None | Some(Value::Bool(false) | Value::Null) => Ok(false),
+        Some(Value::Bool(true)) => Ok(true),
+        Some(other) => Err(invalid_output(format!("`{name}` must be true or false, not {other}"))),
+    }
+}
+
+/// Runs a `decide` program.
+///
+/// # Errors
+/// [`ProgramError`] when the program fails or its output does not fit the contract.
+pub fn decide(
+    program: &dyn Program,
+    state: &Value,
+    command: &Value,
+    gas: &mut Gas,
+) -> Result<Decision, ProgramError> {
+    #[derive(Deserialize)]
+    struct Emitted {
+        #[serde(rename = "type")]
+        kind: Name,
+        #[serde(default)]
+        payload: Value,
+    }
+
+    let mut sections = run_for_sections(program, &[("state", state), ("command", command)], gas)?;
+    match (sections.remove("events"), sections.remove("refusal")) {
+        (Some(events), None) => {
+            let emitted: Vec<Emitted> = serde_json::from_value(events)
+                .map_err(|error| invalid_output(format!("`events`: {error}")))?;
+            if emitted.is_empty() || emitted.len() > EVENTS_MAX {
+                return Err(invalid_output(format!(
+                    "{} events; from 1 to {EVENTS_MAX} are allowed",
+                    emitted.len()
+                )));
+            }
+
+            let events = emitted.into_iter().map(|emitted| {
+                let payload = bounded(emitted.payload, "the payload of an event", PAYLOAD_BYTES_MAX)?;
+                Ok(Event { kind: emitted.kind, payload })
+            });
+            Ok(Decision::Events(events.collect::<Result<_, ProgramError>>()?))
+        }
+        (None, Some(refusal)) => {
+            let refusal: Refusal = serde_json::from_value(refusal)
+                .map_err(|error| invalid_output(format!("`refusal`: {error}")))?;
+            Ok(Decision::Refused(refusal))
+        }
+        (None, None) => Ok(Decision::Refused(Refusal::new(
+            "not_applicable",
+            "no case of this command applies to the current state",
+        ))),
+        (Some(_), Some(_)) => {
+            Err(invalid_output("`events` and `refusal` cannot be used together: a command has one result"))
+        }
+    }
+}
+
+/// Runs an `evolve` program.
+///
+/// # Errors
+/// [`ProgramError`] when the program fails or its output does not fit the contract.
+pub fn evolve(
+    program: &dyn Program,
+    state: &Value,
+    event: &Value,
+    gas: &mut Gas,
+) -> Result<Value, ProgramError> {
+    let mut sections = run_for_sections(program, &[("state", state), ("event", event)], gas)?;
+    Ok(next_value(&mut sections, "state", state)?.unwrap_or_else(|| state.clone()))
+}
+
+/// Runs an `upcast` program. `event` is the input of programs that read events; its payload is replaced if a case applies.
+///
+/// # Errors
+/// [`ProgramError`] when the program fails.
+pub fn upcast(program: &dyn Program, mut event: Value, gas: &mut Gas) -> Result<Value, ProgramError> {
+    if let Some(payload) = run_for_sections(program, &[("event", &event)], gas)?.remove("payload") {
+        event["payload"] = bounded(payload, "the payload of an event", PAYLOAD_BYTES_MAX)?;
+    }
+    Ok(event)
+}
+
+/// Runs a `project` program. It has the input `item` only if its source has `for_each`.
+///
+/// # Errors
+/// [`ProgramError`] when the program fails or its output does not fit the contract.
+pub fn project(
+    program: &dyn Program,
+    view: &Value,
+    (event, item): (&Value, Option<&Value>),
+    gas: &mut Gas,
+) -> Result<RowChange, ProgramError> {
+    let inputs = [("view", view), ("event", event), ("item", item.unwrap_or(&Value::Null))];
+    let input_count = if item.is_some() { 3 } else { 2 };
+    let mut sections = run_for_sections(program, &inputs[..input_count], gas)?;
+
+    let deleted = take_flag(&mut sections, "delete")?;
+    let next = next_value(&mut sections, "view", view)?;
+    match (deleted, next) {
+        (true, None) => Ok(RowChange::Deleted),
+        (true, Some(_)) => Err(invalid_output("a row and `delete` cannot be used together")),
+        (false, Some(row)) => Ok(RowChange::Row(row)),
+        (false, None) => Ok(RowChange::Unchanged),
+    }
+}
+
+fn work_items(sections: &mut Map<String, Value>) -> Result<Vec<WorkItem>, ProgramError> {
+    let Some(work) = sections.remove("work") else { return Ok(Vec::new()) };
+    let work =
+        Vec::<WorkItem>::deserialize(&work).map_err(|error| invalid_output(format!("`work`: {error}")))?;
+    if work.len() > WORK_MAX {
+        return Err(invalid_output(format!("{} work items; at most {WORK_MAX} are allowed", work.len())));
+    }
+
+    for WorkItem { item, target, .. } in &work {
+        let (Target::Command(CommandTarget { payload, .. }) | Target::Effect { payload, .. }) = target;
+        check_size(payload, "the payload of a work item", PAYLOAD_BYTES_MAX)?;
+        item.iter().try_for_each(|item| check_size(item, "`item` of a work item", ITEM_BYTES_MAX))?;
+    }
+    Ok(work)
+}
+
+/// Parses a duration as it is written in manifests, such as `500ms`, `90s`, `15m` or `2h 30m`. Returns milliseconds.
+///
+/// # Errors
+/// The reason why the text is not a valid duration.
+pub fn after_ms(text: &str) -> Result<u64, String> {
+    let duration: jiff::SignedDuration = text
+        .parse()
+        .map_err(|_| format!("{text:?} is not a duration: use `h`, `m`, `s` and `ms`; a day is `24h`"))?;
+    u64::try_from(duration.as_millis())
+        .ok()
+        .filter(|ms| *ms <= TIMER_MS_MAX)
+        .ok_or_else(|| format!("{text:?} is negative, or longer than ten years"))
+}
+
+fn timer_items(sections: &mut Map<String, Value>) -> Result<Vec<TimerItem>, ProgramError> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct RawTimer {
+        name: Name,
+        #[serde(default)]
+        after: Option<String>,
+        #[serde(default)]
+        at: Option<String>,
+    }
+
+    let Some(timers) = sections.remove("timers") else { return Ok(Vec::new()) };
+    let timers: Vec<RawTimer> =
+        serde_json::from_value(timers).map_err(|error| invalid_output(format!("`timers`: {error}")))?;
+    if timers.len() > TIMERS_MAX {
+        return Err(invalid_output(format!("{} timers; at most {TIMERS_MAX} are allowed", timers.len())));
+    }
+
+    let due = |timer: &RawTimer| match (&timer.after, &timer.at) {
+        (Some(after), None) => after_ms(after).map(TimerDue::AfterMs).map_err(invalid_output),
+        (None, Some(at)) => Wall::not_before(at).map(TimerDue::At).ok_or_else(|| {
+            invalid_output(format!("`timers`: {at:?} is not an RFC 3339 time, such as 2026-11-21T05:00:00Z"))
+        }),
+        (None, None) | (Some(_), Some(_)) => Err(invalid_output("`timers`: use either `after` or `at`")),
+    };
+    timers.into_iter().map(|timer| Ok(TimerItem { due: due(&timer)?, name: timer.name })).collect()
+}
+
+fn cancelled(sections: &mut Map<String, Value>) -> Result<Vec<Name>, ProgramError> {
+    let Some(names) = sections.remove("cancel") else { return Ok(Vec::new()) };
+    serde_json::from_value(names).map_err(|error| invalid_output(format!("`cancel`: {error}")))
+}
+
+/// Runs an `on_event` program.
+///
+/// # Errors
+/// [`ProgramError`] when the program fails or its output does not fit the contract.
+pub fn react(
+    program: &dyn Program,
+    state: &Value,
+    event: &Value,
+    gas: &mut Gas,
+) -> Result<Reaction, ProgramError> {
+    let mut sections = run_for_sections(program, &[("state", state), ("event", event)], gas)?;
+    let is_empty = sections.is_empty();
+    let then = match (take_flag(&mut sections, "complete")?, take_flag(&mut sections, "compensate")?) {
+        (false, false) => Then::Continue,
+        (true, false) => Then::Complete,
+        (false, true) => Then::Compensate,
+        (true, true) => return Err(invalid_output("`complete` and `compensate` cannot be used together")),
+    };
+
+    let next = next_value(&mut sections, "state", state)?.unwrap_or_else(|| state.clone());
+    let work = work_items(&mut sections)?;
+    let timers = timer_items(&mut sections)?;
+    let cancel = cancelled(&mut sections)?;
+    Ok(Reaction { state: next, work, timers, cancel, then, is_empty })
+}
+
+/// Runs the `compensation` program of one work item.
+///
+/// # Errors
+/// [`ProgramError`] when the program fails or its output does not fit the contract.
+pub fn compensate(
+    program: &dyn Program,
+    state: &Value,
+    event: &Value,
+    gas: &mut Gas,
+) -> Result<Vec<WorkItem>, ProgramError> {
+    let mut sections = run_for_sections(program, &[("state", state), ("event", event)], gas)?;
+    work_items(&mut sections)
+}
+
+#[cfg(test)]
+mod tests;
+
+/// A command that an aggregate accepted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CommandAccepted {
+    /// The sequence of its events in their stream.
+    pub seq: u64,
+    /// The aggregate's version after them.
+    pub version: u64,
+}
+
+/// A command that was definitely not carried out.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum CommandRefused {
+    /// A refusal by the aggregate, or by the platform in its place. It is final.
+    Refusal(Refusal),
+    /// The command can be sent again later.
+    Busy,
+}

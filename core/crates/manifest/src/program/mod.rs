@@ -1,0 +1,94 @@
+//! Programs: the functions of an application that make decisions.
+//!
+//! A program is a pure function of its inputs and a gas budget: it has no clock, no randomness and no I/O. It is never
+//! retried automatically: when it fails, its message becomes a dead letter and blocks the key.
+//!
+//! | contract | inputs | output |
+//! |---|---|---|
+//! | `decide` | `state`, `command` | events, or a refusal |
+//! | `evolve` | `state`, `event` | the next state |
+//! | `project` | `view`, `event` | a row, its removal, or nothing |
+//! | `upcast` | `event` | the payload of an old event in its present form |
+//! | `on_event`, `compensation` | `state`, `event` | the next state and work items |
+//!
+//! [`Program`] is the common trait. Manifests contain programs of the kind [`dag`]. [`contract`] checks the output of a
+//! program and converts it into typed decisions. [`native`] programs are written in Rust and implement the same trait.
+//!
+//! - INV-PRG-1: the same program with the same input gives the same output and uses the same amount of gas.
+
+pub mod contract;
+pub mod coverage;
+pub mod dag;
+mod decimal;
+mod definitions;
+mod expr;
+pub mod fields;
+mod functions;
+mod gas;
+mod missing_equals;
+pub mod native;
+mod operations;
+pub mod payload;
+pub mod reader;
+pub mod registry;
+mod shape;
+pub(crate) mod shared_definitions;
+mod syntax;
+mod template;
+mod value;
+
+pub use definitions::Definitions;
+pub use expr::{ExprError, SOURCE_BYTES_MAX};
+pub use gas::{GAS_MAX_DEFAULT, Gas};
+pub use native::Natives;
+
+use serde_json::Value;
+use std::fmt::Debug;
+use thiserror::Error;
+
+/// Whether an application can give this name to a definition: it is an identifier, and expressions do not know it yet.
+#[must_use]
+pub fn is_free_name(name: &str) -> bool {
+    template::is_identifier(name) && !expr::is_known_name(name)
+}
+
+/// The named values a program reads.
+pub type Inputs<'a> = [(&'static str, &'a Value)];
+
+/// A pure function from named values to an object of output sections.
+pub trait Program: Debug + Send + Sync {
+    /// Runs the program.
+    ///
+    /// # Errors
+    /// [`ProgramError`] when it cannot give a result. The program is not retried.
+    fn run(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Value, ProgramError>;
+}
+
+/// The reason why a program gave no result.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum ProgramError {
+    /// An expression failed: for example because of a missing field, a wrong type, or an overflow.
+    #[error("expression failed: {detail}")]
+    Evaluation {
+        /// The message of the evaluator.
+        detail: String,
+    },
+    /// The output does not fit the contract.
+    #[error("invalid output: {detail}")]
+    Output { detail: String },
+    /// The budget is used up. The program needs smaller collections or a larger budget.
+    #[error("out of gas: the program needs more than {budget}")]
+    OutOfGas { budget: u64 },
+}
+
+impl ProgramError {
+    /// A short, stable name for the kind of error, used to group errors.
+    #[must_use]
+    pub const fn kind(&self) -> &'static str {
+        match self {
+            Self::Evaluation { .. } => "evaluation",
+            Self::Output { .. } => "output",
+            Self::OutOfGas { .. } => "out_of_gas",
+        }
+    }
+}

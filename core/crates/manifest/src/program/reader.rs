@@ -1,0 +1,323 @@
+//! Reads typed values from a YAML tree. All errors are collected; reading does not stop at the first one.
+
+use crate::program::fields::{FieldRead, KnownFields};
+use crate::program::{Definitions, ExprError, Natives};
+use crate::source::diagnostic::Diagnostic;
+use crate::source::suggest::{closest, proposal};
+use crate::source::yaml::{Key, Node, Span, Yaml};
+use cloudlysis_machine::calendar::Zones;
+use cloudlysis_machine::wire::id::Name;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Reads the values of one file, and collects its errors and warnings.
+#[derive(Debug)]
+pub struct Reader<'f> {
+    file: &'f str,
+    errors: &'f mut Vec<Diagnostic>,
+    natives: Natives,
+    zones: Zones,
+    is_stored: bool,
+    keys: BTreeSet<String>,
+    definitions: Definitions,
+    /// What is known of the fields of variables, for warnings.
+    variables: BTreeMap<&'static str, KnownFields>,
+    /// What is known of the payloads of events, by aggregate and event type.
+    payloads: Arc<BTreeMap<(String, String), KnownFields>>,
+    /// The schemas in files, by path.
+    schema_files: Arc<BTreeMap<String, Value>>,
+}
+
+impl<'f> Reader<'f> {
+    pub fn new(file: &'f str, errors: &'f mut Vec<Diagnostic>) -> Self {
+        Self {
+            file,
+            errors,
+            natives: Natives::default(),
+            zones: Zones::default(),
+            is_stored: false,
+            keys: BTreeSet::new(),
+            definitions: Definitions::default(),
+            variables: BTreeMap::new(),
+            payloads: Arc::default(),
+            schema_files: Arc::default(),
+        }
+    }
+
+    /// Collects the names of all fields in the file, for `has_key`.
+    pub fn with_keys(mut self, node: &Node) -> Self {
+        let mut pending = vec![node];
+        while let Some(node) = pending.pop() {
+            match &node.value {
+                Yaml::Map(entries) => {
+                    self.keys.extend(entries.iter().map(|(key, _)| key.text.clone()));
+                    pending.extend(entries.iter().map(|(_, value)| value));
+                }
+                Yaml::List(items) => pending.extend(items),
+                Yaml::Null | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) | Yaml::Text(_) => {}
+            }
+        }
+        self
+    }
+
+    /// Whether a field with this name exists anywhere in the file.
+    pub(crate) fn has_key(&self, field: &str) -> bool {
+        self.keys.contains(field)
+    }
+
+    /// Marks the file as a stored definition. An earlier release may have accepted it, so it gets no warnings, and no errors
+    /// from [`error_if_new`](Self::error_if_new).
+    pub(crate) fn for_stored_definition(self) -> Self {
+        Self { is_stored: true, ..self }
+    }
+
+    /// Adds the native programs of the binary.
+    pub fn with_natives(self, natives: &Natives) -> Self {
+        Self { natives: natives.clone(), ..self }
+    }
+
+    /// Replaces the built-in time zones.
+    pub fn with_zones(self, zones: &Zones) -> Self {
+        Self { zones: zones.clone(), ..self }
+    }
+
+    /// The time zones that schedules may use.
+    pub(crate) const fn zones(&self) -> &Zones {
+        &self.zones
+    }
+
+    /// Sets the definitions that expressions can use from now on.
+    pub(crate) fn set_definitions(&mut self, definitions: Definitions) {
+        self.definitions = definitions;
+    }
+
+    pub(crate) const fn definitions(&self) -> &Definitions {
+        &self.definitions
+    }
+
+    /// Sets what is known of the fields of a variable, for the expressions that are read from now on.
+    pub fn set_fields(&mut self, variable: &'static str, fields: KnownFields) {
+        self.variables.insert(variable, fields);
+    }
+
+    /// Adds the schemas in files, by path.
+    pub(crate) fn with_schema_files(self, schema_files: &Arc<BTreeMap<String, Value>>) -> Self {
+        Self { schema_files: Arc::clone(schema_files), ..self }
+    }
+
+    pub(crate) fn schema_files(&self) -> &BTreeMap<String, Value> {
+        &self.schema_files
+    }
+
+    /// Sets what is known of the payloads of events.
+    pub(crate) fn set_payloads(&mut self, payloads: Arc<BTreeMap<(String, String), KnownFields>>) {
+        self.payloads = payloads;
+    }
+
+    /// What is known of the payload of an event.
+    pub(crate) fn payload(&self, aggregate: &str, event: &str) -> KnownFields {
+        self.payloads.get(&(aggregate.to_owned(), event.to_owned())).cloned().unwrap_or_default()
+    }
+
+    /// Adds a warning for each field that does not exist. The expression starts `skipped` bytes after the beginning of the
+    /// node's text.
+    pub(crate) fn check_reads(&mut self, node: &Node, skipped: usize, reads: &[FieldRead]) {
+        for FieldRead { path, at, len } in reads {
+            let fields = path.first().and_then(|variable| self.variables.get(variable.as_str()));
+            if let Some((message, help)) = fields.and_then(|fields| fields.missing(path)) {
+                let start = (node.span.start + node.text_offset + skipped + at).min(node.span.end);
+                let span = Span { start, end: (start + len).min(node.span.end).max(start) };
+                self.warning(span, message, Some(help));
+            }
+        }
+    }
+
+    /// The native programs of the binary.
+    pub(crate) const fn natives(&self) -> &Natives {
+        &self.natives
+    }
+
+    /// Adds an error.
+    pub fn error(&mut self, span: Span, message: String, help: Option<String>) {
+        self.add(span, message, help, false);
+    }
+
+    /// Adds an error for something that can never work, but that earlier releases accepted. In a stored definition, it is
+    /// not reported.
+    pub fn error_if_new(&mut self, span: Span, message: String, help: Option<String>) {
+        if !self.is_stored {
+            self.error(span, message, help);
+        }
+    }
+
+    /// Adds a warning about something that is probably a mistake.
+    pub fn warning(&mut self, span: Span, message: String, help: Option<String>) {
+        if !self.is_stored {
+            self.add(span, message, help, true);
+        }
+    }
+
+    fn add(&mut self, span: Span, message: String, help: Option<String>, is_warning: bool) {
+        self.errors.push(Diagnostic { file: self.file.to_owned(), span, message, help, is_warning });
+    }
+
+    /// Adds an error inside an expression. The expression starts `skipped` bytes after the beginning of the node's text.
+    pub fn expression_error(&mut self, node: &Node, skipped: usize, error: &ExprError) {
+        let base = node.span.start + node.text_offset + skipped;
+        let start = (base + error.at).min(node.span.end);
+        let end = (start + error.len).clamp(start, node.span.end.max(start));
+        self.error(Span { start, end }, error.message.clone(), error.help.clone());
+    }
+
+    pub fn text(&mut self, node: &Node) -> Option<String> {
+        if let Yaml::Text(text) = &node.value {
+            return Some(text.clone());
+        }
+        self.error(node.span, format!("expected text, found {}", node.kind()), None);
+        None
+    }
+
+    /// Adds an error if the node is not a text.
+    pub(crate) fn check_text(&mut self, node: &Node) {
+        self.text(node);
+    }
+
+    pub fn name(&mut self, node: &Node) -> Option<Name> {
+        let text = self.text(node)?;
+        match Name::parse(&text) {
+            Ok(name) => Some(name),
+            Err(error) => {
+                self.error(node.span, error.to_string(), None);
+                None
+            }
+        }
+    }
+
+    /// A text that must be one of the known names. `what` is their kind.
+    pub(crate) fn one_of<'k>(
+        &mut self,
+        node: &Node,
+        what: &str,
+        known: impl Iterator<Item = &'k str> + Clone,
+    ) -> Option<&'k str> {
+        let text = self.text(node)?;
+        let found = known.clone().find(|name| *name == text);
+        if found.is_none() {
+            self.unknown(node.span, what, &text, known);
+        }
+        found
+    }
+
+    /// Adds an error for an unknown name, with a proposal. `what` is its kind.
+    pub(crate) fn unknown<'k>(
+        &mut self,
+        span: Span,
+        what: &str,
+        name: &str,
+        known: impl Iterator<Item = &'k str>,
+    ) {
+        self.error(span, format!("unknown {what} `{name}`"), Some(proposal(name, known)));
+    }
+
+    pub fn key_name(&mut self, key: &Key) -> Option<Name> {
+        match Name::parse(&key.text) {
+            Ok(name) => Some(name),
+            Err(error) => {
+                self.error(key.span, error.to_string(), None);
+                None
+            }
+        }
+    }
+
+    /// A whole number from `min` to `max`.
+    pub fn integer(&mut self, node: &Node, min: u64, max: u64) -> Option<u64> {
+        let whole = match node.value {
+            Yaml::Int(int) => u64::try_from(int).ok(),
+            // `3.0` is 3, as in expressions. Numbers from 10^15 on are beyond every limit.
+            Yaml::Float(float) if float.fract() == 0.0 && (0.0..1e15).contains(&float) => Some(float as u64),
+            Yaml::Null | Yaml::Bool(_) | Yaml::Float(_) | Yaml::Text(_) | Yaml::List(_) | Yaml::Map(_) => {
+                None
+            }
+        };
+        if let Some(int) = whole.filter(|int| (min..=max).contains(int)) {
+            return Some(int);
+        }
+        self.error(node.span, format!("expected a whole number from {min} to {max}"), None);
+        None
+    }
+
+    pub fn entries<'n>(&mut self, node: &'n Node) -> &'n [(Key, Node)] {
+        if let Yaml::Map(entries) = &node.value {
+            return entries;
+        }
+        self.error(node.span, format!("expected an object, found {}", node.kind()), None);
+        &[]
+    }
+
+    pub fn items<'n>(&mut self, node: &'n Node) -> &'n [Node] {
+        if let Yaml::List(items) = &node.value {
+            return items;
+        }
+        self.error(node.span, format!("expected a list, found {}", node.kind()), None);
+        &[]
+    }
+}
+
+/// The fields of an object. All fields that are not read are errors, with a proposal for the correct name.
+#[derive(Debug)]
+pub struct Fields<'n> {
+    what: &'static str,
+    span: Span,
+    entries: &'n [(Key, Node)],
+    known: Vec<&'static str>,
+}
+
+impl<'n> Fields<'n> {
+    /// Starts reading an object; `what` describes it in messages.
+    pub fn of(node: &'n Node, what: &'static str, reader: &mut Reader<'_>) -> Self {
+        Self { what, span: node.span, entries: reader.entries(node), known: Vec::new() }
+    }
+
+    /// Reads a field that may be missing.
+    pub fn optional(&mut self, name: &'static str) -> Option<&'n Node> {
+        self.known.push(name);
+        self.entries.iter().find(|(key, _)| key.text == name).map(|(_, value)| value)
+    }
+
+    /// Allows a field whose value is read elsewhere, so that [`finish`](Self::finish) does not report it.
+    pub fn allow(&mut self, name: &'static str) {
+        self.known.push(name);
+    }
+
+    /// Adds an error if a field is missing. Its value is read elsewhere.
+    pub(crate) fn check_present(&mut self, name: &'static str, reader: &mut Reader<'_>) {
+        self.required(name, reader);
+    }
+
+    /// Reads a field that must exist.
+    pub fn required(&mut self, name: &'static str, reader: &mut Reader<'_>) -> Option<&'n Node> {
+        let found = self.optional(name);
+        if found.is_none() {
+            // The error marks only the first byte of the object.
+            let start = self.span.start;
+            let span = Span { start, end: self.span.end.min(start + 1).max(start) };
+            reader.error(span, format!("`{name}` is missing from this {}", self.what), None);
+        }
+        found
+    }
+
+    /// Adds an error for every field that was not read.
+    pub fn finish(self, reader: &mut Reader<'_>) {
+        for (key, _) in self.entries {
+            if self.known.contains(&key.text.as_str()) {
+                continue;
+            }
+            let help = match closest(&key.text, self.known.iter().copied()) {
+                Some(close) => format!("did you mean `{close}`?"),
+                None => format!("allowed: {}", self.known.join(", ")),
+            };
+            reader.error(key.span, format!("unknown field `{}` in this {}", key.text, self.what), Some(help));
+        }
+    }
+}

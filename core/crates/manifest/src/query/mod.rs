@@ -1,0 +1,9 @@
+//! The syntax of queries, which manifests use too: fields, filters, sort orders and indexes.
+
+pub mod field;
+pub mod filter;
+pub mod index;
+pub mod key;
+pub mod parse;
+
+pub use field::{Field, SortField};

@@ -1,0 +1,16 @@
+//! The files of an application as text: YAML with positions, exact numbers, and diagnostics that point into a file.
+
+pub mod diagnostic;
+pub mod exact;
+pub mod suggest;
+pub mod yaml;
+
+pub use diagnostic::Diagnostic;
+
+/// A file of the application's folder.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SourceFile {
+    /// The path relative to the application's folder, with `/`.
+    pub path: String,
+    pub text: String,
+}

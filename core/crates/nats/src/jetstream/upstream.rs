@@ -1,0 +1,473 @@
+//! Mirrors and sources: copies messages from other streams of this server, and remembers the position in each of them.
+//!
+//! ```text
+//!  origin: a message is stored ─► the copying streams are marked ─► CopiesDue (a step of its own, limited) ─► store
+//! ```
+//!
+//! | | mirror | source |
+//! |---|---|---|
+//! | sequence and time of a copy | those of the original message | the next sequence, the current time |
+//! | headers | unchanged | without `Nats-Expected-…` headers, with `Nats-Stream-Source` |
+//! | position | its own last sequence | in the header of the last copy; in the stream's row if that copy was removed |
+//!
+//! So after a restart no message is copied twice or skipped. A position belongs to one origin: if the origin is deleted
+//! and created again, it is copied from its beginning. A copy that does not fit into the limits waits until there is
+//! free space. Not here: origins in other accounts; such configurations are refused.
+
+use super::admit::{Rollup, StagedMessages, check_capacity, check_rollup};
+use super::api::{Retention, StreamSource, StreamSourceInfo};
+use super::directives::{Directives, STREAM_SOURCE};
+use super::error::stream_not_found;
+use super::expiry::Expiry;
+use super::log::{Filters, Log};
+use super::publish::{Arrival, Publish};
+use super::stream::Stream;
+use super::transform::Transform;
+use super::{Input, JetStream, Output, StoredMessage, keep, record};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::{Mono, Now, Wall};
+use cloudlysis_machine::wire::header_block::HeaderBlock;
+use cloudlysis_machine::wire::subject::Filter;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+/// Separates several filters in the header.
+const SEPARATOR: &str = "\x0c";
+
+/// The position in a source.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Position {
+    /// The identity of the origin. It differs between streams that had the same name one after the other.
+    pub origin: String,
+    /// The last message of the origin that was copied or skipped.
+    pub seq: u64,
+    /// The last sequence of the copying stream at that time.
+    pub at: u64,
+}
+
+/// The sequence up to which an origin has no more matching messages.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+struct Scanned {
+    /// The creation time of the origin. The scan does not count for another stream with its name.
+    created_ns: u64,
+    to_seq: u64,
+}
+
+/// An origin of a stream, as a mirror or a source.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Upstream {
+    source: StreamSource,
+    is_mirror: bool,
+    /// Identifies the source in the headers of its copies: the name of the origin, the filters and the destinations.
+    key: String,
+    /// Parsed from the source configuration.
+    filters: Filters,
+    transforms: Vec<Transform>,
+    /// For sources only. Rebuilt from the copies and the stream's row.
+    pub(super) position: Position,
+    /// Not durable.
+    scanned: Scanned,
+    /// When messages were last copied, or looked for. Not durable.
+    last_active: Option<Mono>,
+}
+
+/// The origins in a configuration, without positions.
+pub(super) fn upstreams(
+    mirror: Option<&StreamSource>,
+    sources: &[StreamSource],
+) -> Result<Vec<Upstream>, String> {
+    let mirror = mirror.map(|mirror| Upstream::new(mirror, true));
+    mirror.into_iter().chain(sources.iter().map(|source| Upstream::new(source, false))).collect()
+}
+
+impl Upstream {
+    fn new(source: &StreamSource, is_mirror: bool) -> Result<Self, String> {
+        let all = |subject: &str| if subject.is_empty() { ">".to_owned() } else { subject.to_owned() };
+        let mut sources = vec![all(&source.filter_subject)];
+        let mut destinations = vec![">".to_owned()];
+        if !source.subject_transforms.is_empty() {
+            sources = source.subject_transforms.iter().map(|transform| all(&transform.src)).collect();
+            destinations = source.subject_transforms.iter().map(|transform| all(&transform.dest)).collect();
+        }
+
+        let parsed = sources.iter().filter(|subject| *subject != ">").map(|subject| Filter::parse(subject));
+        let parsed = parsed.collect::<Result<Vec<_>, _>>().map_err(|why| why.to_string())?;
+        // If one filter matches everything, the others are not needed.
+        let filters = if parsed.len() == sources.len() { Filters::new(parsed) } else { Filters::default() };
+        let transforms = source
+            .subject_transforms
+            .iter()
+            .map(|transform| Transform::parse(&transform.src, &transform.dest));
+
+        Ok(Self {
+            key: format!("{} {} {}", source.name, sources.join(SEPARATOR), destinations.join(SEPARATOR)),
+            source: source.clone(),
+            is_mirror,
+            filters,
+            transforms: transforms.collect::<Result<_, _>>()?,
+            position: Position::default(),
+            scanned: Scanned::default(),
+            last_active: None,
+        })
+    }
+
+    /// The value of the `Nats-Stream-Source` header of a copy.
+    fn header(&self, origin: &Stream, message: &StoredMessage) -> String {
+        let (name, rest) = self.key.split_once(' ').unwrap_or((&self.key, ""));
+        format!("{name} {} {rest} {} {}", message.seq, message.subject, origin.identity())
+    }
+
+    /// The next sequence to copy from an origin.
+    fn next(&self, log: &Log, origin: &Stream) -> u64 {
+        let scanned_to = if self.scanned.created_ns == origin.created_ns { self.scanned.to_seq } else { 0 };
+        let has_position = !self.is_mirror && self.position.origin == origin.identity();
+        let copied = if self.is_mirror { log.last_seq() } else { self.position.seq };
+        if has_position || (self.is_mirror && copied > 0) {
+            return copied.max(scanned_to) + 1;
+        }
+
+        // Nothing was copied from this origin yet, so the configured start counts.
+        let from_time = || {
+            let start = Wall::not_before(self.source.opt_start_time.as_ref()?)?;
+            Some(origin.log.first_since(start).unwrap_or(origin.log.last_seq() + 1))
+        };
+        let start = if self.source.opt_start_seq > 0 { Some(self.source.opt_start_seq) } else { from_time() };
+        start.unwrap_or(1).max(scanned_to + 1)
+    }
+
+    fn rewritten(&self, subject: &str) -> String {
+        let rewritten = self.transforms.iter().find_map(|transform| transform.apply(subject));
+        rewritten.map_or_else(|| subject.to_owned(), std::borrow::Cow::into_owned)
+    }
+
+    fn info(&self, log: &Log, origin: Option<&Stream>, now: Option<Now>) -> StreamSourceInfo {
+        let elapsed = self.last_active.zip(now).map(|(at, now)| now.mono.as_ns().saturating_sub(at.as_ns()));
+        StreamSourceInfo {
+            name: self.source.name.clone(),
+            external: None,
+            lag: origin
+                .map_or(0, |origin| origin.log.count_matching_at_most(&self.filters, self.next(log, origin))),
+            seq: self.position.seq,
+            active_ns: elapsed.map_or(-1, |ns| i64::try_from(ns).unwrap_or(i64::MAX)),
+            error: origin.is_none().then(stream_not_found),
+            filter_subject: self.source.filter_subject.clone(),
+            subject_transforms: self.source.subject_transforms.clone(),
+        }
+    }
+}
+
+/// Parses the `Nats-Stream-Source` header of a copy: the key of its source, and the position after this copy.
+pub(super) fn parse_header(value: &str, at: u64) -> Option<(String, Position)> {
+    let mut fields = value.split(' ');
+    let name = fields.next()?;
+    let seq = fields.next()?;
+    let sources = fields.next()?;
+    let destinations = fields.next()?;
+    let _subject = fields.next()?;
+    let origin = fields.next()?;
+    let position = Position { origin: origin.to_owned(), seq: seq.parse().ok()?, at };
+    Some((format!("{name} {sources} {destinations}"), position))
+}
+
+impl Stream {
+    /// A text that differs between streams that had the same name one after the other.
+    pub(super) fn identity(&self) -> String {
+        const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+        let mut remaining = self.created_ns;
+        let digits = (0..8).map(|_| {
+            let digit = usize::try_from(remaining % 62).unwrap_or(0);
+            remaining /= 62;
+            char::from(DIGITS[digit])
+        });
+        digits.collect()
+    }
+
+    /// Takes positions that are further than the known ones.
+    pub(super) fn advance_positions(&mut self, positions: &BTreeMap<String, Position>) {
+        for upstream in &mut self.upstreams {
+            if let Some(position) = positions.get(&upstream.key)
+                && (upstream.position.at, upstream.position.seq) < (position.at, position.seq)
+            {
+                upstream.position = position.clone();
+            }
+        }
+    }
+
+    /// The positions of all sources from which something was copied.
+    pub(super) fn positions(&self) -> BTreeMap<String, Position> {
+        let started = self.upstreams.iter().filter(|upstream| upstream.position.seq > 0);
+        started.map(|upstream| (upstream.key.clone(), upstream.position.clone())).collect()
+    }
+
+    /// Moves the positions back after the end of the log was lost. The lost copies are made again.
+    pub(super) fn rewind_copies(&mut self, last_seq: u64, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        if self.upstreams.is_empty() {
+            return Ok(());
+        }
+        for upstream in &mut self.upstreams {
+            upstream.scanned = Scanned::default();
+            if upstream.position.at > last_seq {
+                upstream.position = Position::default();
+            }
+        }
+
+        // The headers of the remaining copies have the earlier positions.
+        let mut copies = BTreeMap::new();
+        if self.is_durable() {
+            record::scan_rows(txn, &self.config.name, 0, &mut |row| {
+                if row.seq > last_seq {
+                    return ControlFlow::Break(());
+                }
+                record_position(&mut copies, &row.header_block(), row.seq);
+                ControlFlow::Continue(())
+            })?;
+        }
+        self.bodies.values().for_each(|message| record_position(&mut copies, &message.headers, message.seq));
+        self.advance_positions(&copies);
+        Ok(())
+    }
+
+    /// Whether a position is only in the stream's row, because its copy was removed.
+    pub(super) fn has_lost_copies(&self) -> bool {
+        self.upstreams
+            .iter()
+            .any(|upstream| upstream.position.seq > 0 && !self.log.contains(upstream.position.at))
+    }
+}
+
+/// The result of copying a message.
+enum CopyOutcome {
+    Stored {
+        rollup: Option<Rollup>,
+    },
+    /// The copy is not stored, because no consumer is interested or because it is a duplicate.
+    Dropped,
+    NoCapacity,
+}
+
+impl JetStream {
+    /// Finds out which streams copy from which, and marks all copying streams as due.
+    pub(super) fn rebuild_downstreams(&mut self) {
+        self.downstreams.clear();
+        for (name, stream) in &self.streams {
+            for upstream in &stream.upstreams {
+                self.downstreams
+                    .entry(upstream.source.name.as_str().into())
+                    .or_default()
+                    .insert(name.clone());
+                self.copies_due.insert(name.clone());
+            }
+        }
+    }
+
+    /// Marks the streams that copy from this one as due.
+    pub(super) fn mark_copies_due(&mut self, origin: &str) {
+        if let Some(downstreams) = self.downstreams.get(origin) {
+            self.copies_due.extend(downstreams.iter().cloned());
+        }
+    }
+
+    /// The state of a stream's mirror and sources, for the API.
+    pub(super) fn source_infos(&self, stream: &Stream) -> (Option<StreamSourceInfo>, Vec<StreamSourceInfo>) {
+        let mut mirror = None;
+        let mut sources = Vec::new();
+        for upstream in &stream.upstreams {
+            let origin = self.streams.get(upstream.source.name.as_str());
+            let info = upstream.info(&stream.log, origin, self.clock);
+            if upstream.is_mirror {
+                mirror = Some(info);
+            } else {
+                sources.push(info);
+            }
+        }
+        (mirror, sources)
+    }
+
+    /// Copies messages, up to a limit. A message that was stored in this step cannot be read in it, so copying it
+    /// further waits for the next turn.
+    pub(super) fn on_copies_due(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        let mut budget = self.limits.deliveries_per_step_max;
+        let mut changed_streams = BTreeSet::new();
+        for name in std::mem::take(&mut self.copies_due) {
+            let count = self.streams.get(&name).map_or(0, |stream| stream.upstreams.len());
+            for index in 0..count {
+                self.copy_from(now, &name, index, &mut budget, &mut changed_streams, cx)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies from the origin at `index` until it has no more messages, the budget is spent, or a copy does not fit.
+    fn copy_from(
+        &mut self,
+        now: Now,
+        name: &Arc<str>,
+        index: usize,
+        budget: &mut usize,
+        changed_streams: &mut BTreeSet<Arc<str>>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let origin_name = self.streams[name].upstreams[index].source.name.clone();
+        loop {
+            let Some((origin_name, origin)) = self.streams.get_key_value(origin_name.as_str()) else {
+                return Ok(());
+            };
+            let stream = &self.streams[name];
+            if stream.is_closed {
+                return Ok(());
+            }
+
+            let upstream = &stream.upstreams[index];
+            let next = upstream.next(&stream.log, origin);
+            let found = origin.log.next_matching(cx.txn(), &upstream.filters, next);
+            let end = Scanned { created_ns: origin.created_ns, to_seq: origin.log.last_seq() };
+            let origin_name = origin_name.clone();
+            let Some(seq) = found else {
+                self.finish_copying(now, name, index, end, cx);
+                return Ok(());
+            };
+
+            // An origin that got copies in this step cannot be read before the next turn.
+            if *budget == 0 || changed_streams.contains(&origin_name) {
+                self.copies_due.insert(name.clone());
+                return Ok(());
+            }
+
+            *budget -= 1;
+            let message = keep::read_message(&origin.config, &origin.bodies, cx.txn(), seq)?;
+            let is_queue = origin.config.retention == Retention::Workqueue;
+            if matches!(self.copy(now, name, index, message, cx), CopyOutcome::NoCapacity) {
+                return Ok(());
+            }
+            changed_streams.insert(name.clone());
+
+            // A copy takes its message out of a work queue, as an ack does.
+            if is_queue {
+                self.remove_messages(now, &origin_name, &[seq], cx);
+            }
+        }
+    }
+
+    /// There are no more messages to copy. An empty mirror takes the last sequence of its origin.
+    fn finish_copying(
+        &mut self,
+        now: Now,
+        name: &Arc<str>,
+        index: usize,
+        end: Scanned,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
+        let Some(stream) = self.streams.get_mut(name) else { return };
+        let upstream = &mut stream.upstreams[index];
+        upstream.last_active = Some(now.mono);
+        upstream.scanned = end;
+
+        let is_empty_mirror =
+            upstream.is_mirror && upstream.filters.is_everything() && stream.log.last_seq() == 0;
+        if is_empty_mirror && end.to_seq > 0 {
+            stream.log.move_last(end.to_seq, None);
+            stream.store_row(cx);
+        }
+    }
+
+    /// Stores or drops the copy of one message, and moves the position in the origin at `index` past it.
+    fn copy(
+        &mut self,
+        now: Now,
+        name: &Arc<str>,
+        index: usize,
+        message: StoredMessage,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> CopyOutcome {
+        let stream = &self.streams[name];
+        let upstream = &stream.upstreams[index];
+        let origin = &self.streams[upstream.source.name.as_str()];
+        let is_mirror = upstream.is_mirror;
+        let seq = message.seq;
+        let identity = origin.identity();
+        let header = upstream.header(origin, &message);
+
+        let mut subject = upstream.rewritten(&message.subject);
+        if let Some(transformed) = stream.rules.transformed(&subject) {
+            subject = transformed;
+        }
+        let mut headers = message.headers;
+        if !is_mirror {
+            headers.remove(STREAM_SOURCE);
+            headers.remove_prefixed("Nats-Expected-");
+            headers.append(STREAM_SOURCE, &header);
+        }
+
+        let copy_headers = headers.clone();
+        let directives = Directives::of(&copy_headers);
+        let publish = Publish { subject, reply: None, headers, payload: message.payload };
+        let result = check_copy(cx.txn(), stream, &publish, &directives, is_mirror, now);
+        let stored_at = if is_mirror { message.stored_at } else { now.wall };
+        match result {
+            CopyOutcome::NoCapacity => return CopyOutcome::NoCapacity,
+            CopyOutcome::Stored { .. } => {
+                let expiry = Expiry::of(&copy_headers, stored_at);
+                let Publish { subject, headers, payload, reply: _ } = publish;
+                let seq = is_mirror.then_some(seq);
+                let msg_id = directives.msg_id;
+                self.store(name, Arrival { subject, headers, payload, msg_id, expiry, seq, stored_at }, cx);
+            }
+            CopyOutcome::Dropped => {}
+        }
+
+        let Some(stream) = self.streams.get_mut(name) else { return result };
+        let is_dropped = matches!(result, CopyOutcome::Dropped);
+
+        // The position of a mirror is its last sequence.
+        if is_dropped && is_mirror {
+            stream.log.move_last(seq, Some(stored_at));
+        }
+        let at = stream.log.last_seq();
+        let upstream = &mut stream.upstreams[index];
+        upstream.last_active = Some(now.mono);
+        if !is_mirror {
+            upstream.position = Position { origin: identity, seq, at };
+        }
+
+        // No stored copy has the new position, so the stream's row must remember it.
+        if is_dropped {
+            stream.store_row(cx);
+        }
+        if let CopyOutcome::Stored { rollup } = result {
+            self.remove_displaced(now, name, rollup, at, cx);
+        }
+        self.arm_stream(now, name);
+        result
+    }
+}
+
+/// Decides what happens with a copy. A mirror keeps duplicates, because it must equal its origin.
+fn check_copy(
+    txn: &dyn ReadTxn,
+    stream: &Stream,
+    publish: &Publish,
+    directives: &Directives<'_>,
+    is_mirror: bool,
+    now: Now,
+) -> CopyOutcome {
+    let window_ns = stream.config.duplicate_window_ns;
+    let is_known = || directives.msg_id.and_then(|id| stream.ids.seen(id, now.wall, window_ns)).is_some();
+    if !stream.is_wanted(&publish.subject) || (!is_mirror && is_known()) {
+        return CopyOutcome::Dropped;
+    }
+    let rollup = check_rollup(&stream.config, directives).ok().flatten();
+    if check_capacity(txn, stream, publish, rollup, &StagedMessages::default()).is_err() {
+        return CopyOutcome::NoCapacity;
+    }
+    CopyOutcome::Stored { rollup }
+}
+
+/// Adds the position from the header of a copy. Later copies replace earlier ones.
+pub(super) fn record_position(positions: &mut BTreeMap<String, Position>, headers: &HeaderBlock, at: u64) {
+    let value = headers.text(STREAM_SOURCE).and_then(|value| parse_header(value, at));
+    positions.extend(value);
+}

@@ -1,0 +1,100 @@
+//! The broker while the store of JetStream is not available. Clients stay connected and can exchange messages; requests
+//! to JetStream are refused.
+//!
+//! ```text
+//!  a turn with the store fails ─► Handover ─► a broker without a store ─► Handover ─► a broker recovered from the store
+//!                                               refuses the inputs of that turn         tells clients to repeat their pulls
+//! ```
+//!
+//! - A publisher is told that its message was not stored only if that is certain. It is not certain if the failed turn
+//!   may have been committed.
+//! - A pull request gets no response during the outage, because the client would only repeat it immediately.
+//! - An ack is not confirmed, and its message is delivered again.
+
+use super::call::{self, Api, Call};
+use super::{Captured, Input, NatsServer, Output};
+use crate::jetstream::{self, Answer, OutageState, PullStatus};
+use crate::nats::server::Server;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::StoreError;
+
+/// The state that a broker passes to its replacement.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Handover {
+    server: Server,
+    remains: OutageState,
+}
+
+/// The state of the broker during the outage.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Outage {
+    remains: OutageState,
+    error: StoreError,
+}
+
+impl Outage {
+    pub(super) fn captures(&self, subject: &str) -> bool {
+        self.remains.captures(subject)
+    }
+}
+
+impl NatsServer {
+    /// The state for the broker that replaces this one. It is also valid after a failed turn.
+    #[must_use]
+    pub fn hand_over(&self) -> Handover {
+        let mut server = self.server.clone();
+        server.undo_unsent();
+        let remains = match (&self.engine, &self.outage) {
+            (Some(engine), _) => engine.outage_state(&self.served_inboxes),
+            (None, Some(outage)) => outage.remains.clone(),
+            (None, None) => OutageState::default(),
+        };
+        Handover { server, remains }
+    }
+
+    pub(super) fn on_store_failed(&mut self, Handover { server, remains }: Handover, error: StoreError) {
+        self.server = server;
+        self.outage = Some(Outage { remains, error });
+    }
+
+    pub(super) fn on_store_recovered(
+        &mut self,
+        Handover { server, remains }: Handover,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
+        self.server = server;
+        // `check_all_interest` below checks all subscriptions.
+        self.server.take_interest_changes();
+        for inbox in remains.inboxes() {
+            self.send_status(inbox, &PullStatus::LeadershipChange, None);
+        }
+        if let Some(engine) = &mut self.engine {
+            engine.restore_outage_state(remains);
+        }
+        self.check_all_interest(cx);
+    }
+
+    /// Refuses a request while the store is not available. `was_tried` means that the request may have been committed
+    /// in the failed turn.
+    pub(super) fn answer_unavailable(&mut self, captured: &Captured, was_tried: bool) {
+        let Some(Outage { remains, error }) = &mut self.outage else { return };
+        let publish = &captured.publish;
+        let (api, answer) = match call::read(self.domain.as_deref(), publish) {
+            Call::Engine(input) => {
+                let jetstream::Input::Published(message) = input else { return };
+                let Some(answer) = remains.publish_answer(&message, *error, was_tried) else { return };
+                (Api::Bare, answer)
+            }
+            Call::Api { api, request: Ok(input) } => {
+                if let jetstream::Input::Pulled { inbox, .. } = input {
+                    return remains.remember_inbox(inbox);
+                }
+                (api, Answer::Failed(OutageState::unavailable()))
+            }
+            Call::Api { api, request: Err(error) } => (api, Answer::Failed(error)),
+            Call::Malformed { .. } => (Api::Bare, Answer::Failed(OutageState::unavailable())),
+            Call::Ignored => return,
+        };
+        self.answer(publish, api, answer);
+    }
+}

@@ -1,0 +1,266 @@
+//! Applies one event message to a view, or makes it a dead letter.
+
+use super::registry::{faults, marks};
+use super::rows::{Failed, RowUpdate, Run};
+use super::version::{Failure, Version};
+use super::{Input, Output, Projection, Role, Source, ViewRow, consumer_cx, gap, keys};
+use cloudlysis_consumer::consumer::{Admission, Delivery};
+use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, KeyBlocked, NewDeadLetter};
+use cloudlysis_consumer::fairness::{Due, Flow};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::envelope::{EventMessage, Gap};
+use cloudlysis_machine::wire::id::{Name, TenantId};
+use cloudlysis_machine::wire::stream::PlatformStream;
+use cloudlysis_machine::wire::subject::tenant_of;
+use cloudlysis_manifest::program::contract::RowChange;
+use std::sync::Arc;
+
+/// The result for one event message.
+enum Outcome {
+    /// It was applied, or is a dead letter of a key that was already blocked.
+    Done,
+    /// It cannot be applied, and blocks this key.
+    Failed(Option<DeadLetterKey>, Cause),
+}
+
+impl Projection {
+    /// A message is applied now, or deferred.
+    pub(super) fn on_delivered(
+        &mut self,
+        now: Now,
+        view: &Name,
+        delivery: &Delivery,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(version) = self.versions.get_mut(view) else { return Ok(()) };
+        let Admission::Apply(admitted) =
+            consumer_cx(view, cx, |cx| version.consumer.admit(now, delivery, cx))
+        else {
+            return Ok(());
+        };
+
+        version.record_last_event(&delivery.subject, delivery.stream_seq);
+
+        let definition = Arc::clone(&version.definition);
+        let from_seq = version.from_seq;
+        let message = NewDeadLetter {
+            stream: PlatformStream::AggregateEvents.name(),
+            stream_seq: delivery.stream_seq,
+            subject: &delivery.subject,
+            headers: &delivery.headers,
+            payload: &delivery.payload,
+            definition: Some(&definition.hash),
+        };
+
+        let flow = tenant_of(&delivery.subject).map(|tenant| Flow { tenant, name: view.clone() });
+        let outcome = match flow {
+            // The version leaves out events before `from_seq`.
+            // They arrive only for a tenant that joins, which is read from the start.
+            _ if delivery.stream_seq < from_seq => Outcome::Done,
+            Some(flow) if self.fairness.must_defer(&flow) => {
+                let is_table_full =
+                    self.fairness.defer(&flow, delivery.stream_seq, &message.encode(now.wall), cx);
+                if is_table_full {
+                    cx.then(Input::DeferredDue(flow, Due::TableFull));
+                }
+                Outcome::Done
+            }
+            flow => {
+                if let Some(flow) = flow {
+                    self.fairness.charge(flow);
+                }
+                self.apply(now, view, &message, cx)?
+            }
+        };
+
+        let Some(Version { consumer, .. }) = self.versions.get_mut(view) else { return Ok(()) };
+        consumer_cx(view, cx, |cx| match outcome {
+            Outcome::Done if self.config.faults.has(faults::PROJECTION_ROW_WITHOUT_CHECKPOINT) => Ok(()),
+            Outcome::Done => consumer.applied(admitted, cx),
+            Outcome::Failed(_, cause) => {
+                consumer.dead_lettered(admitted, &format!("{}: {}", cause.kind, cause.detail), cx)
+            }
+        })
+    }
+
+    /// Applies the first deferred event of a tenant. The next one follows.
+    pub(super) fn on_deferred_due(
+        &mut self,
+        now: Now,
+        flow: Flow,
+        due: Due,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let view = &flow.name;
+        let Some(version) = self.running(view) else { return Ok(()) };
+        if !self.fairness.is_due(&flow, due) {
+            return Ok(());
+        }
+        let definition = Arc::clone(&version.definition);
+
+        let Some(row) = self.fairness.take(&flow, cx)? else { return Ok(()) };
+
+        // Deferred events are stored in the form of dead letters, but have no position under a key.
+        let message = ReleasedMessage::decode(0, &row)?;
+        let message = message.as_new(Some(&definition.hash));
+
+        self.fairness.charge(flow.clone());
+        if let Outcome::Failed(key, cause) = self.apply(now, view, &message, cx)?
+            && let Some(key) = key
+        {
+            let position = Some((PlatformStream::AggregateEvents, message.stream_seq));
+            cx.emit(Output::KeyBlocked(Box::new(KeyBlocked { key, cause, position })));
+        }
+        cx.then(Input::DeferredDue(flow, due.next()));
+        Ok(())
+    }
+
+    /// Applies a message to a view. It becomes a dead letter if its source is blocked, or if it fails.
+    fn apply(
+        &mut self,
+        now: Now,
+        view: &Name,
+        message: &NewDeadLetter<'_>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Outcome, Halt> {
+        let NewDeadLetter { subject, payload, stream_seq, .. } = *message;
+
+        // The key needs an allocation, so it is made only when there are dead letters or the message fails.
+        let key = |this: &Self| DeadLetterKey::source(this.versions[view].consumer.name().as_str(), subject);
+        if self.dead_letters.keys() > 0
+            && let Some(source) = key(self)
+            && self.dead_letters.is_blocked(&source, cx.txn())?
+        {
+            // This message may accept the gap that blocks its source. Then the source is replayed in the next step.
+            if gap::accepted_gaps(subject, payload).is_some() {
+                cx.then(Input::GapAccepted { key: source.clone() });
+            }
+            self.dead_letters.add(now, &source, message, None, cx)?;
+            self.stop_if_filling_dead_letters(view, cx);
+            return Ok(Outcome::Done);
+        }
+
+        let Err(cause) = self.read_and_project(view, subject, payload, stream_seq, cx)? else {
+            return Ok(Outcome::Done);
+        };
+
+        let source = key(self);
+        // A message without a key has none of our subjects. There is nothing to block, so it is skipped.
+        if let Some(source) = &source
+            && !self.config.faults.has(faults::DEAD_LETTER_NOT_STORED)
+        {
+            self.dead_letters.add(now, source, message, Some(cause.clone()), cx)?;
+            self.stop_if_filling_dead_letters(view, cx);
+        }
+        Ok(Outcome::Failed(source, cause))
+    }
+
+    /// Stops a version that answers no queries when half of the space for dead letters is used.
+    /// At the limit the whole node
+    /// stops, and such a version must not cause that.
+    fn stop_if_filling_dead_letters(&mut self, name: &Name, cx: &mut Cx<'_, Input, Output>) {
+        if self.dead_letters.message_count() >= self.config.dead_letters_max / 2
+            && let Some(version) = self.versions.get_mut(name)
+            && self.catalogs[&version.definition.name]
+                .find(Role::is_serving)
+                .is_some_and(|serving| serving.name != *name)
+        {
+            version.fail(Failure::DeadLetters, cx);
+        }
+    }
+
+    /// Decodes and applies a message, either a new one or a dead letter.
+    /// The inner error makes it a dead letter; the outer one halts the node.
+    pub(super) fn read_and_project(
+        &mut self,
+        view: &Name,
+        subject: &str,
+        payload: &[u8],
+        seq: u64,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Result<(), Cause>, Halt> {
+        match EventMessage::decode_without_context(subject, payload) {
+            Ok(message) => self.project(view, &message, seq, cx),
+            Err(error) => Ok(Err(Cause { kind: "decode".into(), detail: error.to_string() })),
+        }
+    }
+
+    /// Runs the programs for every event of a message. Their changes are staged only if none fails.
+    /// The inner error makes the message a dead letter; the outer one halts the node.
+    fn project(
+        &mut self,
+        view: &Name,
+        message: &EventMessage,
+        seq: u64,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Result<(), Cause>, Halt> {
+        let source_key = keys::view_source(&message.tenant, view, &message.aggregate, &message.id);
+        let mut source = Self::source(&source_key, cx.txn())?;
+        // A version that was built from a later sequence may lack the first events of the aggregate.
+        let may_begin_later = source.version == 0 && self.versions[view].from_seq > 1;
+        source.open |= may_begin_later;
+
+        // A producer that does not count versions sends zero. Then neither repeats nor gaps can be noticed.
+        let has_version = message.version > 0;
+        if has_version && !self.config.faults.has(faults::PROJECTION_SKIP_DEDUPE) {
+            if message.last_version() <= source.version {
+                cx.mark(marks::PROJECTION_REPEATED);
+                return Ok(Ok(()));
+            }
+            let follows_accepted_gap = message.version > source.version + 1 && {
+                let gap = Gap { from: source.version + 1, to: message.version - 1 };
+                self.is_gap_accepted(view, message, gap, cx.txn())?
+            };
+            if !source.is_next(message.version) && !follows_accepted_gap {
+                cx.mark(marks::PROJECTION_HOLE);
+                let detail = format!(
+                    "version {} follows version {}: events in between are missing",
+                    message.version, source.version
+                );
+                return Ok(Err(Cause { kind: "version_gap".into(), detail }));
+            }
+        }
+
+        let Some(version) = self.versions.get_mut(view) else { return Ok(Ok(())) };
+        let rows = match Run::all(version, message, self.config.gas_max, cx.txn()) {
+            Ok(rows) => rows,
+            Err(Failed::Store(halt)) => return Err(halt),
+            Err(Failed::Event(Cause { kind, detail })) => {
+                return Ok(Err(Cause { kind, detail: format!("view {view}: {detail}") }));
+            }
+        };
+
+        let other_tenant =
+            self.config.faults.has(faults::PROJECTION_FORGET_TENANT).then(TenantId::default_tenant);
+        let tenant = other_tenant.as_ref().unwrap_or(&message.tenant);
+        for (id, RowUpdate { before, after }) in rows {
+            let after = match after {
+                // A replayed event may be older than the last event that changed the row.
+                RowChange::Row(value) => {
+                    Some(ViewRow { seq: before.as_ref().map_or(seq, |(row, _)| row.seq.max(seq)), value })
+                }
+                RowChange::Deleted => {
+                    cx.mark(marks::PROJECTION_DELETED);
+                    None
+                }
+                RowChange::Unchanged => continue,
+            };
+            version.write(tenant, id, before.as_ref(), after.as_ref(), cx);
+        }
+
+        if has_version {
+            let applied = source.applied(message.version, message.last_version());
+            cx.put(Table::ViewSource, &source_key, &applied.encode());
+        }
+        Ok(Ok(()))
+    }
+
+    /// Reads the progress of a view for one aggregate.
+    pub(super) fn source(key: &[u8], rows: &dyn ReadTxn) -> Result<Source, Halt> {
+        rows.get(Table::ViewSource, key)?.map_or(Ok(Source::default()), Source::decode)
+    }
+}

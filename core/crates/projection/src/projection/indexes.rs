@@ -1,0 +1,187 @@
+//! Keeps the indexes of a version equal to its rows.
+//!
+//! ```text
+//! added to the manifest ─► Clearing ─► Filling ─► Ready ─ removed from the manifest ─► Dropping
+//! ```
+//!
+//! An entry changes in the commit of its row. A new index is filled from the rows, a few in each turn, and a restart begins
+//! the stage again. Release 0.1.0 changes rows without their entries. The row [`ViewMeta::IndexedUntil`] shows that,
+//! and the indexes are then filled again.
+//!
+//! - INV-PRJ-5: an index that queries use has exactly one entry for each row.
+
+use super::ViewRow;
+use super::registry::{faults, invariants};
+use super::walk::Walk;
+use crate::projection::keys::{ViewMeta, id_of};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::keys;
+use cloudlysis_machine::{invariant, json};
+use cloudlysis_manifest::query::field::{RowRef, SortField};
+use cloudlysis_manifest::query::index::{Index, Stage};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Indexes {
+    version: Name,
+    pub(super) all: Vec<Index>,
+    indexed_until: u64,
+    /// The position in the stage of the first index that is not ready.
+    walk: Option<Walk>,
+}
+
+/// The key and the value of the index entry for a stored row.
+fn entry_of(index: &Index, tenant: &str, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, [u8; 1]), Halt> {
+    Ok(index.entry(tenant, ViewRow::decode(stored)?.with_id(&id_of(key)?)))
+}
+
+impl Indexes {
+    /// Compares the stored indexes with the `wanted` ones by their fields, and sets the stage of each.
+    /// With `keeps_others`, stored indexes stay although they are not `wanted`.
+    pub(super) fn recover(
+        txn: &dyn ReadTxn,
+        version: &Name,
+        checkpoint: u64,
+        wanted: &BTreeMap<Name, Vec<SortField>>,
+        keeps_others: bool,
+    ) -> Result<Self, Halt> {
+        let indexed_until = txn
+            .get(Table::Meta, &ViewMeta::IndexedUntil.of(version))?
+            .and_then(keys::parse_position)
+            .unwrap_or(0);
+
+        let mut all = stored(txn, version)?;
+        for index in &mut all {
+            let is_dropped = index.stage == Stage::Dropping;
+            let name = wanted.iter().find(|(_, fields)| **fields == index.fields).map(|(name, _)| name);
+            if name.is_none() && (is_dropped || !keeps_others) {
+                index.stage = Stage::Dropping;
+            } else if is_dropped || indexed_until != checkpoint {
+                // Its entries do not match the rows: some were dropped, or rows changed without them.
+                index.stage = Stage::Clearing;
+            }
+            index.name = name.unwrap_or(&index.name).clone();
+        }
+
+        for (name, fields) in wanted {
+            if all.iter().all(|index| index.fields != *fields) {
+                // Before the first event there are no rows to fill it from.
+                let stage = if checkpoint == 0 { Stage::Ready } else { Stage::Filling };
+                all.push(Index::new(version, name, fields, stage));
+            }
+        }
+        Ok(Self { version: version.clone(), all, indexed_until, walk: None })
+    }
+
+    pub(super) fn save<I, O>(&self, cx: &mut Cx<'_, I, O>) {
+        cx.put(Table::Meta, &ViewMeta::Indexes.of(&self.version), &json::encode(&self.all));
+    }
+
+    /// Records that the indexes match the rows at the checkpoint `seq`.
+    pub(super) fn save_checkpoint<I, O>(&mut self, seq: u64, cx: &mut Cx<'_, I, O>) {
+        if !self.all.is_empty() && self.indexed_until != seq {
+            self.indexed_until = seq;
+            cx.put(Table::Meta, &ViewMeta::IndexedUntil.of(&self.version), &keys::position(seq));
+        }
+    }
+
+    pub(super) fn are_ready(&self) -> bool {
+        self.all.iter().all(|index| index.stage == Stage::Ready)
+    }
+
+    /// Replaces the entries of a row that changes from `before` to `after`. `None` stands for no row.
+    pub(super) fn update<I, O>(
+        &self,
+        tenant: &str,
+        [before, after]: [Option<RowRef<'_>>; 2],
+        faults: InjectedFaults,
+        cx: &mut Cx<'_, I, O>,
+    ) {
+        for index in self.all.iter().filter(|index| index.is_updated()) {
+            if before.zip(after).is_some_and(|(before, after)| index.is_unchanged(before, after)) {
+                continue;
+            }
+            if let Some(row) = before
+                && !faults.has(faults::PROJECTION_KEEPS_OLD_ENTRY)
+            {
+                let (key, _) = index.entry(tenant, row);
+                cx.delete(Table::ViewIndex, &key);
+            }
+            if let Some((key, value)) = after.map(|row| index.entry(tenant, row)) {
+                cx.put(Table::ViewIndex, &key, &value);
+            }
+        }
+    }
+
+    /// Continues with the first index that is not ready.
+    pub(super) fn step<I, O>(&mut self, rows_max: usize, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+        let Some(at) = self.all.iter().position(|index| index.stage != Stage::Ready) else { return Ok(()) };
+        let index = &mut self.all[at];
+        let has_ended = if index.stage == Stage::Filling {
+            let walk = self.walk.get_or_insert_with(|| Walk::rows(&self.version));
+            walk.step(cx.txn(), rows_max, &mut |tenant, key, row| {
+                let (key, value) = entry_of(index, tenant, key, row)?;
+                cx.put(Table::ViewIndex, &key, &value);
+                Ok(ControlFlow::Continue(()))
+            })?
+        } else {
+            self.walk.get_or_insert_with(|| Walk::entries(index)).delete(rows_max, cx)?
+        };
+
+        if has_ended {
+            match index.stage {
+                Stage::Clearing => index.stage = Stage::Filling,
+                Stage::Filling | Stage::Ready => index.stage = Stage::Ready,
+                Stage::Dropping => drop(self.all.remove(at)),
+            }
+            self.walk = None;
+            self.save(cx);
+        }
+        Ok(())
+    }
+}
+
+/// Checks INV-PRJ-5 for a version. It reads all rows, so only simulations call it.
+///
+/// # Errors
+/// [`Halt::Broken`] if an index differs from the rows.
+pub fn check_indexes(txn: &dyn ReadTxn, version: &Name) -> Result<(), Halt> {
+    for index in stored(txn, version)?.iter().filter(|index| index.is_updated()) {
+        let mut rows = Walk::rows(version);
+        let mut entries = Walk::entries(index);
+        let mut missing = BTreeSet::new();
+        while !rows.step(txn, usize::MAX, &mut |tenant, key, row| {
+            missing.insert(entry_of(index, tenant, key, row)?.0);
+            Ok(ControlFlow::Continue(()))
+        })? {}
+
+        while !entries.step(txn, usize::MAX, &mut |_, key, _| {
+            invariant!(
+                missing.remove(key),
+                invariants::PRJ_5,
+                "{} of {version} has the entry {} of no row",
+                index.name,
+                key.escape_ascii()
+            );
+            Ok(ControlFlow::Continue(()))
+        })? {}
+
+        invariant!(
+            missing.is_empty() || index.stage != Stage::Ready,
+            invariants::PRJ_5,
+            "{} of {version} lacks entries",
+            index.name
+        );
+    }
+    Ok(())
+}
+
+/// The indexes of a version, as they are stored.
+pub(crate) fn stored(txn: &dyn ReadTxn, version: &Name) -> Result<Vec<Index>, Halt> {
+    Ok(json::read_meta(txn, &ViewMeta::Indexes.of(version))?.unwrap_or_default())
+}

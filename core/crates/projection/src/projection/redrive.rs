@@ -1,0 +1,150 @@
+//! What operators do with events that a view could not apply: replay or discard them.
+//!
+//! ```text
+//! DeadLetterDue ─┬─ replay ──► project ─ works ─► row, version ─► the next event of its source
+//!                │                └───── fails ─► the event stays, with the new cause
+//!                └─ discard ─► its version counts as dropped ───► the next event of its source
+//! ```
+//!
+//! The checkpoint has already passed a dead letter, so there is nothing to ack. A replayed event is applied to the
+//! current row, which events of other sources may have changed since.
+//!
+//! INV-PRJ-3: a dropped event is recorded in the commit that removes it ([`Source`](super::Source)).
+
+use super::registry::{faults, marks};
+use super::{Input, Output, Projection, keys};
+use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Operation, Verb};
+use cloudlysis_consumer::dead_letters::release::{Due, ReleaseResult, ReleasedMessage};
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, Subject};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::Refusal;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::envelope::EventMessage;
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::subject::Route;
+
+/// The answer to an operator.
+#[derive(Clone, PartialEq, Debug)]
+pub struct OperatorReply {
+    /// Identifies the request.
+    pub ticket: u64,
+    /// The request.
+    pub operation: Operation,
+    /// The result.
+    pub answer: Result<DeadLetterResult, Refusal>,
+}
+
+impl Projection {
+    pub(super) fn on_request(
+        &mut self,
+        now: Now,
+        ticket: u64,
+        operation: Operation,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let answer = if self.drain.is_stopping() {
+            Err(Refusal::Draining)
+        } else {
+            self.dead_letters.operate(now, &operation, cx)?
+        };
+
+        // A skipped event is recorded as dropped. This step does not see its own writes, so it still reads that event.
+        if let (Verb::Skip { .. }, Ok(DeadLetterResult::Key { key, changed: true, .. })) =
+            (&operation.verb, &answer)
+        {
+            self.record_first_as_dropped(key, cx)?;
+        }
+        cx.emit(Output::Answered(Box::new(OperatorReply { ticket, operation, answer })));
+        Ok(())
+    }
+
+    /// Replays or discards the dead letter that is due.
+    pub(super) fn on_dead_letter_due(
+        &mut self,
+        now: Now,
+        remaining: u32,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(next) = self.dead_letters.next_message(cx.txn())? else { return Ok(()) };
+        let outcome = match &next.due {
+            Due::Replay { message, .. } => self.replay(&next.key, message, cx)?,
+            Due::Discard { .. } => {
+                self.record_first_as_dropped(&next.key, cx)?;
+                ReleaseResult::Discarded
+            }
+        };
+
+        self.dead_letters.record_result(now, &next, outcome, cx)?;
+        if remaining > 1 {
+            cx.then(Input::DeadLetterDue { remaining: remaining - 1 });
+        }
+        Ok(())
+    }
+
+    /// The view that a blocked key belongs to.
+    fn view_of(&self, key: &DeadLetterKey) -> Option<Name> {
+        let Some(Subject::Source { consumer, .. }) = key.subject() else { return None };
+        let found = self.consumers().find(|(_, candidate)| candidate.name().as_str() == consumer);
+        found.map(|(view, _)| view.clone())
+    }
+
+    fn replay(
+        &mut self,
+        key: &DeadLetterKey,
+        message: &ReleasedMessage,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<ReleaseResult, Halt> {
+        let found = self
+            .view_of(key)
+            .and_then(|view| self.running(&view))
+            .map(|version| (version.name.clone(), version.definition.clone()));
+        let Some((view, definition)) = found else {
+            let detail = "the view does not apply events now: `/ready` shows the reason".to_owned();
+            let cause = Cause { kind: "view_not_read".into(), detail };
+            return Ok(ReleaseResult::Failed { cause, definition: None });
+        };
+
+        let ReleasedMessage { subject, payload, stream_seq, .. } = message;
+        let result = self.read_and_project(&view, subject, payload, *stream_seq, cx)?;
+        Ok(match result {
+            Ok(()) => ReleaseResult::Applied,
+            Err(cause) => ReleaseResult::Failed { cause, definition: Some(definition.hash.clone()) },
+        })
+    }
+
+    /// Records the first message of a key as dropped, so that later messages of its source can be applied.
+    /// The dead letter
+    /// itself is removed by [`DeadLetters`].
+    fn record_first_as_dropped(
+        &self,
+        key: &DeadLetterKey,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some((view, message)) = self.view_of(key).zip(DeadLetters::first(cx.txn(), key)?) else {
+            return Ok(());
+        };
+
+        cx.mark(marks::PROJECTION_DROPPED);
+        if self.config.faults.has(faults::PROJECTION_FORGET_DROPPED) {
+            return Ok(());
+        }
+
+        let Some(Route::Aggregate { tenant, kind, id }) = Route::parse(&message.subject) else {
+            return Ok(());
+        };
+        let row = keys::view_source(&tenant, &view, &kind, &id);
+        let source = Self::source(&row, cx.txn())?;
+
+        let decoded = EventMessage::decode(&message.subject, &message.headers, &message.payload, "");
+        let dropped = match decoded {
+            // This producer does not count versions, so none can be missing.
+            Ok(decoded) if decoded.version == 0 => return Ok(()),
+            Ok(decoded) => source.dropped(decoded.last_version()),
+            Err(_) => source.dropped_unreadable(),
+        };
+        cx.put(Table::ViewSource, &row, &dropped.encode());
+        Ok(())
+    }
+}

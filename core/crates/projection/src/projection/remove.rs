@@ -1,0 +1,120 @@
+//! Removes a version: its dead letters, deferred events, indexes, rows and checkpoint, and then its consumer.
+//!
+//! Each step is small and has its own commit, so other views continue. After a crash the removal continues.
+
+use super::registry::{faults, marks};
+use super::retire::Retirement;
+use super::walk::Walk;
+use super::{Output, Progress, Projection, ProjectionCx, ViewState, consumer_cx};
+use crate::projection::indexes;
+use crate::projection::keys::ViewMeta;
+use cloudlysis_consumer::consumer;
+use cloudlysis_consumer::consumer::keys;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::time::{Mono, Now};
+use cloudlysis_machine::wire::id::Name;
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Removal {
+    /// The last walk comes first.
+    Rows(Vec<Walk>),
+    Consumer(Retirement),
+}
+
+impl Removal {
+    pub(super) const fn deadline(&self) -> Mono {
+        match self {
+            Self::Rows(_) => Mono::ZERO,
+            Self::Consumer(retirement) => retirement.deadline(),
+        }
+    }
+}
+
+impl Projection {
+    /// Begins the removal. The caller saves the view.
+    pub(super) fn remove(&mut self, name: &Name, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        if let Some(version) = self.versions.remove(name) {
+            self.catalog(&version.definition.name).versions.retain(|record| record.name != *name);
+        }
+        let mut walks = vec![Walk::rows(name), Walk::sources(name)];
+        walks.extend(indexes::stored(txn, name)?.iter().map(Walk::entries));
+        if self.config.faults.has(faults::PROJECTION_CLEARS_HALF)
+            && ViewState::read(txn, name)? == Some(ViewState::Clearing)
+        {
+            walks.clear();
+        }
+        self.removals.entry(name.clone()).or_insert(Removal::Rows(walks));
+        Ok(())
+    }
+
+    /// Continues the first removal that is due.
+    pub(super) fn continue_removal(&mut self, now: Now, cx: &mut ProjectionCx<'_>) -> Result<(), Halt> {
+        let due = self.removals.iter().find(|(_, removal)| removal.deadline() <= now.mono);
+        let Some((name, mut removal)) = due.map(|(name, removal)| (name.clone(), removal.clone())) else {
+            return Ok(());
+        };
+
+        let consumer = self.consumer_of(&name);
+        let rows_max = self.config.removed_at_once_max;
+        match &mut removal {
+            Removal::Consumer(retirement) => {
+                consumer_cx(&name, cx, |cx| {
+                    retirement.tick(now, &consumer, &self.config.consumer_limits, cx)
+                });
+            }
+            Removal::Rows(walks) => {
+                // A step removes one kind of data: dead letters, then deferred events, then the keys of one walk.
+                if self.dead_letters.remove_of_consumer(now, consumer.as_str(), rows_max as u64, cx)? > 0
+                    || self.fairness.remove_of_view(&name, rows_max, cx)? > 0
+                {
+                    return Ok(());
+                }
+
+                if let Some(walk) = walks.last_mut() {
+                    let is_walk_finished = walk.delete(rows_max, cx)?;
+                    if is_walk_finished {
+                        walks.pop();
+                    }
+                } else {
+                    // The state row stays until the consumer is gone, so that the removal continues after a crash.
+                    cx.delete(Table::Checkpoint, &keys::checkpoint(&consumer));
+                    cx.delete(Table::Meta, &keys::tenants(&consumer));
+                    cx.delete(Table::Meta, &keys::catch_up(&consumer));
+                    for kind in [
+                        ViewMeta::DeferredUntil,
+                        ViewMeta::Manifest,
+                        ViewMeta::Indexes,
+                        ViewMeta::IndexedUntil,
+                    ] {
+                        cx.delete(Table::Meta, &kind.of(&name));
+                    }
+                    removal = Removal::Consumer(Retirement::new(self.incarnation));
+                }
+            }
+        }
+
+        self.removals.insert(name, removal);
+        Ok(())
+    }
+
+    /// Handles an input for the consumer of a version that is being removed. The removal ends when that consumer is gone.
+    pub(super) fn on_removed_consumer(
+        &mut self,
+        now: Now,
+        name: &Name,
+        input: &consumer::Input,
+        cx: &mut ProjectionCx<'_>,
+    ) {
+        let consumer = self.consumer_of(name);
+        let Some(Removal::Consumer(retirement)) = self.removals.get_mut(name) else { return };
+        let is_finished =
+            consumer_cx(name, cx, |cx| retirement.on_input(now, input, &consumer, &self.config.store_id, cx));
+        if is_finished {
+            cx.mark(marks::PROJECTION_REMOVED);
+            cx.delete(Table::Meta, &ViewMeta::State.of(name));
+            self.removals.remove(name);
+            cx.emit(Output::Progressed { view: name.clone(), progress: Progress::Removed });
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Runs the programs of a view for one message, and collects the changed rows. Nothing is written unless all of them succeed.
+
+use super::keys;
+use super::registry::faults;
+use super::version::Version;
+use cloudlysis_consumer::dead_letters::Cause;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::envelope::EventMessage;
+use cloudlysis_machine::wire::id::EntityId;
+use cloudlysis_manifest::manifest::ProjectionSource;
+use cloudlysis_manifest::program::contract::{self, RowChange};
+use cloudlysis_manifest::program::{Gas, ProgramError};
+use cloudlysis_manifest::query::field::RowRef;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+/// Most items of `for_each`.
+const ITEMS_MAX: usize = 10_000;
+/// Most bytes of rows that `for_each` reads and makes for one message.
+const BYTES_MAX: usize = 64 << 20;
+
+/// A row of a view.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ViewRow {
+    /// The sequence of the event that last changed it.
+    pub seq: u64,
+    pub value: Value,
+}
+
+impl ViewRow {
+    /// The sequence and the JSON of a stored row.
+    pub(crate) fn split(row: &[u8]) -> Result<(u64, &[u8]), Halt> {
+        let (seq, json) = row
+            .split_first_chunk()
+            .ok_or_else(|| Halt::Corrupt { table: Table::View, detail: "the row is too short".into() })?;
+        Ok((u64::from_be_bytes(*seq), json))
+    }
+
+    /// # Errors
+    /// [`Halt::Corrupt`] when the row is invalid.
+    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
+        let (seq, json) = Self::split(row)?;
+
+        // Text is parsed without further checks of UTF-8. Other bytes are parsed only to get the error.
+        let value = std::str::from_utf8(json)
+            .map_or_else(|_| serde_json::from_slice(json), serde_json::from_str)
+            .map_err(|error| Halt::Corrupt { table: Table::View, detail: error.to_string() })?;
+        Ok(Self { seq, value })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut row = Vec::with_capacity(256);
+        row.extend(self.seq.to_be_bytes());
+        serde_json::to_writer(&mut row, &self.value).expect("a row serialises");
+        row
+    }
+
+    pub(crate) fn with_id<'r>(&'r self, id: &'r EntityId) -> RowRef<'r> {
+        RowRef { id: id.as_str(), seq: self.seq, value: &self.value }
+    }
+}
+
+/// A row that a program has read.
+pub(super) struct RowUpdate<'t> {
+    pub(super) before: Option<(ViewRow, &'t [u8])>,
+    pub(super) after: RowChange,
+}
+
+pub(super) enum Failed {
+    Store(Halt),
+    Event(Cause),
+}
+
+impl From<Halt> for Failed {
+    fn from(halt: Halt) -> Self {
+        Self::Store(halt)
+    }
+}
+
+impl From<ProgramError> for Failed {
+    fn from(error: ProgramError) -> Self {
+        failed(&format!("program_{}", error.kind()), error.to_string())
+    }
+}
+
+fn failed(kind: &str, detail: String) -> Failed {
+    Failed::Event(Cause { kind: kind.to_owned(), detail })
+}
+
+pub(super) struct Run<'r, 't> {
+    version: &'r Version,
+    message: &'r EventMessage,
+    txn: &'t dyn ReadTxn,
+    rows: BTreeMap<EntityId, RowUpdate<'t>>,
+    bytes: usize,
+}
+
+impl<'r, 't> Run<'r, 't> {
+    /// Runs the programs for all events of a message. Returns the rows that they have read, with their changes.
+    pub(super) fn all(
+        version: &'r Version,
+        message: &'r EventMessage,
+        gas_max: u64,
+        txn: &'t dyn ReadTxn,
+    ) -> Result<BTreeMap<EntityId, RowUpdate<'t>>, Failed> {
+        let mut run = Self { version, message, txn, rows: BTreeMap::new(), bytes: 0 };
+        for (index, event) in message.events.iter().enumerate() {
+            let Some((kind, source)) = version.definition.source(&message.aggregate, &event.kind) else {
+                continue;
+            };
+
+            let gas = &mut Gas::new(gas_max);
+            let event = message.program_input(kind, &event.payload, message.version + index as u64);
+            let event = version.definition.names.upcast(&message.aggregate, kind, event, gas)?;
+
+            let items =
+                source.for_each.as_ref().map(|list| list.run(&[("event", &event)], gas)).transpose()?;
+            match items {
+                None => run.project_row(source, &event, None, gas)?,
+                Some(Value::Null) => {}
+                Some(Value::Array(items)) if items.len() <= ITEMS_MAX => {
+                    items.iter().try_for_each(|item| run.project_row(source, &event, Some(item), gas))?;
+                }
+                Some(_) => {
+                    return Err(failed(
+                        "for_each",
+                        format!("`for_each` must give a list of at most {ITEMS_MAX} items"),
+                    ));
+                }
+            }
+        }
+        Ok(run.rows)
+    }
+
+    /// Runs the programs for one event, or for one `item` of its `for_each`: finds the row, and computes its change.
+    fn project_row(
+        &mut self,
+        source: &ProjectionSource,
+        event: &Value,
+        item: Option<&Value>,
+        gas: &mut Gas,
+    ) -> Result<(), Failed> {
+        let id = source.view_id.run(&[("event", event), ("item", item.unwrap_or(&Value::Null))], gas)?;
+        let id = match id.as_str() {
+            Some(id) => EntityId::parse(id).map_err(|error| failed("view_id", error.to_string()))?,
+            // The program says that the event concerns no row.
+            None if id.is_null() => return Ok(()),
+            None => return Err(failed("view_id", format!("{id} is not text"))),
+        };
+
+        let update = match self.rows.entry(id) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let stored = self
+                    .txn
+                    .get(Table::View, &keys::view(&self.message.tenant, &self.version.name, entry.key()))
+                    .map_err(Halt::from)?;
+                self.bytes += stored.map_or(0, <[u8]>::len);
+                entry.insert(RowUpdate {
+                    before: stored.map(ViewRow::decode).transpose()?.zip(stored),
+                    after: RowChange::Unchanged,
+                })
+            }
+        };
+
+        // The program sees the changes of earlier events of this message, and no row that had expired at the
+        // time of the event.
+        let row = match &update.after {
+            RowChange::Row(row) if !self.version.faults.has(faults::PROJECTION_STALE_ROW) => Some(row),
+            RowChange::Deleted => None,
+            RowChange::Row(_) | RowChange::Unchanged => update.before.as_ref().map(|(row, _)| &row.value),
+        };
+        let has_expired = |row: &Value| {
+            let expires_at = self.version.definition.expires.as_ref()?.time_in(row)?;
+            let event_at = Wall::of_rfc3339(self.message.timestamp.as_ref()?)?;
+            Some(expires_at <= event_at)
+        };
+        let row = row.filter(|row| has_expired(row) != Some(true)).unwrap_or(&Value::Null);
+
+        match contract::project(&source.project, row, (event, item), gas)? {
+            RowChange::Unchanged => {}
+            changed @ (RowChange::Row(_) | RowChange::Deleted) => update.after = changed,
+        }
+
+        // Only `for_each` can make many rows of one event, so only its rows are limited.
+        if let (RowChange::Row(row), Some(_)) = (&update.after, item) {
+            self.bytes += cloudlysis_machine::json::size_above(row, 0).unwrap_or(0);
+        }
+        if self.bytes > BYTES_MAX && item.is_some() {
+            return Err(failed(
+                "for_each",
+                format!("the rows of `for_each` have more than {BYTES_MAX} bytes"),
+            ));
+        }
+        Ok(())
+    }
+}

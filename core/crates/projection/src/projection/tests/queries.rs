@@ -1,0 +1,264 @@
+//! Tests of queries on rows that the machine has made: indexes, expiry, `for_each`, and a comparison with a model.
+
+use super::node::{Node, view};
+use super::{Config, blocked_keys, config_with, name};
+use crate::projection::keys::ViewMeta;
+use crate::query::{Change, Count, Position, PositionStatus, QueryError, Search};
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::wire::token;
+use cloudlysis_manifest::access::{RowRule, RowRules};
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+/// A row is the payload of its last event.
+fn copying(indexes: &str) -> Config {
+    view(&format!("indexes: {{ {indexes} }}"), "{ view: = event.payload }")
+}
+
+#[test]
+pub(super) fn an_index_is_added_without_a_replay() {
+    let mut node = Node::new(copying(""));
+    (0..20).for_each(|n| _ = node.add(&format!("r{n}"), json!({ "a": n % 2, "b": n })));
+    node.settle();
+    assert_eq!(node.ids("a == 1", "-b", 3), Err(QueryError::NotIndexed { line: "by_a_b: [a, -b]".into() }));
+    node.deploy(copying("by_a_b: [a, -b]"));
+    assert_eq!(node.ids("a == 1", "-b", 3), Err(QueryError::IndexIncomplete { index: name("by_a_b") }));
+    node.add("r0", json!({ "a": 1, "b": 99 }));
+    node.settle();
+    let page = node.search("a == 1", "-b", |search| search.page("", 2)).expect("a page");
+    assert_eq!((page.rows[0].id.as_str(), page.examined, node.roles()), ("r0", 3, [0, 1, 0]));
+    let next = page.next.expect("a cursor");
+    assert!(matches!(
+        node.search("a == 0", "-b", |search| search.page(&next, 2)),
+        Err(QueryError::Invalid { argument: "after", .. })
+    ));
+    // An earlier release has deleted a row, and moved the checkpoint.
+    node.harness
+        .store
+        .rows
+        .retain(|(_, key), _| key != b"view:acme:odd:r0" && *key != ViewMeta::IndexedUntil.of(&name("odd")));
+    node.deploy(copying("renamed: [a, -b]"));
+    node.settle();
+    node.deploy(copying("by_b: [b]"));
+    node.settle();
+    assert_eq!(node.search("a == 1", "-b", |search| search.page(&next, 2)), Err(QueryError::IndexRemoved));
+    assert_eq!(node.harness.store.table(Table::ViewIndex).count(), 19);
+}
+
+#[test]
+fn a_row_rule_uses_an_index_and_hidden_fields_give_no_order() {
+    let mut node = Node::new(copying("secret: [owner, kind, price.net], own: [owner]"));
+    (0..9).for_each(|n| {
+        _ = node.add(
+            &format!("r{n}"),
+            json!({ "owner": format!("u{}", n % 3), "kind": 1, "price": { "net": -n } }),
+        )
+    });
+    node.settle();
+    let rule = RowRule::parse(r#"{"rule": {"rows": "caller.id == row.owner", "hide": ["price.net"]}}"#)
+        .expect("a rule");
+    let rules = RowRules {
+        rules: &[rule.into()],
+        caller: &json!({ "id": "u1" }),
+        claims: &Value::Null,
+        tenant: Value::Null,
+    };
+    let page = |filter, sort| {
+        node.search(filter, sort, |search| Search { rules: Some(&rules), ..search }.page("", 9))
+    };
+    for (filter, rows) in [("", 3), ("kind == 1", 3), ("owner == 'u2'", 0)] {
+        let page = page(filter, "").expect("a page");
+        assert_eq!((page.rows.len(), page.examined, page.index), (rows, 3, Some(name("own"))), "{filter}");
+    }
+    for (filter, sort) in [
+        ("price.net < 0", ""),
+        ("size(price) > 0", ""),
+        ("has(row['price.net'])", ""),
+        ("kind == 1", "price.net"),
+    ] {
+        assert!(matches!(page(filter, sort), Err(QueryError::Hidden { .. })), "{filter}");
+    }
+    assert_eq!(page("", "kind"), Err(QueryError::IndexHidden { fields: "[owner, kind]".into() }));
+}
+
+#[test]
+fn a_row_expires_at_its_time_also_in_a_rebuild() {
+    let project = r#"{ set: { n: "= view.?n.orValue(0) + 1", until: "= timestamp(event.timestamp) + duration('10s')" } }"#;
+    let mut node = Node::new(view("expires: until", project));
+    let (start, b) = (node.harness.now.wall, "b".parse().expect("an id"));
+    ["a", "a", "b"].into_iter().for_each(|id| _ = node.add(id, json!({})));
+    node.settle();
+    assert_eq!(node.row("a")["n"], 2);
+    node.pass(10_000);
+    node.add("a", json!({}));
+    node.settle();
+    node.search("", "", |search| {
+        assert_eq!(search.change(&b, &[], start), Ok(Some(Change::Remove(b.clone()))));
+        assert_eq!(
+            (search.expired_since(start), search.count(9).map(|count| count.rows)),
+            (Ok(Some(vec![b])), Ok(1))
+        );
+    });
+    let row = node.row("a");
+    node.deploy(view("expires: timestamp(until)", project));
+    node.settle();
+    assert_eq!(
+        (node.roles(), &row["n"], &node.row("a"), node.row("b")),
+        ([1, 2, 0], &json!(1), &row, Value::Null)
+    );
+    for (ms, stored) in [(50_000, 4), (12_000, 2), (20_000, 0)] {
+        node.pass(ms);
+        assert_eq!(
+            [Table::View, Table::ViewIndex].map(|table| node.harness.store.table(table).count()),
+            [stored; 2]
+        );
+    }
+}
+
+#[test]
+pub(super) fn for_each_changes_all_rows_or_none_and_a_position_shows_whether_it_did() {
+    let source = "{ for_each: event.payload.qty, view_id: item.id, project: { set: { n: '= view.?n.orValue(0) + item.n' } } }";
+    let mut node =
+        Node::new(config_with("odd", &format!("projection: odd\non: {{ stock.stock_added: {source} }}")));
+    node.add("a", json!({ "qty": [{ "id": "x", "n": 1 }, { "id": "y", "n": 2 }, { "id": "x", "n": 4 }] }));
+    node.add("a", json!({ "qty": [{ "id": "x", "n": 1 }, { "id": "y" }] }));
+    node.add("b", json!({ "qty": 7 }));
+    node.settle();
+    assert_eq!(
+        (node.row("x"), node.row("y"), blocked_keys(&node.harness).len()),
+        (json!({ "n": 5 }), json!({ "n": 2 }), 2)
+    );
+    let (view, store) = (node.view().expect("it answers"), &node.harness.store);
+    let ours = view.as_of(store).expect("reads").stream;
+    for (seq, stream, kind, id, expected) in [
+        (1, ours, "stock", "a", PositionStatus::Yes),
+        (2, ours, "stock", "a", PositionStatus::Blocked),
+        (4, ours, "stock", "c.ü", PositionStatus::NotYet),
+        (4, ours, "order", "a", PositionStatus::Yes),
+        (1, !ours, "stock", "a", PositionStatus::OtherStream),
+    ] {
+        let text =
+            Position { seq, stream, aggregate: Some((name(kind), id.parse().expect("an id"))) }.to_string();
+        assert_eq!(view.has_reached(store, &text.parse().expect("a position")), Ok(expected), "{text}");
+    }
+}
+
+/// In ascending order. The model compares their positions. The last two are equal as far as an index keeps the order.
+static VALUES: LazyLock<Vec<Value>> = LazyLock::new(|| {
+    let numbers =
+        json!([null, false, true, -1e30, -10, -9.5, -9, 0, 0.001, 1, 1.5, 10, u64::MAX - 1, u64::MAX]);
+    let texts = json!(["", "\0", "a", "a\0", "ab", "é".repeat(200), "é".repeat(201)]);
+    [numbers, texts].iter().filter_map(Value::as_array).flatten().cloned().collect()
+});
+static INDEXED: LazyLock<[Config; 3]> =
+    LazyLock::new(|| ["x: [a], y: [-b], z: [a, -b]", "y: [b, a], z: [-a, b]", "x: [-a]"].map(copying));
+
+/// The positions of the values of `a` and `b`.
+type Model = [Option<usize>; 2];
+
+#[derive(Clone, Debug)]
+enum Filter {
+    Test(usize, &'static str, usize),
+    Id(String),
+    Not(Box<Self>),
+    Both(Box<Self>, bool, Box<Self>),
+}
+
+impl Filter {
+    fn text(&self) -> String {
+        match self {
+            Self::Test(field, "in", at) => format!("{} in {}", ["a", "b"][*field], json!(VALUES[*at..])),
+            Self::Test(field, "starts", at) => {
+                format!("{}.startsWith({})", ["a", "b"][*field], VALUES[14 + at % 7])
+            }
+            Self::Test(field, operator, at) => format!("{} {operator} {}", ["a", "b"][*field], VALUES[*at]),
+            Self::Id(start) => format!("id.startsWith('{start}')"),
+            Self::Not(inner) => format!("!({})", inner.text()),
+            Self::Both(left, is_or, right) => {
+                format!("({} {} {})", left.text(), if *is_or { "||" } else { "&&" }, right.text())
+            }
+        }
+    }
+
+    fn test(&self, id: &str, row: Model) -> Option<bool> {
+        let kind = |at: usize| std::mem::discriminant(&VALUES[at]);
+        match self {
+            Self::Test(field, "in", at) => {
+                row[*field].filter(|own| own >= at || kind(*own) == kind(*at)).map(|own| own >= *at)
+            }
+            Self::Test(field, "starts", at) => {
+                Some(VALUES[row[*field]?].as_str()?.starts_with(VALUES[14 + at % 7].as_str()?))
+            }
+            Self::Test(field, operator, at) => {
+                row[*field].filter(|own| kind(*own) == kind(*at)).map(|own| match own.cmp(at) {
+                    Ordering::Less => operator.contains(['<', '!']),
+                    Ordering::Equal => ["==", "<=", ">="].contains(operator),
+                    Ordering::Greater => operator.contains(['>', '!']),
+                })
+            }
+            Self::Id(start) => Some(id.starts_with(start)),
+            Self::Not(inner) => inner.test(id, row).map(|value| !value),
+            Self::Both(left, is_or, right) => {
+                let both = [left.test(id, row), right.test(id, row)];
+                if both.contains(&Some(*is_or)) { Some(*is_or) } else { both[0].and(both[1]) }
+            }
+        }
+    }
+}
+
+fn filters() -> impl Strategy<Value = Filter> {
+    let operators = prop::sample::select(&["==", "!=", "<", "<=", ">", ">=", "in", "starts"][..]);
+    let test = (0..2_usize, operators, 1..VALUES.len())
+        .prop_map(|(field, operator, at)| Filter::Test(field, operator, at));
+    prop_oneof![9 => test, 1 => "[a:_]?".prop_map(Filter::Id)].prop_recursive(2, 4, 2, |inner| {
+        let both = (inner.clone(), prop::bool::weighted(0.2), inner.clone())
+            .prop_map(|(left, or, right)| Filter::Both(left.into(), or, right.into()));
+        prop_oneof![2 => inner.clone(), 1 => inner.prop_map(|inner| Filter::Not(inner.into())), 3 => both]
+    })
+}
+
+proptest! {
+    #[test]
+    fn pages_together_equal_the_fold_of_the_stream(
+        events in prop::collection::vec((0..20_usize, "[ab:_]{1,3}", prop::array::uniform2(prop::option::weighted(0.9, 0..VALUES.len()))), 0..60),
+        queries in prop::collection::vec((filters(), prop::sample::select(&["", "id", "-id", "a", "-a", "b", "-b", "a,-b", "-a,b"][..]), 1..6_usize), 30),
+        indexes in 0..2_usize,
+    ) {
+        let (mut node, mut fold) = (Node::new(INDEXED[0].clone()), BTreeMap::new());
+        node.settle();
+        for (step, id, row) in events {
+            let payload: Value = ["a", "b"].into_iter().zip(row).filter_map(|(name, at)| Some((name, VALUES[at?].clone()))).collect();
+            match step {
+                0..3 => node.deploy(INDEXED[step].clone()),
+                3 => _ = node.store("acme2", &id, "stock_added", payload),
+                4 | 5 => _ = (node.store("acme", &id, "stock_sold", payload), fold.remove(&id)),
+                _ => _ = (node.add(&id, payload), fold.insert(id, row)),
+            }
+            node.deliver("odd");
+        }
+        node.deploy(INDEXED[indexes].clone());
+        node.settle();
+        for (filter, sort, limit) in queries {
+            let mut ids = node.ids(&filter.text(), sort, limit).expect("an index has the order");
+            let in_order = |one: &String, other: &String| {
+                for field in sort.split_terminator(',') {
+                    let values = [one, other].map(|id| fold[id][usize::from(field.ends_with('b'))]);
+                    let order = if field.ends_with("id") { token::escape(one).cmp(&token::escape(other)) } else { values[0].cmp(&values[1]) };
+                    if order.is_ne() {
+                        return order.is_gt() == field.starts_with('-') || values.iter().all(|at| *at >= Some(VALUES.len() - 2));
+                    }
+                }
+                true
+            };
+            prop_assert!(ids.is_sorted_by(in_order), "{} by {}: {:?}", filter.text(), sort, ids);
+            ids.sort();
+            let expected: Vec<_> = fold.iter().filter(|(id, row)| filter.test(id, **row) == Some(true)).map(|(id, _)| id.clone()).collect();
+            prop_assert_eq!(&ids, &expected, "{} by {}", filter.text(), sort);
+            let count = node.search(&filter.text(), sort, |search| search.count(limit));
+            prop_assert_eq!(count, Ok(Count { rows: ids.len().min(limit), is_exact: ids.len() <= limit }));
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Queries of views.
+//!
+//! ```text
+//! texts ─ parse ─► Query ─┐
+//! snapshot ─► View ───────┼─► Search ─ plan ─► ranges of an index ─► expiry, row rules, filter, fields ─► Page
+//! row rules ──────────────┘
+//! ```
+//!
+//! A query reads a snapshot of the committed rows, while the machine continues to write. Its work and its result are limited.
+//! It cannot read rows of another tenant, because every key begins with the tenant (INV-TEN-1).
+//!
+//! Rows with equal values are ordered by their escaped ids ([`token`](cloudlysis_machine::wire::token)), byte by byte.
+
+mod live;
+mod page;
+mod plan;
+mod position;
+mod search;
+#[cfg(test)]
+mod tests;
+
+pub use cloudlysis_manifest::query::field::{Field, SortField};
+pub use cloudlysis_manifest::query::index::{Index, Stage};
+pub use cloudlysis_manifest::query::parse::{SyntaxError, TEXT_BYTES_MAX};
+pub use live::Change;
+pub use page::{
+    COUNT_MAX, CURSOR_BYTES_MAX, Count, EXAMINED_MAX, LIMIT_DEFAULT, LIMIT_MAX, PAGE_BYTES_MAX, Page,
+};
+pub use position::{Position, PositionError, PositionStatus};
+pub use search::{Query, Search};
+
+use crate::projection::keys::{self, ViewMeta};
+use crate::projection::{self, VersionRecord, ViewRow};
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::json;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use std::ops::ControlFlow;
+use thiserror::Error;
+
+#[derive(Clone, PartialEq, Debug, Error)]
+pub enum QueryError {
+    #[error("{argument}: {detail}")]
+    Invalid { argument: &'static str, detail: String },
+    #[error("{argument}: a role of the caller hides `{field}`")]
+    Hidden { argument: &'static str, field: String },
+    #[error("sort: no index has this order; add `{line}` under `indexes` in the projection")]
+    NotIndexed { line: String },
+    #[error(
+        "sort: the index with this order has a field that a role of the caller hides; add an index with only {fields}"
+    )]
+    IndexHidden { fields: String },
+    #[error("sort: the index `{index}` is being filled")]
+    IndexIncomplete { index: Name },
+    #[error("after: the view no longer has the index of this cursor; start with the first page")]
+    IndexRemoved,
+    #[error(transparent)]
+    Store(#[from] Halt),
+}
+
+impl QueryError {
+    pub fn invalid(argument: &'static str, detail: impl std::fmt::Display) -> Self {
+        Self::Invalid { argument, detail: detail.to_string() }
+    }
+}
+
+/// A row as a caller sees it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Row {
+    pub id: EntityId,
+    /// The sequence of the event that last changed the row.
+    pub seq: u64,
+    pub json: Vec<u8>,
+}
+
+/// The rows of one tenant in the version of a view that answers queries.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct View {
+    pub tenant: TenantId,
+    pub name: Name,
+    pub version: VersionRecord,
+    pub faults: InjectedFaults,
+}
+
+impl View {
+    /// `None` if no version has all rows of the tenant yet.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn open(txn: &dyn ReadTxn, tenant: &TenantId, name: &Name) -> Result<Option<Self>, Halt> {
+        let Some(version) = json::read_meta::<VersionRecord>(txn, &ViewMeta::Serving.of(name))? else {
+            return Ok(None);
+        };
+        let is_complete = projection::is_complete_for(txn, tenant, &version.name, &version.hash)?;
+        Ok(is_complete.then(|| Self {
+            tenant: tenant.clone(),
+            name: name.clone(),
+            version,
+            faults: InjectedFaults::NONE,
+        }))
+    }
+
+    /// Reads a whole row, without row rules.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn row(&self, txn: &dyn ReadTxn, id: &EntityId, now: Wall) -> Result<Option<ViewRow>, Halt> {
+        Ok(self
+            .stored(txn, id)?
+            .map(ViewRow::decode)
+            .transpose()?
+            .filter(|row| !self.version.has_expired(&row.value, now)))
+    }
+
+    fn stored<'t>(&self, txn: &'t dyn ReadTxn, id: &EntityId) -> Result<Option<&'t [u8]>, Halt> {
+        Ok(txn.get(Table::View, &keys::view(&self.tenant, &self.version.name, id))?)
+    }
+}
+
+/// The version up to which the view has applied the aggregate with this id. `None` if it has applied none of its
+/// events, or if aggregates of several types have this id.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn version(
+    txn: &dyn ReadTxn,
+    tenant: &TenantId,
+    name: &Name,
+    id: &EntityId,
+) -> Result<Option<u64>, Halt> {
+    let prefix = keys::view_sources(tenant, name);
+    let mut from = prefix.clone();
+    let mut version = None;
+    // One scan for each aggregate type; the other keys of that type are skipped.
+    loop {
+        let mut kind = None;
+        txn.scan(Table::ViewSource, &from, &mut |key, _| {
+            let rest = key.strip_prefix(&prefix[..]).and_then(|rest| std::str::from_utf8(rest).ok());
+            kind = rest.and_then(|rest| Name::from_token(rest.split(':').next()?));
+            ControlFlow::Break(())
+        })?;
+        let Some(kind) = kind else { return Ok(version) };
+
+        if let Some(row) = txn.get(Table::ViewSource, &keys::view_source(tenant, name, &kind, id))? {
+            if version.is_some() {
+                return Ok(None);
+            }
+            version = keys::parse_position(row);
+        }
+
+        from.truncate(prefix.len());
+        from.extend_from_slice(kind.token().as_bytes());
+        // The smallest key after all keys of this type.
+        from.push(b':' + 1);
+    }
+}

@@ -1,0 +1,86 @@
+//! What the reader of a live query must be told about a row that has changed or expired.
+//!
+//! The reader has one of the earlier states of the row, and gets the current one. It learns nothing about a row of which it
+//! could see no state, or about a change of fields that it does not see.
+
+use super::page::EXAMINED_MAX;
+use super::plan::Plan;
+use super::{QueryError, Row, Search};
+use crate::projection::indexes;
+use crate::projection::keys::id_of;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::id::EntityId;
+use cloudlysis_manifest::query::field::SortField;
+use cloudlysis_manifest::query::filter::{Comparison, Condition};
+use cloudlysis_manifest::query::index::Index;
+use cloudlysis_manifest::query::key;
+use std::cmp::Ordering;
+use std::ops::ControlFlow;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Change {
+    Upsert(Row),
+    Remove(EntityId),
+}
+
+impl Search<'_> {
+    /// What the reader must be told about a row; `None` if it sees no difference.
+    ///
+    /// `earlier` has the stored states of the row since the reader was up to date, which was at `since`. `None` stands for no
+    /// row.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn change(
+        &self,
+        id: &EntityId,
+        earlier: &[Option<&[u8]>],
+        since: Wall,
+    ) -> Result<Option<Change>, Halt> {
+        let seen_at = |now, stored: Option<&[u8]>| {
+            stored.map_or(Ok(None), |stored| Search { now, ..*self }.show(id.clone(), stored, false, &mut 0))
+        };
+        let stored = self.view.stored(self.txn, id)?;
+        let current = seen_at(self.now, stored)?;
+        // A row can expire without a change. Then the reader may have the state that is still stored.
+        let may_have_expired = current.is_none() && self.view.version.expires.is_some();
+        // To find out whether the reader has a row that is gone now, expiry is judged at the time when it was up to date.
+        let judged_at = if current.is_some() { self.now } else { since };
+
+        for state in earlier.iter().chain(may_have_expired.then_some(&stored)) {
+            let known = seen_at(judged_at, *state)?;
+            if known.as_ref().map(|row| &row.json) != current.as_ref().map(|row| &row.json) {
+                return Ok(Some(current.map_or_else(|| Change::Remove(id.clone()), Change::Upsert)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The stored rows that have expired since then; `None` if they are too many.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn expired_since(&self, since: Wall) -> Result<Option<Vec<EntityId>>, QueryError> {
+        let Some(field) = &self.view.version.expires else { return Ok(Some(Vec::new())) };
+
+        // The conditions `since < field` and `field <= now`.
+        let [from, to] = [(since, Ordering::Greater), (self.now, Ordering::Less)].map(|(at, order)| {
+            let mut key = Vec::new();
+            key::time(&at.rfc3339(), &mut key).expect("a time");
+            Condition::Compare(field.clone(), Comparison { order, or_equal: order.is_lt() }, key)
+        });
+
+        let indexes = indexes::stored(self.txn, &self.view.version.name)?;
+        let mut ids = Vec::new();
+        let plans = Plan::all(self.view, &indexes, &[&from, &to], &[SortField::ascending(field.clone())])?;
+
+        // Only the number of keys limits this scan, not the time.
+        let is_finished =
+            Search { is_late: &|| false, ..*self }.scan_keys(&plans[0], None, &mut |key, value| {
+                ids.push(id_of(Index::row_of(key, value))?);
+                Ok(if ids.len() > EXAMINED_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            })?;
+        Ok(is_finished.then_some(ids))
+    }
+}

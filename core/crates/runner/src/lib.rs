@@ -1,0 +1,22 @@
+//! Sagas, and the machine that runs them.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`schedule`] | timers of saga instances |
+//! | [`saga`] | saga instances: their next steps, and compensation |
+//! | [`recurring`] | occurrences of schedules |
+//! | [`sweep`] | deletes the rows of an erased tenant, from all tables |
+//! | [`runner`] | connects sagas, outbox, effects and schedules of one partition; retention |
+//!
+//! Each module imports only those above it.
+
+#![forbid(unsafe_code)]
+
+pub mod recurring;
+pub mod runner;
+pub mod saga;
+pub mod schedule;
+pub mod sweep;
+
+#[cfg(test)]
+cloudlysis_manifest::shop_fixture!();

@@ -1,0 +1,99 @@
+//! Stores messages that cannot be applied as dead letters, and reports the first one of every key to the log.
+//!
+//! Not here: why a message cannot be applied.
+
+use super::{Input, Output, Runner, Source};
+use crate::saga::{self, Incoming};
+use cloudlysis_consumer::consumer::Delivery;
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, KeyBlocked, NewDeadLetter};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::headers::Headers;
+use cloudlysis_machine::wire::stream::PlatformStream;
+
+impl Runner {
+    /// Stores messages of one definition, in order. Without a cause, they wait behind earlier messages of their key.
+    pub(super) fn add_dead_letters(
+        &mut self,
+        now: Now,
+        key: &DeadLetterKey,
+        messages: &[NewDeadLetter<'_>],
+        position: Option<(PlatformStream, u64)>,
+        cause: Option<Cause>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        // Only the first message of a key has a cause, so a key is reported once.
+        if let Some(cause) = cause.clone() {
+            cx.emit(Output::KeyBlocked(Box::new(KeyBlocked { key: key.clone(), cause, position })));
+        }
+        self.dead_letters.add_all(now, key, messages, cause, cx)
+    }
+
+    /// Stores a delivered message as a dead letter. Without a cause, it waits behind earlier messages of its key.
+    pub(super) fn dead_letter_delivery(
+        &mut self,
+        now: Now,
+        key: &DeadLetterKey,
+        source: Source,
+        delivery: &Delivery,
+        cause: Option<Cause>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let dead_letter = NewDeadLetter {
+            stream: source.stream().name(),
+            stream_seq: delivery.stream_seq,
+            subject: &delivery.subject,
+            headers: &delivery.headers,
+            payload: &delivery.payload,
+            definition: None,
+        };
+        let position = Some((source.stream(), delivery.stream_seq));
+        self.add_dead_letters(now, key, &[dead_letter], position, cause, cx)
+    }
+
+    /// The definition that the instance uses, or would start with.
+    pub(super) fn definition_hash(
+        &self,
+        incoming: &Incoming,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<String>, Halt> {
+        let (tenant, saga, correlation) = incoming.subject();
+        Ok(match saga::queries::show(txn, tenant, saga, correlation)? {
+            Some(instance) => Some(instance.definition),
+            None => self.sagas.definitions().get(saga).map(|definition| definition.hash.clone()),
+        })
+    }
+
+    /// Stores messages that come from inside the runner. They have no stream message, so they are encoded here.
+    pub(super) fn dead_letter_internal(
+        &mut self,
+        now: Now,
+        key: &DeadLetterKey,
+        incoming: &[Incoming],
+        cause: Option<Cause>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(first) = incoming.first() else { return Ok(()) };
+        let definition = self.definition_hash(first, cx.txn())?;
+        let headers = Headers::default();
+        let payloads: Vec<_> = incoming.iter().map(Incoming::encode).collect();
+        let dead_letters = payloads.iter().map(|payload| NewDeadLetter {
+            stream: "",
+            stream_seq: 0,
+            subject: "",
+            headers: &headers,
+            payload,
+            definition: definition.as_deref(),
+        });
+
+        let position = match first {
+            Incoming::Happened(happened) => {
+                happened.stream_seq.map(|seq| (PlatformStream::AggregateEvents, seq))
+            }
+            Incoming::WorkEnded(_) | Incoming::TimerFired(_) | Incoming::Undoing(_) => None,
+        };
+        self.add_dead_letters(now, key, &dead_letters.collect::<Vec<_>>(), position, cause, cx)
+    }
+}

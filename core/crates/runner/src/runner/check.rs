@@ -1,0 +1,108 @@
+//! Checks INV-KEEP-1 together with the invariants of the sagas, because both read the same instances.
+//!
+//! The full check reads every instance and effect. The check of changes reads a few rows for each changed row.
+
+use super::Runner;
+use super::registry::invariants;
+use crate::saga::Instance;
+use cloudlysis_delivery::effect::{LedgerRow, Phase};
+use cloudlysis_delivery::retention;
+use cloudlysis_delivery::retention::FinishedKind;
+use cloudlysis_machine::cx::ChangedRows;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::invariant;
+use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+impl Runner {
+    /// Checks all instances, and that the index of finished rows has exactly the finished instances and effects.
+    pub(super) fn check_sagas_and_retention(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        let mut indexed = BTreeSet::new();
+        try_scan(txn, Table::Ended, b"", &mut |index, _| {
+            if let Some((kind, _, row)) = retention::parse_finished(index) {
+                let once = indexed.insert((kind, row.to_vec()));
+                invariant!(once, invariants::KEEP_1, "{} is indexed twice", String::from_utf8_lossy(row));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+
+        let mut ended = BTreeSet::new();
+        self.sagas.check(txn, &mut |key, instance| {
+            if instance.status.is_final() {
+                ended.insert((FinishedKind::Instance, key.to_vec()));
+            }
+            self.check_instance(key, instance, txn)
+        })?;
+        try_scan(txn, Table::Effect, b"", &mut |key, row| {
+            if is_settled(row)? {
+                ended.insert((FinishedKind::Effect, key.to_vec()));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+
+        let differs = ended.symmetric_difference(&indexed).next();
+        invariant!(
+            differs.is_none(),
+            invariants::KEEP_1,
+            "{differs:?} is either finished or indexed, but not both"
+        );
+        Ok(())
+    }
+
+    pub(super) fn check_changed_sagas_and_retention(
+        &self,
+        txn: &dyn ReadTxn,
+        changed: &ChangedRows,
+    ) -> Result<(), Halt> {
+        self.sagas
+            .check_changes(txn, changed, &mut |key, instance| self.check_instance(key, instance, txn))?;
+
+        for index in changed.keys(Table::Ended) {
+            if txn.get(Table::Ended, index)?.is_some()
+                && let Some((kind, _, key)) = retention::parse_finished(index)
+            {
+                let finished = is_finished(txn, kind, key)?;
+                invariant!(
+                    finished,
+                    invariants::KEEP_1,
+                    "{} is indexed, but not finished",
+                    String::from_utf8_lossy(key)
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// An open instance must not be left waiting for nothing (INV-SAGA-11). A finished one must be in the index.
+    fn check_instance(&self, key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        if !instance.status.is_final() {
+            return self.check_compensation(key, instance, txn);
+        }
+
+        // Instances that finished under an earlier release have no time on record.
+        let Some(at) = instance.ended_at else { return Ok(()) };
+        let found = txn.get(Table::Ended, &retention::finished(FinishedKind::Instance, at, key))?.is_some();
+        invariant!(
+            found,
+            invariants::KEEP_1,
+            "{} is not in the index of finished instances",
+            String::from_utf8_lossy(key)
+        );
+        Ok(())
+    }
+}
+
+fn is_finished(txn: &dyn ReadTxn, kind: FinishedKind, key: &[u8]) -> Result<bool, Halt> {
+    match kind {
+        FinishedKind::Instance => {
+            let instance = txn.get(Table::Saga, key)?.map(Instance::decode).transpose()?;
+            Ok(instance.is_some_and(|instance| instance.status.is_final()))
+        }
+        FinishedKind::Effect => txn.get(Table::Effect, key)?.map_or(Ok(false), is_settled),
+    }
+}
+
+fn is_settled(ledger_row: &[u8]) -> Result<bool, Halt> {
+    Ok(matches!(LedgerRow::decode(ledger_row)?.phase, Phase::Settled { .. }))
+}

@@ -1,0 +1,50 @@
+//! The configuration of a runner.
+
+use super::Mode;
+use crate::schedule;
+use cloudlysis_consumer::erasure::Erased;
+use cloudlysis_consumer::placement::Tenants;
+use cloudlysis_consumer::{consumer, fairness};
+use cloudlysis_delivery::{effect, outbox};
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_manifest::manifest::{EffectDef, SagaDef, ScheduleDef};
+use cloudlysis_manifest::program::Natives;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What a runner needs besides its tables.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Config {
+    pub sagas: BTreeMap<Name, Arc<SagaDef>>,
+    /// Programs that are compiled into the binary.
+    pub natives: Natives,
+    pub effects: BTreeMap<Name, Arc<EffectDef>>,
+    pub schedules: BTreeMap<Name, Arc<ScheduleDef>>,
+    pub mode: Mode,
+    pub partition: u32,
+    /// The tenants of this partition.
+    pub tenants: Tenants,
+    pub erased: Erased,
+    /// No other tenant has ever had an event, so a store that was used for all tenants can be used for these.
+    pub narrows: bool,
+    pub store_id: String,
+    /// Take over the consumers of another store.
+    pub adopt: bool,
+    pub consumer_limits: consumer::Limits,
+    pub outbox_limits: outbox::Limits,
+    pub effect_limits: effect::Limits,
+    /// Limits of timers and schedules.
+    pub schedule_limits: schedule::Limits,
+    /// Most dead letters.
+    pub dead_letters_max: u64,
+    /// How long finished instances and effects are kept, in milliseconds.
+    pub retention_ms: u64,
+    /// Gas limit of one program run.
+    pub gas_max: u64,
+    /// How much one tenant can delay others.
+    pub fairness: fairness::Limits,
+    /// For the jitter of the pauses.
+    pub seed: u64,
+    pub faults: InjectedFaults,
+}

@@ -1,0 +1,32 @@
+//! Operators cannot change anything of an erased tenant: its rows may be removed at the same time.
+
+use super::Runner;
+use super::operate::Operation;
+use cloudlysis_consumer::erasure::TENANT_ERASED;
+use cloudlysis_machine::operator::Refusal;
+use cloudlysis_machine::wire::id::TenantId;
+
+impl Operation {
+    /// The tenant that the operation is about, if it is about one.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&TenantId> {
+        match self {
+            Self::Saga(operation) => Some(&operation.tenant),
+            Self::Restart(restart) => Some(&restart.instance.tenant),
+            Self::Replay(replay) => Some(&replay.message.tenant),
+            Self::DeadLetters(operation) => operation.tenant.as_ref(),
+            Self::Schedule(operation) => Some(&operation.tenant),
+            Self::Effect(operation) => Some(&operation.tenant),
+        }
+    }
+}
+
+impl Runner {
+    pub(super) fn is_of_erased_tenant(&self, operation: &Operation) -> bool {
+        operation.tenant().is_some_and(|tenant| self.config.erased.has(tenant))
+    }
+}
+
+pub(super) fn refusal() -> Refusal {
+    Refusal::Conflict { detail: TENANT_ERASED.to_owned() }
+}

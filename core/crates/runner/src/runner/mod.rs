@@ -1,0 +1,525 @@
+//! The runner: sagas, timers, schedules, outbox, effects and dead letters of one partition, in one commit.
+//!
+//! ```text
+//! AGGREGATE_EVENTS ──► consumer ─► saga ────► outbox ─► aggregates, WORKFLOW_COMMANDS
+//! WORKFLOW_EVENTS ───► consumer ─► saga                 (effect results, signals)
+//! WORKFLOW_COMMANDS ─► consumer ─► effects ─► outbox ─► WORKFLOW_EVENTS   (results)
+//! timers ────────────────────────► saga
+//! schedules ─────────────────────► saga, outbox or effects
+//! settlement of an outbox entry ─► saga or schedule
+//! ```
+//!
+//! With [`Dispatch::Commit`](crate::saga::Dispatch), effects and their results do not pass the outbox: they go directly
+//! between the saga and the effects.
+//!
+//! This machine only routes. A delivery goes through its consumer to a saga or an effect. Requested work goes to the
+//! outbox, and its outcome goes back to the saga. All of this is staged by follow-ups of one input, so it is committed
+//! together with the checkpoint.
+//!
+//! A tenant whose programs take long does not delay the others: messages for its sagas may be deferred (`deferred`).
+//!
+//! A request of an operator is an input too ([`operate`]). It is answered after the commit.
+//!
+//! After the store was lost or restored ([`restore`]), a runner first learns from the streams what was done (`recovery`).
+//!
+//! A runner can also do only one half of the work: [`Mode`] says which streams it reads.
+//!
+//! Durable, derived and lost state, and the invariants: see the parts.
+//!
+//! Not here: decisions. The parts make them.
+
+mod blocked;
+mod by_hand;
+mod check;
+mod config;
+pub(crate) mod correlate;
+mod deferred;
+mod discarded;
+mod erased;
+mod given_up;
+mod occurrence;
+pub mod operate;
+mod queries;
+mod recovery;
+mod redrive;
+pub mod registry;
+mod replay;
+pub mod restore;
+mod retention;
+mod route;
+mod source;
+#[cfg(test)]
+pub(crate) mod tests;
+mod tick;
+
+pub use cloudlysis_consumer::dead_letters::KeyBlocked;
+pub use config::Config;
+pub use correlate::HAPPENED_MAX;
+pub use occurrence::OccurrenceEnded;
+pub use source::{Mode, Source};
+
+use crate::recurring::{self, Recurring};
+use crate::saga::{CompensationStep, Finished, Incoming, SagaConfig, Sagas, TimerChange};
+use crate::schedule::{self, Timers};
+use cloudlysis_consumer::consumer::{
+    self, AdmittedDelivery, Checkpoint, CheckpointedConsumer, ConsumerStatus, Delivery,
+};
+use cloudlysis_consumer::dead_letters::{self, Cause, DeadLetters};
+use cloudlysis_consumer::fairness::{self, Due, Fairness, Flow};
+use cloudlysis_consumer::placement::{self, Tenants};
+use cloudlysis_delivery::effect::{self, Arrival, Effects};
+use cloudlysis_delivery::outbox::{self, Entry, Outbox};
+use cloudlysis_machine::cx::{ChangedRows, Cx, Machine, Tick};
+use cloudlysis_machine::drain::{Drain, Report};
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::{Mono, Now};
+use cloudlysis_machine::wire::envelope::EffectCommand;
+use cloudlysis_machine::wire::stream::ConsumerName;
+use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
+use operate::{Answered, Operation};
+use recovery::Recovery;
+use registry::faults;
+use retention::Retention;
+use std::collections::BTreeMap;
+
+/// A delivery to acknowledge, once everything that it causes is staged.
+#[derive(Clone, PartialEq, Debug)]
+pub struct PendingAck {
+    source: Source,
+    admitted: AdmittedDelivery,
+}
+
+/// Inputs. The variants from `SagaReceived` to `DeliveryApplied` are follow-ups: only this machine sends them.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Input {
+    Delivered {
+        source: Source,
+        delivery: Delivery,
+    },
+    /// An input of a consumer.
+    Consumer {
+        source: Source,
+        input: consumer::Input,
+    },
+    Outbox(outbox::Input),
+    Effect(effect::Input),
+    /// The connection to the NATS server was established or lost.
+    ConnectionChanged {
+        connected: bool,
+    },
+    /// The node stops.
+    Stopped {
+        /// The longest time for it, in milliseconds.
+        deadline_ms: u64,
+    },
+    /// A request of an operator.
+    OperatorRequest {
+        /// The answer has the same ticket.
+        ticket: u64,
+        operation: Box<Operation>,
+    },
+    /// A message for a saga instance that is never deferred: the instance reacts now, unless it is blocked.
+    SagaReceived(Incoming),
+    /// A message for a saga instance that can still be deferred, if its flow must wait. Otherwise it is handled like
+    /// [`Self::SagaReceived`].
+    SagaMessageArrived(Incoming),
+    /// Deferred messages of this flow can be applied.
+    DeferredDue(Flow, Due),
+    /// A step could not be compensated.
+    CompensationFailed {
+        undoing: Box<CompensationStep>,
+        cause: Cause,
+    },
+    /// Dead letters can be replayed or discarded.
+    ReleaseDue {
+        /// How many messages may be released in this turn.
+        remaining: u32,
+    },
+    /// A saga sets or cancels a timer.
+    TimerChanged(Box<TimerChange>),
+    /// An entry for the outbox.
+    Enqueued(Box<Entry>),
+    /// The outbox gave entries up: they become dead letters.
+    GivenUp {
+        /// How many entries may be stored in this turn.
+        remaining: u32,
+    },
+    /// An effect that was dispatched inside the commit.
+    EffectDispatched(Box<EffectCommand>),
+    /// A requested effect that may have been called before the store was lost.
+    EffectDoubtful(Box<EffectCommand>),
+    /// The work of an occurrence of a schedule has ended.
+    OccurrenceEnded(Box<OccurrenceEnded>),
+    /// Everything that a delivery causes is staged.
+    DeliveryApplied(PendingAck),
+    Tick(Tick),
+}
+
+impl From<Tick> for Input {
+    fn from(tick: Tick) -> Self {
+        Self::Tick(tick)
+    }
+}
+
+/// Requests. Those for statistics and logs are lost if the process stops at that moment.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Output {
+    Consumer {
+        source: Source,
+        output: consumer::Output,
+    },
+    Outbox(outbox::Output),
+    Effect(effect::Output),
+    /// An entry of the outbox ended: for statistics.
+    EntryEnded(outbox::EntryStats),
+    /// An instance finished: for statistics, and for clients that watch instances.
+    Finished(Finished),
+    /// A key is blocked from now on: for the log.
+    KeyBlocked(Box<KeyBlocked>),
+    Answered(Box<Answered>),
+    /// The drain has ended.
+    Drained(Report),
+}
+
+/// Why a runner needs a tick.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Timer {
+    Consumer(consumer::Timer),
+    Outbox(outbox::Timer),
+    Effect(effect::Timer),
+    /// Timers of sagas.
+    Schedule(schedule::Waiting),
+    /// Schedules.
+    Recurring,
+    /// Dead letters can be released, or must be stored.
+    DeadLetters,
+    /// There are deferred messages.
+    Deferred,
+    /// Finished instances or effects may have to be removed.
+    Retention,
+    /// Work that waited for the recovery can be sent.
+    Recovery,
+    /// The drain ends.
+    Drain,
+}
+
+/// The part of the memory that the tables determine.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Durable {
+    pub checkpoints: BTreeMap<Source, Checkpoint>,
+    /// The next position, and the number of entries.
+    pub outbox: (u64, u64),
+    /// Effects that have not finished.
+    pub effects: effect::Durable,
+    /// Timers that have not fired.
+    pub timers: u64,
+    /// The progress of each schedule.
+    pub recurring: BTreeMap<recurring::RowKey, recurring::Row>,
+    pub dead_letters: dead_letters::Durable,
+    pub fairness: fairness::Durable,
+}
+
+/// The state machine of a runner. See the module documentation.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Runner {
+    config: Config,
+    consumers: BTreeMap<Source, CheckpointedConsumer>,
+    sagas: Sagas,
+    outbox: Outbox,
+    effects: Effects,
+    schedule: Timers,
+    recurring: Recurring,
+    dead_letters: DeadLetters,
+    fairness: Fairness,
+    retention: Retention,
+    recovery: Recovery,
+    drain: Drain,
+    /// Why the current delivery cannot be applied; set and taken within one turn.
+    poison: Option<String>,
+}
+
+impl Machine for Runner {
+    type Config = Config;
+    type Input = Input;
+    type Output = Output;
+    type Timer = Timer;
+    type Durable = Durable;
+
+    /// The events of one message, timers that fire at once, and messages that a pause held are applied in one step
+    /// each.
+    const CASCADE_STEPS_MAX: usize = 1_024 + HAPPENED_MAX * (1 + WORK_MAX + 2 * TIMERS_MAX);
+
+    fn recover(config: Config, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+        let config = Config { tenants: config.tenants.without(&config.erased), ..config };
+
+        let sagas = SagaConfig {
+            definitions: config.sagas.clone(),
+            natives: config.natives.clone(),
+            dispatch: config.mode.dispatch(),
+            gas_max: config.gas_max,
+            faults: config.faults,
+        };
+        let sagas = Sagas::recover(sagas, txn)?;
+        placement::check_narrowing(config.narrows, &config.tenants, &config.erased, txn)?;
+        let consumers = Self::recover_consumers(&config, &sagas, incarnation, txn)?;
+
+        // Nothing is sent or called until the consumers are bound: see `hold_outgoing`.
+        let on_hold = !consumers.is_empty();
+
+        let outbox =
+            outbox::Config { limits: config.outbox_limits, seed: config.seed, faults: config.faults };
+        let mut outbox = Outbox::recover(outbox, incarnation, txn)?;
+        outbox.hold(on_hold);
+        DeadLetters::blocked_lanes(txn)?.iter().for_each(|lane| outbox.block_lane(lane));
+
+        let effects = effect::Config {
+            definitions: config.effects.clone(),
+            limits: config.effect_limits,
+            gas_max: config.gas_max,
+            seed: config.seed,
+            faults: config.faults,
+        };
+        let mut effects = Effects::recover(effects, incarnation, txn)?;
+        if on_hold {
+            effects.pause_calls();
+        }
+
+        let timers = schedule::Config { limits: config.schedule_limits, faults: config.faults };
+        Ok(Self {
+            consumers,
+            sagas,
+            outbox,
+            effects,
+            schedule: Timers::recover(timers, txn)?,
+            recurring: Recurring::recover(occurrence::config(&config), txn)?,
+            dead_letters: DeadLetters::recover(config.dead_letters_max, config.faults, txn)?,
+            fairness: Fairness::recover(config.fairness, config.faults, txn)?,
+            retention: Self::recover_retention(txn)?,
+            recovery: Recovery::recover(txn)?,
+            drain: Drain::Running,
+            poison: None,
+            config,
+        })
+    }
+
+    fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        // The consumer of the events learns these when it is bound, so they are passed on before every input.
+        self.sagas.set_past(self.seen_events(), self.ids_by_cause());
+        self.handle_input(now, input, cx)?;
+        self.hold_outgoing();
+        Ok(())
+    }
+
+    fn step_took(&mut self, ns: u64) {
+        self.fairness.took(ns);
+    }
+
+    fn released(&mut self) {
+        self.fairness.next_turn();
+    }
+
+    fn deadline(&self) -> Option<(Mono, Timer)> {
+        let consumers = self.consumers.iter().filter(|(source, _)| !self.waits_for_recovery(**source));
+        let consumers = consumers
+            .filter_map(|(_, consumer)| consumer.deadline())
+            .map(|(at, timer)| (at, Timer::Consumer(timer)));
+        let outbox = self.outbox.deadline().map(|(at, timer)| (at, Timer::Outbox(timer)));
+        let effects = self.effects.deadline().map(|(at, timer)| (at, Timer::Effect(timer)));
+        let schedule = self.schedule.deadline().map(|(at, timer)| (at, Timer::Schedule(timer)));
+        let recurring = self.recurring.deadline().map(|at| (at, Timer::Recurring));
+        let dead_letters = self.dead_letters.deadline().map(|at| (at, Timer::DeadLetters));
+        let retention = self.retention.deadline().map(|at| (at, Timer::Retention));
+        let recovery = self.recovery_deadline().map(|at| (at, Timer::Recovery));
+        let deferred = self.fairness.deadline(|_| true).map(|at| (at, Timer::Deferred));
+        let given_up = self.can_store_given_up().then_some((Mono::ZERO, Timer::DeadLetters));
+        let drain = self.drain.deadline(self.remaining()).map(|at| (at, Timer::Drain));
+
+        // Timers and schedules wait until the streams were read again, and a runner that stops begins no new work.
+        let (schedule, recurring) =
+            if self.reads_past_events() { (None, None) } else { (schedule, recurring) };
+        let new_work = if self.drain.is_stopping() {
+            None
+        } else {
+            let deadlines = [schedule, recurring, recovery, dead_letters, deferred, retention, given_up];
+            deadlines.into_iter().flatten().min_by_key(|(at, _)| *at)
+        };
+        consumers.chain(outbox).chain(effects).chain(new_work).chain(drain).min_by_key(|(at, _)| *at)
+    }
+
+    fn durable(&self) -> Durable {
+        Durable {
+            checkpoints: self
+                .consumers
+                .iter()
+                .map(|(source, consumer)| (*source, consumer.checkpoint().clone()))
+                .collect(),
+            outbox: self.outbox.durable(),
+            effects: self.effects.durable(),
+            timers: self.schedule.durable(),
+            recurring: self.recurring.durable(),
+            dead_letters: self.dead_letters.durable(),
+            fairness: self.fairness.durable(),
+        }
+    }
+
+    fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        self.consumers.values().try_for_each(|consumer| consumer.check(txn))?;
+        self.check_sagas_and_retention(txn)?;
+        self.outbox.check(txn)?;
+        self.check_lanes(txn)?;
+        self.effects.check(txn)?;
+        self.schedule.check(txn)?;
+        self.recurring.check(txn)?;
+        self.dead_letters.check(txn)?;
+        self.fairness.check(txn)
+    }
+
+    fn check_changes(&self, txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<(), Halt> {
+        self.consumers.values().try_for_each(|consumer| consumer.check(txn))?;
+        self.check_changed_sagas_and_retention(txn, changed)?;
+        self.outbox.check_changes(changed)?;
+        self.effects.check_changes(txn, changed)?;
+        Timers::check_changes(txn, changed)?;
+        self.recurring.check_changes(txn, changed)?;
+        DeadLetters::check_changes(txn, changed)?;
+        self.fairness.check_changes(txn, changed)
+    }
+}
+
+/// Runs code of a consumer. Its follow-ups and outputs are labelled with its source.
+fn consumer_cx<R>(
+    source: Source,
+    cx: &mut Cx<'_, Input, Output>,
+    run: impl FnOnce(&mut Cx<'_, consumer::Input, consumer::Output>) -> R,
+) -> R {
+    cx.child(|input| Input::Consumer { source, input }, |output| Output::Consumer { source, output }, run)
+}
+
+impl Runner {
+    /// The consumers of the streams that this runner reads.
+    fn recover_consumers(
+        config: &Config,
+        sagas: &Sagas,
+        incarnation: u64,
+        txn: &dyn ReadTxn,
+    ) -> Result<BTreeMap<Source, CheckpointedConsumer>, Halt> {
+        let mut consumers = BTreeMap::new();
+        for source in config.mode.sources().iter().copied() {
+            let filters = route::filters(source, sagas, config.faults);
+            // A consumer without filters would read the whole stream.
+            let reads_nothing = filters.is_empty() || config.tenants == Tenants::from_iter([]);
+            let consumer = consumer::Config {
+                consumer: ConsumerName::new(source.role(), None, config.partition),
+                stream: source.stream(),
+                filters,
+                tenants: config.tenants.clone(),
+                erased: config.erased.clone(),
+                had_no_other_tenants: config.narrows,
+                store_id: config.store_id.clone(),
+                adopt: config.adopt,
+                // Messages can be read again: sagas recognise the causes that they applied, and effects recognise their
+                // commands.
+                accepts_replaced_stream: true,
+                limits: config.consumer_limits,
+                seed: config.seed ^ source as u64,
+                faults: config.faults,
+            };
+
+            let consumer = CheckpointedConsumer::recover(consumer, incarnation, txn)?;
+            if !reads_nothing {
+                consumers.insert(source, consumer);
+            }
+        }
+        Ok(consumers)
+    }
+
+    fn handle_input(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        match input {
+            Input::Delivered { source, delivery } => self.on_delivered(now, source, &delivery, cx),
+            Input::Consumer { source, input } => {
+                let Some(consumer) = self.consumers.get_mut(&source) else { return Ok(()) };
+                consumer_cx(source, cx, |cx| consumer.handle(now, input, cx))
+            }
+            Input::Outbox(input) => {
+                let settlement =
+                    cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.handle(now, input, cx))?;
+                settlement.map_or(Ok(()), |settlement| self.on_settled(settlement, cx))
+            }
+            Input::Effect(input) => {
+                let ended =
+                    cx.child(Input::Effect, Output::Effect, |cx| self.effects.handle(now, input, cx))?;
+                if let Some(ended) = ended {
+                    self.on_effect_ended(now, ended, cx);
+                }
+                Ok(())
+            }
+            Input::ConnectionChanged { connected } => {
+                for (source, consumer) in &mut self.consumers {
+                    let input = consumer::Input::ConnectionChanged { connected };
+                    consumer_cx(*source, cx, |cx| consumer.handle(now, input, cx))?;
+                }
+                Ok(())
+            }
+            Input::Stopped { deadline_ms } => {
+                self.drain.stop(now, deadline_ms, self.config.faults);
+                self.consumers.values_mut().for_each(CheckpointedConsumer::stop);
+                Ok(())
+            }
+            Input::OperatorRequest { ticket, operation } => self.on_operation(now, ticket, *operation, cx),
+            Input::SagaReceived(incoming) => self.on_received(now, &incoming, cx),
+            Input::SagaMessageArrived(incoming) => self.on_saga_message_arrived(now, &incoming, cx),
+            Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
+            Input::CompensationFailed { undoing, cause } => {
+                self.on_compensation_failed(now, undoing, cause, cx)
+            }
+            Input::ReleaseDue { remaining } => self.on_release_due(now, remaining, cx),
+            Input::TimerChanged(change) => match *change {
+                TimerChange::Set(timer) => self.schedule.set(now, &timer, cx),
+                TimerChange::Cancelled { tenant, id } => self.schedule.cancel(&tenant, &id, cx),
+            },
+            Input::Enqueued(entry) => self.on_enqueued(now, &entry, cx),
+            Input::GivenUp { remaining } => self.on_given_up(now, remaining, cx),
+            Input::EffectDispatched(command) => cx.child(Input::Effect, Output::Effect, |cx| {
+                self.effects.on_command(now, &command, Arrival::HandedOver, cx)
+            }),
+            Input::EffectDoubtful(command) => self.on_doubtful_effect(now, &command, Arrival::HandedOver, cx),
+            Input::OccurrenceEnded(ended) => {
+                self.on_occurrence_ended(now, &ended, cx);
+                Ok(())
+            }
+            Input::DeliveryApplied(pending_ack) => self.on_delivery_applied(pending_ack, cx),
+            Input::Tick(Tick) => {
+                if self.config.faults.has(faults::RUNNER_TICK_FOLLOWS_TICK) {
+                    cx.then(Input::Tick(Tick));
+                }
+                self.on_tick(now, cx)
+            }
+        }
+    }
+
+    /// Nothing is sent until all consumers are bound, for the streams may not be the ones this store knows. A drain
+    /// stops the consumers; then their last state counts.
+    ///
+    /// Calls of effects wait only until all consumers were bound once. From then on the effects in the ledger are known
+    /// to be ours, and they do not wait for a NATS server that is not reachable.
+    fn hold_outgoing(&mut self) {
+        if self.drain.is_stopping() {
+            // INV-DRN-5: a drain starts no call, and nothing is sent after it has ended.
+            if !self.config.faults.has(faults::DRAIN_CALLS_ON) {
+                self.effects.pause_calls();
+            }
+            if self.drain.report().is_some() && !self.config.faults.has(faults::DRAIN_SENDS_ON) {
+                self.outbox.hold(true);
+            }
+            return;
+        }
+
+        let bound = |consumer: &CheckpointedConsumer| consumer.status() == ConsumerStatus::Bound;
+        let all_bound = self.consumers.values().all(bound);
+        self.outbox.hold(!all_bound);
+        if all_bound {
+            self.effects.resume_calls();
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Queries about a runner: its parts, whether it is ready, and what remains during a drain.
+
+use super::{Runner, Source};
+use crate::recurring::Recurring;
+use crate::schedule::Timers;
+use cloudlysis_consumer::consumer::{CheckpointedConsumer, ConsumerStatus};
+use cloudlysis_consumer::dead_letters::DeadLetters;
+use cloudlysis_consumer::fairness::Fairness;
+use cloudlysis_delivery::effect::Effects;
+use cloudlysis_delivery::outbox::Outbox;
+use cloudlysis_machine::drain::Remaining;
+
+impl Runner {
+    /// The consumers, with their state.
+    pub fn consumers(&self) -> impl Iterator<Item = (&Source, &CheckpointedConsumer)> {
+        self.consumers.iter()
+    }
+
+    #[must_use]
+    pub const fn fairness(&self) -> &Fairness {
+        &self.fairness
+    }
+
+    #[must_use]
+    pub const fn outbox(&self) -> &Outbox {
+        &self.outbox
+    }
+
+    #[must_use]
+    pub const fn effects(&self) -> &Effects {
+        &self.effects
+    }
+
+    /// The timers of sagas.
+    #[must_use]
+    pub const fn schedule(&self) -> &Timers {
+        &self.schedule
+    }
+
+    #[must_use]
+    pub const fn recurring(&self) -> &Recurring {
+        &self.recurring
+    }
+
+    #[must_use]
+    pub const fn dead_letters(&self) -> &DeadLetters {
+        &self.dead_letters
+    }
+
+    /// The reasons why it is not ready; empty if it is ready.
+    #[must_use]
+    pub fn not_ready(&self) -> Vec<String> {
+        let mut reasons = Vec::new();
+        if self.drain.is_stopping() {
+            reasons.push("draining".to_owned());
+        }
+        if self.reads_past_events() {
+            reasons.push("learning_what_was_done".to_owned());
+        }
+
+        for (source, consumer) in &self.consumers {
+            let stream = source.stream();
+            match consumer.status() {
+                ConsumerStatus::Bound | ConsumerStatus::Stopped => {}
+                ConsumerStatus::NoStream => reasons.push(format!("{stream}: stream_missing")),
+                ConsumerStatus::Unbound => reasons.push(match consumer.foreign_owner() {
+                    Some(fence) => format!("{stream}: {fence}"),
+                    None => format!("{stream}: consumer_unbound"),
+                }),
+            }
+        }
+        reasons
+    }
+
+    /// The work that a drain still waits for.
+    pub(super) fn remaining(&self) -> Remaining {
+        Remaining {
+            in_flight: self.outbox.in_flight() + self.effects.in_flight(),
+            waiting: self.outbox.depth(),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Replay: an operator has old events delivered again to one saga, one message at a time.
+//!
+//! ```text
+//! operator ─ Replay{message} ─► before our checkpoint? ─► fate of each event ─┬─ begins, reacts ─► as if delivered now
+//!                                                                             └─ anything else ──► counted
+//! ```
+//!
+//! A message after the checkpoint is not replayed here: it will be delivered anyway, at the right time. A blocked
+//! subject or instance stays blocked. Messages of tenants in other partitions are ignored.
+
+use super::operate::Replay;
+use super::{HAPPENED_MAX, Input, Output, Runner, Source};
+use crate::saga::registry::{faults, marks};
+use crate::saga::{Incoming, ReplayCounts, ReplayResult};
+use cloudlysis_consumer::consumer::ConsumerStatus;
+use cloudlysis_consumer::dead_letters::DeadLetterKey;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::Refusal;
+use cloudlysis_machine::store::ReadTxn;
+
+impl Runner {
+    /// Replays one message for one saga, and counts the results of its events. `None` if the consumer has not read the
+    /// message yet. The inner error is the refusal for the operator.
+    pub(super) fn on_replay(
+        &mut self,
+        replay: &Replay,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Result<Option<ReplayCounts>, Refusal>, Halt> {
+        let Replay { saga, message, stream_seq, may_repeat, dry_run, .. } = replay;
+        let Some(consumer) =
+            self.consumers.get(&Source::Events).filter(|consumer| consumer.status() == ConsumerStatus::Bound)
+        else {
+            let detail =
+                "the consumer of the event stream is not bound: `/ready` shows the reason".to_owned();
+            return Ok(Err(Refusal::Conflict { detail }));
+        };
+        if !consumer.tenants().has(&message.tenant) {
+            return Ok(Ok(Some(ReplayCounts::default())));
+        }
+        if *stream_seq > consumer.passed(&message.tenant) {
+            return Ok(Ok(None));
+        }
+
+        // The message must not overtake dead letters of its subject, of the consumer or of this saga.
+        let subject = message.route().subject();
+        let keys = [
+            DeadLetterKey::source(consumer.name().as_str(), subject.as_str()),
+            DeadLetterKey::events(saga, subject.as_str()),
+        ];
+        let mut is_blocked = false;
+        if !self.config.faults.has(faults::SAGA_REPLAY_OVERTAKES) {
+            for key in &keys {
+                is_blocked |= self.is_blocked(key.as_ref(), cx.txn())?;
+            }
+        }
+
+        let mut replayed = ReplayCounts::default();
+        let definitions = self.definitions_in_use(saga);
+        let Ok(found) = self.find_instances(message, *stream_seq, &definitions, HAPPENED_MAX, cx.txn())?
+        else {
+            replayed.count(ReplayResult::Unreadable);
+            return Ok(Ok(Some(replayed)));
+        };
+
+        for happened in found {
+            let instance = DeadLetterKey::instance(&happened.tenant, saga, &happened.correlation);
+            let fate = if is_blocked || self.is_blocked(instance.as_ref(), cx.txn())? {
+                ReplayResult::Blocked
+            } else {
+                self.sagas.replay_result(&happened, *may_repeat, cx.txn())?
+            };
+            replayed.count(fate);
+
+            // An event that no instance waits for now may be for an instance that starts with an earlier event of this
+            // message.
+            let is_delivered =
+                matches!(fate, ReplayResult::Begins | ReplayResult::Reacts | ReplayResult::NoInstance);
+            if is_delivered && !dry_run {
+                cx.mark(marks::SAGA_REPLAYED);
+                cx.then(Input::SagaMessageArrived(Incoming::Happened(Box::new(happened))));
+            }
+        }
+        Ok(Ok(Some(replayed)))
+    }
+
+    pub(super) fn is_blocked(&self, key: Option<&DeadLetterKey>, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+        key.map_or(Ok(false), |key| self.dead_letters.is_blocked(key, txn))
+    }
+}

@@ -1,0 +1,55 @@
+//! Converts the rows of a backup, so that the runner repeats nothing that it did after the backup.
+//!
+//! ```text
+//! backup ──────────── the runner went on: calls, occurrences ──────────► restore
+//!    └ open effects ───► need attention
+//!    └ open instances ─► count as being rebuilt: their next effects need attention
+//!    └ schedules ──────► continue with their first time after the restore
+//!    └ consumers ──────► record what the streams contain at their next binding
+//! ```
+//!
+//! From there on, it is the procedure for a lost store (`recovery`). It begins at the checkpoints, not at the first event.
+//!
+//! - INV-EFF-11: after a restore, an effect that may have been called since the backup is called only if an operator says so.
+
+use super::registry::faults;
+use crate::recurring;
+use crate::saga::Instance;
+use cloudlysis_consumer::consumer::keys;
+use cloudlysis_delivery::{effect, outbox};
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{Table, WriteBatch};
+
+/// Stages what a restored store contains in place of one row of the backup.
+///
+/// # Errors
+/// [`Halt::Corrupt`] if the row cannot be decoded.
+pub fn convert_row(
+    row: (Table, &[u8], &[u8]),
+    faults: InjectedFaults,
+    out: &mut WriteBatch,
+) -> Result<(), Halt> {
+    let (table, key, value) = row;
+    // No effect stays open, and the consumers record again what the streams contain.
+    let is_dropped = table == Table::EffectOpen || (table == Table::Meta && keys::is_previous_owner(key));
+
+    if faults.has(faults::RESTORE_TRUSTS_BACKUP) {
+        out.put(table, key, value);
+    } else if table == Table::Saga {
+        out.put(table, key, &Instance::decode(value)?.restored());
+    } else if table == Table::Effect {
+        effect::restore_row(key, value, out)?;
+    } else if table == Table::Outbox {
+        out.put(table, key, &outbox::Row::decode(value)?.restored());
+    } else if table == Table::Recurring {
+        let corrupt = || Halt::Corrupt { table, detail: "the row is not a schedule".to_owned() };
+        out.put(table, key, &recurring::Row::decode(value).ok_or_else(corrupt)?.restored());
+    } else if table == Table::Checkpoint {
+        out.put(table, key, value);
+        out.put(Table::Meta, keys::RESTORED, b"");
+    } else if !is_dropped {
+        out.put(table, key, value);
+    }
+    Ok(())
+}

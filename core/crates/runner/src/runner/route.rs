@@ -1,0 +1,443 @@
+//! Routing: deliveries go to sagas and effects, settlements to sagas and schedules, messages that fail to the dead
+//! letters.
+
+use super::deferred::flow_of;
+use super::{Input, OccurrenceEnded, Output, PendingAck, Runner, Source, consumer_cx, occurrence};
+use crate::saga::registry::faults;
+use crate::saga::{
+    self, CompensationStep, Incoming, InstanceEvent, NextStep, ReactionOutcome, Requests, Sagas, TimerFired,
+    WorkEnded, WorkRequest,
+};
+use cloudlysis_consumer::consumer::{Admission, Delivery};
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
+use cloudlysis_delivery::effect::registry::marks;
+use cloudlysis_delivery::effect::{Arrival, Ended};
+use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement, WorkRef};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::envelope::{
+    DecodeError, EffectCommand, EffectOutcome, EffectResult, EventMessage, Occurrence, WorkflowEvent,
+};
+use cloudlysis_machine::wire::headers::Headers;
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::subject::{Filter, Route};
+use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// The subjects that a consumer reads. The workflow streams are read completely: their messages expire, and only a
+/// checkpoint that moves with every message shows whether one expired unread.
+///
+/// Without sagas, the events are read too, and nothing reacts to them. So the first saga of an application does not react to
+/// events that were there before it (INV-SAGA-15).
+pub(super) fn filters(source: Source, sagas: &Sagas, faults: InjectedFaults) -> Vec<Filter> {
+    let parse = |raw: &str| Filter::parse(raw).expect("a filter of ours");
+    match source {
+        Source::Events => {
+            let kinds: BTreeSet<Name> = sagas.in_use().flat_map(|saga| saga.aggregates()).collect();
+            if kinds.is_empty() && !faults.has(faults::SAGA_FIRST_READS_OLD_EVENTS) {
+                return vec![parse("tenant.*.aggregate.>")];
+            }
+            kinds.iter().map(Filter::aggregates).collect()
+        }
+        Source::Results => vec![parse("tenant.*.effect_result.>"), parse("tenant.*.workflow_event.*.*")],
+        Source::Commands => vec![parse("tenant.*.effect.>")],
+    }
+}
+
+/// A message of a stream, as it was delivered or as a dead letter kept it.
+#[derive(Clone, Copy)]
+pub(super) struct RawMessage<'a> {
+    pub(super) stream_seq: u64,
+    pub(super) subject: &'a str,
+    pub(super) headers: &'a Headers,
+    pub(super) payload: &'a [u8],
+}
+
+impl Runner {
+    /// Handles a delivery: its message is applied, or stored as a dead letter. A follow-up then acknowledges it.
+    pub(super) fn on_delivered(
+        &mut self,
+        now: Now,
+        source: Source,
+        delivery: &Delivery,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        self.poison = None;
+        let Some(consumer) = self.consumers.get_mut(&source) else { return Ok(()) };
+        let name = consumer.name().clone();
+        let pending_ack = match consumer_cx(source, cx, |cx| consumer.admit(now, delivery, cx)) {
+            Admission::Drop => return Ok(()),
+            Admission::Apply(admitted) => PendingAck { source, admitted },
+        };
+
+        // A message does not overtake the dead letters of its subject.
+        let key = DeadLetterKey::source(name.as_str(), &delivery.subject);
+        if let Some(key) = &key
+            && self.dead_letters.is_blocked(key, cx.txn())?
+        {
+            self.dead_letter_delivery(now, key, source, delivery, None, cx)?;
+            cx.then(Input::DeliveryApplied(pending_ack));
+            return Ok(());
+        }
+
+        let Delivery { stream_seq, subject, headers, payload, .. } = delivery;
+        let message = RawMessage { stream_seq: *stream_seq, subject, headers, payload };
+        let routed = self.on_message(now, source, message, cx)?;
+        if let Err(cause) = routed {
+            self.poison = Some(reason(&cause));
+            if let Some(key) = key {
+                self.dead_letter_delivery(now, &key, source, delivery, Some(cause), cx)?;
+            }
+        }
+        cx.then(Input::DeliveryApplied(pending_ack));
+        Ok(())
+    }
+
+    /// Delivers a message to the sagas or effects that it is for. The inner error says why the message must become a dead
+    /// letter.
+    pub(super) fn on_message(
+        &mut self,
+        now: Now,
+        source: Source,
+        message: RawMessage<'_>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Result<(), Cause>, Halt> {
+        let RawMessage { stream_seq, subject, headers, payload } = message;
+        let position = format!("{}:{stream_seq}", source.stream());
+        Ok(match source {
+            Source::Events => match EventMessage::decode(subject, headers, payload, &position) {
+                Ok(message) => {
+                    self.on_command_outcome(now, &message, stream_seq, cx)?;
+                    let stream = source.stream().name();
+                    let raw_message =
+                        NewDeadLetter { stream, stream_seq, subject, headers, payload, definition: None };
+                    self.deliver_to_sagas(now, &message, &raw_message, cx)?
+                }
+                // It is read for the recovery only, and no saga needs it.
+                Err(_) if self.reads_past_events() && !self.is_read_by_sagas(subject) => Ok(()),
+                Err(error) => Err(unreadable(error)),
+            },
+            Source::Results if is_workflow_event(subject) => {
+                WorkflowEvent::decode(subject, headers, payload, &position)
+                    .map_err(unreadable)
+                    .map(|event| event_to_saga(event, cx))
+            }
+            Source::Results => match EffectResult::decode(subject, headers, payload, &position) {
+                Ok(result) => {
+                    self.store_result_of_lost_store(now, &result, stream_seq, cx)?;
+                    result_to_saga(result, cx);
+                    Ok(())
+                }
+                Err(error) => Err(unreadable(error)),
+            },
+            Source::Commands => match EffectCommand::decode(subject, headers, payload, &position) {
+                Ok(command) => {
+                    self.on_effect_command(now, &command, stream_seq, cx)?;
+                    Ok(())
+                }
+                Err(error) => Err(unreadable(error)),
+            },
+        })
+    }
+
+    /// Adds a result to the ledger if it was published before our store was lost.
+    fn store_result_of_lost_store(
+        &mut self,
+        now: Now,
+        result: &EffectResult,
+        stream_seq: u64,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        if self.previous_owner(Source::Results).is_some_and(|before| stream_seq <= before.stored) {
+            cx.child(Input::Effect, Output::Effect, |cx| self.effects.on_stream_result(now, result, cx))?;
+            self.schedule_retention_check(now);
+        }
+        Ok(())
+    }
+
+    /// Adds a delivered effect command to the ledger; as doubtful, if a lost store may have called the effect.
+    fn on_effect_command(
+        &mut self,
+        now: Now,
+        command: &EffectCommand,
+        stream_seq: u64,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        // If our own ledger was never lost, it knows whether the effect was called.
+        let is_doubtful = self
+            .previous_owner(Source::Commands)
+            .is_some_and(|before| stream_seq <= before.seen || command.maybe_called);
+        if is_doubtful {
+            return self.on_doubtful_effect(now, command, Arrival::Delivered, cx);
+        }
+
+        cx.child(Input::Effect, Output::Effect, |cx| {
+            self.effects.on_command(now, command, Arrival::Delivered, cx)
+        })
+    }
+
+    /// Whether some saga reads events of this subject.
+    fn is_read_by_sagas(&self, subject: &str) -> bool {
+        let subject = Filter::parse(subject).ok();
+        subject.is_some_and(|subject| {
+            filters(Source::Events, &self.sagas, self.config.faults)
+                .iter()
+                .any(|filter| filter.covers(&subject))
+        })
+    }
+
+    /// Handles a message for an instance: it reacts, unless it is blocked.
+    pub(super) fn on_received(
+        &mut self,
+        now: Now,
+        incoming: &Incoming,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        self.fairness.charge(flow_of(incoming));
+        let (tenant, saga, correlation) = incoming.subject();
+        let key = || DeadLetterKey::instance(tenant, saga, correlation);
+
+        // Usually no key is blocked. Then the key of the instance need not be built.
+        if self.dead_letters.keys() > 0
+            && let Some(key) = &key()
+            && self.dead_letters.is_blocked(key, cx.txn())?
+        {
+            return self.dead_letter_internal(now, key, std::slice::from_ref(incoming), None, cx);
+        }
+
+        match self.react(now, incoming, cx)? {
+            ReactionOutcome::Applied(requested) => {
+                self.on_requested(now, requested, cx);
+                self.note_traces((tenant, saga, correlation), cx)
+            }
+            ReactionOutcome::Held => Ok(()),
+            ReactionOutcome::Overflowed(held) => self.block_paused_instance(now, key().as_ref(), &held, cx),
+            ReactionOutcome::Poisoned(cause) => {
+                self.poison = Some(reason(&cause));
+                let incoming = std::slice::from_ref(incoming);
+                key().map_or(Ok(()), |key| self.dead_letter_internal(now, &key, incoming, Some(cause), cx))
+            }
+        }
+    }
+
+    pub(super) fn react(
+        &mut self,
+        now: Now,
+        incoming: &Incoming,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<ReactionOutcome, Halt> {
+        match incoming {
+            Incoming::Happened(happened) => self.sagas.on_event(now, happened, cx),
+            Incoming::WorkEnded(ended) => self.sagas.on_work_ended(now, ended, cx),
+            Incoming::TimerFired(fired) => self.sagas.on_timer_fired(now, fired, cx),
+            Incoming::Undoing(undoing) => self.sagas.on_compensation_step(now, undoing, cx),
+        }
+    }
+
+    /// A step could not be compensated: this becomes a dead letter of the instance.
+    pub(super) fn on_compensation_failed(
+        &mut self,
+        now: Now,
+        undoing: Box<CompensationStep>,
+        cause: Cause,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let incoming = Incoming::Undoing(undoing);
+        let (tenant, saga, correlation) = incoming.subject();
+        match DeadLetterKey::instance(tenant, saga, correlation) {
+            Some(key) => {
+                self.dead_letter_internal(now, &key, std::slice::from_ref(&incoming), Some(cause), cx)
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Handles the requests of a saga: work items go to the outbox or to the effects, timers are set or cancelled.
+    pub(super) fn on_requested(&mut self, now: Now, requested: Requests, cx: &mut Cx<'_, Input, Output>) {
+        let Requests { work, timers, next, finished } = requested;
+        if let Some(finished) = finished {
+            self.recurring.on_instance_ended(now);
+            self.schedule_retention_check(now);
+            cx.emit(Output::Finished(finished));
+        }
+        for change in timers {
+            cx.then(Input::TimerChanged(Box::new(change)));
+        }
+
+        for request in work {
+            cx.then(match request {
+                WorkRequest::ThroughOutbox(entry) => Input::Enqueued(Box::new(entry)),
+                WorkRequest::InCommit(command) => Input::EffectDispatched(Box::new(command)),
+                WorkRequest::Doubtful(command) => Input::EffectDoubtful(Box::new(command)),
+            });
+        }
+
+        if let Some(next) = next {
+            let NextStep { undoing, cause } = *next;
+            let undoing = Box::new(undoing);
+            cx.then(match cause {
+                Some(cause) => Input::CompensationFailed { undoing, cause },
+                None => Input::SagaReceived(Incoming::Undoing(undoing)),
+            });
+        }
+    }
+
+    /// Handles the result of an effect: it returns on the same way as its command came.
+    pub(super) fn on_effect_ended(&mut self, now: Now, ended: Ended, cx: &mut Cx<'_, Input, Output>) {
+        self.schedule_retention_check(now);
+        match ended {
+            Ended { result, arrival: Arrival::HandedOver } => {
+                cx.mark(marks::EFFECT_HANDED_BACK);
+                result_to_saga(result, cx);
+            }
+            Ended { result, arrival: Arrival::Delivered } => {
+                cx.then(Input::Enqueued(Box::new(Entry::result(&result))));
+            }
+        }
+    }
+
+    /// Everything that the delivery causes is staged: advances the checkpoint. The message is acknowledged after the
+    /// commit.
+    pub(super) fn on_delivery_applied(
+        &mut self,
+        pending_ack: PendingAck,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let PendingAck { source, admitted } = pending_ack;
+        let poison = self.poison.take();
+        let Some(consumer) = self.consumers.get_mut(&source) else { return Ok(()) };
+        consumer_cx(source, cx, |cx| match poison {
+            Some(reason) => consumer.dead_lettered(admitted, &reason, cx),
+            None => consumer.applied(admitted, cx),
+        })
+    }
+
+    /// Handles the end of an outbox entry: for the consumer that will read its message, and for the schedule or saga
+    /// that requested it.
+    pub(super) fn on_settled(
+        &mut self,
+        settlement: Settlement,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        cx.emit(Output::EntryEnded(settlement.waited));
+        if let Some(stored) = &settlement.stored
+            && let Some((source, consumer)) =
+                self.consumers.iter_mut().find(|(source, _)| source.stream() == stored.stream)
+        {
+            consumer_cx(*source, cx, |cx| consumer.published(stored.seq, stored.fingerprint, cx));
+        }
+
+        if let Some(ended) = occurrence::ended(&settlement) {
+            cx.then(Input::OccurrenceEnded(Box::new(ended)));
+        }
+        if let Some(ended) = work_ended(settlement) {
+            cx.then(Input::SagaMessageArrived(Incoming::WorkEnded(Box::new(ended))));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn unreadable(error: DecodeError) -> Cause {
+    Cause { kind: "decode".into(), detail: error.to_string() }
+}
+
+/// A cause in one line, as the consumer reports it.
+pub(super) fn reason(cause: &Cause) -> String {
+    format!("{}: {}", cause.kind, cause.detail)
+}
+
+fn is_workflow_event(subject: &str) -> bool {
+    matches!(Route::parse(subject), Some(Route::WorkflowEvent { .. }))
+}
+
+/// Sends a reminder or a signal to its instance.
+fn event_to_saga(event: WorkflowEvent, cx: &mut Cx<'_, Input, Output>) {
+    let WorkflowEvent { tenant, saga, correlation, id, what, context, timestamp } = event;
+    match what {
+        Occurrence::Reminder { timer, due_at } => {
+            let fired = TimerFired { tenant, saga, correlation, timer, id, due_at, dropped: false };
+            cx.then(Input::SagaMessageArrived(Incoming::TimerFired(Box::new(fired))));
+        }
+        Occurrence::Signal { signal, payload } => {
+            let seen = saga::signal_event(&tenant, &signal, &payload, timestamp.as_deref());
+            let happened = InstanceEvent {
+                tenant,
+                saga,
+                correlation,
+                cause: format!("signal/{id}"),
+                // No instance starts with a signal, so the time is not needed.
+                at: None,
+                stream_seq: None,
+                trigger: Trigger::Signal { signal },
+                starts: false,
+                event: seen,
+                context,
+            };
+            cx.then(Input::SagaMessageArrived(Incoming::Happened(Box::new(happened))));
+        }
+    }
+}
+
+/// Sends the result of an effect to the saga or the schedule that requested it.
+fn result_to_saga(result: EffectResult, cx: &mut Cx<'_, Input, Output>) {
+    cx.then(match end_from_result(result) {
+        ResultFor::Work(ended) => Input::SagaMessageArrived(Incoming::WorkEnded(ended)),
+        ResultFor::Occurrence(ended) => Input::OccurrenceEnded(ended),
+    });
+}
+
+pub(super) const fn work_outcome(outcome: EffectOutcome) -> WorkOutcome {
+    match outcome {
+        EffectOutcome::Succeeded => WorkOutcome::Succeeded,
+        EffectOutcome::Failed => WorkOutcome::Failed,
+    }
+}
+
+/// What the result of an effect ends.
+pub(super) enum ResultFor {
+    /// The work item of a saga.
+    Work(Box<WorkEnded>),
+    /// The occurrence of a schedule.
+    Occurrence(Box<OccurrenceEnded>),
+}
+
+/// A result that names a saga ends its work item. Any other result ends the occurrence of a schedule.
+pub(super) fn end_from_result(result: EffectResult) -> ResultFor {
+    let outcome = work_outcome(result.outcome);
+    let Some(saga) = result.saga else {
+        let error = (!outcome.is_done()).then(|| format!("failed: {}", result.payload));
+        let ended = OccurrenceEnded { tenant: result.tenant, id: result.command_id, error };
+        return ResultFor::Occurrence(Box::new(ended));
+    };
+
+    ResultFor::Work(Box::new(WorkEnded {
+        tenant: result.tenant,
+        saga,
+        work_id: result.command_id,
+        outcome,
+        in_doubt: result.in_doubt,
+        payload: result.payload,
+        by_operator: None,
+    }))
+}
+
+/// The end of a work item, if this settlement ends it.
+fn work_ended(settlement: Settlement) -> Option<WorkEnded> {
+    let (WorkRef { tenant, saga, work_id }, refused) = match settlement.origin {
+        Origin::Command(work) => (work, WorkOutcome::Refused),
+        Origin::EffectCommand(work) => (work, WorkOutcome::Failed),
+        Origin::EffectResult { .. } | Origin::Occurrence { .. } | Origin::Reminder { .. } => return None,
+    };
+    let (outcome, payload) = match settlement.end {
+        End::Accepted(accepted) => {
+            (WorkOutcome::Accepted, json!({ "seq": accepted.seq, "version": accepted.version }))
+        }
+        // The effect was only requested. Its result comes later.
+        End::Published { .. } => return None,
+        End::Refused(refusal) => (refused, json!({ "code": refusal.code, "message": refusal.message })),
+    };
+    Some(WorkEnded { tenant, saga, work_id, outcome, in_doubt: false, payload, by_operator: None })
+}

@@ -1,0 +1,88 @@
+//! Entries that the outbox gave up, tested with the whole runner.
+
+use super::redrive::reason;
+use super::{OUTBOX_LIMITS, Status, World};
+use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Verb};
+use cloudlysis_consumer::dead_letters::{BlockedKey, DeadLetterKey};
+use cloudlysis_machine::operator::Refusal;
+
+impl World {
+    /// A checkout whose first command has no answer, until the outbox gives it up.
+    pub(super) fn with_given_up_command() -> Self {
+        let mut world = Self::bound();
+        world.services.aggregates_are_down = true;
+        world.place_order("acme", "o-1");
+        world.run();
+        world.wait_until_given_up();
+        world
+    }
+
+    /// There is no answer for so long that the outbox gives up.
+    pub(super) fn wait_until_given_up(&mut self) {
+        for _ in 0..4 {
+            self.wait(OUTBOX_LIMITS.backoff_ms_max);
+        }
+        self.harness.advance_without_waking(OUTBOX_LIMITS.retry_ms_max);
+        for _ in 0..2 {
+            self.wait(OUTBOX_LIMITS.backoff_ms_max);
+        }
+    }
+
+    pub(super) fn only_blocked_key(&self) -> (DeadLetterKey, BlockedKey) {
+        let [blocked] = self.blocked_keys().try_into().expect("one key");
+        (DeadLetterKey::parse(&blocked.key).expect("a key"), blocked)
+    }
+}
+
+#[test]
+pub(super) fn an_entry_without_an_answer_becomes_a_dead_letter_and_can_be_replayed() {
+    let mut world = World::with_given_up_command();
+    let (key, blocked) = world.only_blocked_key();
+    assert_eq!((blocked.key.as_str(), blocked.messages), ("deadletter:outbox:s:acme:checkout:o-1", 1));
+    assert_eq!((blocked.cause.kind.as_str(), blocked.tenant_id), ("given_up", Some(super::tenant("acme"))));
+    assert_eq!(world.status("acme", "o-1"), Some(Status::Running), "nobody knows whether it happened");
+
+    let edit = Verb::Edit { key, position: 0, payload: b"{}".to_vec(), reason: reason() };
+    let refused = world.operate_dead_letters(edit);
+    assert!(matches!(refused, Err(Refusal::Conflict { .. })), "{refused:?}");
+
+    world.harness.crash();
+    world.run();
+    world.services.aggregates_are_down = false;
+    let selection = world.replay_all();
+    assert_eq!((selection.released, selection.applied, world.blocked_keys()), (1, 1, vec![]));
+    world.run();
+    assert_eq!(world.status("acme", "o-1"), Some(Status::Completed));
+}
+
+#[test]
+fn a_replayed_entry_that_fails_is_a_dead_letter_again() {
+    let mut world = World::with_given_up_command();
+    assert_eq!(world.replay_all().applied, 1);
+    assert_eq!((world.blocked_keys(), world.harness.machine().outbox().depth()), (vec![], 1));
+    for _ in 0..4 {
+        world.wait(OUTBOX_LIMITS.backoff_ms_max);
+    }
+    assert_eq!(world.blocked_keys(), [], "it has as long as the first time");
+    world.harness.advance_without_waking(OUTBOX_LIMITS.retry_ms_max);
+    for _ in 0..2 {
+        world.wait(OUTBOX_LIMITS.backoff_ms_max);
+    }
+    assert_eq!(world.only_blocked_key().1.messages, 1);
+}
+
+#[test]
+fn skipping_or_discarding_unblocks_the_lane() {
+    for skips in [true, false] {
+        let mut world = World::with_given_up_command();
+        let (key, _) = world.only_blocked_key();
+        if skips {
+            let done = world.operate_dead_letters(Verb::Skip { key, position: 0, reason: reason() });
+            assert!(matches!(done, Ok(DeadLetterResult::Key { messages: 0, .. })), "{done:?}");
+        } else {
+            assert_eq!(world.discard_all().discarded, 1);
+        }
+        assert_eq!((world.blocked_keys(), world.harness.machine().outbox().depth()), (vec![], 0));
+        assert_eq!(world.status("acme", "o-1"), Some(Status::Running), "it goes on when it is cancelled");
+    }
+}

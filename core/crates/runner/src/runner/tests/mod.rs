@@ -1,0 +1,476 @@
+//! The test world of the runner: one runner, its three streams, and simulated aggregates and services.
+
+mod checks;
+mod correlate;
+mod dead_letter;
+mod definitions;
+mod dropped;
+mod erasing;
+mod occurrence;
+mod operating;
+mod properties;
+mod recovery;
+mod redrive;
+mod replay;
+mod restore;
+mod retention;
+mod script;
+mod signals;
+
+use super::operate::{self, Operation, OperationResult};
+use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
+use crate::runner::registry::faults;
+use crate::saga::registry::faults::{
+    SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES,
+    SAGA_STATE_ONLY_CACHED,
+};
+use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
+use crate::shop::shop_with;
+use cloudlysis_consumer::consumer;
+use cloudlysis_consumer::dead_letters::{BlockedKey, DeadLetters, KeyFilter};
+use cloudlysis_consumer::erasure::Erased;
+use cloudlysis_consumer::placement::Tenants;
+use cloudlysis_consumer::testkit::{Sent, Upstream};
+use cloudlysis_delivery::effect::registry::faults::{EFFECT_NEVER_HELD, RETENTION_FORGETS_EFFECT};
+use cloudlysis_delivery::effect::{self, Answered};
+use cloudlysis_delivery::outbox::registry::faults::OUTBOX_GIVES_UP_FOR_GOOD;
+use cloudlysis_delivery::outbox::{self, CommandAccepted, CommandRefused, Found};
+use cloudlysis_machine::operator::{self, Reason};
+use cloudlysis_machine::outcome::Outcome;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::testkit::{Committed, Harness, MutationTests, injected_faults, test_mutations};
+use cloudlysis_machine::wire::answer::{PublishRefused, Published};
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::{Command, Event, EventMessage};
+use cloudlysis_machine::wire::headers;
+use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::wire::keys::event_message_id;
+use cloudlysis_machine::wire::registry::faults::SAGA_SIGNAL_ID_SHARED;
+use cloudlysis_machine::wire::stream::PlatformStream;
+use cloudlysis_manifest::program::contract::Refusal;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+pub(crate) const MUTATION_TESTS: MutationTests = &[
+    (faults::RETENTION_TOO_SOON, retention::finished_instances_and_effects_are_removed_after_their_retention),
+    (
+        OUTBOX_GIVES_UP_FOR_GOOD,
+        dead_letter::an_entry_without_an_answer_becomes_a_dead_letter_and_can_be_replayed,
+    ),
+    (SAGA_FORGET_DROPPED, dropped::discarded_work_is_compensated_when_its_saga_is_cancelled),
+    (SAGA_REPLAY_FORGETS, replay::a_removed_instance_does_not_start_again),
+    (SAGA_REPLAY_OVERTAKES, replay::a_blocked_subject_stays_blocked_in_a_replay),
+    (faults::DRAIN_CALLS_ON, occurrence::a_stopped_runner_starts_no_call),
+    (faults::DRAIN_SENDS_ON, occurrence::nothing_is_sent_after_the_report_of_a_drain),
+    (EFFECT_NEVER_HELD, occurrence::no_effect_is_called_before_the_consumers_are_bound),
+    (RETENTION_FORGETS_EFFECT, retention::finished_instances_and_effects_are_removed_after_their_retention),
+    (faults::RUNNER_TICK_FOLLOWS_TICK, replay::a_replayed_event_starts_an_instance_once),
+    (SAGA_STATE_ONLY_CACHED, script::an_effect_is_dispatched_in_the_commit_of_its_saga),
+    (faults::RESTORE_TRUSTS_BACKUP, restore::no_call_is_repeated_without_an_operator),
+    (SAGA_SIGNAL_ID_SHARED, signals::the_id_of_a_signal_belongs_to_one_instance),
+    (SAGA_FIRST_READS_OLD_EVENTS, replay::the_first_saga_of_an_application_ignores_old_events),
+];
+
+#[test]
+fn every_injected_fault_of_the_runner_is_noticed() {
+    test_mutations(MUTATION_TESTS);
+}
+
+const CONSUMER_LIMITS: consumer::Limits = consumer::Limits {
+    batch: 4,
+    in_flight_max: 6,
+    ack_wait_ms: 30_000,
+    pull_expires_ms: 30_000,
+    heartbeat_ms: 5_000,
+    request_timeout_ms: 2_000,
+    confirm_ms: 0,
+    audit_ms: 3_600_000,
+    rebind_ms: 100,
+    rebind_ms_max: 1_000,
+};
+
+const OUTBOX_LIMITS: outbox::Limits = outbox::Limits {
+    in_flight_max: 4,
+    in_flight_tenant_max: 4,
+    tracked_max: 8,
+    tracked_tenant_max: 8,
+    attempt_timeout_ms: 5_000,
+    backoff_ms: 100,
+    backoff_ms_max: 1_000,
+    retry_ms_max: 3_600_000,
+};
+
+/// Its reactions to some events fail.
+const ODD: &str = "
+saga: odd
+correlate: { order.order_placed: event.aggregate_id, order.order_shipped: event.payload.parcel }
+starts_on: [order.order_placed, order.order_shipped]
+on_event:
+  order.order_placed: { work: [{ name: note, command: { aggregate: stock, id: tea, name: add } }] }
+  order.order_shipped: { set: { n: = state.missing } }
+  note.accepted: { set: { n: = state.missing } }
+";
+
+fn config() -> Config {
+    let circuit = effect::CircuitLimits { failures_max: 3, pause_ms: 10, pause_ms_max: 100 };
+    let app = shop_with(&[("sagas/odd.yaml", ODD)]);
+    let mut sagas = app.sagas;
+    sagas.retain(|name, _| name.as_str() == "checkout");
+    Config {
+        sagas,
+        natives: app.natives,
+        effects: app.effects,
+        schedules: app.schedules,
+        partition: 0,
+        tenants: Tenants::All,
+        erased: Erased::default(),
+        narrows: false,
+        store_id: "store-a".into(),
+        adopt: false,
+        consumer_limits: CONSUMER_LIMITS,
+        mode: Mode::Combined(Dispatch::Broker),
+        outbox_limits: OUTBOX_LIMITS,
+        effect_limits: effect::Limits {
+            in_flight_max: 4,
+            tracked_max: 8,
+            throttles_max: 4,
+            answer_slack_ms: 500,
+            circuit,
+        },
+        schedule_limits: crate::schedule::Limits { fired_max: 3, clock_check_ms_max: 1_000 },
+        dead_letters_max: 1_000,
+        retention_ms: 3_600_000_000,
+        gas_max: 100_000,
+        fairness: cloudlysis_consumer::fairness::Limits::default(),
+        seed: 7,
+        faults: injected_faults(),
+    }
+}
+
+fn tenant(raw: &str) -> TenantId {
+    TenantId::parse(raw).expect("a tenant")
+}
+
+fn order_events(tenant_id: &str, order: &str, version: u64, events: &[&str]) -> EventMessage {
+    let payload = json!({ "sku": "tea", "qty": 2, "cents": 900, "card": "valid", "parcel": "p" });
+    let event = |kind: &&str| Event { kind: kind.parse().expect("a name"), payload: payload.clone() };
+    EventMessage {
+        tenant: tenant(tenant_id),
+        aggregate: "order".parse().expect("a name"),
+        id: order.parse().expect("an id"),
+        version,
+        events: events.iter().map(event).collect(),
+        command_id: None,
+        timestamp: None,
+        context: Context::generate(order),
+    }
+}
+
+/// Simulated aggregates and services. They do everything once. The name of an order says what fails.
+#[derive(Clone, PartialEq, Debug, Default)]
+struct Services {
+    /// What was requested, by command id or idempotency key.
+    done: BTreeMap<String, String>,
+    /// In the order of execution.
+    log: Vec<String>,
+    /// Commands and calls that arrived, including repeated ones.
+    calls: u64,
+    /// The idempotency key of each call to a service.
+    requested: Vec<String>,
+    /// Aggregates ignore commands and do not answer.
+    aggregates_are_down: bool,
+    /// Services ignore calls and do not answer.
+    services_are_down: bool,
+    /// Services refuse every refund.
+    refuses_refunds: bool,
+    /// Services carry calls out, but their answers are lost.
+    answers_are_lost: bool,
+}
+
+impl Services {
+    /// Carries a request out once. Returns whether it succeeds; the same id always has the same result.
+    fn carry_out(&mut self, id: &str, request: String, failing: &str) -> bool {
+        self.calls += 1;
+        let fails = request.contains(failing);
+        if self.done.insert(id.to_owned(), request.clone()).is_none() {
+            self.log.push(if fails { format!("{request}: no") } else { request });
+        }
+        !fails
+    }
+
+    fn submit(&mut self, command: &Command) -> Outcome<CommandAccepted, CommandRefused> {
+        if self.aggregates_are_down {
+            return Outcome::Unknown;
+        }
+        let order = command.payload["order"].as_str().unwrap_or(command.id.as_str());
+        let request = format!("{}/{order} {}", command.tenant, command.name);
+        if self.carry_out(command.command_id.as_str(), request, "soldout reserve") {
+            Outcome::Done(CommandAccepted { seq: 1, version: 1 })
+        } else {
+            let refusal = Refusal::new("out_of_stock", "none");
+            Outcome::Refused(CommandRefused::Refusal(refusal))
+        }
+    }
+
+    fn call(&mut self, output: &effect::Output) -> Answered {
+        let effect::Output::Execute { idempotency_key, tenant, effect, request, .. } = output;
+        self.requested.push(idempotency_key.clone());
+        let body = request.body().cloned().unwrap_or_default();
+        let order = body["order"].as_str().unwrap_or_default();
+        // If the charge is in doubt, the saga asks for a refund. Here nothing was charged, so there is nothing to
+        // refund.
+        if effect.as_str() == "refund_card"
+            && self.log_of(&format!("{tenant}/{order}")).contains(&"charge_card: no")
+        {
+            return Answered::new(200, json!({ "id": null }));
+        }
+        let ill_fate = if self.refuses_refunds { "refund_card" } else { "broke charge_card" };
+        let done = self.carry_out(idempotency_key, format!("{tenant}/{order} {effect}"), ill_fate);
+        let status = if done { 200 } else { 402 };
+        Answered::new(status, json!({ "id": idempotency_key }))
+    }
+
+    /// What was done for one order, in order.
+    fn log_of(&self, order: &str) -> Vec<&str> {
+        let lines =
+            self.log.iter().filter_map(|line| line.split_once(' ').filter(|(name, _)| *name == order));
+        lines.map(|(_, request)| request).collect()
+    }
+}
+
+/// A runner and its environment.
+#[derive(Clone, Debug)]
+struct World {
+    harness: Harness<Runner>,
+    streams: BTreeMap<Source, Upstream>,
+    services: Services,
+    drained: Vec<bool>,
+    finished: Vec<String>,
+    answered: Vec<operate::Answered>,
+    /// The NATS server stores no message and does not answer.
+    server_is_down: bool,
+    dead_letters: Vec<KeyBlocked>,
+    /// The sequence of the event of each accepted command.
+    command_events: BTreeMap<String, u64>,
+}
+
+impl World {
+    fn new(config: Config) -> Self {
+        let streams = Source::ALL.map(|source| (source, Upstream::new())).into();
+        Self {
+            harness: Harness::new(config),
+            streams,
+            services: Services::default(),
+            drained: Vec::new(),
+            finished: Vec::new(),
+            answered: Vec::new(),
+            server_is_down: false,
+            dead_letters: Vec::new(),
+            command_events: BTreeMap::new(),
+        }
+    }
+
+    fn bound() -> Self {
+        Self::bound_with(Dispatch::Broker)
+    }
+
+    fn bound_with(dispatch: Dispatch) -> Self {
+        let mut world = Self::new(Config { mode: Mode::Combined(dispatch), ..config() });
+        world.run();
+        assert_eq!(world.harness.machine().not_ready(), [""; 0]);
+        world
+    }
+
+    fn stream(&mut self, source: Source) -> &mut Upstream {
+        self.streams.get_mut(&source).expect("one of three")
+    }
+
+    fn publish(&mut self, message: &EventMessage) {
+        let (subject, headers) = (message.route().subject(), message.context.headers(&message.tenant));
+        self.stream(Source::Events).store(subject.as_str(), headers, message.encode());
+    }
+
+    /// Publishes an event for an accepted command, once for each command id. No saga reads it.
+    fn publish_command_event(&mut self, command: &Command) -> u64 {
+        let key = command.command_id.as_str();
+        if let Some(seq) = self.command_events.get(key) {
+            return *seq;
+        }
+        let Command { tenant, aggregate, id, command_id, .. } = command;
+        let mut message =
+            order_events("acme", "noted", self.command_events.len() as u64 + 1, &["order_noted"]);
+        (message.tenant, message.aggregate, message.id) = (tenant.clone(), aggregate.clone(), id.clone());
+        message.command_id = Some(command_id.clone());
+        let mut headers = message.context.headers(tenant);
+        headers.append(headers::NATS_MSG_ID, &event_message_id(tenant, aggregate, id, Some(command_id)));
+        let subject = message.route().subject();
+        let seq = self.stream(Source::Events).store(subject.as_str(), headers, message.encode());
+        self.command_events.insert(key.to_owned(), seq);
+        seq
+    }
+
+    fn place_order(&mut self, tenant_id: &str, order: &str) {
+        self.publish(&order_events(tenant_id, order, 1, &["order_placed"]));
+    }
+
+    /// Handles an output as the environment does, and returns the answer.
+    fn perform(&mut self, output: Output) -> Option<Input> {
+        match output {
+            Output::Consumer { source, output } => {
+                self.stream(source).perform(output).map(|input| sent(source, input))
+            }
+            Output::Outbox(output) => Some(Input::Outbox(self.perform_outbox(&output))),
+            Output::Effect(output) => {
+                let outcome = match self.services.services_are_down {
+                    true => Outcome::Unknown,
+                    false => Outcome::Done(self.services.call(&output)),
+                };
+                let outcome = if self.services.answers_are_lost { Outcome::Unknown } else { outcome };
+                let effect::Output::Execute { token, .. } = output;
+                Some(Input::Effect(effect::Input::Returned { token, outcome, why: None }))
+            }
+            Output::EntryEnded(_) => None,
+            Output::KeyBlocked(blocked) => {
+                self.dead_letters.push(*blocked);
+                None
+            }
+            Output::Finished(finished) => {
+                self.finished.push(format!("{} {}", finished.saga, finished.correlation));
+                None
+            }
+            Output::Answered(answered) => {
+                self.answered.push(*answered);
+                None
+            }
+            Output::Drained(report) => {
+                self.drained.push(report.clean);
+                None
+            }
+        }
+    }
+
+    fn perform_outbox(&mut self, output: &outbox::Output) -> outbox::Input {
+        match output {
+            outbox::Output::Submit { token, command } => {
+                let outcome = match self.services.submit(command) {
+                    Outcome::Done(accepted) => Outcome::Done(CommandAccepted {
+                        seq: self.publish_command_event(command),
+                        ..accepted
+                    }),
+                    Outcome::Refused(refused) => Outcome::Refused(refused),
+                    Outcome::Unknown => Outcome::Unknown,
+                };
+                outbox::Input::CommandAnswered { token: *token, outcome }
+            }
+            outbox::Output::Publish { token, .. } if self.server_is_down => {
+                outbox::Input::PublishAnswered { token: *token, outcome: Outcome::Unknown }
+            }
+            outbox::Output::Publish { token, stream, subject, headers, payload } => {
+                let stream = self.stream(source_of(*stream));
+                let is_taken = stream.messages.values().any(|stored| stored.subject == *subject);
+                let outcome = if is_taken {
+                    Outcome::Refused(PublishRefused::Conflict)
+                } else {
+                    let seq = stream.store(subject, headers.clone(), payload.clone());
+                    Outcome::Done(Published { seq, duplicate: false })
+                };
+                outbox::Input::PublishAnswered { token: *token, outcome }
+            }
+            outbox::Output::ReadMessage { token, stream, subject, place: _ } => {
+                let messages = &self.stream(source_of(*stream)).messages;
+                let found = messages.iter().find(|(_, stored)| stored.subject == *subject);
+                let found = found.map_or(Found::Nothing, |(seq, stored)| Found::Message {
+                    seq: *seq,
+                    msg_id: stored.headers.get(headers::NATS_MSG_ID).map(str::to_owned),
+                });
+                outbox::Input::MessageRead { token: *token, outcome: Outcome::Done(found) }
+            }
+        }
+    }
+
+    fn run(&mut self) {
+        let outputs = self.harness.run_due_timers();
+        self.deliver_all(outputs);
+    }
+
+    /// Delivers effects and answers until there are no more.
+    fn deliver_all(&mut self, mut outputs: Vec<Output>) {
+        loop {
+            let mut inputs: Vec<Input> =
+                std::mem::take(&mut outputs).into_iter().filter_map(|output| self.perform(output)).collect();
+            for source in Source::ALL {
+                inputs
+                    .extend(self.stream(source).serve().map(|message| sent(source, Sent::Message(message))));
+            }
+            if inputs.is_empty() {
+                return;
+            }
+            for input in inputs {
+                outputs.extend(self.harness.turn([input]));
+            }
+        }
+    }
+
+    /// An operator requests an operation on a checkout, and gets the answer.
+    fn operate_saga(
+        &mut self,
+        tenant_id: &str,
+        order: &str,
+        verb: Verb,
+    ) -> Result<OperationResult, operator::Refusal> {
+        self.request(|ticket| saga_request(ticket, tenant_id, order, verb))
+    }
+
+    /// An operator makes a request, and gets the answer.
+    fn request(&mut self, input: impl FnOnce(u64) -> Input) -> Result<OperationResult, operator::Refusal> {
+        let ticket = self.answered.len() as u64;
+        let outputs = self.harness.turn([input(ticket)]);
+        self.deliver_all(outputs);
+        let answered = self.answered.iter().find(|answered| answered.ticket == ticket);
+        answered.expect("answered").answer.clone()
+    }
+
+    fn instance(&self, saga: &str, tenant_id: &str, order: &str) -> Option<Instance> {
+        let (saga, order) = (saga.parse().expect("a name"), order.parse().expect("an id"));
+        let row = self.harness.store.row(Table::Saga, &keys::saga(&tenant(tenant_id), &saga, &order))?;
+        Some(Instance::decode(row).expect("an instance"))
+    }
+
+    fn status(&self, tenant_id: &str, order: &str) -> Option<Status> {
+        self.instance("checkout", tenant_id, order).map(|instance| instance.status)
+    }
+
+    fn blocked_keys(&self) -> Vec<BlockedKey> {
+        DeadLetters::list(&self.harness.store, &KeyFilter::default(), "", 100).expect("reads").items
+    }
+
+    /// The checkpoint of a stream after a restart.
+    fn checkpoint(&self, source: Source) -> u64 {
+        let recovered = self.harness.recovered().expect("recovers");
+        recovered
+            .consumers()
+            .find(|(found, _)| **found == source)
+            .map_or(0, |(_, consumer)| consumer.checkpoint().seq)
+    }
+}
+
+fn saga_request(ticket: u64, tenant_id: &str, order: &str, verb: Verb) -> Input {
+    let (saga, correlation) = ("checkout".parse().expect("a name"), order.parse().expect("an id"));
+    let operation = saga::Operation { tenant: tenant(tenant_id), saga, correlation, verb };
+    Input::OperatorRequest { ticket, operation: Box::new(Operation::Saga(operation)) }
+}
+
+fn pause() -> Verb {
+    Verb::Pause { reason: Reason::parse("look first").expect("a reason") }
+}
+
+fn source_of(stream: PlatformStream) -> Source {
+    Source::ALL.into_iter().find(|source| source.stream() == stream).expect("a stream of a runner")
+}
+
+fn sent(source: Source, sent: Sent) -> Input {
+    match sent {
+        Sent::Fact(input) => Input::Consumer { source, input },
+        Sent::Message(delivery) => Input::Delivered { source, delivery },
+    }
+}

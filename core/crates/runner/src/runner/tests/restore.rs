@@ -1,0 +1,104 @@
+//! A runner that is restored from a backup: it repeats no call that it may have made since.
+
+use super::recovery::{WHOLE, needs_attention, retry_all};
+use super::{Config, Dispatch, Mode, Source, Status, World, config, sent};
+use crate::runner::restore::convert_row;
+use cloudlysis_consumer::fairness::Limits;
+use cloudlysis_consumer::testkit::Sent;
+use cloudlysis_machine::store::{Store, Table, Txn, WriteBatch};
+use cloudlysis_machine::testkit::{Harness, MemoryStore, injected_faults};
+
+fn restored(backup: &MemoryStore) -> MemoryStore {
+    let (mut store, mut batch) = (MemoryStore::default(), WriteBatch::default());
+    for table in Table::ALL {
+        for (key, value) in backup.table(*table) {
+            convert_row((*table, key, value), injected_faults(), &mut batch).expect("a valid row");
+        }
+    }
+    let mut txn = store.begin().expect("a transaction");
+    txn.apply(&batch).expect("applied");
+    txn.commit().expect("committed");
+    store
+}
+
+fn calls_of_services(world: &World) -> usize {
+    world.services.requested.len()
+}
+
+pub(super) fn no_call_is_repeated_without_an_operator() {
+    // What holds the first order up while the backup is made.
+    let obstacles: [fn(&mut World, bool); 5] = [
+        |_, _| {},
+        |world, is_on| world.services.aggregates_are_down = is_on,
+        |world, is_on| world.services.services_are_down = is_on,
+        |world, is_on| world.services.answers_are_lost = is_on,
+        |world, is_on| world.server_is_down = is_on,
+    ];
+    for (dispatch, obstacle) in Dispatch::ALL.into_iter().flat_map(|way| obstacles.map(|other| (way, other)))
+    {
+        // The streams are saved right after the store; or they are still there, and only the disk was lost.
+        for streams_are_restored in [true, false] {
+            let mut world = World::bound_with(dispatch);
+            obstacle(&mut world, true);
+            world.place_order("acme", "o-1");
+            world.run();
+            let backup = world.harness.store.clone();
+            world.place_order("acme", "o-2");
+            let saved = world.clone();
+            obstacle(&mut world, false);
+            for _ in 0..20 {
+                let outputs = world.harness.advance(1_000);
+                world.deliver_all(outputs);
+            }
+            assert_eq!(world.services.log_of("acme/o-1"), WHOLE);
+            assert_eq!(world.services.log_of("acme/o-2"), WHOLE);
+
+            if streams_are_restored {
+                (world.streams, world.command_events) = (saved.streams, saved.command_events);
+                Source::ALL.into_iter().for_each(|source| world.stream(source).lose_consumer());
+            }
+            world.harness =
+                Harness::with(restored(&backup), Config { mode: Mode::Combined(dispatch), ..config() });
+            let calls = calls_of_services(&world);
+            world.run();
+            world.harness.crash();
+            world.run();
+            assert_eq!(calls_of_services(&world), calls, "INV-EFF-11");
+            assert!(needs_attention(&world).iter().all(|effect| effect.row.ambiguous > 0), "INV-EFF-5");
+
+            world.place_order("acme", "o-3");
+            world.run();
+            assert_eq!(world.services.log_of("acme/o-3"), WHOLE, "a new order does not wait");
+            retry_all(&mut world);
+            for order in ["o-1", "o-2"] {
+                assert_eq!(world.services.log_of(&format!("acme/{order}")), WHOLE, "the keys are the same");
+                assert_eq!(world.status("acme", order), Some(Status::Completed));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_restored_runner_repeats_no_call_without_an_operator() {
+    no_call_is_repeated_without_an_operator();
+}
+
+#[test]
+fn deferred_events_of_a_backup_may_have_been_applied_since() {
+    let mode = Mode::Combined(Dispatch::Commit);
+    let config = Config { mode, fairness: Limits { slice_ns: 1, ..Limits::default() }, ..config() };
+    let mut world = World::new(config.clone());
+    world.run();
+    ["o-1", "o-2", "o-3"].into_iter().for_each(|order| world.place_order("acme", order));
+    let deliveries: Vec<_> = std::iter::from_fn(|| world.stream(Source::Events).serve()).collect();
+    drop(
+        world
+            .harness
+            .turn(deliveries.into_iter().map(|message| sent(Source::Events, Sent::Message(message)))),
+    );
+    assert_eq!(world.harness.store.table(Table::Deferred).count(), 2);
+
+    world.harness = Harness::with(restored(&world.harness.store), config);
+    (0..5).for_each(|_| world.run());
+    assert_eq!((calls_of_services(&world), needs_attention(&world).len()), (0, 3), "INV-EFF-11");
+}

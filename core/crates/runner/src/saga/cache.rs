@@ -1,0 +1,61 @@
+//! A cache of the saga instances that reacted last: the next message for one of them does not read its row again.
+//!
+//! ```text
+//! written ─► young ── the young generation is full ─► old ── it is full again ─► removed
+//!              ▲                                       │
+//!              └──────────── written again ◄── taken ──┘
+//! ```
+//!
+//! A transition takes the instance out of the cache and inserts it again after writing its row. Finished and large
+//! instances are not cached.
+//!
+//! Derived from the rows. Limit: two generations of [`GENERATION_MAX`] instances, each with a row of at most
+//! [`ROW_BYTES_MAX`].
+
+use super::instance::Instance;
+use super::transition::Sagas;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use std::collections::BTreeMap;
+
+const GENERATION_MAX: usize = 2_048;
+/// Largest row of a cached instance, in bytes.
+const ROW_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct InstanceCache {
+    // Boxed, because a map moves its values at every change.
+    young: BTreeMap<Vec<u8>, Box<Instance>>,
+    old: BTreeMap<Vec<u8>, Box<Instance>>,
+}
+
+impl InstanceCache {
+    fn take(&mut self, key: &[u8]) -> Option<Instance> {
+        self.young.remove(key).or_else(|| self.old.remove(key)).map(|instance| *instance)
+    }
+
+    /// Caches an instance after its row was written.
+    pub(super) fn insert(&mut self, key: &[u8], instance: Instance, row_bytes: usize) {
+        if instance.status.is_final() || row_bytes > ROW_BYTES_MAX {
+            return;
+        }
+        if self.young.len() >= GENERATION_MAX {
+            self.old = std::mem::take(&mut self.young);
+        }
+        self.young.insert(key.to_owned(), Box::new(instance));
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Instance> {
+        self.young.get(key).or_else(|| self.old.get(key)).map(Box::as_ref)
+    }
+}
+
+impl Sagas {
+    /// Takes an instance from the cache, or reads its row. The caller writes it back.
+    pub(super) fn load(&mut self, key: &[u8], txn: &dyn ReadTxn) -> Result<Option<Instance>, Halt> {
+        match self.cache.take(key) {
+            Some(instance) => Ok(Some(instance)),
+            None => txn.get(Table::Saga, key)?.map(Instance::decode).transpose(),
+        }
+    }
+}

@@ -1,0 +1,366 @@
+//! Compensation: the steps of an instance are compensated one at a time, last step first, after all work in flight has
+//! ended.
+//!
+//! ```text
+//!          ┌───────────────────── it is done ◄────────────────────┐
+//!          ▼                                                      │
+//! last step that is not compensated ─ its program requests ─► work in flight
+//!    │     ▲      └─ its program fails ─► dead letter ◄─ refused ─┘
+//!    │     ├─── discarded: it is done by hand ──┤
+//!    │     └─── replayed: the step is repeated ─┘
+//!    └─ no step is left ─► Compensated
+//! ```
+//!
+//! A step in flight may be carried out. So compensation waits until it ends. Every work item ends: it is retried until
+//! there is an answer, or an operator discards its end (`dropped`).
+//!
+//! A compensation step that fails becomes a dead letter of its instance, and the earlier steps wait. An operator
+//! replays the dead letter: then the compensation is requested again, under new ids. Or an operator discards it: then
+//! the step counts as done by hand, and the earlier steps are compensated.
+//!
+//! - INV-SAGA-3: compensation starts with the last step. It covers every step that was done or may have been done, and
+//!   waits until nothing is in flight.
+//! - INV-SAGA-11: an instance that compensates either finishes, or shows what an operator can do.
+//!
+//! Limit: one step of the machine checks at most [`LOOKED_AT_MAX`] work items whose programs request nothing.
+
+use super::dropped::ByOperator;
+use super::history::Received;
+use super::instance::{Instance, Status, Undoes, Work, WorkState};
+use super::registry::{faults, marks};
+use super::transition::{PriorState, Sagas, Transition, program_cause};
+use super::{ReactionOutcome, Requests, TimerChange, WorkRequest, keys};
+use cloudlysis_consumer::dead_letters::Cause;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_manifest::program::Gas;
+use cloudlysis_manifest::program::contract::{self, WorkItem};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Maximum number of work items that are checked in one step of the machine, if nothing is requested for them.
+const LOOKED_AT_MAX: usize = 64;
+
+/// The next compensation step, as a message for its instance.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct CompensationStep {
+    pub tenant: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+    /// The position of the work item that is compensated.
+    pub nth: u64,
+    /// The name of the work item, if its compensation program failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub work: Option<Name>,
+    /// What an operator decided about this step, if it was a dead letter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_operator: Option<ByOperator>,
+}
+
+/// A compensation step that is not part of the current reaction.
+#[derive(Clone, PartialEq, Debug)]
+pub struct NextStep {
+    pub undoing: CompensationStep,
+    /// Why the step failed: it becomes a dead letter. `None` if it runs next.
+    pub cause: Option<Cause>,
+}
+
+/// The work that a compensation step requests, and the step after it.
+#[derive(Default)]
+pub(super) struct NextWork {
+    pub(super) work: Vec<WorkRequest>,
+    pub(super) next: Option<Box<NextStep>>,
+}
+
+impl NextWork {
+    /// No work now: the compensation goes on in another step of the machine, or becomes a dead letter if there is a cause.
+    fn next(transition: &Transition<'_>, nth: u64, work: Option<Name>, cause: Option<Cause>) -> Self {
+        let undoing = CompensationStep {
+            tenant: transition.tenant.clone(),
+            saga: transition.saga.clone(),
+            correlation: transition.correlation.clone(),
+            nth,
+            work,
+            by_operator: None,
+        };
+        Self { work: Vec::new(), next: Some(Box::new(NextStep { undoing, cause })) }
+    }
+}
+
+impl From<NextWork> for Requests {
+    fn from(NextWork { work, next }: NextWork) -> Self {
+        Self { work, next, ..Self::default() }
+    }
+}
+
+impl Sagas {
+    /// Starts the compensation because of an event.
+    pub(super) fn start_compensation<I, O>(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        event: Value,
+        timers: &mut Vec<TimerChange>,
+        cx: &mut Cx<'_, I, O>,
+    ) -> NextWork {
+        instance.status = Status::Compensating { event, remaining: instance.asked };
+        instance.cancel_all_timers(transition, timers);
+        self.continue_compensation(now, transition, instance, cx)
+    }
+
+    /// Requests the compensation of the next step, if no work item is in flight.
+    pub(super) fn continue_compensation<I, O>(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        cx: &mut Cx<'_, I, O>,
+    ) -> NextWork {
+        let Status::Compensating { event, remaining } = &instance.status else { return NextWork::default() };
+        let event = event.clone();
+        let mut remaining = *remaining;
+        let in_flight = instance.works.iter().any(|work| work.state == WorkState::InFlight);
+        if in_flight && !self.config.faults.has(faults::SAGA_FORGET_IN_FLIGHT) {
+            cx.mark(marks::SAGA_COMPENSATION_WAITED);
+            return NextWork::default();
+        }
+
+        for _ in 0..LOOKED_AT_MAX {
+            let in_row = self.last_to_compensate(transition, instance, remaining);
+            let moved_out = instance.away.filter(|nth| *nth < remaining);
+            let is_next_moved_out = moved_out > in_row.map(|(at, _)| at);
+            if is_next_moved_out {
+                // A step of its own moves that work item back into the row.
+                instance.status = Status::Compensating { event, remaining };
+                return NextWork::next(transition, moved_out.unwrap_or_default(), None, None);
+            }
+            let Some((at, compensated)) = in_row else {
+                cx.mark(marks::SAGA_COMPENSATED);
+                instance.status = Status::Compensated;
+                return NextWork::default();
+            };
+
+            let Work { name, nth, id, .. } = compensated.clone();
+            // Release 0.1.0 derived ids from causes. One event can start the compensation of two steps, so each step
+            // gets its own cause.
+            let cause = format!("{}/undo/{id}", transition.cause);
+            let step = Transition { cause: &cause, ..*transition };
+            let requested =
+                self.compensation_items(transition, compensated, instance, &event).and_then(|items| {
+                    let items = items.into_iter().enumerate().collect();
+                    self.request_compensation(now, &step, instance, nth, items)
+                });
+
+            match requested {
+                // Nothing has to be done for this work item: on to the one before it.
+                Ok(work) if work.is_empty() => remaining = at,
+                Ok(work) => {
+                    instance.status = Status::Compensating { event, remaining: at };
+                    return NextWork { work, next: None };
+                }
+                Err(cause) => {
+                    // The work item stays among the remaining ones, so that a replay tries it again.
+                    instance.status = Status::Compensating { event, remaining: at + 1 };
+                    return NextWork::next(transition, nth, Some(name), Some(cause));
+                }
+            }
+        }
+
+        // The limit for one step of the machine is reached. The next step continues.
+        instance.status = Status::Compensating { event, remaining };
+        NextWork::next(transition, remaining, None, None)
+    }
+
+    /// The last work item in the row that has to be compensated and comes before the position `before`, with its position.
+    fn last_to_compensate<'i>(
+        &self,
+        transition: &Transition<'_>,
+        instance: &'i Instance,
+        before: u64,
+    ) -> Option<(u64, &'i Work)> {
+        let is_due = |(at, work): &(u64, &Work)| {
+            let has_compensation = transition.definition.compensation.contains_key(&work.name);
+            *at < before && has_compensation && work.state.may_have_happened()
+        };
+
+        let candidates = instance.works.iter().filter(|work| !work.compensates);
+        if self.config.faults.has(faults::SAGA_COMPENSATE_FORWARDS) {
+            let count = candidates.clone().count() as u64;
+            return (0..count).rev().zip(candidates).find(is_due);
+        }
+        candidates.rev().map(|work| (work.nth, work)).find(is_due)
+    }
+
+    /// Runs the compensation program of a work item.
+    fn compensation_items(
+        &self,
+        transition: &Transition<'_>,
+        compensated: &Work,
+        instance: &Instance,
+        event: &Value,
+    ) -> Result<Vec<WorkItem>, Cause> {
+        let Work { name, item, .. } = compensated;
+        let Some(program) = transition.definition.compensation.get(name) else { return Ok(Vec::new()) };
+
+        // The program reads the `item` of the work item that it compensates.
+        let mut event = event.clone();
+        if let (Some(item), Value::Object(fields)) = (item, &mut event) {
+            fields.insert("item".to_owned(), item.clone());
+        }
+
+        contract::compensate(program, &instance.state, &event, &mut Gas::new(self.config.gas_max)).map_err(
+            |error| {
+                let Cause { kind, detail } = program_cause(transition.saga, &error);
+                Cause { kind, detail: format!("`{name}` cannot be compensated: {detail}") }
+            },
+        )
+    }
+
+    /// Requests the compensation of the work item at position `nth`. Each item comes with its position in the output of
+    /// the program.
+    fn request_compensation(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        nth: u64,
+        items: Vec<(usize, WorkItem)>,
+    ) -> Result<Vec<WorkRequest>, Cause> {
+        let before = instance.works.len();
+        let compensated = instance.works.iter().find(|work| work.nth == nth).map(|work| work.id.clone());
+        let transition = &Transition { undoes: compensated.as_ref(), ..*transition };
+        let (positions, items): (Vec<usize>, Vec<WorkItem>) = items.into_iter().unzip();
+        let wanted = self.request_work(now, transition, instance, items, true)?;
+
+        // Each new work item records what it compensates, for the case that it is refused and retried.
+        for (work, item) in instance.works[before..].iter_mut().zip(positions) {
+            work.undoes = Some(Undoes { nth, item });
+        }
+        Ok(wanted)
+    }
+
+    /// Retries a refused compensation. Its program runs again and may return something else now. The refused item is
+    /// requested again, and so are new items. Items that were requested before and not refused are skipped.
+    pub(super) fn retry_refused<I, O>(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        refused: usize,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<NextWork, Cause> {
+        let Status::Compensating { event, remaining } = &instance.status else {
+            return Ok(NextWork::default());
+        };
+
+        // Runs the program of the compensated step again. Work items of earlier releases do not record that step.
+        let Work { name, undoes, .. } = &instance.works[refused];
+        let step = undoes.map_or(*remaining, |undoes| undoes.nth);
+        let compensated = instance.works.iter().find(|work| work.nth == step);
+        let items = match compensated {
+            Some(compensated) => self.compensation_items(transition, compensated, instance, event)?,
+            None => Vec::new(),
+        };
+
+        // Finds the refused item by its name: from its old position on, or else anywhere.
+        let first = undoes.map_or(0, |undoes| undoes.item);
+        let is_same = |item: &WorkItem| item.name == *name;
+        let retried = items.iter().skip(first).position(is_same).map(|at| first + at);
+        let retried = retried.or_else(|| items.iter().position(is_same));
+
+        let is_of_step =
+            |work: &&Work| work.compensates && work.undoes.is_none_or(|undoes| undoes.nth == step);
+        let is_new =
+            |item: &WorkItem| !instance.works.iter().filter(is_of_step).any(|work| work.name == item.name);
+        let to_request: Vec<(usize, WorkItem)> =
+            items.into_iter().enumerate().filter(|(at, item)| Some(*at) == retried || is_new(item)).collect();
+
+        cx.mark(marks::SAGA_UNDOING_REPEATED);
+        if to_request.is_empty() {
+            return Ok(self.continue_compensation(now, transition, instance, cx));
+        }
+
+        let cause = format!("{}/again", transition.cause);
+        let transition = Transition { cause: &cause, ..*transition };
+        let work = self.request_compensation(now, &transition, instance, step, to_request)?;
+        Ok(NextWork { work, next: None })
+    }
+
+    /// Runs the next compensation step.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn on_compensation_step<I, O>(
+        &mut self,
+        now: Now,
+        undoing: &CompensationStep,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<ReactionOutcome, Halt> {
+        let CompensationStep { tenant, saga, correlation, nth, by_operator, .. } = undoing;
+        let key = keys::saga(tenant, saga, correlation);
+        let ignored = Ok(ReactionOutcome::Applied(Requests::default()));
+        let Some(mut instance) = self.load(&key, cx.txn())? else { return ignored };
+        let Status::Compensating { remaining, .. } = instance.status else { return ignored };
+        if instance.works.iter().any(|work| work.state == WorkState::InFlight) {
+            // The step is already in flight.
+            return ignored;
+        }
+
+        let definition = self.definition_of(saga, &instance, cx)?;
+        let cause = format!("undoing/{nth}");
+        let transition = Transition {
+            tenant,
+            saga,
+            correlation,
+            key: &key,
+            definition: &definition,
+            cause: &cause,
+            undoes: None,
+        };
+
+        if self.must_hold(&instance) {
+            let message = super::Incoming::Undoing(Box::new(undoing.clone()));
+            return self.hold(&transition, instance, message, cx);
+        }
+
+        let restored_key = Self::restore_last_work(&transition, &mut instance, remaining, cx.txn())?;
+
+        // An operator discarded the step whose program failed, and the compensation still stands at this step.
+        if let Some(ByOperator::Dropped { reason }) = by_operator
+            && undoing.work.is_some()
+            && remaining == nth + 1
+        {
+            cx.mark(marks::SAGA_DONE_BY_HAND);
+            if let Some(work) = instance.works.iter_mut().find(|work| work.nth == *nth) {
+                work.by_hand = Some(reason.clone());
+            }
+            if let Status::Compensating { remaining, .. } = &mut instance.status {
+                *remaining = *nth;
+            }
+        }
+
+        let requests = self.continue_compensation(now, &transition, &mut instance, cx);
+
+        // A replayed step that fails again stays the same dead letter. Nothing has been staged so far.
+        if *by_operator == Some(ByOperator::Replayed)
+            && let Some(cause) = requests.next.as_ref().and_then(|next| next.cause.clone())
+        {
+            return Ok(ReactionOutcome::Poisoned(cause));
+        }
+
+        if let Some(restored_key) = restored_key {
+            cx.delete(Table::SagaDone, &restored_key);
+        }
+        let mut requests = Requests::from(requests);
+        requests.finished = transition.finished(&instance);
+        let is_dropped = matches!(by_operator, Some(ByOperator::Dropped { .. }));
+        let received = if is_dropped { Received::Discard } else { Received::NextCompensation };
+        instance.record(now, &key, received, cx);
+        self.write(now, &transition, PriorState::Running, instance, None, cx)?;
+        Ok(ReactionOutcome::Applied(requests))
+    }
+}

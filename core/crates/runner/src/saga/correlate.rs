@@ -1,0 +1,59 @@
+//! Finds the instance of a saga that an event is for.
+
+use super::InstanceEvent;
+use cloudlysis_consumer::dead_letters::Cause;
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::envelope::EventMessage;
+use cloudlysis_machine::wire::id::EntityId;
+use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use cloudlysis_manifest::program::Gas;
+use serde_json::{Value, json};
+
+/// How a saga sees one event of a message, and for which instance; `None` if the event is not for it.
+pub(crate) fn correlated(
+    saga: &SagaDef,
+    message: &EventMessage,
+    nth: usize,
+    stream_seq: u64,
+    gas_max: u64,
+) -> Result<Option<InstanceEvent>, Cause> {
+    let Some(event) = message.events.get(nth) else { return Ok(None) };
+    let Some((trigger, correlate)) = saga.trigger(&message.aggregate, &event.kind) else { return Ok(None) };
+    let (aggregate, event_name) = trigger;
+    let version = message.version + nth as u64;
+    let seen = message.program_input(event_name, &event.payload, version);
+
+    let failure =
+        |detail: String| Cause { kind: "correlate".into(), detail: format!("saga {}: {detail}", saga.name) };
+    let upcast = saga.names.upcast(&message.aggregate, event_name, seen, &mut Gas::new(gas_max));
+    let mut seen = upcast.map_err(|error| failure(error.to_string()))?;
+    // One saga reacts to events of several aggregates.
+    seen["type"] = json!(format!("{aggregate}.{event_name}"));
+
+    let correlation = match correlate.run(&[("event", &seen)], &mut Gas::new(gas_max)) {
+        Ok(Value::Null) => return Ok(None),
+        Ok(Value::String(id)) => EntityId::parse(&id).map_err(|error| failure(error.to_string()))?,
+        Ok(other) => return Err(failure(format!("{other} is not text"))),
+        Err(error) => return Err(failure(error.to_string())),
+    };
+
+    // Producers that count versions can repeat an event with another sequence: the version identifies it.
+    let cause = if message.version > 0 {
+        format!("event/{}/{}/{version}", message.aggregate, message.id.token())
+    } else {
+        format!("seq/{stream_seq}/{nth}")
+    };
+
+    Ok(Some(InstanceEvent {
+        tenant: message.tenant.clone(),
+        saga: saga.name.clone(),
+        correlation,
+        cause,
+        at: message.timestamp.as_deref().and_then(Wall::of_rfc3339),
+        stream_seq: Some(stream_seq),
+        starts: saga.starts_on.contains(trigger),
+        trigger: Trigger::Event { aggregate: aggregate.clone(), event: event_name.clone() },
+        event: seen,
+        context: message.context.clone(),
+    }))
+}

@@ -1,0 +1,146 @@
+//! Traces in the event stream: they show that an instance had finished before its store was lost.
+//!
+//! A rebuilt instance stops at its first effect, because nobody knows how the effect ended. But the commands that the
+//! instance sent later are in the stream, under ids that name their steps. If its last command was carried out, the
+//! instance had finished. Then no operator has to decide about its effects.
+//!
+//! | instance | it had finished if this command was accepted |
+//! |---|---|
+//! | running | a command whose program for `accepted` has `complete: true`, whatever was requested before |
+//! | compensating | the last command in the compensation of its first work item |
+//!
+//! Limits: there is no trace if the last step is an effect, or if the instance started under release 0.1.0.
+//! Effects that were requested together with the last command count as carried out.
+
+use super::event::event;
+use super::instance::{Instance, Status, WorkState};
+use super::steps::Step;
+use super::transition::{PriorState, Sagas, Transition};
+use super::{Requests, TimerChange, keys};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
+use cloudlysis_manifest::program::Gas;
+use cloudlysis_manifest::program::contract::{self, Target, Then};
+use serde_json::{Value, json};
+
+/// Identifies an instance: its tenant, saga and correlation.
+pub type InstanceKey<'k> = (&'k TenantId, &'k Name, &'k EntityId);
+
+/// An instance that had finished before the store was lost.
+#[derive(Clone, PartialEq, Debug)]
+pub struct FinishedBeforeLoss {
+    /// What the rest of the partition must do in the same commit.
+    pub asked: Requests,
+    /// Its effects whose outcome was unknown.
+    pub effects: Vec<CommandId>,
+}
+
+impl Sagas {
+    /// Commands that prove, if they were accepted, that this instance had finished. Empty if the instance is not being
+    /// rebuilt, or is not in the cache.
+    #[must_use]
+    pub fn traces_of_end(&self, key: InstanceKey<'_>) -> Vec<CommandId> {
+        let (tenant, saga, correlation) = key;
+        let Some(instance) = self.cache.get(&keys::saga(tenant, saga, correlation)) else {
+            return Vec::new();
+        };
+        let Some(definition) = self.config.definitions.get(saga) else { return Vec::new() };
+
+        // The ids of later commands can be predicted only if they derive from steps, by the current definition.
+        if !instance.remade || instance.steps.is_none() || instance.definition != definition.hash {
+            return Vec::new();
+        }
+
+        match &instance.status {
+            Status::Running => self.completing_commands(key, instance, definition),
+            Status::Compensating { event, .. } => {
+                self.last_compensating_command(key, instance, definition, event).into_iter().collect()
+            }
+            Status::Completed | Status::Compensated | Status::Killed => Vec::new(),
+        }
+    }
+
+    /// The last request of the compensation of the first step, if it is a command: steps are compensated in reverse order.
+    fn last_compensating_command(
+        &self,
+        key: InstanceKey<'_>,
+        instance: &Instance,
+        definition: &SagaDef,
+        event: &Value,
+    ) -> Option<CommandId> {
+        let (work, program) = instance
+            .works
+            .iter()
+            .filter(|work| !work.compensates && work.state != WorkState::NotDone)
+            .find_map(|work| Some((work, definition.compensation.get(&work.name)?)))?;
+
+        let mut gas = Gas::new(self.config.gas_max);
+        let last = contract::compensate(program, &instance.state, event, &mut gas).ok()?.pop()?;
+        let is_command = matches!(last.target, Target::Command(_));
+        is_command.then(|| instance.first_id(key, Step::Work(&last.name), Some(&work.id)))
+    }
+
+    /// The ids of the commands whose acceptance completes the instance. Each program is tried with a made-up acceptance.
+    fn completing_commands(
+        &self,
+        key: InstanceKey<'_>,
+        instance: &Instance,
+        definition: &SagaDef,
+    ) -> Vec<CommandId> {
+        let (tenant, ..) = key;
+        let mut commands = Vec::new();
+        for (trigger, program) in &definition.on_event {
+            let Trigger::Work { work, outcome: WorkOutcome::Accepted } = trigger else { continue };
+            let further = [("work", json!(work)), ("command_id", json!("")), ("in_doubt", json!(false))];
+            let payload = json!({ "seq": 0, "version": 0 });
+            let event = event(tenant, work.as_str(), "accepted", None, &payload, further);
+
+            let mut gas = Gas::new(self.config.gas_max);
+            // A program that needs the result of an effect fails here. Then there is no trace.
+            let reaction = contract::react(program, &instance.state, &event, &mut gas);
+            if reaction.is_ok_and(|reaction| reaction.then == Then::Complete) {
+                commands.push(instance.first_id(key, Step::Work(work), None));
+            }
+        }
+        commands
+    }
+
+    /// Finishes a rebuilt instance, because a trace was found.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn conclude<I, O>(
+        &mut self,
+        now: Now,
+        instance_key: InstanceKey<'_>,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Option<FinishedBeforeLoss>, Halt> {
+        let (tenant, saga, correlation) = instance_key;
+        let key = keys::saga(tenant, saga, correlation);
+        let Some(mut instance) = self.load(&key, cx.txn())? else { return Ok(None) };
+        if !instance.remade || instance.status.is_final() {
+            return Ok(None);
+        }
+
+        let definition = &*self.definition_of(saga, &instance, cx)?;
+        let cause = "history";
+        let transition = Transition { tenant, saga, correlation, key: &key, definition, cause, undoes: None };
+        let mut timers: Vec<TimerChange> = Vec::new();
+        instance.cancel_all_timers(&transition, &mut timers);
+        instance.status = match instance.status {
+            Status::Compensating { .. } | Status::Compensated => Status::Compensated,
+            Status::Running | Status::Completed | Status::Killed => Status::Completed,
+        };
+
+        let in_flight =
+            instance.works.iter().filter(|work| work.handed_over && work.state == WorkState::InFlight);
+        let effects = in_flight.map(|work| work.id.clone()).collect();
+        let asked = Requests { timers, finished: transition.finished(&instance), ..Requests::default() };
+        instance.truncate_history();
+        self.write(now, &transition, PriorState::Running, instance, None, cx)?;
+        Ok(Some(FinishedBeforeLoss { asked, effects }))
+    }
+}

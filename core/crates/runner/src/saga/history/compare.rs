@@ -1,0 +1,317 @@
+//! Compares a history with what a definition would have decided.
+//!
+//! The saga machine of production receives the recorded messages at the recorded times, on a store in memory. The entries
+//! that it writes are compared with the recorded ones.
+//!
+//! The comparison ends when other steps or timers are requested, or the status differs: from there on, other messages would
+//! have come. It also ends where an operator discarded a dead letter. Events that the recorded definition did not correlate
+//! are not in a history, and the others are stored after their `upcast`. Programs have the default gas limit.
+
+use super::{Decided, Entry, Received, SagaHistory};
+use crate::saga::correlate::correlated;
+use crate::saga::{
+    ByOperator, CompensationStep, Dispatch, Instance, InstanceEvent, Operation, ReactionOutcome, SagaConfig,
+    Sagas, Status, TimerFired, Verb, WorkEnded, WorkState, keys, queries,
+};
+use cloudlysis_machine::Halt;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::marks::MarkCounts;
+use cloudlysis_machine::operator::Reason;
+use cloudlysis_machine::store::memory::MemoryStore;
+use cloudlysis_machine::store::{Store as _, Table, Txn as _, Write, WriteBatch};
+use cloudlysis_machine::time::{Mono, Now, Wall};
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::SagaRef;
+use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
+use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Natives};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::sync::Arc;
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The number of entries that were compared.
+    pub compared: usize,
+    pub differences: Vec<Difference>,
+    /// The state that the definition gives to the instance, if all transitions were compared.
+    #[serde(skip)]
+    pub state: Option<Value>,
+}
+
+/// An entry for which the definition decides something else.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Difference {
+    /// The position in the history, from 0.
+    pub entry: usize,
+    /// What the instance received: `charge.failed`.
+    pub received: String,
+    pub recorded: Decided,
+    /// `None` if the message would not be applied.
+    pub instead: Option<Decided>,
+    /// Why a program would fail.
+    pub error: Option<String>,
+}
+
+/// Compares a history with a definition of its saga.
+///
+/// # Errors
+/// When the machine breaks one of its invariants.
+pub fn compare(
+    history: &SagaHistory,
+    definition: &Arc<SagaDef>,
+    natives: &Natives,
+) -> Result<Comparison, Halt> {
+    let config = SagaConfig {
+        definitions: [(history.saga.clone(), Arc::clone(definition))].into(),
+        natives: natives.clone(),
+        dispatch: Dispatch::Commit,
+        gas_max: GAS_MAX_DEFAULT,
+        faults: InjectedFaults::NONE,
+    };
+    let mut store = MemoryStore::default();
+    let mut txn = store.begin()?;
+    let mut rerun = Rerun { history, definition, sagas: Sagas::recover(config, &txn)? };
+
+    let mut comparison = Comparison::default();
+    for (nth, entry) in history.entries.iter().enumerate() {
+        let mut writes = WriteBatch::default();
+        let mut marks = MarkCounts::default();
+        let mut follow_ups = Vec::new();
+        let mut outputs = Vec::new();
+        let cx = &mut Cx::new(&txn, &mut writes, &mut marks, &mut follow_ups, &mut outputs);
+        let now = Now { mono: Mono::ZERO, wall: entry.at };
+
+        let reacted = match &entry.received {
+            Received::Discard => break,
+            Received::Message { trigger, event } => rerun.receive(now, nth, trigger, event, cx)?,
+            Received::NextCompensation => Some(rerun.continue_compensation(now, cx)?),
+            Received::Operator { verb, reason } => {
+                if !rerun.operate(now, verb, reason.as_deref(), cx)? {
+                    comparison.compared += 1;
+                    continue;
+                }
+                None
+            }
+        };
+
+        txn.apply(&writes)?;
+        comparison.compared += 1;
+        let instead = written_entry(&writes)?.map(|entry| entry.decided);
+        if instead.as_ref() == Some(&entry.decided) {
+            continue;
+        }
+
+        // After other steps or timers, other messages would have come. Then the rest cannot be compared.
+        let goes_on = instead.as_ref().is_some_and(|instead| instead.has_same_steps(&entry.decided));
+        comparison.differences.push(Difference {
+            entry: nth,
+            received: entry.received.to_string(),
+            recorded: entry.decided.clone(),
+            instead,
+            error: reacted.and_then(error),
+        });
+        if !goes_on {
+            break;
+        }
+    }
+
+    if !history.truncated && comparison.compared == history.entries.len() {
+        let instance = queries::show(&txn, &history.tenant_id, &history.saga, &history.correlation)?;
+        comparison.state = instance.map(|instance| instance.state);
+    }
+    Ok(comparison)
+}
+
+/// The entry of the history that a transition has staged, if any.
+fn written_entry(writes: &WriteBatch) -> Result<Option<Entry<'static>>, Halt> {
+    let row = writes.iter().find_map(|write| match write {
+        Write::Put { table: Table::SagaHistory, value, .. } => Some(value),
+        Write::Put { .. } | Write::Delete { .. } => None,
+    });
+    row.map(Entry::decode).transpose()
+}
+
+/// Why a program failed in this reaction, if one did.
+fn error(reacted: ReactionOutcome) -> Option<String> {
+    match reacted {
+        ReactionOutcome::Poisoned(cause) => Some(cause.detail),
+        ReactionOutcome::Applied(requests) => Some(requests.next?.cause?.detail),
+        ReactionOutcome::Held | ReactionOutcome::Overflowed(_) => None,
+    }
+}
+
+impl Decided {
+    /// Whether only payloads and targets differ.
+    fn has_same_steps(&self, other: &Self) -> bool {
+        let steps = |decided: &Self| -> Vec<_> {
+            decided.work.iter().map(|step| (step.work.name.clone(), step.work.item.clone())).collect()
+        };
+        self.status == other.status && self.timers == other.timers && steps(self) == steps(other)
+    }
+}
+
+/// An instance that receives its recorded messages again.
+struct Rerun<'a> {
+    history: &'a SagaHistory,
+    definition: &'a SagaDef,
+    sagas: Sagas,
+}
+
+impl Rerun<'_> {
+    fn instance(&self, cx: &Cx<'_, (), ()>) -> Result<Option<Instance>, Halt> {
+        queries::show(cx.txn(), &self.history.tenant_id, &self.history.saga, &self.history.correlation)
+    }
+
+    /// Applies a message; `None` if it would not reach the instance.
+    fn receive(
+        &mut self,
+        now: Now,
+        nth: usize,
+        trigger: &Trigger,
+        event: &Value,
+        cx: &mut Cx<'_, (), ()>,
+    ) -> Result<Option<ReactionOutcome>, Halt> {
+        let history = self.history;
+
+        let reacted = match trigger {
+            Trigger::Event { .. } => {
+                let Some(message) = history.entries[nth].received.event_message(&history.tenant_id) else {
+                    return Ok(None);
+                };
+                match correlated(self.definition, &message, 0, nth as u64 + 1, GAS_MAX_DEFAULT) {
+                    Ok(Some(happened)) if happened.correlation == history.correlation => {
+                        self.sagas.on_event(now, &happened, cx)
+                    }
+                    Ok(_) => return Ok(None),
+                    Err(cause) => Ok(ReactionOutcome::Poisoned(cause)),
+                }
+            }
+            Trigger::Signal { .. } | Trigger::Schedule { .. } => {
+                let starting = &self.definition.starts_on_schedules;
+                let happened = InstanceEvent {
+                    tenant: history.tenant_id.clone(),
+                    saga: history.saga.clone(),
+                    correlation: history.correlation.clone(),
+                    cause: format!("entry/{nth}"),
+                    at: event["timestamp"].as_str().and_then(Wall::of_rfc3339),
+                    stream_seq: None,
+                    trigger: trigger.clone(),
+                    starts: matches!(trigger, Trigger::Schedule { schedule } if starting.contains(schedule)),
+                    event: event.clone(),
+                    context: Context::generate("history"),
+                };
+                self.sagas.on_event(now, &happened, cx)
+            }
+            Trigger::Work { work, outcome } => return self.end_work(now, work, *outcome, event, cx),
+            Trigger::Timer { timer } => return self.fire_timer(now, timer, cx),
+        };
+        reacted.map(Some)
+    }
+
+    /// Ends the work item that best matches the recorded event; `None` if none with this name is in flight.
+    fn end_work(
+        &mut self,
+        now: Now,
+        name: &Name,
+        outcome: WorkOutcome,
+        event: &Value,
+        cx: &mut Cx<'_, (), ()>,
+    ) -> Result<Option<ReactionOutcome>, Halt> {
+        let Some(mut instance) = self.instance(cx)? else { return Ok(None) };
+        let awaited =
+            instance.works.iter_mut().filter(|work| work.name == *name && work.state == WorkState::InFlight);
+        // After a restart the recorded ids are others. Then the item tells steps with one name apart.
+        let best = awaited.min_by_key(|work| {
+            let other_id = event["command_id"] != work.id.as_str();
+            let other_item = work.item.as_ref() != Some(&event["item"]);
+            (other_id, other_item)
+        });
+        let Some(work) = best else { return Ok(None) };
+
+        // The program must read the id that it read then.
+        if let Some(id) = event["command_id"].as_str().and_then(|id| CommandId::parse(id).ok()) {
+            work.id = id;
+        }
+        let work = work.clone();
+        let SagaHistory { tenant_id, saga, correlation, .. } = self.history;
+        self.sagas.cache.insert(&keys::saga(tenant_id, saga, correlation), instance, 0);
+
+        let ended = WorkEnded {
+            tenant: tenant_id.clone(),
+            saga: SagaRef { saga: saga.clone(), correlation: correlation.clone(), work: work.name },
+            work_id: work.id,
+            outcome,
+            in_doubt: event["in_doubt"] == true,
+            payload: event["payload"].clone(),
+            // A refused compensation is in a history only if an operator replayed it.
+            by_operator: Some(ByOperator::Replayed),
+        };
+        self.sagas.on_work_ended(now, &ended, cx).map(Some)
+    }
+
+    /// Fires the pending timer with this name; `None` if there is none.
+    fn fire_timer(
+        &mut self,
+        now: Now,
+        name: &Name,
+        cx: &mut Cx<'_, (), ()>,
+    ) -> Result<Option<ReactionOutcome>, Halt> {
+        let Some(instance) = self.instance(cx)? else { return Ok(None) };
+        let Some(timer) = instance.timers.into_iter().find(|timer| timer.name == *name) else {
+            return Ok(None);
+        };
+
+        let fired = TimerFired {
+            tenant: self.history.tenant_id.clone(),
+            saga: self.history.saga.clone(),
+            correlation: self.history.correlation.clone(),
+            timer: timer.name,
+            id: timer.id,
+            due_at: timer.due.rfc3339(),
+            dropped: false,
+        };
+        self.sagas.on_timer_fired(now, &fired, cx).map(Some)
+    }
+
+    /// Runs the next compensation step. The instance knows which one that is, so the message needs no position.
+    fn continue_compensation(&mut self, now: Now, cx: &mut Cx<'_, (), ()>) -> Result<ReactionOutcome, Halt> {
+        let SagaHistory { tenant_id, saga, correlation, .. } = self.history;
+        let step = CompensationStep {
+            tenant: tenant_id.clone(),
+            saga: saga.clone(),
+            correlation: correlation.clone(),
+            nth: 0,
+            work: None,
+            by_operator: None,
+        };
+        self.sagas.on_compensation_step(now, &step, cx)
+    }
+
+    /// Repeats the command of an operator. Returns `false` for those that decide nothing, such as a pause.
+    fn operate(
+        &mut self,
+        now: Now,
+        verb: &str,
+        reason: Option<&str>,
+        cx: &mut Cx<'_, (), ()>,
+    ) -> Result<bool, Halt> {
+        // A cancel of an instance that already compensates only ends its pause.
+        let is_compensating = self.instance(cx)?.is_some_and(|instance| instance.status != Status::Running);
+        let verb = match (verb, reason.map(Reason::stored)) {
+            ("cancel", Some(reason)) if !is_compensating => Verb::Cancel { reason },
+            ("kill", Some(reason)) => Verb::Kill { reason },
+            _ => return Ok(false),
+        };
+
+        let SagaHistory { tenant_id, saga, correlation, .. } = self.history;
+        let operation = Operation {
+            tenant: tenant_id.clone(),
+            saga: saga.clone(),
+            correlation: correlation.clone(),
+            verb,
+        };
+        self.sagas.operate(now, &operation, cx).map(|_| true)
+    }
+}

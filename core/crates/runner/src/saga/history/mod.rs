@@ -1,0 +1,221 @@
+//! The history of a saga instance: what it received, and what it decided.
+//!
+//! An entry is written in the same commit as its transition. No decision reads the entries. They are exported, and compared
+//! with what another definition would decide ([`compare()`]). They are removed with their instance. A restart begins a new
+//! history. A finished instance has no transitions, so later answers are not recorded.
+//!
+//! Limits: [`ENTRIES_MAX`] entries and [`BYTES_MAX`] bytes. Later transitions are not recorded, and the history says so.
+
+mod compare;
+mod row;
+
+pub use compare::{Comparison, Difference, compare};
+
+use super::instance::Instance;
+use super::operate::Verb;
+use super::transition::Transition;
+use crate::saga::keys;
+use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::{Event, EventMessage};
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_manifest::manifest::Trigger;
+use cloudlysis_manifest::program::contract::WorkItem;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The maximum number of entries of one instance.
+pub const ENTRIES_MAX: u16 = 1_000;
+/// Their maximum size together.
+pub const BYTES_MAX: usize = 1 << 20;
+
+/// The history of one instance. As JSON, it is a line of `saga export`.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct SagaHistory {
+    pub tenant_id: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+    /// Transitions are missing: the history has reached a limit, or the instance is older than histories.
+    pub truncated: bool,
+    /// Why the next message for the instance is a dead letter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<String>,
+    pub entries: Vec<Entry<'static>>,
+}
+
+/// One transition of an instance.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Entry<'a> {
+    pub at: Wall,
+    pub received: Received<'a>,
+    pub decided: Decided,
+}
+
+/// The cause of a transition.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Received<'a> {
+    /// An event, a signal, an occurrence, a timer or the outcome of a step. `event` is what its program reads.
+    Message { trigger: Cow<'a, Trigger>, event: Cow<'a, Value> },
+    /// The compensation continues with its next step.
+    NextCompensation,
+    /// The command of an operator.
+    Operator { verb: Cow<'a, str>, reason: Option<Cow<'a, str>> },
+    /// An operator discarded a dead letter of the instance.
+    Discard,
+}
+
+/// The result of a transition. The state is not recorded: it follows from the messages.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Decided {
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub work: Vec<RequestedWork>,
+    /// All timers that are pending afterwards, and when they are due.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub timers: BTreeMap<Name, Wall>,
+    pub status: Cow<'static, str>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct RequestedWork {
+    #[serde(flatten)]
+    pub work: WorkItem,
+    /// The step that it compensates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<Name>,
+}
+
+/// How much of the history of an instance is stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Extent {
+    entries: u16,
+    bytes: usize,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    truncated: bool,
+}
+
+impl<'a> Received<'a> {
+    pub(super) const fn message(trigger: &'a Trigger, event: &'a Value) -> Self {
+        Self::Message { trigger: Cow::Borrowed(trigger), event: Cow::Borrowed(event) }
+    }
+
+    pub(super) fn operator(verb: &'a Verb) -> Self {
+        Self::Operator {
+            verb: verb.as_str().into(),
+            reason: verb.reason().map(|reason| reason.as_str().into()),
+        }
+    }
+
+    /// The message of an aggregate that contains this event; `None` if it is something else.
+    #[must_use]
+    pub fn event_message(&self, tenant: &TenantId) -> Option<EventMessage> {
+        let Self::Message { trigger, event } = self else { return None };
+        let Trigger::Event { aggregate, event: kind } = &**trigger else { return None };
+        Some(EventMessage {
+            tenant: tenant.clone(),
+            aggregate: aggregate.clone(),
+            id: EntityId::parse(event["aggregate_id"].as_str()?).ok()?,
+            version: event["version"].as_u64()?,
+            events: vec![Event { kind: kind.clone(), payload: event["payload"].clone() }],
+            command_id: None,
+            timestamp: event["timestamp"].as_str().map(str::to_owned),
+            context: Context::generate("history"),
+        })
+    }
+}
+
+impl fmt::Display for Received<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Message { trigger, .. } => trigger.fmt(f),
+            Self::NextCompensation => f.write_str("the next step of the compensation"),
+            Self::Operator { verb, .. } => write!(f, "`saga {verb}`"),
+            Self::Discard => f.write_str("a discarded dead letter"),
+        }
+    }
+}
+
+impl Instance {
+    /// Whether transitions of the instance are missing from its history.
+    #[must_use]
+    pub fn is_history_truncated(&self) -> bool {
+        self.history.is_none_or(|extent| extent.truncated)
+    }
+
+    /// Ends the history, because the instance changes without a message.
+    pub(super) fn truncate_history(&mut self) {
+        self.history.iter_mut().for_each(|extent| extent.truncated = true);
+    }
+
+    /// Adds a work item to the next entry.
+    pub(super) fn note_request(&mut self, transition: &Transition<'_>, work: &WorkItem) {
+        let undone = transition.undoes.and_then(|id| self.works.iter().find(|work| work.id == *id));
+        self.unrecorded
+            .push(RequestedWork { work: work.clone(), undoes: undone.map(|work| work.name.clone()) });
+    }
+
+    /// Stages the entry for the current transition. `key` is the key of the instance.
+    pub(super) fn record<I, O>(
+        &mut self,
+        now: Now,
+        key: &[u8],
+        received: Received<'_>,
+        cx: &mut Cx<'_, I, O>,
+    ) {
+        let work = std::mem::take(&mut self.unrecorded);
+        let Some(extent) = self.history.as_mut().filter(|extent| !extent.truncated) else { return };
+
+        let timers = self.timers.iter().map(|timer| (timer.name.clone(), timer.due)).collect();
+        let decided = Decided { work, timers, status: self.status.as_str().into() };
+        let row = Entry { at: now.wall, received, decided }.encode();
+
+        extent.truncated = extent.entries == ENTRIES_MAX || extent.bytes + row.len() > BYTES_MAX;
+        if !extent.truncated {
+            cx.put(Table::SagaHistory, &keys::saga_history(key, extent.entries), &row);
+            extent.entries += 1;
+            extent.bytes += row.len();
+        }
+    }
+}
+
+/// Reads the history of an instance.
+///
+/// # Errors
+/// When a table cannot be read.
+pub fn read(
+    txn: &dyn ReadTxn,
+    (tenant, saga, correlation): (&TenantId, &Name, &EntityId),
+    instance: &Instance,
+) -> Result<SagaHistory, Halt> {
+    let key = keys::saga(tenant, saga, correlation);
+    let mut entries = Vec::new();
+    for nth in 0..instance.history.map_or(0, |extent| extent.entries) {
+        // Retention may have begun to remove the instance.
+        let Some(row) = txn.get(Table::SagaHistory, &keys::saga_history(&key, nth))? else { break };
+        entries.push(Entry::decode(row)?);
+    }
+
+    let is_whole = instance
+        .history
+        .is_some_and(|extent| !extent.truncated && usize::from(extent.entries) == entries.len());
+    let blocked = match DeadLetterKey::instance(tenant, saga, correlation) {
+        Some(key) => DeadLetters::find(txn, &key)?,
+        None => None,
+    };
+
+    Ok(SagaHistory {
+        tenant_id: tenant.clone(),
+        saga: saga.clone(),
+        correlation: correlation.clone(),
+        truncated: !is_whole,
+        blocked: blocked.map(|blocked| blocked.cause.detail),
+        entries,
+    })
+}

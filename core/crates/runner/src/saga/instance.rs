@@ -1,0 +1,305 @@
+//! The row of a saga instance: its status, state, work items and timers.
+
+use super::buffer::Paused;
+use super::dropped::ByOperator;
+use super::history;
+use super::steps::Steps;
+use super::transition::{InstanceEvent, WorkEnded};
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_manifest::manifest::{SagaDef, WorkOutcome};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Instance {
+    /// The hash of the definition by which it reacts: the one it started with, or the one it was migrated to.
+    pub definition: String,
+    /// The time of the message with which it started, if known. The ids of its work items begin with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began_at: Option<Wall>,
+    /// The event with which it started. `None` if it did not start with an event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began_with: Option<BeganWith>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub restarts: u32,
+    /// How often each step was requested; the ids of work items derive from it. `None` if it started under a release
+    /// that derived the ids from causes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<Steps>,
+    /// It is being rebuilt from its events. It may have requested the same work before the store was lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub remade: bool,
+    /// The last event to which it reacted, as sequence in `AGGREGATE_EVENTS`. Release 0.1.0 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reacted_to: Option<u64>,
+    /// The last event that one of its commands caused, as sequence in `AGGREGATE_EVENTS`. Earlier releases did not
+    /// store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub brought: Option<u64>,
+    /// When it finished. Its retention starts at this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Wall>,
+    pub status: Status,
+    /// The data of its programs.
+    pub state: Value,
+    /// The work items that it requested last, in order: all in flight, and some that have ended.
+    pub works: Vec<Work>,
+    /// The number of work items that it ever requested.
+    #[serde(default)]
+    pub asked: u64,
+    /// The position of the last work item that was moved out of the row and has to be compensated if the instance
+    /// compensates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) away: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timers: Vec<PendingTimer>,
+    /// Set if an operator cancelled or killed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub intervention: Option<Intervention>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<Paused>,
+    pub context: Context,
+    /// `None` if it started under a release that recorded no histories.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) history: Option<history::Extent>,
+    /// The work that the current transition has requested, until its entry of the history is written.
+    #[serde(skip)]
+    pub(super) unrecorded: Vec<history::RequestedWork>,
+}
+
+/// The event with which an instance started.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BeganWith {
+    /// Identifies the event.
+    pub cause: String,
+    /// The sequence of its message in `AGGREGATE_EVENTS`.
+    pub stream_seq: u64,
+}
+
+const fn is_zero(count: &u32) -> bool {
+    *count == 0
+}
+
+/// How an operator ended an instance.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Intervention {
+    pub verb: ForcedEnd,
+    pub at: Wall,
+    /// The operator's reason.
+    pub reason: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ForcedEnd {
+    /// Its steps are compensated.
+    Cancelled,
+    /// Nothing is compensated.
+    Killed,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct PendingTimer {
+    pub id: CommandId,
+    /// The name in the manifest.
+    pub name: Name,
+    pub due: Wall,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    /// It waits for messages.
+    Running,
+    /// Its steps are being compensated.
+    Compensating {
+        /// The event that started the compensation.
+        event: Value,
+        /// Work items before this position still have to be checked.
+        remaining: u64,
+    },
+    /// Finished by its programs.
+    Completed,
+    /// Finished: its steps were compensated.
+    Compensated,
+    /// Finished by an operator: nothing was compensated.
+    Killed,
+}
+
+impl Status {
+    /// Whether the instance is finished.
+    #[must_use]
+    pub const fn is_final(&self) -> bool {
+        match self {
+            Self::Running | Self::Compensating { .. } => false,
+            Self::Completed | Self::Compensated | Self::Killed => true,
+        }
+    }
+}
+
+/// A work item: a command or an effect that an instance requested.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Work {
+    /// The id of the command.
+    pub id: CommandId,
+    /// The name in the manifest.
+    pub name: Name,
+    /// Its position among all work items of the instance.
+    #[serde(default)]
+    pub nth: u64,
+    /// Whether it compensates another work item.
+    pub compensates: bool,
+    /// The work item that it compensates. `None` for work items of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<Undoes>,
+    pub state: WorkState,
+    /// Which of several work items with the same name it is, as the manifest says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub item: Option<Value>,
+    /// It was dispatched inside the commit, not through the outbox.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub handed_over: bool,
+    /// Why an operator discarded its end, or decided that it counts as done by hand.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_hand: Option<String>,
+    /// It failed or was refused, and no case of a program applied. Release 0.1.0 did not record this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unhandled: bool,
+}
+
+/// The work item that another one compensates.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Undoes {
+    /// The position of the compensated work item.
+    pub nth: u64,
+    /// The position of this work item among those that the compensation program requests.
+    pub item: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WorkState {
+    /// Requested, and it has not ended.
+    InFlight,
+    /// It was carried out.
+    Done,
+    /// It was not carried out.
+    NotDone,
+    /// It ended, and nobody knows whether it was carried out.
+    InDoubt,
+}
+
+impl Work {
+    /// Applies the end of the work item. If an operator discards the refusal of a compensation, the compensation counts
+    /// as done.
+    pub(super) fn end(&mut self, ended: &WorkEnded) {
+        self.state = WorkState::ended(ended.outcome, ended.in_doubt);
+        if let Some(ByOperator::Dropped { reason }) = &ended.by_operator {
+            self.by_hand = Some(reason.clone());
+            if self.compensates {
+                self.state = WorkState::Done;
+            }
+        }
+    }
+}
+
+impl Instance {
+    /// The input of the program for the end of a work item. Besides the outcome, it has the `item` of the work item, and the
+    /// number of work items with the same name that are still in flight.
+    pub(super) fn event_of(&self, ended: &WorkEnded, at: Wall) -> Value {
+        let mut event = ended.event(at);
+        let is_waited_for = |work: &&Work| {
+            work.name == ended.saga.work && work.state == WorkState::InFlight && work.id != ended.work_id
+        };
+        event["remaining"] = self.works.iter().filter(is_waited_for).count().into();
+        if let Some(work) = self.works.iter().find(|work| work.id == ended.work_id) {
+            event["item"] = work.item.clone().unwrap_or_default();
+        }
+        event
+    }
+}
+
+impl WorkState {
+    /// The state of a work item with this outcome.
+    const fn ended(outcome: WorkOutcome, in_doubt: bool) -> Self {
+        match (outcome.is_done(), in_doubt) {
+            (true, _) => Self::Done,
+            (false, true) => Self::InDoubt,
+            (false, false) => Self::NotDone,
+        }
+    }
+
+    /// Whether the work item may have to be compensated.
+    #[must_use]
+    pub const fn may_have_happened(self) -> bool {
+        match self {
+            Self::Done | Self::InDoubt => true,
+            Self::InFlight | Self::NotDone => false,
+        }
+    }
+}
+
+impl Instance {
+    /// A new instance.
+    pub(super) fn begin(definition: &SagaDef, happened: &InstanceEvent) -> Self {
+        Self {
+            definition: definition.hash.clone(),
+            began_at: happened.at,
+            began_with: happened
+                .stream_seq
+                .map(|stream_seq| BeganWith { cause: happened.cause.clone(), stream_seq }),
+            restarts: 0,
+            steps: Some(Steps::of(happened)),
+            remade: false,
+            reacted_to: happened.stream_seq,
+            brought: None,
+            ended_at: None,
+            status: Status::Running,
+            state: Value::Null,
+            works: Vec::new(),
+            asked: 0,
+            away: None,
+            timers: Vec::new(),
+            intervention: None,
+            paused: None,
+            context: happened.context.clone(),
+            history: Some(history::Extent::default()),
+            unrecorded: Vec::new(),
+        }
+    }
+
+    /// The number of work items that were moved out of the row.
+    #[must_use]
+    pub fn earlier_works(&self) -> u64 {
+        self.asked.saturating_sub(self.works.len() as u64)
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        cloudlysis_machine::json::encode(self)
+    }
+
+    /// The row of a finished instance, changed so that its retention starts at another time.
+    ///
+    /// # Errors
+    /// [`Halt::Corrupt`] when the row is not an instance.
+    pub fn with_end_time(row: &[u8], ended_at: Wall) -> Result<Vec<u8>, Halt> {
+        Ok(Self { ended_at: Some(ended_at), ..Self::decode(row)? }.encode())
+    }
+
+    /// # Errors
+    /// [`Halt::Corrupt`] when the row is not an instance.
+    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
+        let mut instance: Self = serde_json::from_slice(row)
+            .map_err(|error| Halt::Corrupt { table: Table::Saga, detail: error.to_string() })?;
+        if instance.asked == 0 {
+            // Rows of earlier releases contain all work items, so the position of each one is its index.
+            (0..).zip(&mut instance.works).for_each(|(nth, work)| work.nth = nth);
+            instance.asked = instance.works.len() as u64;
+        }
+        Ok(instance)
+    }
+}

@@ -1,0 +1,98 @@
+//! The keys of saga instances, and of the rows that belong to an instance.
+//!
+//! They are part of the stored format, and never change.
+
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
+use cloudlysis_machine::wire::keys::{compose, parse_named};
+
+pub use cloudlysis_machine::wire::keys::{parse_position, position};
+
+/// A saga instance.
+#[must_use]
+pub fn saga(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
+    compose("saga", &[tenant.as_str(), saga.as_str(), correlation.as_str()])
+}
+
+/// Reads the key of a saga instance back.
+#[must_use]
+pub fn parse_saga(key: &[u8]) -> Option<(TenantId, Name, EntityId)> {
+    parse_named("saga:", key)
+}
+
+/// The mark that a cause was already applied to a saga instance. Causes are hashed because they may be longer than a key.
+#[must_use]
+pub fn saga_cause(tenant: &TenantId, saga: &Name, correlation: &EntityId, cause: &str) -> Vec<u8> {
+    compose("dedupe", &[tenant.as_str(), saga.as_str(), correlation.as_str(), &derive_hex(&[cause])])
+}
+
+/// The common prefix of all [`saga_cause`] keys of a saga instance.
+#[must_use]
+pub fn saga_cause_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
+    let mut key = compose("dedupe", &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
+    key.push(b':');
+    key
+}
+
+/// The key of the saga instance that has this [`saga_cause_prefix`].
+#[must_use]
+pub fn saga_of_cause_prefix(prefix: &[u8]) -> Vec<u8> {
+    let parts = prefix.strip_prefix(b"dedupe").and_then(|parts| parts.strip_suffix(b":"));
+    [b"saga", parts.unwrap_or_default()].concat()
+}
+
+/// The common prefix of all inputs that wait because a saga instance is paused.
+#[must_use]
+pub fn saga_waiting_input_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
+    let mut key = compose("held", &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
+    key.push(b':');
+    key
+}
+
+/// An input that waits because the saga instance is paused; the order of the keys is the order of the inputs.
+#[must_use]
+pub fn saga_waiting_input(tenant: &TenantId, saga: &Name, correlation: &EntityId, at: u64) -> Vec<u8> {
+    let mut key = saga_waiting_input_prefix(tenant, saga, correlation);
+    key.extend_from_slice(&position(at));
+    key
+}
+
+/// The common prefix of the history of the instance that has this key.
+#[must_use]
+pub fn saga_history_prefix(instance: &[u8]) -> Vec<u8> {
+    [instance, b":"].concat()
+}
+
+/// An entry in the history of the instance that has this key.
+#[must_use]
+pub fn saga_history(instance: &[u8], nth: u16) -> Vec<u8> {
+    [instance, b":", &nth.to_be_bytes()].concat()
+}
+
+/// The key of the instance to which an entry of a history belongs.
+#[must_use]
+pub fn instance_of_history(key: &[u8]) -> Option<&[u8]> {
+    key.split_last_chunk::<2>()?.0.strip_suffix(b":")
+}
+
+/// The common prefix of all finished work items that were moved out of the row of a saga instance, for all its restarts.
+#[must_use]
+pub fn saga_done_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
+    let mut key = compose("done", &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
+    key.push(b':');
+    key
+}
+
+/// The prefix of the finished work items that were moved out of the instance's row since this restart. The number of the
+/// item follows.
+#[must_use]
+pub fn saga_done(tenant: &TenantId, saga: &Name, correlation: &EntityId, restarts: u32) -> Vec<u8> {
+    let mut key = saga_done_prefix(tenant, saga, correlation);
+    key.extend_from_slice(&restarts.to_be_bytes());
+    key
+}
+
+/// The last event that had been applied when an instance of this saga was removed, for one tenant.
+#[must_use]
+pub fn saga_removed_up_to(tenant: &TenantId, saga: &Name) -> Vec<u8> {
+    compose("forgotten", &[tenant.as_str(), saga.as_str()])
+}

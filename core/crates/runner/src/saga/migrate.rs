@@ -1,0 +1,163 @@
+//! Migration: an operator changes the definition of a running instance to the current one.
+//!
+//! An instance finds the programs for its work items by name. If a name is missing in the current definition, no
+//! program would react to the end of the work item, or compensate it. Then the migration is refused, and the refusal
+//! names the steps.
+//!
+//! | work item of the instance | the current definition needs, if the old one has it |
+//! |---|---|
+//! | in flight | a program for its end |
+//! | in flight, done or in doubt, and not compensated | its compensation |
+
+use super::instance::{Instance, Status, Work, WorkState};
+use super::registry::marks;
+use super::transition::{Sagas, Transition};
+use super::{keys, old_works};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::Refusal;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use std::collections::BTreeSet;
+
+/// Programs that the instance needs and that the current definition does not have.
+#[derive(Default)]
+struct MissingPrograms {
+    /// Work items whose end would have no program.
+    ends: BTreeSet<Name>,
+    /// Work items that would have no compensation.
+    compensations: BTreeSet<Name>,
+}
+
+impl Sagas {
+    /// Changes the definition of the instance to the current one. Returns whether it changed; the inner error says why
+    /// the migration is refused.
+    pub(super) fn migrate<I, O>(
+        &self,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Result<bool, Refusal>, Halt> {
+        let Some(current) = self.config.definitions.get(transition.saga) else {
+            let detail = format!("the application no longer defines saga `{}`", transition.saga);
+            return Ok(Err(Refusal::Conflict { detail }));
+        };
+        if current.hash == instance.definition {
+            return Ok(Ok(false));
+        }
+        if let Some(detail) = MissingPrograms::find(transition, instance, current, cx.txn())?.describe() {
+            return Ok(Err(Refusal::Conflict { detail }));
+        }
+
+        cx.mark(marks::SAGA_MIGRATED);
+        self.unpin(&instance.definition, cx)?;
+        self.pin(current, cx)?;
+        instance.definition.clone_from(&current.hash);
+        Ok(Ok(true))
+    }
+}
+
+/// Why an instance that uses the definition `old` cannot be migrated to `current`.
+///
+/// # Errors
+/// When a table cannot be read.
+pub fn migration_obstacle(
+    txn: &dyn ReadTxn,
+    tenant: &TenantId,
+    correlation: &EntityId,
+    instance: &Instance,
+    old: &SagaDef,
+    current: &SagaDef,
+) -> Result<Option<String>, Halt> {
+    let saga = &old.name;
+    let key = &keys::saga(tenant, saga, correlation);
+    let transition = Transition { tenant, saga, correlation, key, definition: old, cause: "", undoes: None };
+    Ok(MissingPrograms::find(&transition, instance, current, txn)?.describe())
+}
+
+impl MissingPrograms {
+    /// Compares the old and the current definition, for the work items in the row and for those that were moved out.
+    fn find(
+        transition: &Transition<'_>,
+        instance: &Instance,
+        current: &SagaDef,
+        txn: &dyn ReadTxn,
+    ) -> Result<Self, Halt> {
+        let old = transition.definition;
+        let loses_compensation =
+            |name: &Name| old.compensation.contains_key(name) && !current.compensation.contains_key(name);
+
+        let mut missing = Self::default();
+        for work in &instance.works {
+            let is_in_flight = work.state == WorkState::InFlight;
+            if is_in_flight && reacts_to(old, &work.name) && !reacts_to(current, &work.name) {
+                missing.ends.insert(work.name.clone());
+            }
+            if loses_compensation(&work.name) && may_be_undone(instance, work) {
+                missing.compensations.insert(work.name.clone());
+            }
+        }
+
+        // The work items outside the row are read only if some compensation is lost at all.
+        if old.compensation.keys().any(loses_compensation) {
+            old_works::for_each_stored(transition, instance, txn, &mut |work| {
+                if loses_compensation(&work.name) {
+                    missing.compensations.insert(work.name);
+                }
+            })?;
+        }
+        Ok(missing)
+    }
+
+    /// A text for operators; `None` if no program is missing.
+    fn describe(&self) -> Option<String> {
+        let Self { ends, compensations } = self;
+        let named = |names: &BTreeSet<Name>| {
+            names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+        };
+
+        let ends = (!ends.is_empty())
+            .then(|| format!("has no program for the result of {}, which is in flight", named(ends)));
+        let compensations = (!compensations.is_empty()).then(|| {
+            format!(
+                "has no compensation for {}, which may still have to be compensated",
+                named(compensations)
+            )
+        });
+
+        let problems: Vec<String> = ends.into_iter().chain(compensations).collect();
+        (!problems.is_empty()).then(|| {
+            format!(
+                "the current definition {}: keep the names of these steps in the manifest, or wait until the \
+                 instance has finished",
+                problems.join(", and ")
+            )
+        })
+    }
+}
+
+/// Whether a definition has a program for an end of this work item.
+fn reacts_to(definition: &SagaDef, name: &Name) -> bool {
+    definition.on_event.keys().any(|trigger| match trigger {
+        Trigger::Work { work, .. } => work == name,
+        Trigger::Event { .. } | Trigger::Timer { .. } | Trigger::Signal { .. } | Trigger::Schedule { .. } => {
+            false
+        }
+    })
+}
+
+/// Whether the instance may still have to compensate this work item.
+fn may_be_undone(instance: &Instance, work: &Work) -> bool {
+    let is_remaining = match instance.status {
+        Status::Running => true,
+        // The compensation of the last checked step may still be refused. Then its program runs again.
+        Status::Compensating { remaining, .. } => {
+            let is_busy =
+                instance.works.iter().any(|work| work.compensates && work.state == WorkState::InFlight);
+            work.nth < remaining || work.nth == remaining && is_busy
+        }
+        Status::Completed | Status::Compensated | Status::Killed => false,
+    };
+    is_remaining && !work.compensates && work.state != WorkState::NotDone
+}

@@ -1,0 +1,226 @@
+//! Sagas: an instance reacts to events, requests work items, and compensates them when something goes wrong.
+//!
+//! ```text
+//!              event, work item ended, timer fired            complete
+//! (none) ─ starts_on ─► Running ──────────────────────────────────────► Completed
+//!                          │ compensate
+//!                          ▼
+//!                     Compensating ── nothing in flight, nothing to compensate ──► Compensated
+//!                      last step first, one at a time, after all work in flight has ended
+//!
+//! Running, Compensating ── kill, by an operator ─► Killed: nothing is compensated, nothing more is waited for
+//! Completed, Compensated, Killed ── restart, by an operator ─► Running, from its first event
+//! ```
+//!
+//! An instance is one row: its state, its work items and their outcomes. A reaction stages this row and a marker for
+//! its cause. It returns the work items to the parent, which puts them into the outbox in the same commit. The id of a
+//! work item names the instance and the step (`steps`). So the same work gets the same id when a cause is applied
+//! again, and when an instance is rebuilt from its events.
+//!
+//! While an instance compensates, events, signals and the ends of work items still change its state. They can bring
+//! data that the compensation needs, such as a charge that succeeds after the customer cancelled. They request no
+//! further work.
+//!
+//! If a program fails, nothing changes: the message becomes a dead letter of the instance, and later messages for the
+//! instance are stored behind it. If a compensation program fails, only that step becomes a dead letter (`compensate`).
+//! After an operator discards a dead letter, no instance waits for it (`dropped`).
+//!
+//! An operator can pause an instance. Messages for a paused instance are held: they are stored, and applied in order
+//! when the instance resumes ([`Incoming`]). When an operator cancels an instance, it compensates as if its own program
+//! had decided so.
+//!
+//! An instance reacts by the definition it started with (`definitions`), or the one it was migrated to (`migrate`). If
+//! the store was lost, an instance is rebuilt from its events. It may have requested its effects before, so these are
+//! marked as doubtful (`rebuilt`).
+//!
+//! Durable: `saga`, `saga_done`, `saga_cause`, `saga_held`, `saga_history`, `saga_definition`, `saga_pinned`. Derived on
+//! recovery: the definitions in use. Derived: a cache of the instances that reacted last (`cache`). Lost on purpose: nothing.
+//!
+//! - INV-SAGA-1: a cause is applied to an instance at most once.
+//! - INV-SAGA-2: a finished instance ignores every later event.
+//! - INV-SAGA-3: compensation starts with the last step. It covers every step that was done or may have been done, and
+//!   waits until nothing is in flight.
+//! - INV-SAGA-4: work items and timers commit together with the state, or not at all (they are returned, never
+//!   emitted).
+//! - INV-SAGA-5: work items leave in the order in which they were requested: an effect is dispatched inside the commit
+//!   only when no other work item of the instance is on its way through the outbox.
+//! - INV-SAGA-6: a paused instance reacts to nothing. Messages for it are held, and applied later in the same order.
+//! - INV-SAGA-7: a finished instance waits for nothing: its timers are cancelled, and no messages are held for it.
+//! - INV-SAGA-8: an instance reacts by the definition it started with. This definition is stored until the instance
+//!   finishes or is migrated.
+//! - INV-SAGA-9: the work items of a restarted instance have other ids than the work items before the restart.
+//! - INV-SAGA-10: a replayed event starts no instance that may have existed before, unless an operator allows it.
+//! - INV-SAGA-11: an instance that compensates either finishes, or shows what an operator can do.
+//! - INV-SAGA-12: messages for an instance that compensates change its state, and request no work.
+//! - INV-SAGA-13: the id of a work item is derived from its instance and step, not from its cause.
+//! - INV-SAGA-14: the id of a signal belongs to one instance.
+//! - INV-SAGA-15: the first saga of an application ignores the events from before it was deployed.
+//! - INV-SAGA-16: an instance has rows in `saga_cause` exactly while it is open. Lists use that table as their index.
+//!
+//! Limits: work items in flight for one instance ([`WORKS_MAX`]), ended work items in its row ([`WORKS_KEPT`]),
+//! messages held for it ([`HELD_MAX`]), definitions in use ([`DEFINITIONS_MAX`]), state size and work items per
+//! reaction (the program contract).
+//!
+//! Not here: when timers fire.
+
+mod abandoned;
+mod buffer;
+mod cache;
+mod compensate;
+pub(crate) mod correlate;
+mod definitions;
+mod dropped;
+mod event;
+mod finished_before;
+pub mod history;
+mod instance;
+pub mod keys;
+pub mod lost;
+mod migrate;
+mod old_works;
+mod operate;
+pub mod queries;
+mod react;
+mod rebuilt;
+pub mod registry;
+mod replay;
+mod restart;
+mod signal;
+mod steps;
+mod stuck;
+#[cfg(test)]
+pub(crate) mod tests;
+mod timers;
+mod transition;
+
+pub use abandoned::abandoned;
+pub use buffer::{Incoming, Paused};
+pub use compensate::{CompensationStep, NextStep};
+pub use definitions::{DEFINITIONS_MAX, definition_of};
+pub use dropped::ByOperator;
+pub(crate) use event::event;
+pub use finished_before::{FinishedBeforeLoss, InstanceKey};
+pub use instance::{
+    BeganWith, ForcedEnd, Instance, Intervention, PendingTimer, Status, Undoes, Work, WorkState,
+};
+pub use migrate::migration_obstacle;
+pub use old_works::WORKS_KEPT;
+pub use operate::{CommandResult, InstanceAfterCommand, Operation, Verb};
+pub use replay::{ReplayCounts, ReplayResult};
+pub use restart::Restart;
+pub(crate) use signal::signal_event;
+pub use signal::{SignalWithoutEffect, check_signal};
+pub use steps::Steps;
+pub use timers::TimerFired;
+pub use transition::{InstanceEvent, SagaConfig, Sagas, WorkEnded};
+
+use crate::schedule::Timer;
+use cloudlysis_consumer::dead_letters::Cause;
+use cloudlysis_delivery::outbox::Entry;
+use cloudlysis_machine::wire::envelope::EffectCommand;
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+
+/// Maximum number of work items in flight for one instance. The total number over its life is not limited.
+pub const WORKS_MAX: usize = 256;
+
+/// Maximum number of pending timers of one instance.
+pub const TIMERS_MAX: usize = 64;
+
+/// Maximum number of messages held for a paused instance. With one more, all of them become dead letters.
+pub const HELD_MAX: usize = 128;
+/// Maximum size of these messages in bytes.
+pub const HELD_BYTES_MAX: u64 = 4 << 20;
+
+/// What a reaction requests from the rest of the partition, in the same commit.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Requests {
+    /// Work items, in order.
+    pub work: Vec<WorkRequest>,
+    /// Changes to the schedule, in order.
+    pub timers: Vec<TimerChange>,
+    /// The next compensation step, if it is not part of this reaction: it failed, or it comes later.
+    pub next: Option<Box<NextStep>>,
+    /// Set if this reaction finished the instance.
+    pub finished: Option<Finished>,
+}
+
+/// An instance that a reaction finished.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Finished {
+    pub tenant: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+    pub ending: Ending,
+}
+
+/// How an instance finished.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Ending {
+    /// Its own programs completed it.
+    Completed,
+    /// Its steps were compensated.
+    Compensated,
+    /// An operator ended it. Nothing was compensated.
+    Killed,
+}
+
+/// A work item that an instance requested.
+#[derive(Clone, PartialEq, Debug)]
+pub enum WorkRequest {
+    /// It is sent through the outbox.
+    ThroughOutbox(Entry),
+    /// An effect that is added to the ledger of this partition in the same commit.
+    InCommit(EffectCommand),
+    /// An effect that may have been called before the store was lost.
+    Doubtful(EffectCommand),
+}
+
+/// How an effect goes from a saga to the ledger of the same partition, and how its result comes back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Dispatch {
+    /// As messages, through the outbox: others can see them, and another runner can call the service.
+    Broker,
+    /// Inside the commit, unless other work of the instance is on its way through the outbox: work items leave in
+    /// order.
+    Commit,
+}
+
+impl Dispatch {
+    pub const ALL: [Self; 2] = [Self::Commit, Self::Broker];
+
+    /// The name in settings.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Broker => "broker",
+            Self::Commit => "commit",
+        }
+    }
+
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|dispatch| dispatch.as_str() == text)
+    }
+}
+
+/// A change to the schedule.
+#[derive(Clone, PartialEq, Debug)]
+pub enum TimerChange {
+    /// A timer is added.
+    Set(Timer),
+    /// A timer is removed before it fires.
+    Cancelled { tenant: TenantId, id: CommandId },
+}
+
+/// The result when an instance receives a message.
+#[derive(Clone, PartialEq, Debug)]
+pub enum ReactionOutcome {
+    /// The message was applied or ignored.
+    Applied(Requests),
+    /// The instance is paused: the message is held.
+    Held,
+    /// The instance is paused, and one message more came than can be held: all of these messages become dead letters.
+    Overflowed(Vec<Incoming>),
+    /// The message cannot be applied: it becomes a dead letter of the instance.
+    Poisoned(Cause),
+}

@@ -1,0 +1,217 @@
+//! Old work items of an instance: they are moved out of its row, so that a step costs the same however old the instance
+//! is.
+//!
+//! ```text
+//! row: the newest items ─ an item has ended, and the row is full ─┬─ it has a compensation ─► a small row of its own
+//!        ▲                                                        └─ it has none ─► deleted, but still counted
+//!        └─────── the instance compensates: moved back, last one first ◄──────────────────────┘
+//! ```
+//!
+//! Whether an item has a compensation is decided when it is moved out of the row, by the definition that the instance
+//! uses then.
+//!
+//! Limits: a row contains [`WORKS_KEPT`] items, or more while they are in flight ([`WORKS_MAX`](super::WORKS_MAX)). The
+//! number of small rows is only limited by the disk.
+
+use super::instance::{Instance, Status, Work, WorkState};
+use super::keys;
+use super::registry::invariants;
+use super::transition::{Sagas, Transition};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::invariant;
+use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix, try_scan};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+/// Maximum number of work items in a row. There are more only while they are in flight.
+pub const WORKS_KEPT: usize = 32;
+
+/// The end of the key of a stored item, after the prefix of its instance: the number of restarts, and the position.
+const KEY_SUFFIX_BYTES: usize = size_of::<u32>() + size_of::<u64>();
+
+/// The position of the first stored item at or after `from`.
+fn first(txn: &dyn ReadTxn, prefix: &[u8], from: u64) -> Result<Option<u64>, Halt> {
+    let mut found = None;
+    txn.scan(Table::SagaDone, &[prefix, &keys::position(from)].concat(), &mut |key, _| {
+        found = key.strip_prefix(prefix).and_then(keys::parse_position);
+        ControlFlow::Break(())
+    })?;
+    Ok(found)
+}
+
+/// The position of the last stored item before `before`. Tables can only be scanned forwards. So this searches
+/// backwards in steps that double, and then bisects. That needs few reads for any number of items.
+fn last(txn: &dyn ReadTxn, prefix: &[u8], before: u64) -> Result<Option<u64>, Halt> {
+    let mut end = before;
+    let mut step = 1;
+    let mut found = loop {
+        if end == 0 {
+            return Ok(None);
+        }
+        let from = end.saturating_sub(step);
+        if let Some(nth) = first(txn, prefix, from)?.filter(|nth| *nth < end) {
+            break nth;
+        }
+        end = from;
+        step = step.saturating_mul(2);
+    };
+
+    // `found` is stored, and no item from `end` on counts.
+    while found + 1 < end {
+        let middle = found + (end - found) / 2;
+        match first(txn, prefix, middle)?.filter(|nth| *nth < end) {
+            Some(nth) => found = nth,
+            None => end = middle,
+        }
+    }
+    Ok(Some(found))
+}
+
+/// The common prefix of the keys of all stored items since the last restart.
+fn prefix(transition: &Transition<'_>, instance: &Instance) -> Vec<u8> {
+    keys::saga_done(transition.tenant, transition.saga, transition.correlation, instance.restarts)
+}
+
+/// Calls `visit` for every stored item, that is, those that must be compensated if the instance compensates.
+pub(super) fn for_each_stored(
+    transition: &Transition<'_>,
+    instance: &Instance,
+    txn: &dyn ReadTxn,
+    visit: &mut dyn FnMut(Work),
+) -> Result<(), Halt> {
+    if instance.away.is_none() {
+        return Ok(());
+    }
+
+    let prefix = prefix(transition, instance);
+    try_scan(txn, Table::SagaDone, &prefix, &mut |key, row| {
+        if !key.starts_with(&prefix) {
+            return Ok(ControlFlow::Break(()));
+        }
+        let corrupt =
+            |error: serde_json::Error| Halt::Corrupt { table: Table::SagaDone, detail: error.to_string() };
+        visit(serde_json::from_slice(row).map_err(corrupt)?);
+        Ok(ControlFlow::Continue(()))
+    })
+}
+
+impl Sagas {
+    /// Moves old items out of the row of an instance before the row is written.
+    pub(super) fn store_old_works<I, O>(
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        cx: &mut Cx<'_, I, O>,
+    ) {
+        let mut excess = instance.works.len().saturating_sub(WORKS_KEPT);
+        if excess == 0 {
+            return;
+        }
+
+        // `remaining`: items before it may still be compensated. `step`: the item that is being compensated.
+        let (remaining, step) = match instance.status {
+            Status::Running => (u64::MAX, None),
+            Status::Compensating { remaining, .. } => (remaining, Some(remaining)),
+            Status::Completed | Status::Compensated | Status::Killed => (0, None),
+        };
+        // A refused compensation may be requested again. For that, the row needs the step and its compensations that
+        // are done: they must not be requested twice.
+        let is_of_step = |work: &Work| {
+            if work.compensates {
+                work.state == WorkState::Done && work.undoes.is_none_or(|undoes| Some(undoes.nth) == step)
+            } else {
+                Some(work.nth) == step
+            }
+        };
+
+        let prefix = prefix(transition, instance);
+        let mut last_stored = instance.away;
+        instance.works.retain(|work| {
+            let must_stay = work.state == WorkState::InFlight || (step.is_some() && is_of_step(work));
+            if excess == 0 || must_stay {
+                return true;
+            }
+
+            excess -= 1;
+            let has_compensation = transition.definition.compensation.contains_key(&work.name);
+            let may_be_compensated = !work.compensates
+                && work.nth < remaining
+                && has_compensation
+                && work.state.may_have_happened();
+            if may_be_compensated {
+                let row = serde_json::to_vec(work).expect("a work item serialises");
+                cx.put(Table::SagaDone, &[&prefix[..], &keys::position(work.nth)].concat(), &row);
+                last_stored = last_stored.max(Some(work.nth));
+            }
+            false
+        });
+        instance.away = last_stored;
+    }
+
+    /// Moves the last stored item back into the row of the instance, if its position is before `before`. Returns the
+    /// key of its small row, which the caller must delete.
+    pub(super) fn restore_last_work(
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        before: u64,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<Vec<u8>>, Halt> {
+        let Some(nth) = instance.away.filter(|nth| *nth < before) else { return Ok(None) };
+        let prefix = prefix(transition, instance);
+        let key = [&prefix[..], &keys::position(nth)].concat();
+
+        let corrupt = |detail: String| Halt::Corrupt { table: Table::SagaDone, detail };
+        let row =
+            txn.get(Table::SagaDone, &key)?.ok_or_else(|| corrupt(format!("work item {nth} is missing")))?;
+        let work: Work = serde_json::from_slice(row).map_err(|error| corrupt(error.to_string()))?;
+
+        let at = instance.works.iter().position(|other| other.nth > nth).unwrap_or(instance.works.len());
+        instance.works.insert(at, work);
+        instance.away = last(txn, &prefix, nth)?;
+        Ok(Some(key))
+    }
+
+    /// INV-SAGA-3: a running instance finds its stored items.
+    pub(super) fn check_last_stored_work(
+        txn: &dyn ReadTxn,
+        key: &[u8],
+        instance: &Instance,
+    ) -> Result<(), Halt> {
+        if instance.status.is_final() {
+            return Ok(());
+        }
+        let Some((tenant, saga, correlation)) = keys::parse_saga(key) else { return Ok(()) };
+
+        let prefix = keys::saga_done(&tenant, &saga, &correlation, instance.restarts);
+        let last_stored = last(txn, &prefix, instance.asked)?;
+        invariant!(
+            last_stored == instance.away,
+            invariants::SAGA_3,
+            "{key:?}: the last stored work item is {last_stored:?}, which does not match {instance:?}"
+        );
+        Ok(())
+    }
+
+    /// INV-SAGA-3: every instance finds its stored items, and every stored item belongs to an instance.
+    pub(super) fn check_stored_works(
+        txn: &dyn ReadTxn,
+        instances: &[(Vec<u8>, Instance)],
+    ) -> Result<(), Halt> {
+        let mut owners = BTreeSet::new();
+        for (key, instance) in instances {
+            let Some((tenant, saga, correlation)) = keys::parse_saga(key) else { continue };
+            owners.insert(keys::saga_done_prefix(&tenant, &saga, &correlation));
+            Self::check_last_stored_work(txn, key, instance)?;
+        }
+
+        let mut orphan = None;
+        scan_prefix(txn, Table::SagaDone, b"", &mut |key, _| {
+            let is_known =
+                key.len() > KEY_SUFFIX_BYTES && owners.contains(&key[..key.len() - KEY_SUFFIX_BYTES]);
+            orphan = (!is_known).then(|| String::from_utf8_lossy(key).into_owned());
+            if is_known { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        invariant!(orphan.is_none(), invariants::SAGA_3, "{orphan:?} belongs to no instance");
+        Ok(())
+    }
+}

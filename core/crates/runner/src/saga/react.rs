@@ -1,0 +1,284 @@
+//! Reactions: a program handles a message, changes the state of its instance, and requests work items and timers.
+//!
+//! While an instance compensates, these programs only change its state. Work is then requested by the compensation
+//! programs.
+
+use super::instance::{Instance, Status, Work, WorkState};
+use super::registry::faults;
+use super::steps::Step;
+use super::transition::{Sagas, Transition, WorkEnded, program_cause};
+use super::{Dispatch, Requests, WORKS_MAX, WorkRequest, keys};
+use cloudlysis_consumer::dead_letters::Cause;
+use cloudlysis_delivery::outbox::Entry;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::{Command, EffectCommand, SagaRef};
+use cloudlysis_machine::wire::id::CommandId;
+use cloudlysis_manifest::manifest::{SagaProgram, Trigger};
+use cloudlysis_manifest::program::Gas;
+use cloudlysis_manifest::program::contract::{self, CommandTarget, Reaction, Target, Then, WorkItem};
+use serde_json::Value;
+
+/// The end of a work item, as the program of a saga sees it.
+#[derive(Clone, Copy)]
+pub(super) struct WorkEnd<'a> {
+    /// The position of the work item in its instance.
+    pub(super) at: usize,
+    pub(super) trigger: &'a Trigger,
+    pub(super) event: &'a Value,
+}
+
+impl Sagas {
+    /// Runs the program for a trigger, if there is one, and stores the new state in the instance.
+    fn run(
+        &self,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        trigger: &Trigger,
+        event: &Value,
+    ) -> Result<Option<Reaction>, Cause> {
+        let Some(program) = transition.definition.on_event.get(trigger) else { return Ok(None) };
+        let mut gas = Gas::new(self.config.gas_max);
+        let mut reaction = contract::react(program, &instance.state, event, &mut gas)
+            .map_err(|error| program_cause(transition.saga, &error))?;
+        instance.state = reaction.state.take();
+        Ok(Some(reaction))
+    }
+
+    /// The error of the program that would handle this end of a work item. `None` if it succeeds, or if no instance
+    /// waits for it.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn program_error<I, O>(
+        &self,
+        now: Now,
+        ended: &WorkEnded,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Option<Cause>, Halt> {
+        let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, work_id, .. } = ended;
+        let key = keys::saga(tenant, saga, correlation);
+        let Some(mut instance) = cx.txn().get(Table::Saga, &key)?.map(Instance::decode).transpose()? else {
+            return Ok(None);
+        };
+        let is_awaited = |work: &Work| work.id == *work_id && work.state == WorkState::InFlight;
+        if instance.status.is_final() || !instance.works.iter().any(is_awaited) {
+            return Ok(None);
+        }
+
+        let definition = &*self.definition_of(saga, &instance, cx)?;
+        let transition =
+            Transition { tenant, saga, correlation, key: &key, definition, cause: "", undoes: None };
+        let event = instance.event_of(ended, now.wall);
+        Ok(self.run(&transition, &mut instance, &ended.trigger(), &event).err())
+    }
+
+    /// Runs a program only for the new state: the compensation may need it. Requests of the program are ignored.
+    pub(super) fn update_state(
+        &self,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        trigger: &Trigger,
+        event: &Value,
+    ) -> Result<(), Cause> {
+        if self.config.faults.has(faults::SAGA_IGNORE_WHILE_UNDOING) {
+            return Ok(());
+        }
+        self.run(transition, instance, trigger, event).map(drop)
+    }
+
+    /// Runs the program for a trigger and applies its result to the instance.
+    pub(super) fn react<I, O>(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        trigger: &Trigger,
+        event: &Value,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Requests, Cause> {
+        if matches!(instance.status, Status::Compensating { .. }) {
+            self.update_state(transition, instance, trigger, event)?;
+            return Ok(Requests::default());
+        }
+        let reaction = self.run(transition, instance, trigger, event)?;
+        self.apply(now, transition, instance, reaction, event, cx)
+    }
+
+    /// Like [`react`](Self::react), for the end of a work item in a running instance. It also records
+    /// whether a failure was handled, because the definition cannot tell that later.
+    pub(super) fn react_to_end<I, O>(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        end: WorkEnd<'_>,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Requests, Cause> {
+        let WorkEnd { at, trigger, event } = end;
+        let reaction = self.run(transition, instance, trigger, event)?;
+
+        // A case that does nothing on purpose looks as if no case applied, so it counts as handled.
+        let is_handled = match transition.definition.on_event.get(trigger) {
+            Some(SagaProgram::Written(program)) => {
+                program.has_empty_case() || reaction.as_ref().is_some_and(|reaction| !reaction.is_empty)
+            }
+            Some(SagaProgram::Native(_)) => true,
+            None => false,
+        };
+        let work = &mut instance.works[at];
+        work.unhandled = !is_handled && work.state != WorkState::Done;
+        self.apply(now, transition, instance, reaction, event, cx)
+    }
+
+    /// Applies what a program decided: its timers, its work items, and whether the instance completes or compensates.
+    fn apply<I, O>(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        reaction: Option<Reaction>,
+        event: &Value,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Requests, Cause> {
+        let Some(reaction) = reaction else { return Ok(Requests::default()) };
+
+        let mut timers =
+            instance.change_timers(now, transition, &reaction.cancel, reaction.timers, self.config.faults)?;
+        let mut work = self.request_work(now, transition, instance, reaction.work, false)?;
+        let mut next = None;
+
+        match reaction.then {
+            Then::Continue => {}
+            Then::Complete => {
+                instance.cancel_all_timers(transition, &mut timers);
+                instance.status = Status::Completed;
+            }
+            Then::Compensate => {
+                let compensation =
+                    self.start_compensation(now, transition, instance, event.clone(), &mut timers, cx);
+                work.extend(compensation.work);
+                next = compensation.next;
+            }
+        }
+        Ok(Requests { work, timers, next, finished: None })
+    }
+
+    /// Adds work items to the instance, and turns them into outbox entries and effects.
+    pub(super) fn request_work(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        items: Vec<WorkItem>,
+        compensates: bool,
+    ) -> Result<Vec<WorkRequest>, Cause> {
+        // Only work in flight counts. Compensation starts when nothing is in flight, so this limit does not block it.
+        let in_flight = instance.works.iter().filter(|work| work.state == WorkState::InFlight).count();
+        if in_flight + items.len() > WORKS_MAX {
+            let detail = format!("the instance would wait for more than {WORKS_MAX} work items at once");
+            return Err(Cause { kind: "too_much_work".into(), detail });
+        }
+
+        let mut requests = Vec::with_capacity(items.len());
+        for (at, item) in items.into_iter().enumerate() {
+            let id = instance.next_id(transition, Step::Work(&item.name), at, self.config.faults);
+            instance.note_request(transition, &item);
+
+            let mut handed_over = false;
+            let saga = SagaRef {
+                saga: transition.saga.clone(),
+                correlation: transition.correlation.clone(),
+                work: item.name.clone(),
+            };
+            let context = instance.context.caused_by(transition.cause);
+            let request = match item.target {
+                Target::Command(target) => {
+                    let command = command_of(transition, target, id.clone(), context);
+                    WorkRequest::ThroughOutbox(Entry::command(saga, command))
+                }
+                Target::Effect { name, payload } => {
+                    let has_compensation = transition.definition.compensation.contains_key(&item.name);
+                    let command = EffectCommand {
+                        tenant: transition.tenant.clone(),
+                        effect: name,
+                        command_id: id.clone(),
+                        payload,
+                        saga: Some(saga.clone()),
+                        can_be_undone: !compensates && has_compensation,
+                        maybe_called: instance.remade,
+                        timestamp: Some(now.wall.rfc3339()),
+                        context,
+                    };
+                    let request = self.route_effect(instance, saga, command);
+                    handed_over = !matches!(request, WorkRequest::ThroughOutbox(_));
+                    request
+                }
+            };
+            requests.push(request);
+
+            instance.works.push(Work {
+                id,
+                name: item.name,
+                nth: instance.asked,
+                compensates,
+                undoes: None,
+                state: WorkState::InFlight,
+                item: item.item,
+                handed_over,
+                by_hand: None,
+                unhandled: false,
+            });
+            instance.asked += 1;
+        }
+        Ok(requests)
+    }
+
+    /// Chooses how an effect of an instance reaches the ledger.
+    fn route_effect(&self, instance: &Instance, saga: SagaRef, command: EffectCommand) -> WorkRequest {
+        if instance.remade {
+            WorkRequest::Doubtful(command)
+        } else if self.dispatches_in_commit(instance) {
+            WorkRequest::InCommit(command)
+        } else {
+            WorkRequest::ThroughOutbox(Entry::effect(saga, &command))
+        }
+    }
+
+    /// Whether an effect may be added to the ledger in this commit: no other work of the instance is on its way through
+    /// the outbox.
+    fn dispatches_in_commit(&self, instance: &Instance) -> bool {
+        let is_in_outbox = |work: &Work| work.state == WorkState::InFlight && !work.handed_over;
+        match self.config.dispatch {
+            Dispatch::Broker => false,
+            Dispatch::Commit => {
+                self.config.faults.has(faults::SAGA_DISPATCH_AHEAD)
+                    || !instance.works.iter().any(is_in_outbox)
+            }
+        }
+    }
+}
+
+/// The command of a work item for an aggregate.
+fn command_of(
+    transition: &Transition<'_>,
+    target: CommandTarget,
+    command_id: CommandId,
+    context: Context,
+) -> Command {
+    let CommandTarget { aggregate, id, name, payload } = target;
+    Command {
+        tenant: transition.tenant.clone(),
+        aggregate,
+        id,
+        name,
+        payload,
+        command_id,
+        context,
+        record_refusal: true,
+        precondition: None,
+    }
+}

@@ -1,0 +1,63 @@
+//! The invariants, injected faults and marks of sagas.
+
+cloudlysis_machine::register! {
+    invariants: Invariant {
+        SAGA_1 = "INV-SAGA-1", "a cause is applied to an instance at most once";
+        SAGA_2 = "INV-SAGA-2", "a finished instance ignores every later event";
+        SAGA_3 = "INV-SAGA-3", "compensation starts with the last step, covers every step that was done or may have been done, and waits until nothing is in flight";
+        SAGA_4 = "INV-SAGA-4", "work items and timers commit together with the state, or not at all";
+        SAGA_5 = "INV-SAGA-5", "work items leave in the order in which they were requested";
+        SAGA_6 = "INV-SAGA-6", "a paused instance reacts to nothing; messages for it are held, and applied later in the same order";
+        SAGA_7 = "INV-SAGA-7", "a finished instance waits for nothing: its timers are cancelled, and no messages are held for it";
+        SAGA_8 = "INV-SAGA-8", "an instance reacts by the definition it started with, which is stored until the instance finishes or is migrated";
+        SAGA_9 = "INV-SAGA-9", "the work items of a restarted instance have other ids than the work items before the restart";
+        SAGA_10 = "INV-SAGA-10", "a replayed event starts no instance that may have existed before, unless an operator allows it";
+        SAGA_11 = "INV-SAGA-11", "an instance that compensates either finishes, or shows what an operator can do";
+        SAGA_12 = "INV-SAGA-12", "messages for an instance that compensates change its state, and request no work";
+        SAGA_13 = "INV-SAGA-13", "the id of a work item is derived from its instance and step, not from its cause";
+        SAGA_14 = "INV-SAGA-14", "the id of a signal belongs to one instance";
+        SAGA_15 = "INV-SAGA-15", "the first saga of an application ignores the events from before it was deployed";
+        SAGA_16 = "INV-SAGA-16", "an instance has rows in `saga_cause` exactly while it is open";
+    }
+
+    faults: InjectedFault {
+        SAGA_SKIP_DEDUPE = "SagaSkipDedupe", "an instance does not remember what it has applied";
+        SAGA_FORGET_IN_FLIGHT = "SagaForgetInFlight", "compensation does not wait for work that is still in flight";
+        SAGA_COMPENSATE_FORWARDS = "SagaCompensateForwards", "compensation starts with the first step";
+        SAGA_REACT_WHEN_FINISHED = "SagaReactWhenFinished", "a finished instance still reacts";
+        SAGA_IGNORE_WHILE_UNDOING = "SagaIgnoreWhileUndoing", "messages that arrive during compensation do not change the state";
+        SAGA_PAUSE_LEAKS = "SagaPauseLeaks", "a paused instance still reacts";
+        SAGA_FORGET_HELD = "SagaForgetHeld", "the messages that were held for a paused instance are lost when it resumes";
+        SAGA_KILL_LEAVES_TIMERS = "SagaKillLeavesTimers", "the timers of a killed instance are not cancelled";
+        SAGA_FOLLOWS_MANIFEST = "SagaFollowsManifest", "a running instance reacts by the current definition instead of its own";
+        SAGA_REPLAY_FORGETS = "SagaReplayForgets", "a replayed event starts an instance that existed before and was removed";
+        SAGA_REPLAY_OVERTAKES = "SagaReplayOvertakes", "a replayed event is applied although its saga has dead letters from the same subject";
+        SAGA_FORGET_DROPPED = "SagaForgetDropped", "an instance still waits for a result that an operator has discarded";
+        SAGA_NAMES_BY_CAUSE = "SagaNamesByCause", "the id of a work item is derived from the event that caused it";
+        SAGA_RESTART_REPEATS = "SagaRestartRepeats", "the work items of a restarted instance have the same ids as before";
+        SAGA_RESTART_OMITS_CAUSE = "SagaRestartOmitsCause", "a restarted instance has no row in `saga_cause`, so lists of open instances omit it";
+        SAGA_UNPINS_TOO_SOON = "SagaUnpinsTooSoon", "a definition is deleted when the first of its instances finishes";
+        SAGA_DISPATCH_AHEAD = "SagaDispatchAhead", "an effect is dispatched while a command of its instance is still in the outbox";
+        SAGA_STATE_ONLY_CACHED = "SagaStateOnlyCached", "the work of a running instance is committed, but its new state is only cached";
+        SAGA_FIRST_READS_OLD_EVENTS = "SagaFirstReadsOldEvents", "a runner without sagas reads no events, so its first saga gets all old ones";
+    }
+
+    marks: Mark {
+        SAGA_DUPLICATE_CAUSE = "saga_duplicate_cause", "an event that its instance had already applied was ignored";
+        SAGA_ABSORBED = "saga_absorbed", "an event for a finished instance was ignored";
+        SAGA_COMPENSATED = "saga_compensated", "an instance finished by compensating";
+        SAGA_COMPENSATION_WAITED = "saga_compensation_waited", "compensation waited for work that was still in flight";
+        SAGA_UNDOING_REPEATED = "saga_undoing_repeated", "an operator retried a refused step of a compensation";
+        SAGA_DONE_BY_HAND = "saga_done_by_hand", "an operator marked a step of a compensation as done by hand";
+        SAGA_END_DROPPED = "saga_end_dropped", "an operator discarded the result of a work item, and its instance no longer waits for it";
+        SAGA_CANCELLED = "saga_cancelled", "an operator cancelled an instance, and it compensated";
+        SAGA_KILLED = "saga_killed", "an operator killed an instance";
+        SAGA_PINNED = "saga_pinned", "an instance reacted by a definition that is not the current one";
+        SAGA_REPLAYED = "saga_replayed", "an operator replayed an event that the consumer of a saga had already passed";
+        SAGA_RESTARTED = "saga_restarted", "an operator restarted a finished instance";
+        SAGA_MIGRATED = "saga_migrated", "an operator migrated an instance to the current definition";
+        SAGA_HELD = "saga_held", "a message for a paused instance was held";
+        SAGA_UNCORRELATED = "saga_uncorrelated", "a message arrived for an instance that does not exist";
+        TIMER_STALE = "timer_stale", "a timer fired, but its instance no longer waited for it";
+    }
+}

@@ -1,0 +1,270 @@
+//! Durable timers of saga instances: each timer fires once, when it is due.
+//!
+//! ```text
+//! set ─► pending ── due by the wall clock ─► fired: returned to the caller, in the commit that removes the timer
+//!           └───── cancelled ─► removed
+//! ```
+//!
+//! A timer has two rows: one is ordered by due time, the other by id. A tick reads only the timers that are due, and the
+//! next one. The caller handles a fired timer in the same commit. So after a crash before this commit the timer fires
+//! again, and after this commit it never does.
+//!
+//! The wall clock decides, because due times are wall-clock times. It can be changed, so a machine with pending timers
+//! checks it at least every `clock_check_ms_max`. If the clock is put forward, timers fire at the next check. If it is put
+//! back, the timers that have not fired are delayed.
+//!
+//! Durable: `timer_due`, `timer`. Derived on recovery: the number of pending timers. Lost on purpose: the time of the next
+//! check.
+//!
+//! - INV-SCH-1: both tables contain the same timers.
+//! - INV-SCH-2: a timer fires once, or is cancelled. It fires and is removed in one commit.
+//! - INV-SCH-3: no timer fires before its time by the wall clock.
+//! - INV-SCH-4: at most `fired_max` timers fire in one step. The others follow at once.
+//!
+//! Not here: what a timer means to its saga, [recurring] schedules, and how many timers a saga may set.
+
+pub mod keys;
+pub mod registry;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use cloudlysis_machine::cx::{ChangedRows, Cx};
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::invariant;
+use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::time::{Mono, Now, Wall};
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use registry::{faults, invariants, marks};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+/// Limits for the timers of a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Limits {
+    /// Timers that fire in one step.
+    pub fired_max: usize,
+    /// The longest time between two checks of the wall clock while a timer is pending, in milliseconds.
+    pub clock_check_ms_max: u64,
+}
+
+/// The configuration of [`Timers`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Config {
+    pub limits: Limits,
+    pub faults: InjectedFaults,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Timer {
+    /// Derived from what set the timer, so setting the same timer twice has no effect.
+    pub id: CommandId,
+    pub tenant: TenantId,
+    pub saga: Name,
+    /// The id of the saga instance.
+    pub correlation: EntityId,
+    /// The name of the timer in the manifest.
+    pub name: Name,
+    pub due: Wall,
+    pub context: Context,
+}
+
+/// Why timers need a tick.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Waiting {
+    /// A timer is due, or the wall clock has to be checked.
+    Due,
+}
+
+/// The timers of one partition. See the module documentation.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Timers {
+    config: Config,
+    /// Derived: the number of rows in the table.
+    pending: u64,
+    /// When to check for due timers; `None` if no timer is pending.
+    next_check: Option<Mono>,
+}
+
+impl Timers {
+    /// Counts the pending timers.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn recover(config: Config, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+        let mut pending = 0;
+        // The count is not stored, so the table is scanned once at every start.
+        txn.scan(Table::Timer, b"", &mut |_, _| {
+            pending += 1;
+            ControlFlow::Continue(())
+        })?;
+        Ok(Self { config, pending, next_check: (pending > 0).then_some(Mono::ZERO) })
+    }
+
+    /// Sets a timer. If there is a timer with this id, nothing changes.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn set<I, O>(&mut self, now: Now, timer: &Timer, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+        let by_id = keys::timer(&timer.tenant, &timer.id);
+        if cx.txn().get(Table::Timer, &by_id)?.is_some() {
+            return Ok(());
+        }
+        let row = serde_json::to_vec(timer).expect("a timer serialises");
+        cx.put(Table::TimerDue, &keys::timer_due(timer.due, &timer.tenant, &timer.id), &row);
+        cx.put(Table::Timer, &by_id, &keys::position(timer.due.as_ms()));
+        self.pending += 1;
+        let at = self.check_time(now, timer.due);
+        self.next_check = Some(self.next_check.map_or(at, |current| current.min(at)));
+        Ok(())
+    }
+
+    /// Cancels a timer. If it has fired or does not exist, nothing changes.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn cancel<I, O>(
+        &mut self,
+        tenant: &TenantId,
+        id: &CommandId,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<(), Halt> {
+        let by_id = keys::timer(tenant, id);
+        let Some(row) = cx.txn().get(Table::Timer, &by_id)? else { return Ok(()) };
+        let due = read_due(row)?;
+        cx.delete(Table::Timer, &by_id);
+        if !self.config.faults.has(faults::SCHEDULE_HALF_CANCELLED) {
+            cx.delete(Table::TimerDue, &keys::timer_due(due, tenant, id));
+        }
+        self.pending -= 1;
+        Ok(())
+    }
+
+    /// Removes the timers that are due and returns them. The caller must handle them in the same step.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn tick<I, O>(&mut self, now: Now, cx: &mut Cx<'_, I, O>) -> Result<Vec<Timer>, Halt> {
+        if self.next_check.is_none_or(|at| at > now.mono) {
+            return Ok(Vec::new());
+        }
+
+        let fired_max = self.config.limits.fired_max;
+        let ignores_clock = self.config.faults.has(faults::SCHEDULE_TRUST_SLEEP);
+        let ignores_limit = self.config.faults.has(faults::SCHEDULE_FIRE_ALL);
+        let mut due = Vec::new();
+        let mut next = None;
+        try_scan(cx.txn(), Table::TimerDue, b"", &mut |_, row| {
+            let timer: Timer = serde_json::from_slice(row)
+                .map_err(|error| Halt::Corrupt { table: Table::TimerDue, detail: error.to_string() })?;
+            let is_due = timer.due <= now.wall || ignores_clock;
+            let has_space = due.len() < fired_max || ignores_limit;
+            if !is_due || !has_space {
+                next = Some(timer.due);
+                return Ok(ControlFlow::Break(()));
+            }
+            due.push(timer);
+            Ok(ControlFlow::Continue(()))
+        })?;
+
+        if !self.config.faults.has(faults::SCHEDULE_FIRE_AND_KEEP) {
+            for Timer { id, tenant, due, .. } in &due {
+                cx.delete(Table::TimerDue, &keys::timer_due(*due, tenant, id));
+                cx.delete(Table::Timer, &keys::timer(tenant, id));
+            }
+            self.pending -= due.len() as u64;
+        }
+
+        invariant!(due.len() <= fired_max, invariants::SCH_4, "{} timers fire in one step", due.len());
+        if due.len() == fired_max {
+            cx.mark(marks::SCHEDULE_CROWDED);
+        }
+        self.next_check = next.map(|next| self.check_time(now, next));
+        Ok(due)
+    }
+
+    /// When to check for a timer that is due at this time.
+    fn check_time(&self, now: Now, due: Wall) -> Mono {
+        let ms = due.as_ms().saturating_sub(now.wall.as_ms());
+        now.mono.plus_ms(ms.min(self.config.limits.clock_check_ms_max))
+    }
+
+    /// When the next tick is needed.
+    #[must_use]
+    pub fn deadline(&self) -> Option<(Mono, Waiting)> {
+        self.next_check.map(|at| (at, Waiting::Due))
+    }
+
+    /// Timers that have not fired.
+    #[must_use]
+    pub const fn pending(&self) -> u64 {
+        self.pending
+    }
+
+    /// The state that a recovered schedule must have too.
+    #[must_use]
+    pub const fn durable(&self) -> u64 {
+        self.pending
+    }
+
+    /// INV-SCH-1: the timers that a turn set are in both tables.
+    ///
+    /// # Errors
+    /// [`Halt::Broken`] with the invariant that does not hold.
+    pub fn check_changes(txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<(), Halt> {
+        for key in changed.keys(Table::TimerDue) {
+            if let Some(row) = txn.get(Table::TimerDue, key)?
+                && let Ok(Timer { id, tenant, due, .. }) = serde_json::from_slice(row)
+            {
+                let by_id = txn.get(Table::Timer, &keys::timer(&tenant, &id))?.map(read_due).transpose()?;
+                invariant!(
+                    by_id == Some(due),
+                    invariants::SCH_1,
+                    "timer {id} is due at {due:?}, but by its id at {by_id:?}"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the invariants.
+    ///
+    /// # Errors
+    /// [`Halt::Broken`] with the invariant that does not hold.
+    pub fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        let mut by_id = BTreeMap::new();
+        txn.scan(Table::Timer, b"", &mut |key, row| {
+            by_id.insert(key.to_vec(), row.to_vec());
+            ControlFlow::Continue(())
+        })?;
+        let mut in_order = BTreeMap::new();
+        txn.scan(Table::TimerDue, b"", &mut |_, row| {
+            if let Ok(Timer { id, tenant, due, .. }) = serde_json::from_slice(row) {
+                in_order.insert(keys::timer(&tenant, &id), keys::position(due.as_ms()).to_vec());
+            }
+            ControlFlow::Continue(())
+        })?;
+
+        let rows = by_id.len() as u64;
+        invariant!(
+            by_id == in_order,
+            invariants::SCH_1,
+            "{rows} timers are indexed by id, but {} by time",
+            in_order.len()
+        );
+        invariant!(
+            rows == self.pending,
+            invariants::SCH_1,
+            "{rows} timers are in the table, but the count is {}",
+            self.pending
+        );
+        Ok(())
+    }
+}
+
+fn read_due(row: &[u8]) -> Result<Wall, Halt> {
+    let corrupt = || Halt::Corrupt { table: Table::Timer, detail: "the row is not a valid time".to_owned() };
+    keys::parse_position(row).map(Wall::from_ms).ok_or_else(corrupt)
+}

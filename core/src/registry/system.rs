@@ -1,0 +1,11 @@
+//! The invariants of the whole system. No single machine can check them; the oracles of the simulator do.
+
+cloudlysis_machine::register! {
+    invariants: Invariant {
+        TEN_1 = "INV-TEN-1", "no message, row or answer of a tenant is caused by, addressed to or visible to another tenant";
+        ONCE_1 = "INV-ONCE-1", "everything that was decided takes effect at the broker and at the services: nothing is lost, and nothing happens twice";
+        CONS_1 = "INV-CONS-1", "money and stock are neither lost nor created";
+        LIVE_1 = "INV-LIVE-1", "after the faults stop, everything that was accepted finishes";
+        DIV_1 = "INV-DIV-1", "a node whose state does not match the logs notices it, and does not report that it is ready";
+    }
+}

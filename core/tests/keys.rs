@@ -1,0 +1,56 @@
+//! The keys of all machines fit into the store, and can be read back.
+
+use cloudlysis_core::store::KEY_BYTES_MAX;
+use cloudlysis_core::time::Wall;
+use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_core::wire::keys::position;
+use cloudlysis_core::{aggregate, effect, projection, recurring, saga, schedule};
+
+#[test]
+fn the_longest_keys_fit_into_the_limit() {
+    let tenant = TenantId::parse(&"t".repeat(64)).expect("tenant");
+    let name = Name::parse(&"n".repeat(64)).expect("name");
+    let id = EntityId::parse(&".".repeat(64)).expect("escapes to 192 bytes");
+    let command_id = CommandId::parse(&".".repeat(32)).expect("escapes to 96 bytes");
+    for key in [
+        aggregate::keys::command(&tenant, &name, &id, &command_id),
+        saga::keys::saga_cause(&tenant, &name, &id, "x"),
+        saga::keys::saga_waiting_input(&tenant, &name, &id, u64::MAX),
+        [saga::keys::saga_done(&tenant, &name, &id, u32::MAX), position(u64::MAX).to_vec()].concat(),
+        projection::keys::view(&tenant, &name, &id),
+        projection::keys::view_source(&tenant, &name, &name, &id),
+        effect::keys::effect(&tenant, &command_id),
+        schedule::keys::timer_due(Wall::from_ms(u64::MAX), &tenant, &command_id),
+    ] {
+        assert!(key.len() <= KEY_BYTES_MAX, "{} bytes", key.len());
+    }
+}
+
+#[test]
+fn ids_can_be_read_back_from_keys() {
+    let tenant = TenantId::default_tenant();
+    let name = Name::parse("orders").expect("name");
+    let id = EntityId::parse("a:b").expect("id");
+    let key = projection::keys::view(&tenant, &name, &id);
+    assert!(key.starts_with(&projection::keys::view_prefix(&tenant, &name)));
+    assert_eq!(
+        projection::keys::of_view("view:", &tenant.token(), &name),
+        projection::keys::view_prefix(&tenant, &name)
+    );
+    let source = projection::keys::view_source(&tenant, &name, &name, &id);
+    assert!(source.starts_with(&projection::keys::of_view("source:", &tenant.token(), &name)));
+    assert_eq!(projection::keys::view_id(&key), Some(id.clone()));
+    let command_id = CommandId::parse("a:effect:b").expect("id");
+    assert_eq!(
+        saga::keys::parse_saga(&saga::keys::saga(&tenant, &name, &id)),
+        Some((tenant.clone(), name.clone(), id))
+    );
+    assert_eq!(
+        recurring::keys::parse_recurring(&recurring::keys::recurring(&name, &tenant)),
+        Some((name.clone(), tenant.clone()))
+    );
+    assert_eq!(
+        effect::keys::parse_effect(&effect::keys::effect(&tenant, &command_id)),
+        Some((tenant, command_id))
+    );
+}

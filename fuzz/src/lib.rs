@@ -1,0 +1,44 @@
+//! Fuzz targets for the parsers of untrusted input. Each module is one target: its `run` takes any bytes, and panics if
+//! a property is broken.
+//!
+//! `fuzz/run` lets libFuzzer search for such bytes. The test of this crate replays the inputs in `fuzz/seeds`.
+
+pub mod api;
+pub mod archives;
+pub mod credentials;
+pub mod envelopes;
+pub mod expressions;
+pub mod headers;
+pub mod log_store;
+pub mod manifests;
+pub mod protocol;
+pub mod queries;
+pub mod server_config;
+#[cfg(test)]
+mod tests;
+pub mod tokens;
+
+/// Checks one input.
+pub type Target = fn(&[u8]);
+
+/// All targets, by the names of their folders in `fuzz/seeds`.
+pub const TARGETS: &[(&str, Target)] = &[
+    ("api", api::run),
+    ("archives", archives::run),
+    ("credentials", credentials::run),
+    ("envelopes", envelopes::run),
+    ("expressions", expressions::run),
+    ("headers", headers::run),
+    ("log_store", log_store::run),
+    ("manifests", manifests::run),
+    ("protocol", protocol::run),
+    ("queries", queries::run),
+    ("server_config", server_config::run),
+    ("tokens", tokens::run),
+];
+
+/// Splits an input at its first NUL bytes. Missing parts are empty.
+fn parts<const N: usize>(data: &[u8]) -> [&[u8]; N] {
+    let mut parts = data.splitn(N, |byte| *byte == 0);
+    std::array::from_fn(|_| parts.next().unwrap_or_default())
+}

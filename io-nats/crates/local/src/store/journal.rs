@@ -1,0 +1,222 @@
+//! The journal of a [`Writer`](super::Writer): the turns that are committed, but not yet in LMDB.
+//!
+//! ```text
+//! record   bytes 4 │ crc 4 │ epoch 8 │ number 8 │ op │ op │ …
+//! op       kind 1 │ name bytes 1 │ table │ key bytes 2 │ key │ value bytes 4 │ value     (the last two of a put only)
+//! ```
+//!
+//! - The records of an epoch are numbered from one, and follow each other from the beginning of the file. A commit of LMDB
+//!   that contains them starts the next epoch, whose records overwrite them. The file is never truncated.
+//! - Reading ends at the first record that is incomplete, of another epoch, or not the next number. Every acknowledged
+//!   record was synced, so only a record that was never acknowledged can be incomplete.
+//! - A record may begin in the same sector in which the previous one ends. Rewriting that sector must not damage its
+//!   unchanged part. All disks guarantee this, and LMDB relies on it too.
+//! - The file keeps its size, so that a sync does not need to update the metadata of the file system.
+//!
+//! Not here: when LMDB is committed.
+
+use cloudlysis_machine::{Table, Write};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+/// The size of the file, in bytes: enough for a thousand sagas with two effects each. Applying a full journal takes some
+/// tens of milliseconds.
+pub(super) const BYTES_MAX: usize = 4 << 20;
+/// Size of the part before the ops of a record, in bytes.
+pub(super) const HEADER_BYTES: usize = 24;
+
+const PUT: u8 = 1;
+const DELETE: u8 = 2;
+
+/// The file. It is created at the first write.
+#[derive(Debug)]
+pub(super) struct Journal {
+    path: PathBuf,
+    pub(super) file: Option<File>,
+}
+
+/// The position of the next record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Position {
+    pub(super) epoch: u64,
+    pub(super) number: u64,
+    /// The offset of its first byte.
+    pub(super) offset: usize,
+}
+
+impl Position {
+    pub(super) const fn first(epoch: u64) -> Self {
+        Self { epoch, number: 1, offset: 0 }
+    }
+
+    /// Whether a record of this size still fits into the file.
+    pub(super) const fn fits(self, bytes: usize) -> bool {
+        self.offset.saturating_add(bytes) <= BYTES_MAX
+    }
+}
+
+/// Starts a new record, with space for its header. Memory that only one large turn needed is released.
+pub(super) fn begin(record: &mut Vec<u8>) {
+    record.clear();
+    record.shrink_to(BYTES_MAX);
+    record.resize(HEADER_BYTES, 0);
+}
+
+/// Appends a write to a record, as an op.
+pub(super) fn push(record: &mut Vec<u8>, write: Write<'_>) {
+    let (kind, table, key, value) = match write {
+        Write::Put { table, key, value } => (PUT, table, key, Some(value)),
+        Write::Delete { table, key } => (DELETE, table, key, None),
+    };
+
+    let name = table.name().as_bytes();
+    record.push(kind);
+    record.push(u8::try_from(name.len()).expect("names of tables are short"));
+    record.extend_from_slice(name);
+    record.extend_from_slice(&u16::try_from(key.len()).expect("keys are bounded").to_be_bytes());
+    record.extend_from_slice(key);
+    if let Some(value) = value {
+        record.extend_from_slice(&u32::try_from(value.len()).expect("values are bounded").to_be_bytes());
+        record.extend_from_slice(value);
+    }
+}
+
+/// Fills in the header of a record, the checksum last.
+fn seal(record: &mut [u8], Position { epoch, number, .. }: Position) {
+    let bytes = u32::try_from(record.len()).expect("a record fits the file");
+    record[0..4].copy_from_slice(&bytes.to_be_bytes());
+    record[8..16].copy_from_slice(&epoch.to_be_bytes());
+    record[16..24].copy_from_slice(&number.to_be_bytes());
+    let crc = crc_of(record);
+    record[4..8].copy_from_slice(&crc.to_be_bytes());
+}
+
+/// The checksum of a record, without the checksum field.
+fn crc_of(record: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&record[0..4]);
+    hasher.update(&record[8..]);
+    hasher.finalize()
+}
+
+impl Journal {
+    /// The journal of a data directory.
+    pub(super) fn at(directory: &Path) -> Self {
+        Self { path: directory.join("journal"), file: None }
+    }
+
+    /// The file, which is opened at its first use.
+    fn file(&mut self) -> io::Result<&File> {
+        let file = match self.file.take() {
+            Some(file) => file,
+            None => self.open_or_create()?,
+        };
+        Ok(self.file.insert(file))
+    }
+
+    /// Opens the file. A new file, or one whose creation was interrupted by a power loss, is filled with zeros first.
+    fn open_or_create(&self) -> io::Result<File> {
+        let file = File::options().create(true).truncate(false).read(true).write(true).open(&self.path)?;
+        if file.metadata()?.len() != BYTES_MAX as u64 {
+            file.write_all_at(&vec![0; BYTES_MAX], 0)?;
+            file.set_len(BYTES_MAX as u64)?;
+            file.sync_all()?;
+            if let Some(directory) = self.path.parent() {
+                File::open(directory)?.sync_all()?;
+            }
+        }
+        Ok(file)
+    }
+
+    /// Writes and syncs a record. After an error it is unknown whether the record is durable.
+    pub(super) fn append(&mut self, record: &mut [u8], position: Position) -> io::Result<()> {
+        debug_assert!(position.fits(record.len()), "{} bytes at {position:?}", record.len());
+        seal(record, position);
+        let file = self.file()?;
+        file.write_all_at(record, position.offset as u64)?;
+        file.sync_data()
+    }
+
+    /// Overwrites the whole file. Allowed only if LMDB has every record.
+    pub(super) fn wipe(&mut self) -> io::Result<()> {
+        if !self.path.exists() {
+            return Ok(());
+        }
+        let file = self.file()?;
+        file.write_all_at(&vec![0; BYTES_MAX], 0)?;
+        file.sync_data()
+    }
+
+    /// Calls `each` for every op of an epoch, in order. Returns the position of the next record.
+    pub(super) fn replay<E: From<io::Error>>(
+        &mut self,
+        epoch: u64,
+        mut each: impl FnMut(Write<'_>) -> Result<(), E>,
+    ) -> Result<Position, E> {
+        let mut position = Position::first(epoch);
+        if !self.path.exists() {
+            return Ok(position);
+        }
+
+        let mut bytes = Vec::new();
+        io::Read::read_to_end(&mut File::open(&self.path)?, &mut bytes)?;
+        while let Some(record) = record_at(&bytes, position) {
+            let mut ops = &record[HEADER_BYTES..];
+            while let Some(write) = next_op(&mut ops)? {
+                each(write)?;
+            }
+            position =
+                Position { number: position.number + 1, offset: position.offset + record.len(), ..position };
+        }
+        Ok(position)
+    }
+}
+
+/// The record at a position, if it is complete and has the expected epoch and number.
+fn record_at(bytes: &[u8], position: Position) -> Option<&[u8]> {
+    let rest = bytes.get(position.offset..)?;
+    let length = u32::from_be_bytes(*rest.first_chunk::<4>()?);
+    let record = rest.get(..usize::try_from(length).ok()?).filter(|record| record.len() >= HEADER_BYTES)?;
+    let number = |at: usize| u64::from_be_bytes(record[at..at + 8].try_into().expect("eight bytes"));
+    let crc = u32::from_be_bytes(record[4..8].try_into().expect("four bytes"));
+    let (epoch, record_number) = (number(8), number(16));
+    let is_expected = crc == crc_of(record) && epoch == position.epoch && record_number == position.number;
+    is_expected.then_some(record)
+}
+
+/// The next op of a record. It is an error if the op is unknown: the checksum was correct, so a later release wrote it.
+pub(super) fn next_op<'r>(ops: &mut &'r [u8]) -> io::Result<Option<Write<'r>>> {
+    let Some((kind, rest)) = ops.split_first() else { return Ok(None) };
+    *ops = rest;
+
+    let name_bytes = usize::from(take(ops, 1)?[0]);
+    let name = take(ops, name_bytes)?;
+    let table = Table::ALL.iter().copied().find(|table| table.name().as_bytes() == name);
+    let table =
+        table.ok_or_else(|| unreadable("contains an unknown table: it was written by a later release"))?;
+
+    let key_bytes = u16::from_be_bytes(take(ops, 2)?.try_into().expect("two bytes"));
+    let key = take(ops, usize::from(key_bytes))?;
+    match *kind {
+        PUT => {
+            let value_bytes = u32::from_be_bytes(take(ops, 4)?.try_into().expect("four bytes"));
+            let value = take(ops, usize::try_from(value_bytes).unwrap_or(usize::MAX))?;
+            Ok(Some(Write::Put { table, key, value }))
+        }
+        DELETE => Ok(Some(Write::Delete { table, key })),
+        _ => Err(unreadable("contains an unknown operation: it was written by a later release")),
+    }
+}
+
+fn take<'r>(bytes: &mut &'r [u8], count: usize) -> io::Result<&'r [u8]> {
+    let (taken, rest) =
+        bytes.split_at_checked(count).ok_or_else(|| unreadable("contains an incomplete operation"))?;
+    *bytes = rest;
+    Ok(taken)
+}
+
+fn unreadable(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the journal {what}"))
+}

@@ -1,0 +1,490 @@
+//! A partition's store: one LMDB environment (through heed) with one writer thread, durable at every commit.
+//!
+//! ```text
+//!  HeedStore ── each turn is a commit of LMDB
+//!      └─► Writer ── each turn is a record of the journal; from time to time all of them become one commit of LMDB
+//!  Snapshots ── readers beside both; each sees everything that was durable when it began
+//! ```
+//!
+//! - There is one named database per [`Table`]. Keys and values are the core's bytes.
+//! - No `NOSYNC` flag is set: a finished commit survives a power loss. A test checks the flags.
+//! - Opening applies the records of the journal that LMDB does not have yet, so every committed turn is visible.
+//! - If removed rows must leave no copy, the file is rewritten when it is opened the next time.
+//! - The map doubles before it is full, up to a limit. If a turn still fills it, the turn is repeated after recovery,
+//!   because a full map is an ordinary [`StoreError`].
+//! - After an I/O error LMDB refuses everything until it is reopened ([`HeedStore::reopen`]). Meanwhile readers get an
+//!   error. A full disk is a different error, and only needs free space.
+//! - A lock file keeps other processes out of the directory, with our own error message. LMDB itself would allow them.
+//! - Readers take snapshots beside the writer. The map grows only while there are none, because LMDB requires it.
+
+mod copy;
+mod journal;
+mod readers;
+mod rewrite;
+#[cfg(test)]
+mod tests;
+mod visible;
+mod writer;
+
+pub use copy::CopyError;
+pub use readers::{Snapshots, Statistics};
+pub use writer::{Commits, Writer, WriterTxn};
+
+use cloudlysis_machine::store::Visit;
+use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, Write, WriteBatch};
+use heed::types::Bytes;
+use heed::{CommitOrAbort, Database, Env, EnvOpenOptions, MdbError, RoTxn, RwTxn, WithoutTls};
+use journal::Journal;
+use std::convert::Infallible;
+use std::fs::{File, TryLockError};
+use std::io::Write as _;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
+use thiserror::Error;
+use visible::Visible;
+
+/// The size of the memory map.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MapSize {
+    /// The initial size.
+    pub initial_bytes: usize,
+    /// The largest size.
+    pub max_bytes: usize,
+}
+
+impl Default for MapSize {
+    /// 256 MiB of address space, growing to 64 GiB. The file takes only the space that is used.
+    fn default() -> Self {
+        Self { initial_bytes: 256 << 20, max_bytes: 64 << 30 }
+    }
+}
+
+#[derive(Debug, Error)]
+pub enum OpenError {
+    /// Another process uses it.
+    #[error("data directory {} is in use by process {owner}: stop it first, or choose another directory", path.display())]
+    InUse { path: PathBuf, owner: String },
+    #[error("data directory {}: {source}", path.display())]
+    Io { path: PathBuf, source: std::io::Error },
+    /// The records of the journal cannot be written to LMDB.
+    #[error("data directory {}: the records of its journal cannot be applied: {source}; see the log", path.display())]
+    Journal { path: PathBuf, source: StoreError },
+    /// LMDB cannot open it.
+    #[error("data directory {} cannot be opened: {source}", path.display())]
+    Lmdb { path: PathBuf, source: heed::Error },
+}
+
+const TABLES: usize = Table::ALL.len();
+type Databases<'t> = [Database<'t, Bytes, Bytes>; TABLES];
+type Tables = Databases<'static>;
+
+/// The map grows when this percentage of its pages is in use.
+const GROW_AT_PERCENT: usize = 75;
+/// How long reopening waits for readers that still use the environment.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+struct Shared {
+    env: Env<WithoutTls>,
+    tables: Tables,
+    /// Read-locked by every transaction, and write-locked while the map grows.
+    growing: RwLock<()>,
+    map_bytes_max: usize,
+    page_bytes: usize,
+    totals: Arc<Totals>,
+}
+
+/// The open environment; `None` while it is reopened.
+type Current = Arc<RwLock<Option<Arc<Shared>>>>;
+
+/// Counters that survive a reopening.
+#[derive(Debug, Default)]
+struct Totals {
+    /// Number of durable turns.
+    commits: AtomicU64,
+    syncs: AtomicU64,
+    /// Number of successful commits of LMDB.
+    stored: AtomicU64,
+    /// Which of the turns readers see, and how readers request the others.
+    visible: Visible,
+}
+
+impl Shared {
+    /// Begins the write transaction. The guard keeps the map from growing, and must live as long as the transaction.
+    fn write(&self) -> Result<(RwTxn<'_>, RwLockReadGuard<'_, ()>), StoreError> {
+        let growing = self.growing.read().unwrap_or_else(PoisonError::into_inner);
+        Ok((self.env.write_txn().map_err(|error| store_error(&error))?, growing))
+    }
+
+    /// The used bytes and the size of the map.
+    fn usage(&self) -> (usize, usize) {
+        let info = self.env.info();
+        ((info.last_page_number + 1) * self.page_bytes, info.map_size)
+    }
+
+    /// Grows the map before it is full. The caller must not have an open transaction.
+    fn grow_if_nearly_full(&self) {
+        let (used, size) = self.usage();
+        let is_nearly_full = used >= size / 100 * GROW_AT_PERCENT;
+        if is_nearly_full
+            && size < self.map_bytes_max
+            && let Err(error) = self.grow()
+        {
+            tracing::warn!(%error, "the store cannot be enlarged now");
+        }
+    }
+
+    /// Doubles the map; `false` if it has its largest size.
+    #[expect(
+        unsafe_code,
+        reason = "LMDB allows no open transaction during a resize; the lock ensures that there is none"
+    )]
+    fn grow(&self) -> Result<bool, heed::Error> {
+        let _exclusive = self.growing.write().unwrap_or_else(PoisonError::into_inner);
+        let current = self.env.info().map_size;
+        let next = page_aligned(current.saturating_mul(2).min(self.map_bytes_max));
+        if next <= current {
+            return Ok(false);
+        }
+
+        unsafe { self.env.resize(next)? };
+        tracing::info!(from = current, to = next, "the store was enlarged");
+        Ok(true)
+    }
+}
+
+/// The store of one partition.
+#[derive(Debug)]
+pub struct HeedStore {
+    path: PathBuf,
+    map: MapSize,
+    /// `None` if reopening failed.
+    shared: Option<Arc<Shared>>,
+    current: Current,
+    totals: Arc<Totals>,
+    journal: Journal,
+    store_id: String,
+    _lock: File,
+}
+
+const STORE_ID: &[u8] = b"store_id";
+
+fn store_error(error: &heed::Error) -> StoreError {
+    match error {
+        heed::Error::Mdb(MdbError::MapFull | MdbError::MapResized) => StoreError::Full,
+        heed::Error::Io(io) if is_disk_full(io.kind()) => {
+            tracing::error!(%error, "there is no space left for the store");
+            StoreError::DiskFull
+        }
+        heed::Error::Io(_)
+        | heed::Error::Mdb(_)
+        | heed::Error::Encoding(_)
+        | heed::Error::Decoding(_)
+        | heed::Error::EnvAlreadyOpened => {
+            tracing::error!(%error, "the store failed");
+            StoreError::Io
+        }
+    }
+}
+
+/// The disk, a quota or the maximum size of a file is exhausted.
+fn is_disk_full(kind: std::io::ErrorKind) -> bool {
+    use std::io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    matches!(kind, StorageFull | QuotaExceeded | FileTooLarge)
+}
+
+/// Opens the LMDB environment.
+///
+/// LMDB has three rules, which hold here: this process does not open the file twice (the lock file prevents it), the file is
+/// not on a network file system (the operating guide forbids it), and no other program truncates it.
+#[expect(unsafe_code, reason = "LMDB maps a file; the lock and the operating guide ensure the rules above")]
+fn open_env(path: &Path, map_bytes: usize) -> Result<Env<WithoutTls>, heed::Error> {
+    let mut options = EnvOpenOptions::new().read_txn_without_tls();
+    let tables = u32::try_from(Table::ALL.len()).unwrap_or(u32::MAX);
+    options.map_size(map_bytes).max_dbs(tables).max_readers(126);
+    unsafe { options.open(path) }
+}
+
+impl HeedStore {
+    /// Opens the directory of a partition, and creates it if needed.
+    ///
+    /// # Errors
+    /// [`OpenError`] if another process uses the directory, or if it cannot be opened.
+    pub fn open(path: &Path, map: MapSize) -> Result<Self, OpenError> {
+        let io = |source| OpenError::Io { path: path.to_owned(), source };
+        let lmdb = |source| OpenError::Lmdb { path: path.to_owned(), source };
+
+        std::fs::create_dir_all(path).map_err(io)?;
+        let lock = lock(path)?;
+        rewrite::if_requested(path, map_bytes(path, map));
+
+        let totals = Arc::default();
+        let (shared, store_id) = open_shared(path, map, &totals).map_err(lmdb)?;
+        let mut store = Self {
+            path: path.to_owned(),
+            map,
+            current: Arc::new(RwLock::new(Some(Arc::clone(&shared)))),
+            shared: Some(shared),
+            totals,
+            journal: Journal::at(path),
+            store_id,
+            _lock: lock,
+        };
+
+        store.apply_journal().map_err(|source| OpenError::Journal { path: path.to_owned(), source })?;
+        Ok(store)
+    }
+
+    /// Closes the environment and opens it again, as LMDB requires after an I/O error. The state is what is on disk.
+    ///
+    /// # Errors
+    /// If it cannot be opened. Then the store is closed, and the caller must retry.
+    pub fn reopen(&mut self) -> Result<(), OpenError> {
+        let lmdb = |source| OpenError::Lmdb { path: self.path.clone(), source };
+
+        // From now on new readers get an error, and do not keep the environment open.
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = None;
+        if let Some(shared) = self.shared.take() {
+            let closed = shared.env.clone().prepare_for_closing();
+            drop(shared);
+            // A reader that takes longer keeps the environment open. Then opening fails and is retried.
+            closed.wait_timeout(CLOSE_TIMEOUT);
+        }
+
+        let (shared, _) = open_shared(&self.path, self.map, &self.totals).map_err(lmdb)?;
+        self.journal = Journal::at(&self.path);
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&shared));
+        self.shared = Some(shared);
+        tracing::info!(directory = %self.path.display(), "the store was reopened");
+        Ok(())
+    }
+
+    /// `false` only after a failed [`Self::reopen`].
+    #[must_use]
+    pub const fn is_open(&self) -> bool {
+        self.shared.is_some()
+    }
+
+    fn opened(&self) -> &Arc<Shared> {
+        self.shared.as_ref().expect("after a failed reopening the store is not used")
+    }
+
+    /// Applies the records of the journal that LMDB does not have, in one commit.
+    fn apply_journal(&mut self) -> Result<(), StoreError> {
+        loop {
+            let result = self.writer(Commits::Journaled).checkpoint();
+            match result {
+                // The map was too small, and is larger now: try again.
+                Err(StoreError::Full) if self.grow().unwrap_or(false) => {}
+                Ok(())
+                | Err(StoreError::Full | StoreError::DiskFull | StoreError::Io | StoreError::CommitUnknown) =>
+                {
+                    return result;
+                }
+            }
+        }
+    }
+
+    /// The id that this directory got when it was created.
+    #[must_use]
+    pub fn store_id(&self) -> &str {
+        &self.store_id
+    }
+
+    /// For reading beside the writer.
+    #[must_use]
+    pub fn snapshots(&self) -> Snapshots {
+        Snapshots { current: Arc::clone(&self.current), totals: Arc::clone(&self.totals) }
+    }
+
+    /// Doubles the map after [`StoreError::Full`]; `false` if it has its largest size.
+    ///
+    /// # Errors
+    /// If LMDB refuses.
+    pub fn grow(&mut self) -> Result<bool, heed::Error> {
+        self.opened().grow()
+    }
+
+    /// For reading statistics beside the writer.
+    #[must_use]
+    pub fn statistics(&self) -> Statistics {
+        Statistics { current: Arc::clone(&self.current), totals: Arc::clone(&self.totals) }
+    }
+}
+
+/// The initial size of the map. It must not be smaller than the stored data, or LMDB could not read them.
+fn map_bytes(path: &Path, map: MapSize) -> usize {
+    let stored = std::fs::metadata(path.join("data.mdb")).map_or(0, |data| data.len());
+    let stored = usize::try_from(stored).unwrap_or(usize::MAX);
+
+    // A quarter more than is stored leaves room for new rows.
+    page_aligned(map.initial_bytes.max(stored.saturating_add(stored / 4)))
+}
+
+/// Opens the environment and its tables. Returns the id of the store too.
+fn open_shared(
+    path: &Path,
+    map: MapSize,
+    totals: &Arc<Totals>,
+) -> Result<(Arc<Shared>, String), heed::Error> {
+    let env = open_env(path, map_bytes(path, map))?;
+    let (tables, store_id) = open_tables(&env)?;
+    let page_bytes = usize::try_from(env.unnamed_database_stat().page_size).unwrap_or_default();
+    let shared = Shared {
+        env,
+        tables,
+        growing: RwLock::new(()),
+        map_bytes_max: map.max_bytes,
+        page_bytes,
+        totals: Arc::clone(totals),
+    };
+    Ok((Arc::new(shared), store_id))
+}
+
+/// Opens all tables, and reads or creates the id of the store.
+fn open_tables(env: &Env<WithoutTls>) -> Result<(Tables, String), heed::Error> {
+    let mut store_id = String::new();
+    let opened = env.create_databases_and_commit(env.write_txn()?, |opener, txn| {
+        let mut tables: Vec<Database<'_, Bytes, Bytes>> = Vec::with_capacity(TABLES);
+        for table in Table::ALL {
+            tables.push(opener.create_database(txn, Some(table.name()))?);
+        }
+        let tables: Databases<'_> =
+            tables.try_into().unwrap_or_else(|_| unreachable!("one database per table"));
+
+        let meta = &tables[Table::Meta as usize];
+        match meta.get(txn, STORE_ID)? {
+            Some(id) => store_id = String::from_utf8_lossy(id).into_owned(),
+            None => {
+                store_id = uuid::Uuid::now_v7().to_string();
+                meta.put(txn, STORE_ID, store_id.as_bytes())?;
+            }
+        }
+        Ok::<_, heed::Error>(CommitOrAbort::<_, Infallible>::Commit(tables))
+    })?;
+
+    match opened {
+        CommitOrAbort::Commit(tables) => Ok((tables, store_id)),
+        CommitOrAbort::Abort(never) => match never {},
+    }
+}
+
+/// Rounds up to 64 KiB, a multiple of every usual page size: the map must consist of whole pages.
+const fn page_aligned(bytes: usize) -> usize {
+    const PAGE: usize = 1 << 16;
+    bytes.saturating_add(PAGE - 1) / PAGE * PAGE
+}
+
+/// Keeps other processes out of a directory until the file is dropped.
+///
+/// # Errors
+/// If another process uses the directory, or if the lock file cannot be written.
+pub fn lock(path: &Path) -> Result<File, OpenError> {
+    let io = |source| OpenError::Io { path: path.to_owned(), source };
+    let file = path.join("LOCK");
+    let mut lock =
+        File::options().create(true).truncate(false).read(true).write(true).open(&file).map_err(io)?;
+    match lock.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => {
+            let owner = std::fs::read_to_string(&file).unwrap_or_default();
+            let owner = if owner.trim().is_empty() { "unknown" } else { owner.trim() }.to_owned();
+            return Err(OpenError::InUse { path: path.to_owned(), owner });
+        }
+        Err(TryLockError::Error(source)) => return Err(io(source)),
+    }
+
+    // The file names its owner, for the error message of another process.
+    lock.set_len(0).map_err(io)?;
+    write!(lock, "{}", std::process::id()).map_err(io)?;
+    Ok(lock)
+}
+
+fn get<'t>(
+    tables: &Tables,
+    txn: &'t RoTxn<'_>,
+    table: Table,
+    key: &[u8],
+) -> Result<Option<&'t [u8]>, StoreError> {
+    tables[table as usize].get(txn, key).map_err(|error| store_error(&error))
+}
+
+fn scan(
+    tables: &Tables,
+    txn: &RoTxn<'_>,
+    table: Table,
+    from: &[u8],
+    visit: &mut Visit<'_>,
+) -> Result<(), StoreError> {
+    let range = (Bound::Included(from), Bound::Unbounded);
+    let table = tables[table as usize];
+    // LMDB cannot seek to an empty key.
+    let rows = if from.is_empty() { table.range(txn, &(..)) } else { table.range(txn, &range) };
+    for row in rows.map_err(|error| store_error(&error))? {
+        let (key, value) = row.map_err(|error| store_error(&error))?;
+        if visit(key, value).is_break() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+#[expect(missing_debug_implementations, reason = "LMDB transactions do not implement it")]
+pub struct HeedTxn<'s> {
+    txn: RwTxn<'s>,
+    shared: &'s Shared,
+    _growing: RwLockReadGuard<'s, ()>,
+}
+
+impl ReadTxn for HeedTxn<'_> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
+        get(&self.shared.tables, &self.txn, table, key)
+    }
+    fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        scan(&self.shared.tables, &self.txn, table, from, visit)
+    }
+}
+
+impl Txn for HeedTxn<'_> {
+    fn apply(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
+        batch.iter().try_for_each(|write| apply(&self.shared.tables, &mut self.txn, write))
+    }
+
+    fn commit(self) -> Result<(), StoreError> {
+        self.shared.totals.commits.fetch_add(1, Ordering::Relaxed);
+        commit(self.shared, self.txn)
+    }
+}
+
+fn apply(tables: &Tables, txn: &mut RwTxn<'_>, write: Write<'_>) -> Result<(), StoreError> {
+    let applied = match write {
+        Write::Put { table, key, value } => tables[table as usize].put(txn, key, value),
+        Write::Delete { table, key } => tables[table as usize].delete(txn, key).map(drop),
+    };
+    applied.map_err(|error| store_error(&error))
+}
+
+/// Syncs twice: first the data pages, then the meta page that refers to them.
+fn commit(shared: &Shared, txn: RwTxn<'_>) -> Result<(), StoreError> {
+    shared.totals.syncs.fetch_add(2, Ordering::Relaxed);
+    txn.commit().map_err(|error| match store_error(&error) {
+        full @ (StoreError::Full | StoreError::DiskFull) => full,
+        // The data may or may not be on disk.
+        StoreError::Io | StoreError::CommitUnknown => StoreError::CommitUnknown,
+    })?;
+    shared.totals.stored.fetch_add(1, Ordering::Relaxed);
+    Ok(())
+}
+
+impl Store for HeedStore {
+    type Txn<'s> = HeedTxn<'s>;
+
+    fn begin(&mut self) -> Result<HeedTxn<'_>, StoreError> {
+        let shared = self.opened();
+        let (txn, growing) = shared.write()?;
+        Ok(HeedTxn { txn, shared, _growing: growing })
+    }
+}

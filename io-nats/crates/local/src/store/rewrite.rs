@@ -1,0 +1,118 @@
+//! Rewrites the LMDB file of a data directory, so that removed rows leave no copy on disk.
+//!
+//! ```text
+//! requested (marker file) ─► next start: every row is copied into a new file ─► it replaces the old file ─► marker removed
+//! ```
+//!
+//! LMDB keeps the bytes of removed rows in free pages, and in unused parts of other pages, until they are overwritten. A new
+//! file that contains only the remaining rows has no such copies.
+//!
+//! After a crash the old or the new file is there, and both have all rows. The journal is not changed: the epoch in the file
+//! still matches its records.
+//!
+//! Limits: the file has at most [`BYTES_MAX`], because a node does not answer its probes before its store is open, and the
+//! disk needs free space for another copy of the rows. Otherwise the old file is used, and the next start tries it again.
+
+use super::{TABLES, open_env, open_tables};
+use cloudlysis_machine::Table;
+use heed::{Env, Error, WithoutTls};
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+/// The marker file that requests a rewrite.
+const MARKER: &str = "rewrite";
+/// The directory in which the new file is written.
+const NEW_DIRECTORY: &str = "rewriting";
+const DATA: &str = "data.mdb";
+/// The largest file that is rewritten, in bytes. It takes some seconds.
+const BYTES_MAX: u64 = 1 << 30;
+/// Number of rows in one commit: the changes of a transaction are in memory.
+const ROWS_MAX: usize = 100_000;
+
+/// Requests a rewrite at the next start.
+pub(super) fn request(directory: &Path) -> io::Result<()> {
+    File::create(directory.join(MARKER))?.sync_all()?;
+    File::open(directory)?.sync_all()
+}
+
+/// Rewrites the file if this was requested. No process may have it open.
+pub(super) fn if_requested(directory: &Path, map_bytes: usize) {
+    if !directory.join(MARKER).exists() {
+        return;
+    }
+    let bytes = fs::metadata(directory.join(DATA)).map_or(0, |data| data.len());
+    if bytes > BYTES_MAX {
+        tracing::warn!(directory = %directory.display(), bytes, "the store is too large to be rewritten: its file may still contain copies of removed rows");
+        return;
+    }
+
+    match rewrite(directory, map_bytes) {
+        Ok(()) => {
+            tracing::info!(directory = %directory.display(), "the store was rewritten: its file contains no copies of removed rows")
+        }
+        Err(error) => {
+            tracing::warn!(directory = %directory.display(), %error, "the store was not rewritten: its file may still contain copies of removed rows");
+        }
+    }
+}
+
+fn rewrite(directory: &Path, map_bytes: usize) -> Result<(), Error> {
+    let fresh = directory.join(NEW_DIRECTORY);
+
+    // An interrupted rewrite may have left this directory.
+    remove(&fresh)?;
+    fs::create_dir_all(&fresh)?;
+    copy(directory, &fresh, map_bytes)?;
+
+    // The marker is removed last, so that the rewrite is repeated after a crash.
+    fs::rename(fresh.join(DATA), directory.join(DATA))?;
+    File::open(directory)?.sync_all()?;
+    remove(&fresh)?;
+    fs::remove_file(directory.join(MARKER))?;
+    Ok(())
+}
+
+fn remove(folder: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(folder) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Copies every row. Both environments are closed when this returns.
+fn copy(from: &Path, to: &Path, map_bytes: usize) -> Result<(), Error> {
+    let old = open_env(from, map_bytes)?;
+    let new = open_env(to, map_bytes)?;
+    let copied = copy_rows(&old, &new);
+    old.prepare_for_closing().wait();
+    new.prepare_for_closing().wait();
+    copied
+}
+
+fn copy_rows(old: &Env<WithoutTls>, new: &Env<WithoutTls>) -> Result<(), Error> {
+    let (old_tables, _) = open_tables(old)?;
+    let (new_tables, _) = open_tables(new)?;
+
+    // The unnamed database of LMDB has one entry for each table. The rows of unknown tables would be lost.
+    if old.unnamed_database_stat().entries > TABLES {
+        let reason = "it has tables that this release does not know";
+        return Err(Error::Io(io::Error::new(io::ErrorKind::Unsupported, reason)));
+    }
+
+    let read_txn = old.read_txn()?;
+    let mut write_txn = new.write_txn()?;
+    let mut rows = 0_usize;
+    for table in Table::ALL {
+        for row in old_tables[*table as usize].iter(&read_txn)? {
+            let (key, value) = row?;
+            new_tables[*table as usize].put(&mut write_txn, key, value)?;
+            rows += 1;
+            if rows.is_multiple_of(ROWS_MAX) {
+                write_txn.commit()?;
+                write_txn = new.write_txn()?;
+            }
+        }
+    }
+    write_txn.commit()
+}

@@ -1,0 +1,27 @@
+//! Creates key-value buckets, for the placement and for the records of erasures.
+
+use crate::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_core::wire::jetstream::{StreamInfo, err_code};
+use serde_json::json;
+
+/// Creates a bucket with the same configuration that NATS clients use. An existing bucket is not an error.
+pub(crate) async fn make_bucket(
+    broker: &JetStreamClient,
+    name: &str,
+    revisions: u32,
+    replicas: u32,
+) -> ApiAnswer<()> {
+    let config = json!({
+        "name": format!("KV_{name}"), "subjects": [format!("$KV.{name}.>")], "retention": "limits", "storage": "file",
+        "max_msgs_per_subject": revisions, "max_consumers": -1, "max_msgs": -1, "max_bytes": -1, "max_age": 0,
+        "max_msg_size": -1, "discard": "new", "num_replicas": replicas, "duplicate_window": 120_000_000_000_u64,
+        "deny_delete": true, "allow_rollup_hdrs": true, "allow_direct": true,
+    });
+
+    match broker.api::<StreamInfo>(&format!("STREAM.CREATE.KV_{name}"), &config).await {
+        ApiAnswer::Ok(_) => ApiAnswer::Ok(()),
+        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NAME_EXISTS => ApiAnswer::Ok(()),
+        ApiAnswer::Error(error) => ApiAnswer::Error(error),
+        ApiAnswer::NoAnswer => ApiAnswer::NoAnswer,
+    }
+}

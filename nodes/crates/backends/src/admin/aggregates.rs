@@ -1,0 +1,144 @@
+//! Operations on the aggregates of an aggregate node.
+
+use super::messages::aggregates::ShownAggregate;
+use super::rows;
+use crate::aggregate::{Commands, load};
+use cloudlysis_core::Outcome;
+use cloudlysis_core::aggregate::{AggregateKey, Inspection, Reply};
+use cloudlysis_core::manifest::App;
+use cloudlysis_core::operator::Reason;
+use cloudlysis_core::program::contract::Refusal;
+use cloudlysis_core::wire::context::Context;
+use cloudlysis_core::wire::envelope::{Command, GAP_ACCEPTED};
+use cloudlysis_core::wire::id::CommandId;
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_process::admin_error::{AdminError, Kind, tenant_hint};
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// How the events of an aggregate are read if the node has no row for it.
+const MESSAGES_AT_ONCE: usize = 256;
+const READ_WITHIN: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug)]
+pub struct Aggregates {
+    pub commands: Commands,
+    pub app: watch::Receiver<Arc<App>>,
+    pub snapshots: Snapshots,
+    pub broker: JetStreamClient,
+    pub gas_max: u64,
+}
+
+impl Aggregates {
+    /// The current state of an aggregate. Another node may have appended events, so the stream is read too.
+    ///
+    /// # Errors
+    /// When the aggregate does not exist, or the broker does not answer.
+    pub async fn show(&self, key: AggregateKey) -> Result<ShownAggregate, AdminError> {
+        let Some(definition) = self.app.borrow().aggregates.get(&key.kind).cloned() else {
+            let detail = format!("the application has no aggregate type `{}`", key.kind);
+            return Err(AdminError::new(Kind::NotFound, "unknown_aggregate", detail));
+        };
+        let mut inspection =
+            rows::read(&self.snapshots, |txn| Inspection::start(&key, &definition, self.gas_max, txn))?;
+        self.apply_stored_events(&mut inspection).await?;
+
+        let AggregateKey { tenant, kind, id } = key;
+        let Inspection { record, error, .. } = inspection;
+        let has_gap = record.behind.is_some();
+        let problems = record.behind.map(|after_gaps| after_gaps.to_string()).into_iter().chain(error);
+        let problem = problems.reduce(|gap, error| format!("{gap}; {error}"));
+        if record.version == 0 && problem.is_none() {
+            let detail = format!("{kind} `{id}` has no events {}", tenant_hint(&tenant));
+            return Err(AdminError::new(Kind::NotFound, "aggregate_not_found", detail));
+        }
+
+        Ok(ShownAggregate {
+            tenant_id: tenant,
+            aggregate: kind,
+            id,
+            version: record.version,
+            stream_seq: record.last_seq,
+            state: record.state,
+            problem,
+            has_gap,
+        })
+    }
+
+    /// Brings the state up to the end of the stream. If that takes too long, the inspection gets an error.
+    async fn apply_stored_events(&self, inspection: &mut Inspection<'_>) -> Result<(), AdminError> {
+        let started = Instant::now();
+        while inspection.error.is_none() {
+            let tail =
+                load::tail(&self.broker, &inspection.subject, inspection.next_seq(), MESSAGES_AT_ONCE).await;
+            let Outcome::Done(tail) = tail else {
+                let detail = "the broker did not answer; retry the request";
+                return Err(AdminError::new(Kind::Unavailable, "broker_away", detail));
+            };
+
+            let is_complete = rows::read(&self.snapshots, |txn| Ok(inspection.apply(&tail, txn)))?;
+            if is_complete {
+                break;
+            }
+            if started.elapsed() > READ_WITHIN {
+                inspection.error.get_or_insert_with(|| {
+                    "the history is too long to read now; this is an earlier state".into()
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Accepts that events of an aggregate are missing. Returns false if no events are missing.
+    ///
+    /// # Errors
+    /// When the aggregate cannot be read for another reason, or the outcome is unknown. The request can be repeated safely.
+    pub async fn accept_gap(&self, key: AggregateKey, reason: Reason) -> Result<bool, AdminError> {
+        let AggregateKey { tenant, kind, id } = key;
+        let request_id = uuid::Uuid::now_v7().to_string();
+        let command_id =
+            CommandId::parse(&request_id).map_err(|error| AdminError::invalid("command_id", error))?;
+        tracing::info!(
+            tenant_id = %tenant, aggregate = %kind, id = %id, %reason,
+            "an operator accepts missing events of an aggregate"
+        );
+
+        // The machine takes the request in the form of a command. No program runs, so its name and payload are placeholders.
+        let command = Command {
+            tenant,
+            aggregate: kind.clone(),
+            id,
+            name: kind,
+            payload: Value::Null,
+            command_id,
+            context: Context::generate(&request_id),
+            record_refusal: true,
+            precondition: None,
+        };
+
+        let conflict = |Refusal { code, message, .. }| AdminError::new(Kind::Refused, code, message);
+        match self.commands.accept_gap(command, reason).await {
+            // An accepted gap is stored as a recorded refusal with this code, so that reply means success.
+            Reply::Refused(refusal) if refusal.code == GAP_ACCEPTED => Ok(true),
+            Reply::Invalid(refusal) if refusal.code == "no_gap" => Ok(false),
+            Reply::Invalid(Refusal { code, message, .. }) if code == "unknown_aggregate" => {
+                Err(AdminError::new(Kind::NotFound, code, message))
+            }
+            Reply::Refused(refusal) | Reply::Invalid(refusal) => Err(conflict(refusal)),
+            Reply::Unreadable { detail } => {
+                let message =
+                    format!("the aggregate cannot be read, but not because of missing events: {detail}");
+                Err(conflict(Refusal::new("aggregate_unreadable", message)))
+            }
+            Reply::Busy { reason } => {
+                Err(AdminError::new(Kind::Unavailable, "node_busy", format!("nothing was done: {reason}")))
+            }
+            Reply::Accepted { .. } | Reply::PreconditionFailed { .. } | Reply::Unknown => {
+                Err(AdminError::unknown("the outcome is unknown; the request can be repeated safely"))
+            }
+        }
+    }
+}

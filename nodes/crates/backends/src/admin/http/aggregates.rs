@@ -1,0 +1,44 @@
+//! The HTTP routes for operations on aggregates.
+
+use super::{Sorted, parse_body, path, tenant_or_default};
+use crate::admin::aggregates::Aggregates;
+use crate::admin::fields;
+use crate::admin::messages::aggregates::{AcceptGapBody, GapAccepted, ShownAggregate};
+use axum::body::Bytes;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::http::HeaderMap;
+use cloudlysis_core::aggregate::AggregateKey;
+use cloudlysis_core::wire::id::EntityId;
+use cloudlysis_process::admin_error::AdminError;
+
+type Params = Result<Path<(String, String)>, PathRejection>;
+
+fn key(params: Params, headers: &HeaderMap) -> Result<AggregateKey, AdminError> {
+    let (kind, id) = path(params)?;
+    Ok(AggregateKey {
+        tenant: tenant_or_default(headers)?,
+        kind: fields::name("aggregate_type", &kind)?,
+        id: fields::parsed("aggregate_id", EntityId::parse(&id))?,
+    })
+}
+
+pub(super) async fn show(
+    State(aggregates): State<Aggregates>,
+    params: Params,
+    headers: HeaderMap,
+) -> Result<Sorted<ShownAggregate>, AdminError> {
+    Ok(Sorted(aggregates.show(key(params, &headers)?).await?))
+}
+
+pub(super) async fn accept_gap(
+    State(aggregates): State<Aggregates>,
+    params: Params,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Sorted<GapAccepted>, AdminError> {
+    let key = key(params, &headers)?;
+    let AcceptGapBody { reason } = parse_body(&body)?;
+    let changed = aggregates.accept_gap(key, fields::reason(&reason)?).await?;
+    Ok(Sorted(GapAccepted { changed }))
+}

@@ -1,0 +1,139 @@
+//! The HTTP routes for operations on effects. Times are in RFC 3339 format.
+
+use super::{Sorted, parse_body, path, query, tenant, tenant_or_default, unknown_verb};
+use crate::admin::effects::{Effects, Key, ListItem};
+use crate::admin::fields;
+use crate::admin::messages::effects::{
+    AuditPage, AuditQuery, Call, ChangedEffect, EffectState, EffectsPage, EffectsQuery, Intervention,
+    ListedEffect, OperationBody, ShownEffect, UnknownCommands, outcome_name,
+};
+use crate::admin::messages::{PageRequest, Rfc3339};
+use crate::admin::verbs::{Object, Operation};
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::HeaderMap;
+use cloudlysis_core::effect::operate::{EffectAfterCommand, Verb};
+use cloudlysis_core::effect::queries::{self, EffectFilter, Stage};
+use cloudlysis_core::effect::{self, Phase};
+use cloudlysis_core::wire::envelope::EffectOutcome;
+use cloudlysis_process::admin_error::AdminError;
+use serde_json::json;
+use std::borrow::Cow;
+
+pub(super) async fn audit(
+    State(effects): State<Effects>,
+    page: Result<Query<AuditQuery>, QueryRejection>,
+    headers: HeaderMap,
+) -> Result<Json<AuditPage>, AdminError> {
+    let AuditQuery { after } = query(page)?;
+    Ok(Json(effects.audit_ledger(tenant(&headers)?.as_ref(), &after)?))
+}
+
+pub(super) async fn unknown(
+    State(effects): State<Effects>,
+    headers: HeaderMap,
+) -> Result<Json<UnknownCommands>, AdminError> {
+    Ok(Json(effects.find_unknown_commands(tenant(&headers)?.as_ref()).await?))
+}
+
+pub(super) async fn list(
+    State(effects): State<Effects>,
+    page: Result<Query<EffectsQuery>, QueryRejection>,
+    headers: HeaderMap,
+) -> Result<Sorted<EffectsPage>, AdminError> {
+    let EffectsQuery { effect, stage, newest_first, after, limit } = query(page)?;
+    let effect = effect.map(|name| fields::name("effect", &name)).transpose()?;
+    let filter = EffectFilter { tenant: tenant(&headers)?, effect, stage };
+    let page = effects.list(&filter, newest_first, &PageRequest { after, limit })?;
+
+    // A list shows neither the call nor the failed attempts.
+    let listed = |ListItem { listed, abandoned }| {
+        let abandoned = abandoned.map(Cow::Borrowed);
+        ListedEffect {
+            effect: EffectState { failures: Vec::new(), ..shown_effect(listed).effect },
+            abandoned,
+        }
+    };
+    Ok(Sorted(EffectsPage { effects: page.items.into_iter().map(listed).collect(), next: page.next }))
+}
+
+fn shown_effect(queries::ListedEffect { tenant, command_id, row }: queries::ListedEffect) -> ShownEffect {
+    let stage = row.phase.stage();
+    let (outcome, reason) = match row.phase {
+        Phase::Open | Phase::Started { .. } => (None, None),
+        Phase::Settled { outcome } => (Some(outcome), None),
+        Phase::NeedsAttention { reason } => (None, Some(reason)),
+    };
+    let (saga, call) = match row.call {
+        Some(effect::Call { saga, payload, context, .. }) => {
+            (saga, Some(Call { payload, correlation_id: context.correlation_id }))
+        }
+        None => (None, None),
+    };
+    let intervention = row.intervention.map(|action| Intervention {
+        verb: action.verb,
+        at: Rfc3339(action.at),
+        reason: action.reason,
+    });
+
+    let effect = EffectState {
+        tenant_id: tenant,
+        command_id,
+        effect: row.effect,
+        stage,
+        outcome,
+        reason,
+        attempts: row.attempts,
+        ambiguous: row.ambiguous,
+        in_doubt: row.in_doubt,
+        since: Rfc3339(row.since),
+        last: row.last,
+        failures: row.failures,
+        saga,
+        intervention,
+    };
+    ShownEffect { effect, call }
+}
+
+pub(super) async fn show(
+    State(effects): State<Effects>,
+    id: Result<Path<String>, PathRejection>,
+    headers: HeaderMap,
+) -> Result<Sorted<ShownEffect>, AdminError> {
+    let key = Key::parse(tenant_or_default(&headers)?, &path(id)?)?;
+    Ok(Sorted(shown_effect(effects.show(key)?)))
+}
+
+fn verb(name: &str, body: &Bytes) -> Result<Verb, AdminError> {
+    let OperationBody { reason, may_repeat, outcome, payload } = parse_body(body)?;
+    let reason = || fields::reason(&reason);
+
+    match Object::Effect.operation(name) {
+        Some(Operation::EffectRetry) => Ok(Verb::Retry { may_repeat, reason: reason()? }),
+        Some(Operation::EffectSettle) => {
+            let outcome = [EffectOutcome::Succeeded, EffectOutcome::Failed]
+                .into_iter()
+                .find(|known| outcome.as_deref() == Some(outcome_name(*known)))
+                .ok_or_else(|| AdminError::invalid("outcome", "expected `succeeded` or `failed`"))?;
+            Ok(Verb::Settle { outcome, payload: payload.unwrap_or_else(|| json!({})), reason: reason()? })
+        }
+        Some(_) | None => Err(unknown_verb(name, "an operator can retry and settle")),
+    }
+}
+
+pub(super) async fn post_verb(
+    State(effects): State<Effects>,
+    params: Result<Path<(String, String)>, PathRejection>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Sorted<ChangedEffect>, AdminError> {
+    let (id, name) = path(params)?;
+    let key = Key::parse(tenant_or_default(&headers)?, &id)?;
+    let EffectAfterCommand { effect, outcome, changed, warning } =
+        effects.change_effect(key, verb(&name, &body)?).await?;
+
+    let stage = if outcome.is_some() { Stage::Settled } else { Stage::Open };
+    Ok(Sorted(ChangedEffect { effect, stage, outcome, changed, warning }))
+}

@@ -1,0 +1,66 @@
+//! The HTTP routes that show events.
+
+use super::{path, query, tenant};
+use crate::admin::events::{EventFilter, Events, EventsPage, RecordDetails, Start, WAIT_MAX};
+use crate::admin::fields;
+use axum::Json;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::HeaderMap;
+use cloudlysis_core::wire::id::EntityId;
+use cloudlysis_process::admin_error::AdminError;
+use serde::Deserialize;
+use std::time::Duration;
+
+/// The query parameters of a page of events.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct EventsQuery {
+    aggregate: Option<String>,
+    id: Option<String>,
+    after: Option<u64>,
+    since_ms: Option<u64>,
+    limit: Option<usize>,
+    wait_ms: Option<u64>,
+}
+
+pub(super) async fn list(
+    State(events): State<Events>,
+    page: Result<Query<EventsQuery>, QueryRejection>,
+    headers: HeaderMap,
+) -> Result<Json<EventsPage>, AdminError> {
+    let EventsQuery { aggregate, id, after, since_ms, limit, wait_ms } = query(page)?;
+    let id = id.map(|id| fields::parsed("id", EntityId::parse(&id))).transpose()?;
+    let aggregate = match (aggregate, id) {
+        (None, None) => None,
+        (None, Some(_)) => {
+            return Err(AdminError::invalid("id", "it needs `aggregate`, the type of the aggregate"));
+        }
+        (Some(kind), id) => Some((fields::name("aggregate", &kind)?, id)),
+    };
+
+    let start = match (after, since_ms) {
+        (Some(_), Some(_)) => {
+            return Err(AdminError::invalid("since_ms", "it cannot be used together with `after`"));
+        }
+        (after, None) => Start::After(after.unwrap_or_default()),
+        (None, Some(since_ms)) => Start::Since(Duration::from_millis(since_ms)),
+    };
+
+    let wait_max = WAIT_MAX.as_millis();
+    let wait_ms = wait_ms.unwrap_or_default();
+    if u128::from(wait_ms) > wait_max {
+        return Err(AdminError::invalid("wait_ms", format!("{wait_ms} is more than {wait_max}")));
+    }
+
+    let filter = EventFilter { tenant: tenant(&headers)?, aggregate };
+    Ok(Json(events.list(&filter, start, limit, Duration::from_millis(wait_ms)).await?))
+}
+
+pub(super) async fn show(
+    State(events): State<Events>,
+    params: Result<Path<u64>, PathRejection>,
+    headers: HeaderMap,
+) -> Result<Json<RecordDetails>, AdminError> {
+    Ok(Json(events.show(tenant(&headers)?.as_ref(), path(params)?).await?))
+}

@@ -1,0 +1,215 @@
+//! The HTTP routes of the admin API, under `/admin`. They are defined in [`super::verbs`]; this is what they accept.
+//!
+//! Bodies and answers are JSON; `?` marks optional fields. Lists are returned in pages: `after` is the `next` value of the
+//! previous page.
+//!
+//! ```text
+//! POST /admin/drain    {"deadline_ms"?}     drain the process; the answer comes when the drain has ended, with what remains
+//! POST /admin/reload   {"deadline_ms"?}     reload the manifests of the runner; the answer lists the changes
+//! GET  /admin/nodes                         the state of the process; at a gateway, of all nodes
+//! GET  /admin/nodes/samples                 their throughput, latency and lag in the last hour
+//! GET  /admin/backup                        a copy of the store; not JSON, and not through a gateway
+//!
+//! Dead letters of a node; NODE is projection or runner
+//! GET  /admin/NODE/dlq?group=&after=&limit=          blocked keys, and the causes
+//! GET  /admin/NODE/dlq/groups?after=&limit=          groups of keys that are blocked for the same cause, of all tenants
+//! GET  /admin/NODE/dlq/messages?key=&from=&limit=    the messages of one key, in order
+//! GET  /admin/NODE/dlq/selections                    all selections, and their progress
+//! GET  /admin/NODE/dlq/selections/SELECTION          one selection
+//! POST /admin/NODE/dlq/selections                    select blocked keys: {"group"?, "key"?, "after"?, "reason"}
+//! POST /admin/NODE/dlq/selections/SELECTION/replay   {"per_second"?, "migrate"?}
+//! POST /admin/NODE/dlq/selections/SELECTION/VERB     VERB is discard or unselect
+//! POST /admin/NODE/dlq/skip                          discard the first message of a key: {"key", "position", "reason"}
+//! POST /admin/NODE/dlq/edit                          replace a message body: {"key", "position", "payload", "reason"}
+//!
+//! Versions of views; each POST also accepts "reason"
+//! GET  /admin/projection/views                       all versions, with their state and lag
+//! GET  /admin/projection/views/VIEW/diff?sample=     the differences between two versions
+//! POST /admin/projection/views/VIEW/rebuild          {"from_seq"?, "no_promote"?}
+//! POST /admin/projection/views/VIEW/VERB             VERB is promote or rollback: {"force"?}
+//! POST /admin/projection/views/VIEW/drop             {"version"}
+//!
+//! Aggregates
+//! GET  /admin/aggregate/TYPE/ID                      its version and its state
+//! POST /admin/aggregate/TYPE/ID/accept-gap           continue an aggregate without its missing events: {"reason"}
+//!
+//! Events, on every node that is connected to the broker
+//! GET  /admin/events?aggregate=&id=&after=&since_ms=&limit=&wait_ms=
+//!                                                    events in the order of the stream; with `wait_ms`, waits for the next
+//! GET  /admin/events/SEQ                             one message with its headers and its body
+//!
+//! Effects
+//! GET  /admin/runner/effects?after=                  audit of the ledger: carried out once, perhaps twice, never, or open
+//! GET  /admin/runner/effects/unknown                 commands in the stream that the ledger does not contain
+//! GET  /admin/runner/effects/ledger?effect=&stage=&newest_first=&after=&limit=
+//!                                                    effects; the stage is open, parked (needs attention) or settled
+//! GET  /admin/runner/effects/ledger/ID               one effect
+//! POST /admin/runner/effects/ledger/ID/retry         {"reason", "may_repeat"?}
+//! POST /admin/runner/effects/ledger/ID/settle        {"reason", "outcome", "payload"?}
+//!
+//! Schedules
+//! GET  /admin/runner/schedules?after=&limit=         schedules, with their next due time and the counts of occurrences
+//! GET  /admin/runner/schedules/SCHEDULE              one schedule
+//! POST /admin/runner/schedules/SCHEDULE/VERB         VERB is pause, resume, trigger, backfill or stop-backfill
+//!                                                    {"reason"}, except for resume; for backfill also {"from", "to"}
+//!                                                    trigger and backfill need an Idempotency-Key header
+//!
+//! Saga instances
+//! GET  /admin/runner/sagas?saga=&open=&status=&by_hand=&id=&related_id=&reacted_since=&after=&limit=
+//! GET  /admin/runner/lost?from_seq=&after=&limit=    instances that are affected if all events from a sequence on are lost
+//! GET  /admin/runner/sagas/SAGA/ID                   one instance, and what it waits for
+//! GET  /admin/runner/sagas/SAGA/ID/history           what it has received and decided
+//! GET  /admin/runner/sagas/SAGA/ID/timeline          the same for people, with the failed attempts of its effects
+//! GET  /admin/runner/sagas/SAGA/ID/migration         what a migration would mean
+//! POST /admin/runner/sagas/SAGA/ID/signals/SIGNAL    store a signal: {"payload"?}; safe to retry with an Idempotency-Key
+//! POST /admin/runner/sagas/SAGA/ID/restart           restart a finished instance: {"reason", "restarts"?, "dry_run"?}
+//! POST /admin/runner/sagas/SAGA/ID/VERB              VERB is pause, resume, cancel, kill or migrate
+//!                                                    {"reason"}, except for resume
+//! POST /admin/runner/replays/SAGA                    replay earlier events for a saga, a limited number per request:
+//!                                                    {"from_seq", "to_seq"?, "reason", "may_repeat"?, "dry_run"?}
+//! ```
+//!
+//! If a node has an admin token, every request must contain it ([`cloudlysis_process::token`]). The header `x-tenant-id` selects the
+//! tenant, as at the gateway; lists without it contain all tenants. Errors are RFC 9457 problems.
+
+mod aggregates;
+mod backup;
+mod dlq;
+mod drain;
+mod effects;
+mod events;
+mod nodes;
+mod redrive;
+mod reload;
+mod routes;
+mod sagas;
+mod schedules;
+mod views;
+
+pub use backup::router as backup;
+
+use super::aggregates::Aggregates;
+use super::dlq::DeadLetterReader;
+use super::drain::Process;
+use super::events::Events;
+use super::redrive::Redrive;
+use super::{Runner, fields};
+use crate::projection::ViewsHandle;
+use axum::body::Bytes;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{DefaultBodyLimit, Path, Query};
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router};
+use cloudlysis_core::dead_letters::operate::EDITED_BYTES_MAX;
+use cloudlysis_core::source::exact;
+use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_process::admin_error::{AdminError, Kind};
+use cloudlysis_process::body;
+use cloudlysis_process::context::{self, TENANT_HEADER};
+use cloudlysis_process::probes::Probes;
+use routes::Handlers;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::borrow::Cow;
+
+/// The header with the idempotency key of a request.
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
+
+/// The largest body of a request, which is an edited dead letter. Escapes in JSON can make it twice as long as the payload.
+pub const BODY_BYTES_MAX: usize = 2 * EDITED_BYTES_MAX + 4_096;
+
+/// The routes that describe this process.
+pub fn nodes(probes: Probes) -> Router {
+    Handlers { probes: Some(probes), ..Handlers::default() }.router()
+}
+
+pub fn drain(process: Process) -> Router {
+    Handlers { process: Some(process), ..Handlers::default() }.router()
+}
+
+/// The routes of every node that is connected to the broker.
+pub fn events(events: Events) -> Router {
+    Handlers { events: Some(events), ..Handlers::default() }.router()
+}
+
+pub fn aggregates(aggregates: Aggregates) -> Router {
+    Handlers { aggregates: Some(aggregates), ..Handlers::default() }.router()
+}
+
+pub fn views(views: ViewsHandle) -> Router {
+    Handlers { views: Some(views), ..Handlers::default() }.router()
+}
+
+/// The routes that show dead letters. `node` is `runner` or `projection`.
+pub fn dead_letters(node: &str, dead_letters: DeadLetterReader) -> Router {
+    Handlers { node, dead_letters: Some(dead_letters), ..Handlers::default() }.router()
+}
+
+/// The routes that select and change dead letters. `node` is `runner` or `projection`.
+pub fn redrive(node: &str, redrive: Redrive) -> Router {
+    let handlers = Handlers { node, redrive: Some(redrive), ..Handlers::default() };
+    handlers.router().layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+}
+
+/// The routes of a runner.
+pub fn runner(runner: Runner) -> Router {
+    let Runner { sagas, schedules, effects, dead_letters: reader, redrive: changes, reloads } = runner;
+    let handlers = Handlers { sagas, schedules, effects, reloader: reloads, ..Handlers::default() };
+    handlers.router().merge(dead_letters("runner", reader)).merge(redrive("runner", changes))
+}
+
+/// An answer whose fields are sorted by name. The fields of other answers have the order of their type. An answer keeps its
+/// order, because clients may compare texts.
+struct Sorted<T>(T);
+
+impl<T: Serialize> IntoResponse for Sorted<T> {
+    fn into_response(self) -> Response {
+        Json(serde_json::to_value(self.0).expect("an answer serialises")).into_response()
+    }
+}
+
+/// Parses the body of a request. An empty body means an empty object.
+fn parse_body<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {
+    let text: &[u8] = if body.is_empty() { b"{}" } else { body };
+
+    // Refuse numbers that parsing would change. A body that is not UTF-8 fails below.
+    if let Ok(text) = std::str::from_utf8(text) {
+        exact::check_json("", text)
+            .map_err(|error| AdminError::new(Kind::Invalid, "invalid_body", error.to_string()))?;
+    }
+    body::object(text, "").map_err(|error| AdminError::new(Kind::Invalid, "invalid_body", error))
+}
+
+fn path<T>(path: Result<Path<T>, PathRejection>) -> Result<T, AdminError> {
+    let Path(path) =
+        path.map_err(|error| AdminError::new(Kind::Invalid, "invalid_path", error.body_text()))?;
+    Ok(path)
+}
+
+fn query<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, AdminError> {
+    let Query(query) =
+        query.map_err(|error| AdminError::new(Kind::Invalid, "invalid_query", error.body_text()))?;
+    Ok(query)
+}
+
+fn unknown_verb(name: &str, known: &str) -> AdminError {
+    AdminError::new(Kind::NotFound, "unknown_verb", format!("unknown operation `{name}`: {known}"))
+}
+
+fn header<'h>(headers: &'h HeaderMap, name: &str, field: &str) -> Result<Option<&'h str>, AdminError> {
+    let text = headers.get(name).map(|value| value.to_str());
+    fields::parsed(field, text.transpose())
+}
+
+fn tenant(headers: &HeaderMap) -> Result<Option<TenantId>, AdminError> {
+    header(headers, TENANT_HEADER, "tenant_id")?.map(fields::tenant).transpose()
+}
+
+fn tenant_or_default(headers: &HeaderMap) -> Result<TenantId, AdminError> {
+    Ok(tenant(headers)?.unwrap_or_else(TenantId::default_tenant))
+}
+
+fn idempotency_key(headers: &HeaderMap) -> Result<Option<Cow<'_, str>>, AdminError> {
+    Ok(header(headers, IDEMPOTENCY_KEY, "idempotency_key")?.map(context::idempotency_key))
+}

@@ -1,0 +1,155 @@
+//! Connects each row of the table of operations ([`crate::admin::verbs`]) with its handler.
+//!
+//! The matches have no wildcard, so a row without a handler does not compile. A process has only the routes whose state
+//! it has; the others answer with 404.
+
+use super::{
+    aggregates, backup, dlq, drain, effects, events, nodes, redrive, reload, sagas, schedules, views,
+};
+use crate::admin::aggregates::Aggregates;
+use crate::admin::dlq::DeadLetterReader;
+use crate::admin::drain::Process;
+use crate::admin::effects::Effects;
+use crate::admin::events::Events;
+use crate::admin::redrive::Redrive;
+use crate::admin::reload::Reloader;
+use crate::admin::sagas::Sagas;
+use crate::admin::schedules::Schedules;
+use crate::admin::verbs::{NODE_PARAMETER, Object, Operation};
+use crate::projection::ViewsHandle;
+use axum::Router;
+use axum::handler::Handler;
+use axum::http::Method;
+use axum::routing::{MethodFilter, MethodRouter, on};
+use cloudlysis_process::probes::Probes;
+
+/// The state of the handlers.
+#[derive(Default)]
+pub(super) struct Handlers<'n> {
+    /// The value of [`NODE_PARAMETER`], for the routes of dead letters.
+    pub(super) node: &'n str,
+    pub(super) probes: Option<Probes>,
+    pub(super) process: Option<Process>,
+    pub(super) reloader: Option<Reloader>,
+    pub(super) backup: Option<backup::Source>,
+    pub(super) aggregates: Option<Aggregates>,
+    pub(super) events: Option<Events>,
+    pub(super) sagas: Option<Sagas>,
+    pub(super) schedules: Option<Schedules>,
+    pub(super) effects: Option<Effects>,
+    pub(super) views: Option<ViewsHandle>,
+    pub(super) dead_letters: Option<DeadLetterReader>,
+    pub(super) redrive: Option<Redrive>,
+}
+
+impl Handlers<'_> {
+    pub(super) fn router(&self) -> Router {
+        let mut router = Router::new();
+        for &operation in Operation::ALL {
+            if let Some(handler) = self.of_operation(operation) {
+                router = router.route(&self.own_route(operation.route()), handler);
+            }
+        }
+
+        for object in Object::ALL {
+            if let Some(handler) = self.of_object(object) {
+                router = router.route(&self.own_route(&object.route_of_any_verb()), handler);
+            }
+        }
+        router
+    }
+
+    /// A route of the table as this node serves it. `{type}` becomes `{kind}`, because errors about the path use that name.
+    fn own_route(&self, route: &str) -> String {
+        route.replace(NODE_PARAMETER, self.node).replace("{type}", "{kind}")
+    }
+
+    fn of_operation(&self, operation: Operation) -> Option<MethodRouter> {
+        let method = operation.method();
+        match operation {
+            Operation::NodeList => serve(method, nodes::status, &self.probes),
+            Operation::NodeSamples => serve(method, nodes::samples, &self.probes),
+            Operation::NodeDrain => serve(method, drain::drain, &self.process),
+            Operation::NodeReload => serve(method, reload::reload, &self.reloader),
+            Operation::NodeBackup => serve(method, backup::send, &self.backup),
+
+            Operation::AggregateShow => serve(method, aggregates::show, &self.aggregates),
+            Operation::AggregateAcceptGap => serve(method, aggregates::accept_gap, &self.aggregates),
+            Operation::EventList => serve(method, events::list, &self.events),
+            Operation::EventShow => serve(method, events::show, &self.events),
+
+            Operation::SagaList => serve(method, sagas::list, &self.sagas),
+            Operation::AuditLost => serve(method, sagas::lost, &self.sagas),
+            Operation::SagaReplay => serve(method, sagas::replay, &self.sagas),
+            Operation::SagaShow => serve(method, sagas::show, &self.sagas),
+            Operation::SagaHistory => serve(method, sagas::history, &self.sagas),
+            Operation::SagaTimeline => serve(method, sagas::timeline, &self.sagas),
+            Operation::SagaPreviewMigration => serve(method, sagas::migration, &self.sagas),
+            Operation::SagaSignal => serve(method, sagas::signal, &self.sagas),
+            Operation::SagaRestart => serve(method, sagas::restart, &self.sagas),
+
+            Operation::ScheduleList => serve(method, schedules::list, &self.schedules),
+            Operation::ScheduleShow => serve(method, schedules::show, &self.schedules),
+
+            Operation::AuditEffects => serve(method, effects::audit, &self.effects),
+            Operation::AuditUnknownEffects => serve(method, effects::unknown, &self.effects),
+            Operation::EffectList => serve(method, effects::list, &self.effects),
+            Operation::EffectShow => serve(method, effects::show, &self.effects),
+
+            Operation::ViewList => serve(method, views::list, &self.views),
+            Operation::ViewDiff => serve(method, views::diff, &self.views),
+
+            Operation::DlqList => serve(method, dlq::list, &self.dead_letters),
+            Operation::DlqGroups => serve(method, dlq::groups, &self.dead_letters),
+            Operation::DlqShow => serve(method, dlq::messages, &self.dead_letters),
+            Operation::DlqListSelections => serve(method, redrive::list, &self.redrive),
+            Operation::DlqSelect => serve(method, redrive::select, &self.redrive),
+            Operation::DlqShowSelection => serve(method, redrive::show, &self.redrive),
+            Operation::DlqSkip => serve(method, redrive::skip, &self.redrive),
+            Operation::DlqEdit => serve(method, redrive::edit, &self.redrive),
+
+            // These share the handler of their object: see `of_object`.
+            Operation::SagaPause
+            | Operation::SagaResume
+            | Operation::SagaCancel
+            | Operation::SagaKill
+            | Operation::SagaMigrate
+            | Operation::SchedulePause
+            | Operation::ScheduleResume
+            | Operation::ScheduleTrigger
+            | Operation::ScheduleBackfill
+            | Operation::ScheduleStopBackfill
+            | Operation::EffectRetry
+            | Operation::EffectSettle
+            | Operation::ViewRebuild
+            | Operation::ViewPromote
+            | Operation::ViewRollback
+            | Operation::ViewDrop
+            | Operation::DlqReplay
+            | Operation::DlqDiscard
+            | Operation::DlqUnselect => None,
+        }
+    }
+
+    /// The handler for the verbs of an object that have the same request and response. It also refuses unknown verbs.
+    fn of_object(&self, object: Object) -> Option<MethodRouter> {
+        match object {
+            Object::Saga => serve(Method::POST, sagas::post_verb, &self.sagas),
+            Object::Schedule => serve(Method::POST, schedules::post_verb, &self.schedules),
+            Object::Effect => serve(Method::POST, effects::post_verb, &self.effects),
+            Object::View => serve(Method::POST, views::post_verb, &self.views),
+            Object::Selection => serve(Method::POST, redrive::post_verb, &self.redrive),
+        }
+    }
+}
+
+/// `None` if this process does not have the state of the handler.
+fn serve<T, S>(method: Method, handler: impl Handler<T, S>, state: &Option<S>) -> Option<MethodRouter>
+where
+    T: 'static,
+    S: Clone + Send + Sync + 'static,
+{
+    let state = state.clone()?;
+    let method = MethodFilter::try_from(method).expect("the table has only GET and POST");
+    Some(on(method, handler).with_state(state))
+}

@@ -1,0 +1,72 @@
+//! The HTTP routes for the versions of views.
+
+use super::{parse_body, path, query, tenant, unknown_verb};
+use crate::admin::fields;
+use crate::admin::messages::views::{ChangedVersion, DiffQuery, OperationBody, Versions};
+use crate::admin::verbs::{Object, Operation};
+use crate::projection::ViewsHandle;
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::HeaderMap;
+use cloudlysis_core::projection::diff::Diff;
+use cloudlysis_core::projection::operate::ViewVerb;
+use cloudlysis_process::admin_error::{AdminError, Kind};
+use std::mem::take;
+
+const SAMPLE_DEFAULT: usize = 10_000;
+
+pub(super) async fn list(State(views): State<ViewsHandle>) -> Result<Json<Versions>, AdminError> {
+    Ok(Json(Versions { versions: views.list()? }))
+}
+
+pub(super) async fn diff(
+    State(views): State<ViewsHandle>,
+    view: Result<Path<String>, PathRejection>,
+    arguments: Result<Query<DiffQuery>, QueryRejection>,
+    headers: HeaderMap,
+) -> Result<Json<Diff>, AdminError> {
+    let sample = query(arguments)?.sample.unwrap_or(SAMPLE_DEFAULT);
+    views.diff(fields::name("view", &path(view)?)?, tenant(&headers)?, sample).await.map(Json)
+}
+
+pub(super) async fn post_verb(
+    State(views): State<ViewsHandle>,
+    params: Result<Path<(String, String)>, PathRejection>,
+    body: Bytes,
+) -> Result<Json<ChangedVersion>, AdminError> {
+    let (view, name) = path(params)?;
+    let mut body: OperationBody = parse_body(&body)?;
+    let reason = body.reason.take().as_deref().map(fields::reason).transpose()?;
+    if body.force && reason.is_none() {
+        return Err(AdminError::invalid("reason", "`force` needs a reason"));
+    }
+
+    // Each verb takes its fields out of the body. What remains belongs to another verb.
+    let (verb, accepted) = match Object::View.operation(&name) {
+        Some(Operation::ViewRebuild) => {
+            // By default a rebuild begins with the first event.
+            let from_seq = body.from_seq.take().unwrap_or(1);
+            let is_manual = take(&mut body.no_promote);
+            (ViewVerb::Rebuild { from_seq, is_manual }, "`from_seq`, `no_promote`")
+        }
+        Some(Operation::ViewPromote) => (ViewVerb::Promote { force: take(&mut body.force) }, "`force`"),
+        Some(Operation::ViewRollback) => (ViewVerb::Rollback { force: take(&mut body.force) }, "`force`"),
+        Some(Operation::ViewDrop) => {
+            let version = fields::parsed("version", body.version.take().ok_or("it is missing"))?;
+            (ViewVerb::Drop { version }, "`version`")
+        }
+        Some(_) | None => return Err(unknown_verb(&name, "rebuild, promote, rollback or drop")),
+    };
+    if body != OperationBody::default() {
+        return Err(AdminError::new(
+            Kind::Invalid,
+            "invalid_body",
+            format!("{name} accepts only {accepted} and `reason`"),
+        ));
+    }
+
+    let version = views.change_versions(fields::name("view", &view)?, verb, reason).await?;
+    Ok(Json(ChangedVersion { version }))
+}

@@ -1,0 +1,70 @@
+//! The gRPC service of a runner for signals. Gateways forward the signals of clients to it.
+//!
+//! ```text
+//! gateway ─ Send ─► is the tenant here? ─► does the instance react to it? ─► WORKFLOW_EVENTS ─► the machine
+//! ```
+//!
+//! [`admin::signals`](crate::admin::signals) stores the signals, also those of operators.
+
+use crate::admin::sagas::{Key, Sagas};
+use crate::admin::signals::{Signal, StoredSignal};
+use cloudlysis_core::erasure::{Erased, TENANT_ERASED};
+use cloudlysis_core::placement::Tenants;
+use cloudlysis_core::wire::context::Context;
+use cloudlysis_core::wire::id::{CommandId, TenantId};
+use cloudlysis_process::admin_error::{AdminError, Kind};
+use cloudlysis_process::context;
+use cloudlysis_proto::signal::signal_service_server::SignalService;
+use cloudlysis_proto::signal::{SendRequest, SendResponse};
+use std::fmt::Display;
+use tokio::sync::watch;
+use tonic::{Request, Response, Status};
+
+/// The service for signals.
+#[derive(Clone, Debug)]
+pub struct Signals {
+    pub sagas: Sagas,
+    /// The tenants of this partition.
+    pub tenants: watch::Receiver<Tenants>,
+    pub erased: watch::Receiver<Erased>,
+}
+
+fn invalid(field: &str, error: impl Display) -> AdminError {
+    AdminError::new(Kind::Invalid, format!("invalid_{field}"), format!("{field}: {error}"))
+}
+
+impl Signals {
+    async fn store(
+        &self,
+        key: Key,
+        request: &SendRequest,
+        context: Context,
+    ) -> Result<SendResponse, AdminError> {
+        let SendRequest { signal, payload, signal_id, .. } = request;
+        let id = CommandId::parse(signal_id).map_err(|error| invalid("signal_id", error))?;
+        let sent = Signal { name: signal, payload, id: Some(id), context };
+        let StoredSignal { stream_seq, duplicate, .. } = self.sagas.signal(key, sent).await?;
+        Ok(SendResponse { stream_seq: stream_seq.unwrap_or_default(), duplicate })
+    }
+}
+
+#[tonic::async_trait]
+impl SignalService for Signals {
+    async fn send(&self, request: Request<SendRequest>) -> Result<Response<SendResponse>, Status> {
+        cloudlysis_process::context::log_call("Send", request.metadata().as_ref());
+        let context = context::read(request.metadata().as_ref());
+        let request = request.into_inner();
+
+        let tenant = TenantId::parse(&request.tenant_id).map_err(|error| invalid("tenant_id", error))?;
+        if self.erased.borrow().has(&tenant) {
+            return Err(AdminError::new(Kind::NotFound, "tenant_erased", TENANT_ERASED).into());
+        }
+        // After this response the gateway asks the runners of other partitions. It has no code: see `signal.proto`.
+        if !self.tenants.borrow().has(&tenant) {
+            return Err(Status::failed_precondition("the tenant is not in this partition"));
+        }
+
+        let key = Key::parse(tenant, &request.saga, &request.correlation)?;
+        Ok(Response::new(self.store(key, &request, context).await?))
+    }
+}

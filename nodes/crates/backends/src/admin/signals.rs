@@ -1,0 +1,216 @@
+//! Stores signals for saga instances, from operators and from the gateway.
+//!
+//! ```text
+//! signal ─► would it change the instance? ─► WORKFLOW_EVENTS ─► the machine
+//! ```
+//!
+//! The caller chooses the id of a signal, and can send the signal again with the same id. The id belongs to one instance, as the
+//! id of a command belongs to one aggregate. In the stream, ids are unique only within a saga. So the id in the stream is
+//! derived from the instance and from the id that the caller has chosen.
+
+use super::fields;
+use super::sagas::{Key, Sagas};
+use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::program::GAS_MAX_DEFAULT;
+use cloudlysis_core::saga::{self, SignalWithoutEffect};
+use cloudlysis_core::source::exact;
+use cloudlysis_core::wire::answer::{PublishRefused, publish_outcome};
+use cloudlysis_core::wire::context::Context;
+use cloudlysis_core::wire::envelope::{Occurrence, PAYLOAD_BYTES_MAX, WorkflowEvent};
+use cloudlysis_core::wire::headers;
+use cloudlysis_core::wire::id::{CommandId, Name};
+use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::{Outcome, Wall};
+use cloudlysis_io_nats::client::MessageSelector;
+use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_process::admin_error::{AdminError, Kind};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct Signal<'a> {
+    pub name: &'a str,
+    /// A JSON value; empty for null.
+    pub payload: &'a [u8],
+    /// The id of the signal: a second signal with the same id has no effect. If it is absent, the signal gets a new id.
+    pub id: Option<CommandId>,
+    pub context: Context,
+}
+
+/// The position of a signal in the stream.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoredSignal {
+    /// The id that the caller has chosen, or the new one.
+    pub signal_id: CommandId,
+    pub stream_seq: Option<u64>,
+    /// Whether an earlier request stored the signal.
+    pub duplicate: bool,
+}
+
+impl Sagas {
+    /// Stores a signal for an instance.
+    ///
+    /// # Errors
+    /// When the signal is invalid, the instance does not exist or has finished, the signal would have no effect, the id
+    /// belongs to another signal, or the broker does not store it. If the same signal was stored before, the result is not
+    /// an error, even if the instance has finished since.
+    pub async fn signal(&self, key: Key, signal: Signal<'_>) -> Result<StoredSignal, AdminError> {
+        let Signal { name, payload, id, context } = signal;
+        let signal = fields::name("signal", name)?;
+        let payload = read_payload(payload)?;
+        let is_repeatable = id.is_some();
+        let signal_id = match id {
+            Some(id) => id,
+            None => fields::idempotency_key(&uuid::Uuid::now_v7().to_string())?,
+        };
+
+        let now = Clock::default().now().wall;
+
+        // A refusal is returned only below, because the search for an earlier attempt needs the event.
+        let checked = self.check_signal(&key, &signal, &payload, now);
+        let id = id_in_stream(&key, &signal_id);
+        let Key { tenant, saga, correlation } = key;
+        let event = WorkflowEvent {
+            id,
+            tenant,
+            saga,
+            correlation,
+            what: Occurrence::Signal { signal, payload },
+            timestamp: Some(now.rfc3339()),
+            context,
+        };
+
+        if let Err(refusal) = checked {
+            // This may be a retry: the first attempt got no answer, but its signal was stored and has finished the instance.
+            let earlier =
+                if is_repeatable { self.find_earlier_signal(&event, &signal_id).await? } else { None };
+            return earlier.ok_or(refusal);
+        }
+        match self.publish(&event, &signal_id).await? {
+            Some(stream_seq) => {
+                Ok(StoredSignal { signal_id, stream_seq: Some(stream_seq), duplicate: false })
+            }
+            None => {
+                self.find_earlier_signal(&event, &signal_id).await?.ok_or_else(|| outcome_unknown(&signal_id))
+            }
+        }
+    }
+
+    /// Fails unless the instance exists and the signal would change it.
+    fn check_signal(&self, key: &Key, signal: &Name, payload: &Value, now: Wall) -> Result<(), AdminError> {
+        let (instance, definition) = self.find(key)?;
+        let definition = definition.as_deref();
+        match saga::check_signal(&key.tenant, &instance, definition, signal, payload, now, GAS_MAX_DEFAULT) {
+            Some(reason) => Err(signal_refusal(key, &reason)),
+            None => Ok(()),
+        }
+    }
+
+    /// Finds the signal that an earlier request with the same id has stored, and checks that it is the same signal.
+    async fn find_earlier_signal(
+        &self,
+        event: &WorkflowEvent,
+        signal_id: &CommandId,
+    ) -> Result<Option<StoredSignal>, AdminError> {
+        let subject = event.route().subject().to_string();
+        let which = MessageSelector::LastOn(&subject);
+        // Without an answer of the broker, an earlier attempt may have been stored.
+        let stored = self.message(PlatformStream::WorkflowEvents, which).await;
+        let Some(stored) = stored.map_err(|_| outcome_unknown(signal_id))? else { return Ok(None) };
+
+        let earlier = WorkflowEvent::decode(&stored.subject, &stored.headers, &stored.payload, "");
+        if earlier.is_ok_and(|earlier| earlier.what == event.what) {
+            return Ok(Some(StoredSignal {
+                signal_id: signal_id.clone(),
+                stream_seq: Some(stored.seq),
+                duplicate: true,
+            }));
+        }
+        let detail =
+            format!("`{signal_id}` is already the id of another signal, with another name or payload");
+        Err(AdminError::new(Kind::Refused, "signal_id_reused", detail))
+    }
+
+    /// Publishes a signal. Returns its sequence, or `None` if an earlier request has stored a signal with this id.
+    async fn publish(&self, event: &WorkflowEvent, signal_id: &CommandId) -> Result<Option<u64>, AdminError> {
+        let subject = event.route().subject().to_string();
+        let mut out = event.context.headers(&event.tenant);
+        out.append(headers::NATS_MSG_ID, &subject);
+        out.append(headers::NATS_EXPECTED_STREAM, PlatformStream::WorkflowEvents.name());
+
+        // Each signal has a subject of its own. So this refuses a second one, even after the broker's window for duplicates.
+        out.append(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
+
+        let answer = self.broker.publish(subject, &out, event.encode().into()).await;
+        match publish_outcome(answer, InjectedFaults::NONE) {
+            Outcome::Done(published) => Ok((!published.duplicate).then_some(published.seq)),
+            Outcome::Refused(PublishRefused::Conflict) => Ok(None),
+            Outcome::Refused(PublishRefused::TooLarge) => Err(AdminError::new(
+                Kind::TooLarge,
+                "payload_too_large",
+                "the payload is larger than the broker allows",
+            )),
+            Outcome::Refused(PublishRefused::Full) => {
+                Err(AdminError::new(Kind::Unavailable, "broker_full", "the broker has no free space"))
+            }
+            Outcome::Refused(PublishRefused::Misconfigured { description, .. }) => {
+                Err(AdminError::new(Kind::BrokerRefused, "broker_refused", description))
+            }
+            Outcome::Unknown => Err(outcome_unknown(signal_id)),
+        }
+    }
+}
+
+/// The id of a signal in the stream.
+fn id_in_stream(key: &Key, signal_id: &CommandId) -> CommandId {
+    WorkflowEvent::signal_id(&key.correlation, signal_id, InjectedFaults::NONE)
+}
+
+fn read_payload(payload: &[u8]) -> Result<Value, AdminError> {
+    if payload.len() > PAYLOAD_BYTES_MAX {
+        return Err(AdminError::too_large("payload", payload.len(), PAYLOAD_BYTES_MAX));
+    }
+    if payload.is_empty() {
+        return Ok(Value::Null);
+    }
+
+    // Refuse numbers that parsing would change. A payload that is not UTF-8 fails below.
+    if let Ok(text) = std::str::from_utf8(payload) {
+        exact::check_json("payload", text)
+            .map_err(|error| AdminError::new(Kind::Invalid, "invalid_payload", error.to_string()))?;
+    }
+    fields::parsed("payload", serde_json::from_slice(payload))
+}
+
+/// The error for a signal that is not stored, because it would change nothing.
+fn signal_refusal(key: &Key, reason: &SignalWithoutEffect) -> AdminError {
+    let (kind, code) = match reason {
+        SignalWithoutEffect::Finished { .. } => (Kind::Refused, "already_finished"),
+        SignalWithoutEffect::NoProgram { .. } => (Kind::NotFound, "unknown_signal"),
+        SignalWithoutEffect::NoChange { .. } => (Kind::Refused, "signal_without_effect"),
+    };
+    AdminError::new(kind, code, format!("saga `{}`, instance `{}`: {reason}", key.saga, key.correlation))
+}
+
+fn outcome_unknown(signal_id: &CommandId) -> AdminError {
+    AdminError::unknown(format!(
+        "it is unknown whether the signal was stored; repeat it with the same id, {signal_id}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cloudlysis_core::wire::id::TenantId;
+
+    #[test]
+    fn the_id_of_a_signal_belongs_to_one_instance() {
+        let id = |correlation: &str, signal_id: &str| {
+            let key = Key::parse(TenantId::default_tenant(), "checkout", correlation).expect("a key");
+            id_in_stream(&key, &CommandId::parse(signal_id).expect("an id"))
+        };
+        assert_eq!(id("o-1", "paid"), id("o-1", "paid"));
+        assert_ne!(id("o-1", "paid"), id("o-2", "paid"));
+        assert_ne!(id("o-1", "paid"), id("o-1", "shipped"));
+    }
+}

@@ -1,0 +1,23 @@
+//! Reads single messages from the streams of the platform.
+
+use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
+use cloudlysis_process::admin_error::{AdminError, Kind};
+
+/// Reads a message, if there is one.
+pub(super) async fn message(
+    broker: &JetStreamClient,
+    stream: PlatformStream,
+    which: MessageSelector<'_>,
+) -> Result<Option<StoredMessage>, AdminError> {
+    match broker.message(stream.name(), which).await {
+        ApiAnswer::Ok(stored) => Ok(stored),
+        ApiAnswer::Error(error) => {
+            Err(AdminError::new(Kind::BrokerRefused, "broker_refused", error.description))
+        }
+        ApiAnswer::NoAnswer => {
+            let detail = "the broker did not answer; retry the request";
+            Err(AdminError::new(Kind::Unavailable, "broker_away", detail))
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The timeline of a saga instance: its history, merged with the attempts that the ledger has recorded for its effects.
+//!
+//! Limits: those of the [`history`] and of the ledger. If effects run in another process, their attempts are missing.
+
+use super::rows;
+use super::sagas::{Key, Sagas};
+use cloudlysis_core::Wall;
+use cloudlysis_core::effect::{self, FailedAttempt, LedgerRow, OperatorAction};
+use cloudlysis_core::manifest::Trigger;
+use cloudlysis_core::saga::history::{self, Decided, Entry, Received, RequestedWork};
+use cloudlysis_core::saga::{Work, queries};
+use cloudlysis_core::wire::id::{CommandId, Name};
+use cloudlysis_process::admin_error::AdminError;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Timeline {
+    /// Steps are missing: the history has reached a limit, or the instance is older than histories.
+    pub truncated: bool,
+    /// Oldest first.
+    pub steps: Vec<Step>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Step {
+    pub at: Wall,
+    /// `event`, `signal`, `timer`, `schedule`, `outcome`, `attempt`, `operator` or `compensation`.
+    pub kind: Cow<'static, str>,
+    pub name: String,
+    /// The error of an attempt, or the reason of an operator.
+    pub detail: Option<String>,
+    pub failed: bool,
+    pub work_id: Option<CommandId>,
+    /// What the program has read as `event`.
+    pub event: Option<Value>,
+    pub requests: Vec<Request>,
+    /// The timers that this step has set, and when they are due.
+    pub timers: BTreeMap<Name, Wall>,
+    /// The new status, if this step has changed it.
+    pub status: Option<Cow<'static, str>>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Request {
+    /// Known for the work items that are still in the row of the instance.
+    pub id: Option<CommandId>,
+    #[serde(flatten)]
+    pub requested: RequestedWork,
+}
+
+impl Step {
+    fn new(at: Wall, kind: &'static str, name: String) -> Self {
+        Self {
+            at,
+            kind: kind.into(),
+            name,
+            detail: None,
+            failed: false,
+            work_id: None,
+            event: None,
+            requests: Vec::new(),
+            timers: BTreeMap::new(),
+            status: None,
+        }
+    }
+
+    fn of(at: Wall, received: Received<'_>) -> Self {
+        match received {
+            Received::Message { trigger, event } => {
+                let (kind, outcome) = match *trigger {
+                    Trigger::Event { .. } => ("event", None),
+                    Trigger::Signal { .. } => ("signal", None),
+                    Trigger::Timer { .. } => ("timer", None),
+                    Trigger::Schedule { .. } => ("schedule", None),
+                    Trigger::Work { outcome, .. } => ("outcome", Some(outcome)),
+                };
+                Self {
+                    failed: outcome.is_some_and(|outcome| !outcome.is_done()),
+                    // Only the outcome of a work item has the id of that item.
+                    work_id: match outcome {
+                        Some(_) => event["command_id"].as_str().and_then(|id| CommandId::parse(id).ok()),
+                        None => None,
+                    },
+                    event: Some(event.into_owned()),
+                    ..Self::new(at, kind, trigger.to_string())
+                }
+            }
+            Received::NextCompensation => Self::new(at, "compensation", "next step".to_owned()),
+            Received::Operator { verb, reason } => Self {
+                detail: reason.map(Cow::into_owned),
+                ..Self::new(at, "operator", format!("saga {verb}"))
+            },
+            Received::Discard => Self::new(at, "operator", "dlq discard".to_owned()),
+        }
+    }
+}
+
+/// The steps of a history, with what each one has changed.
+fn transitions(entries: Vec<Entry<'_>>, works: &[Work]) -> Vec<Step> {
+    let mut positions = 0_u64..;
+    let mut earlier_timers = BTreeMap::new();
+    let mut earlier_status = Cow::from("running");
+
+    let mut steps = Vec::new();
+    for Entry { at, received, decided: Decided { work, timers, status } } in entries {
+        let mut step = Step::of(at, received);
+
+        // The history has no ids of work items. They are found in `works`, by their position among all requests.
+        for requested in work {
+            let nth = positions.next();
+            let work = works.iter().find(|work| Some(work.nth) == nth && work.name == requested.work.name);
+            step.requests.push(Request { id: work.map(|work| work.id.clone()), requested });
+        }
+
+        // An entry has all timers and the status. A step shows only what has changed.
+        step.timers = timers.clone();
+        step.timers.retain(|name, due| earlier_timers.get(name) != Some(due));
+        step.status = (status != earlier_status).then(|| status.clone());
+        steps.push(step);
+
+        earlier_timers = timers;
+        earlier_status = status;
+    }
+    steps
+}
+
+/// Moves each attempt back to its time. Transitions keep their order, even if the clock was set back.
+fn in_order_of_time(steps: Vec<Step>) -> Vec<Step> {
+    let mut latest = Wall::from_ms(0);
+    let mut timed = Vec::new();
+    for step in steps {
+        let is_transition = step.work_id.is_none() || step.kind == "outcome";
+        if is_transition {
+            latest = latest.max(step.at);
+            timed.push((latest, step));
+        } else {
+            timed.push((step.at, step));
+        }
+    }
+
+    timed.sort_by_key(|(time, _)| *time);
+    timed.into_iter().map(|(_, step)| step).collect()
+}
+
+/// The failed attempts of an effect, and the last action of an operator on it.
+fn attempts(id: &CommandId, row: LedgerRow) -> Vec<Step> {
+    let LedgerRow { effect, since, failures, intervention, .. } = row;
+    let step = |at, kind, name, detail| Step {
+        detail: Some(detail),
+        work_id: Some(id.clone()),
+        ..Step::new(at, kind, name)
+    };
+
+    let mut latest = since;
+    let mut steps = Vec::new();
+    for FailedAttempt { attempt, at, error } in failures {
+        // An attempt has no time if the process ended during the call. It is placed after the previous one, and after an
+        // operator's action that came before it.
+        let retried_at = intervention.iter().find(|action| action.attempts < attempt).map(|action| action.at);
+        latest = at.unwrap_or_else(|| retried_at.map_or(latest, |at| at.max(latest)));
+        steps.push(Step {
+            failed: true,
+            ..step(latest, "attempt", format!("{effect}, attempt {attempt}"), error)
+        });
+    }
+
+    steps.extend(intervention.map(|action| {
+        let verb = match action.verb {
+            OperatorAction::Retried => "effect retry",
+            OperatorAction::Settled => "effect settle",
+        };
+        step(action.at, "operator", verb.to_owned(), action.reason)
+    }));
+    steps
+}
+
+impl Sagas {
+    /// # Errors
+    /// When the instance does not exist, or the rows cannot be read.
+    pub fn timeline(&self, key: &Key) -> Result<Timeline, AdminError> {
+        let Key { tenant, saga, correlation } = key;
+        let (found, _) = self.find(key)?;
+        rows::read(&self.snapshots, |txn| {
+            let instance = queries::show(txn, tenant, saga, correlation)?.unwrap_or(found);
+            let history = history::read(txn, (tenant, saga, correlation), &instance)?;
+            let of_effect = |id: &CommandId| {
+                effect::queries::show(txn, tenant, id)
+                    .map(|row| row.map(|row| attempts(id, row)).unwrap_or_default())
+            };
+
+            // The attempts of an effect come before the step with its outcome.
+            let mut steps = Vec::new();
+            for step in transitions(history.entries, &instance.works) {
+                steps.extend(step.work_id.as_ref().map(of_effect).transpose()?.unwrap_or_default());
+                steps.push(step);
+            }
+
+            // Then the attempts of effects without an outcome in the history.
+            for work in &instance.works {
+                if !steps.iter().any(|step| step.work_id.as_ref() == Some(&work.id)) {
+                    steps.extend(of_effect(&work.id)?);
+                }
+            }
+            Ok(Timeline { truncated: history.truncated, steps: in_order_of_time(steps) })
+        })
+    }
+}

@@ -1,0 +1,271 @@
+//! The table of all operations for operators: the name, method, route, right and kind of node of each.
+//!
+//! The router of a node ([`super::http`]), the routes and gRPC methods of a gateway, and the requests of the command line
+//! are all made from this table. A row does not compile until the router of a node has a handler for it. A new row needs
+//! no gRPC method, because a gateway forwards HTTP requests through `NodeAdmin/Operate`.
+//!
+//! The rights that roles can name are in [`AdminVerb`]. Several operations can need the same right.
+
+use axum::http::Method;
+use cloudlysis_core::access::AdminVerb;
+
+/// The parameter in the routes of dead letters. It is `runner` or `projection`, because both have dead letters.
+pub const NODE_PARAMETER: &str = "{node}";
+
+/// Which nodes can serve an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NodeKind {
+    Aggregate,
+    Projection,
+    Runner,
+    /// A runner that executes sagas and schedules.
+    Sagas,
+    /// A runner that executes effects.
+    Effects,
+    /// A runner or a projection node.
+    Any,
+}
+
+/// A report that every node makes about itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReportKind {
+    Status,
+    Samples,
+}
+
+/// What a gateway does with an operation, and which right the caller needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AtGateway {
+    /// It forwards the request to one node of this kind.
+    Forward(AdminVerb, NodeKind),
+    /// It collects the reports of all nodes.
+    Collect(AdminVerb, ReportKind),
+    /// It has no such route. Only the node itself serves the operation.
+    Absent,
+}
+
+macro_rules! operations {
+    ($($name:ident = $method:ident $route:literal, $at_gateway:expr;)*) => {
+        /// One thing that an operator can ask of a node.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Operation { $($name,)* }
+
+        impl Operation {
+            pub const ALL: &'static [Self] = &[$(Self::$name,)*];
+
+            /// `GET` only reads, `POST` changes something.
+            #[must_use]
+            pub const fn method(self) -> Method {
+                match self { $(Self::$name => Method::$method,)* }
+            }
+
+            /// The pattern of the path, with parameters in braces. A gateway also serves it under `/v1`.
+            #[must_use]
+            pub const fn route(self) -> &'static str {
+                match self { $(Self::$name => $route,)* }
+            }
+
+            #[must_use]
+            pub const fn at_gateway(self) -> AtGateway {
+                use AdminVerb as Right;
+                use AtGateway::{Absent, Collect, Forward};
+                use NodeKind::{Aggregate, Any, Effects, Projection, Runner, Sagas};
+
+                match self { $(Self::$name => $at_gateway,)* }
+            }
+        }
+    };
+}
+
+// A gateway lists the verbs of an `Object` in this order when it refuses an unknown one.
+operations! {
+    NodeList = GET "/admin/nodes", Collect(Right::NodeList, ReportKind::Status);
+    NodeSamples = GET "/admin/nodes/samples", Collect(Right::NodeList, ReportKind::Samples);
+    NodeDrain = POST "/admin/drain", Forward(Right::NodeDrain, Any);
+    NodeReload = POST "/admin/reload", Forward(Right::NodeReload, Runner);
+    // The copy contains the data of all tenants.
+    NodeBackup = GET "/admin/backup", Absent;
+
+    AggregateShow = GET "/admin/aggregate/{type}/{id}", Forward(Right::AggregateShow, Aggregate);
+    AggregateAcceptGap = POST "/admin/aggregate/{type}/{id}/accept-gap", Forward(Right::AcceptGap, Aggregate);
+    EventList = GET "/admin/events", Forward(Right::EventShow, Aggregate);
+    EventShow = GET "/admin/events/{seq}", Forward(Right::EventShow, Aggregate);
+
+    SagaList = GET "/admin/runner/sagas", Forward(Right::SagaList, Sagas);
+    AuditLost = GET "/admin/runner/lost", Forward(Right::AuditLost, Sagas);
+    SagaReplay = POST "/admin/runner/replays/{saga}", Forward(Right::SagaReplay, Sagas);
+    SagaShow = GET "/admin/runner/sagas/{saga}/{id}", Forward(Right::SagaShow, Sagas);
+    SagaHistory = GET "/admin/runner/sagas/{saga}/{id}/history", Forward(Right::SagaExport, Sagas);
+    SagaTimeline = GET "/admin/runner/sagas/{saga}/{id}/timeline", Forward(Right::SagaExport, Sagas);
+    SagaPreviewMigration = GET "/admin/runner/sagas/{saga}/{id}/migration", Forward(Right::SagaExport, Sagas);
+    SagaSignal = POST "/admin/runner/sagas/{saga}/{id}/signals/{signal}", Forward(Right::SagaSignal, Sagas);
+    SagaPause = POST "/admin/runner/sagas/{saga}/{id}/pause", Forward(Right::SagaPause, Sagas);
+    SagaResume = POST "/admin/runner/sagas/{saga}/{id}/resume", Forward(Right::SagaResume, Sagas);
+    SagaCancel = POST "/admin/runner/sagas/{saga}/{id}/cancel", Forward(Right::SagaCancel, Sagas);
+    SagaKill = POST "/admin/runner/sagas/{saga}/{id}/kill", Forward(Right::SagaKill, Sagas);
+    SagaRestart = POST "/admin/runner/sagas/{saga}/{id}/restart", Forward(Right::SagaRestart, Sagas);
+    SagaMigrate = POST "/admin/runner/sagas/{saga}/{id}/migrate", Forward(Right::SagaMigrate, Sagas);
+
+    ScheduleList = GET "/admin/runner/schedules", Forward(Right::ScheduleList, Sagas);
+    ScheduleShow = GET "/admin/runner/schedules/{schedule}", Forward(Right::ScheduleShow, Sagas);
+    SchedulePause = POST "/admin/runner/schedules/{schedule}/pause", Forward(Right::SchedulePause, Sagas);
+    ScheduleResume = POST "/admin/runner/schedules/{schedule}/resume", Forward(Right::ScheduleResume, Sagas);
+    ScheduleTrigger = POST "/admin/runner/schedules/{schedule}/trigger", Forward(Right::ScheduleTrigger, Sagas);
+    ScheduleBackfill = POST "/admin/runner/schedules/{schedule}/backfill", Forward(Right::ScheduleBackfill, Sagas);
+    ScheduleStopBackfill = POST "/admin/runner/schedules/{schedule}/stop-backfill", Forward(Right::ScheduleBackfill, Sagas);
+
+    AuditEffects = GET "/admin/runner/effects", Forward(Right::AuditEffects, Effects);
+    AuditUnknownEffects = GET "/admin/runner/effects/unknown", Forward(Right::AuditEffects, Effects);
+    EffectList = GET "/admin/runner/effects/ledger", Forward(Right::EffectList, Effects);
+    EffectShow = GET "/admin/runner/effects/ledger/{id}", Forward(Right::EffectShow, Effects);
+    EffectRetry = POST "/admin/runner/effects/ledger/{id}/retry", Forward(Right::EffectRetry, Effects);
+    EffectSettle = POST "/admin/runner/effects/ledger/{id}/settle", Forward(Right::EffectSettle, Effects);
+
+    ViewList = GET "/admin/projection/views", Forward(Right::ViewList, Projection);
+    ViewDiff = GET "/admin/projection/views/{view}/diff", Forward(Right::ViewDiff, Projection);
+    ViewRebuild = POST "/admin/projection/views/{view}/rebuild", Forward(Right::ViewRebuild, Projection);
+    ViewPromote = POST "/admin/projection/views/{view}/promote", Forward(Right::ViewPromote, Projection);
+    ViewRollback = POST "/admin/projection/views/{view}/rollback", Forward(Right::ViewRollback, Projection);
+    ViewDrop = POST "/admin/projection/views/{view}/drop", Forward(Right::ViewDrop, Projection);
+
+    // `{node}` decides between a runner and a projection node.
+    DlqList = GET "/admin/{node}/dlq", Forward(Right::DlqList, Any);
+    DlqGroups = GET "/admin/{node}/dlq/groups", Forward(Right::DlqGroups, Any);
+    DlqShow = GET "/admin/{node}/dlq/messages", Forward(Right::DlqShow, Any);
+    DlqListSelections = GET "/admin/{node}/dlq/selections", Forward(Right::DlqList, Any);
+    DlqSelect = POST "/admin/{node}/dlq/selections", Forward(Right::DlqSelect, Any);
+    DlqShowSelection = GET "/admin/{node}/dlq/selections/{id}", Forward(Right::DlqList, Any);
+    DlqReplay = POST "/admin/{node}/dlq/selections/{id}/replay", Forward(Right::DlqReplay, Any);
+    DlqDiscard = POST "/admin/{node}/dlq/selections/{id}/discard", Forward(Right::DlqDiscard, Any);
+    DlqUnselect = POST "/admin/{node}/dlq/selections/{id}/unselect", Forward(Right::DlqSelect, Any);
+    DlqSkip = POST "/admin/{node}/dlq/skip", Forward(Right::DlqDiscard, Any);
+    DlqEdit = POST "/admin/{node}/dlq/edit", Forward(Right::DlqEdit, Any);
+}
+
+impl Operation {
+    /// The segments of the path of a request: the route, with `arguments` in place of its parameters.
+    ///
+    /// # Panics
+    /// Unless there is exactly one argument for each parameter.
+    #[must_use]
+    pub fn path<'a>(self, arguments: &[&'a str]) -> Vec<&'a str> {
+        let mut arguments = arguments.iter().copied();
+        let mut segments = Vec::new();
+        for segment in self.route().split('/').skip(1) {
+            if segment.starts_with('{') {
+                segments.push(arguments.next().expect("each parameter has an argument"));
+            } else {
+                segments.push(segment);
+            }
+        }
+
+        assert_eq!(arguments.next(), None, "{self:?} has no parameter for this argument");
+        segments
+    }
+}
+
+/// The routes that a pattern stands for: one for each value of [`NODE_PARAMETER`], with the kind of node that it names.
+/// Other patterns stand for themselves, and name no node.
+#[must_use]
+pub fn expand(route: &str) -> Vec<(String, Option<NodeKind>)> {
+    if !route.contains(NODE_PARAMETER) {
+        return vec![(route.to_owned(), None)];
+    }
+    vec![
+        (route.replace(NODE_PARAMETER, "runner"), Some(NodeKind::Runner)),
+        (route.replace(NODE_PARAMETER, "projection"), Some(NodeKind::Projection)),
+    ]
+}
+
+/// Something that is changed by a `POST` to its path and a verb. A misspelt verb gets the list of the right ones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Object {
+    Saga,
+    Schedule,
+    Effect,
+    View,
+    Selection,
+}
+
+impl Object {
+    pub const ALL: [Self; 5] = [Self::Saga, Self::Schedule, Self::Effect, Self::View, Self::Selection];
+
+    fn route(self) -> &'static str {
+        match self {
+            Self::Saga => Operation::SagaShow.route(),
+            Self::Schedule => Operation::ScheduleShow.route(),
+            Self::Effect => Operation::EffectShow.route(),
+            Self::View => "/admin/projection/views/{view}",
+            Self::Selection => Operation::DlqShowSelection.route(),
+        }
+    }
+
+    /// The route that matches every verb, also unknown ones.
+    #[must_use]
+    pub fn route_of_any_verb(self) -> String {
+        format!("{}/{{verb}}", self.route())
+    }
+
+    /// The verbs of this object, and their operations.
+    pub fn verbs(self) -> impl Iterator<Item = (&'static str, Operation)> {
+        let changes = Operation::ALL.iter().filter(|operation| operation.method() == Method::POST);
+        changes.filter_map(move |&operation| {
+            let verb = operation.route().strip_prefix(self.route())?.strip_prefix('/')?;
+            Some((verb, operation))
+        })
+    }
+
+    #[must_use]
+    pub fn operation(self, verb: &str) -> Option<Operation> {
+        self.verbs().find(|(name, _)| *name == verb).map(|(_, operation)| operation)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn no_two_operations_have_the_same_method_and_route() {
+        let distinct: BTreeSet<_> = Operation::ALL
+            .iter()
+            .map(|operation| (operation.method().to_string(), operation.route()))
+            .collect();
+        assert_eq!(distinct.len(), Operation::ALL.len());
+    }
+
+    /// A gateway repeats an HTTP request if it is a `GET`, and a gRPC call if its right only reads.
+    #[test]
+    fn exactly_the_rights_that_only_read_belong_to_get_requests() {
+        for operation in Operation::ALL {
+            let (AtGateway::Forward(right, _) | AtGateway::Collect(right, _)) = operation.at_gateway() else {
+                continue;
+            };
+            assert_eq!(right.only_reads(), operation.method() == Method::GET, "{operation:?}");
+        }
+    }
+
+    #[test]
+    fn a_path_has_the_arguments_in_place_of_the_parameters() {
+        assert_eq!(
+            Operation::DlqReplay.path(&["projection", "{7}"]),
+            ["admin", "projection", "dlq", "selections", "{7}", "replay"]
+        );
+    }
+
+    #[test]
+    fn every_object_finds_its_verbs_in_the_table() {
+        let verbs = |object: Object| object.verbs().map(|(verb, _)| verb).collect::<Vec<_>>().join(", ");
+        assert_eq!(
+            Object::ALL.map(verbs),
+            [
+                "signals/{signal}, pause, resume, cancel, kill, restart, migrate",
+                "pause, resume, trigger, backfill, stop-backfill",
+                "retry, settle",
+                "rebuild, promote, rollback, drop",
+                "replay, discard, unselect",
+            ]
+        );
+    }
+}

@@ -1,0 +1,13 @@
+//! The nodes behind a gateway. Each performs the outputs of its machine, and serves its gRPC interface.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`aggregate`], [`projection`], [`runner`] | the kinds of node |
+//! | [`upstream`] | connections to a node, in this process or in another one |
+//! | [`admin`] | the API for operators, over HTTP and gRPC |
+
+pub mod admin;
+pub mod aggregate;
+pub mod projection;
+pub mod runner;
+pub mod upstream;

@@ -1,0 +1,372 @@
+//! The projection node: passes messages from JetStream to its machine, and answers queries over gRPC from snapshots.
+//!
+//! ```text
+//! JetStream ─► machine ─ commit ─► adapter ─► Shared ◄─ lag: asks the broker every second
+//!                 └─► store ─ snapshots ─► queries, live queries
+//! ```
+
+mod changes;
+pub mod errors;
+pub mod lag;
+mod live;
+mod queries;
+mod row_rules;
+mod waiting;
+
+pub use live::POLL_TIME;
+pub use queries::Queries;
+pub use waiting::wait_time;
+
+use changes::ChangeLogs;
+use cloudlysis_core::drain::Report;
+use cloudlysis_core::projection::keys::ViewMeta;
+use cloudlysis_core::projection::{
+    self, Catalog, Failure, Input, Output, Progress, Projection, RowChanged, VersionRecord, VersionStatus,
+};
+use cloudlysis_core::runner::operate::{Answered, Operation, OperationResult};
+use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::{Halt, ReadTxn, Wall, consumer};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::consumer::{ConsumerAdapter, Report as ConsumerReport, ReportSink};
+use cloudlysis_io_nats::store::{Snapshots, Statistics};
+use cloudlysis_process::operator::{OperatorClient, PendingRequests};
+use cloudlysis_process::partition::Adapter;
+use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
+use cloudlysis_process::telemetry::views::Redeliveries;
+use cloudlysis_process::telemetry::{self, attention};
+use lag::Lag;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+
+/// The stream from which views are built.
+const STREAM: PlatformStream = PlatformStream::AggregateEvents;
+/// Deliveries leave this much of the channel to operators, whose requests do not wait.
+const RESERVED_INPUTS: usize = 256;
+
+/// What the machine, the queries and the measurement of the lag share.
+#[derive(Debug)]
+pub struct Shared {
+    pub(crate) snapshots: Snapshots,
+    clock: Clock,
+    /// Zero if readiness does not depend on the lag.
+    lag_ms_max: u64,
+    /// Changes after every turn.
+    turns: watch::Sender<()>,
+    changes: ChangeLogs,
+    /// Both by the names of the versions.
+    statuses: watch::Sender<BTreeMap<Name, VersionStatus>>,
+    lags: watch::Sender<BTreeMap<Name, Lag>>,
+}
+
+impl Shared {
+    pub fn new(snapshots: Snapshots, lag_ms_max: u64) -> Arc<Self> {
+        Arc::new(Self {
+            snapshots,
+            clock: Clock::default(),
+            lag_ms_max,
+            turns: watch::Sender::default(),
+            changes: ChangeLogs::default(),
+            statuses: watch::Sender::default(),
+            lags: watch::Sender::default(),
+        })
+    }
+
+    pub(crate) fn now(&self) -> Wall {
+        self.clock.now().wall
+    }
+
+    pub(crate) fn status(&self, version: &Name) -> VersionStatus {
+        self.statuses.borrow().get(version).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn lag(&self, version: &Name) -> Option<Lag> {
+        self.lags.borrow().get(version).copied()
+    }
+}
+
+/// Every version, with its view.
+pub(crate) fn stored_versions(txn: &dyn ReadTxn) -> Result<Vec<(Name, VersionRecord)>, Halt> {
+    let mut all = Vec::new();
+    for view in projection::stored_names(txn, ViewMeta::Catalog)? {
+        let catalog = Catalog::read(txn, &view)?.unwrap_or_default();
+        all.extend(catalog.versions.into_iter().map(|version| (view.clone(), version)));
+    }
+    Ok(all)
+}
+
+/// Sends the reports of a view's consumer to the partition as inputs.
+#[derive(Clone, Debug)]
+struct ViewSink {
+    view: Name,
+    inputs: mpsc::WeakSender<Input>,
+    unsettled: UnsettledSpans,
+    redeliveries: Redeliveries,
+}
+
+impl ReportSink for ViewSink {
+    async fn report(&self, report: ConsumerReport) -> bool {
+        let view = self.view.clone();
+        let input = match report {
+            ConsumerReport::Delivered(delivery) => {
+                self.unsettled.delivered("projection", Some(&view), STREAM, &delivery);
+                self.redeliveries.delivered(delivery.stream_seq);
+                Input::Delivered { view, delivery }
+            }
+            ConsumerReport::Input(input) => Input::Consumer { view, input },
+        };
+
+        let Some(inputs) = self.inputs.upgrade() else { return false };
+        while inputs.capacity() < RESERVED_INPUTS && !inputs.is_closed() {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
+        inputs.send(input).await.is_ok()
+    }
+}
+
+/// Performs the outputs of a projection node.
+#[derive(Debug)]
+pub struct ProjectionAdapter {
+    broker: JetStreamClient,
+    inputs: mpsc::WeakSender<Input>,
+    runtime: Handle,
+    shared: Arc<Shared>,
+    consumers: BTreeMap<Name, Consumer>,
+    /// They outlive the consumers, which a failed commit replaces.
+    redeliveries: BTreeMap<Name, Redeliveries>,
+    /// The changes of this turn.
+    changes: Vec<RowChanged>,
+    waiting: PendingRequests,
+    waiting_for_views: PendingRequests<u32>,
+    drained: Option<Report>,
+}
+
+#[derive(Debug)]
+struct Consumer {
+    adapter: ConsumerAdapter<ViewSink>,
+    unsettled: UnsettledSpans,
+    /// The latest acknowledgement of this turn. Only it is sent, because it acknowledges all earlier messages too.
+    last_ack: Option<consumer::Output>,
+}
+
+impl Consumer {
+    fn send_last_ack(&mut self) {
+        if let Some(ack) = self.last_ack.take() {
+            self.adapter.perform(ack);
+        }
+    }
+}
+
+impl ProjectionAdapter {
+    /// Creates an adapter that sends its results to `inputs`.
+    pub fn new(
+        broker: JetStreamClient,
+        inputs: &mpsc::Sender<Input>,
+        runtime: Handle,
+        shared: Arc<Shared>,
+    ) -> Self {
+        Self {
+            broker,
+            inputs: inputs.downgrade(),
+            runtime,
+            shared,
+            consumers: BTreeMap::new(),
+            redeliveries: BTreeMap::new(),
+            changes: Vec::new(),
+            waiting: PendingRequests::default(),
+            waiting_for_views: PendingRequests::default(),
+            drained: None,
+        }
+    }
+
+    /// The access of operators to the versions of the views.
+    pub fn views(&self) -> ViewsHandle {
+        ViewsHandle {
+            shared: Arc::clone(&self.shared),
+            inputs: self.inputs.clone(),
+            waiting: self.waiting_for_views.clone(),
+        }
+    }
+
+    /// The access of operators to the dead letters of the views.
+    pub fn operator(&self) -> OperatorClient {
+        OperatorClient::for_projection(self.inputs.clone(), self.waiting.clone())
+    }
+
+    /// Passes a request to the consumer of a view, which is created at its first use.
+    fn perform_on_consumer(&mut self, view: Name, output: consumer::Output) {
+        let consumer = self.consumers.entry(view.clone()).or_insert_with(|| {
+            let unsettled = UnsettledSpans::default();
+            let redeliveries = self.redeliveries.entry(view.clone()).or_default().clone();
+            let sink =
+                ViewSink { view, redeliveries, inputs: self.inputs.clone(), unsettled: unsettled.clone() };
+            let adapter = ConsumerAdapter::new(self.broker.clone(), sink, self.runtime.clone());
+            Consumer { adapter, unsettled, last_ack: None }
+        });
+
+        consumer.unsettled.output_requested(&output);
+        attention::message_terminated("projection", &output);
+
+        // An acknowledgement is held back, because a later one replaces it. Any other output must not overtake it.
+        if matches!(output, consumer::Output::Ack { .. }) {
+            consumer.last_ack = Some(output);
+        } else {
+            consumer.send_last_ack();
+            consumer.adapter.perform(output);
+        }
+    }
+}
+
+impl Adapter<Projection> for ProjectionAdapter {
+    const TURN_INPUTS_MAX: usize = 4_096;
+
+    fn committed(&mut self, machine: &Projection, outputs: Vec<Output>) {
+        // Another version may serve now, and live queries must notice that.
+        let changes_status =
+            |output: &Output| matches!(output, Output::Progressed { .. } | Output::ViewAnswered(_));
+        if outputs.iter().any(changes_status) {
+            self.shared.statuses.send_replace(machine.statuses().collect());
+            self.shared.changes.wake_all();
+        }
+
+        for output in outputs {
+            self.perform(output);
+        }
+        for consumer in self.consumers.values_mut() {
+            consumer.send_last_ack();
+        }
+
+        self.shared.changes.append(self.changes.drain(..));
+
+        // Wakes the queries that wait for a position.
+        self.shared.turns.send_replace(());
+    }
+
+    fn perform(&mut self, output: Output) {
+        match output {
+            Output::Consumer { view, output } => self.perform_on_consumer(view, output),
+            Output::RowChanged(change) => self.changes.push(change),
+            Output::ViewAnswered(reply) => self.waiting_for_views.reply(reply.ticket, reply.answer),
+            Output::KeyBlocked(blocked) => attention::dead_letter("projection", &blocked),
+            Output::Answered(answered) => {
+                let projection::redrive::OperatorReply { ticket, operation, answer } = *answered;
+                let operation = Operation::DeadLetters(operation);
+                let answer = answer.map(OperationResult::DeadLetters);
+                self.waiting.answered(Answered { ticket, operation, answer });
+            }
+            Output::Progressed { view, progress } => {
+                log_progress(&view, &progress);
+                if progress == Progress::Removed {
+                    self.consumers.remove(&view);
+                    self.redeliveries.remove(&view);
+                }
+            }
+            Output::Drained(report) => self.drained = Some(report),
+        }
+    }
+
+    fn is_request(input: &Input) -> bool {
+        matches!(input, Input::OperatorRequest { .. } | Input::ViewRequest { .. })
+    }
+
+    fn recovered(&mut self, has_answered_all: bool) {
+        self.consumers.clear();
+        // The changes of a commit with an unknown outcome are missing, and an erased tenant must leave no rows.
+        self.shared.changes.clear();
+        self.shared.statuses.send_modify(|all| all.values_mut().for_each(|status| status.is_bound = false));
+        if !has_answered_all {
+            self.waiting.drop_all();
+            self.waiting_for_views.drop_all();
+        }
+    }
+
+    fn observe(&self, machine: &Projection, store: &Statistics) {
+        let (used, size) = store.usage();
+        telemetry::storage("projection", used, size);
+
+        let dead_letters = machine.dead_letters();
+        telemetry::dead_letters("projection", dead_letters.message_count(), dead_letters.keys());
+        telemetry::deferred("projection", machine.fairness());
+        machine.views().for_each(|(view, answers)| telemetry::views::complete(view, answers));
+
+        self.shared.statuses.send_replace(machine.statuses().collect());
+        self.shared.changes.remove_unused();
+    }
+
+    fn not_ready(&self, machine: &Projection) -> Vec<String> {
+        let mut reasons = machine.not_ready();
+
+        // The lag matters only if it has a limit, and if the node is ready otherwise.
+        let ms_max = self.shared.lag_ms_max;
+        if ms_max == 0 || !reasons.is_empty() {
+            return reasons;
+        }
+
+        let lags = self.shared.lags.borrow();
+        for (view, version) in machine.serving() {
+            // Before the first measurement every view is late. Later, a version without one was promoted a moment ago.
+            let is_late = lags.get(version).map_or(lags.is_empty(), |lag| lag.ms() > ms_max);
+            if is_late {
+                reasons.push(format!("view {view}: its lag is unknown or above `ready.lag_ms_max`"));
+            }
+        }
+        reasons
+    }
+
+    fn catching_up(&self, machine: &Projection) -> Vec<String> {
+        machine.unfinished()
+    }
+
+    fn stopped(deadline_ms: u64) -> Input {
+        Input::Stopped { deadline_ms }
+    }
+
+    fn is_idle(&self, _: &Projection) -> bool {
+        true
+    }
+
+    fn drained(&mut self) -> Option<Report> {
+        self.drained.take()
+    }
+}
+
+fn log_progress(version: &Name, progress: &Progress) {
+    let view = version.as_str();
+    match progress {
+        Progress::Failed(Failure::EventsLost { first_seq }) => tracing::error!(
+            view,
+            first_seq,
+            "cannot build the view: the first events are no longer in the stream, so rows would be missing. Restore the \
+             stream, or use `view rebuild --from-seq` to build the view without these events"
+        ),
+        Progress::Failed(Failure::DeadLetters) => {
+            tracing::error!(
+                view,
+                "a version of the view has stopped because of its dead letters: correct the manifest, or use `view drop`"
+            );
+        }
+        Progress::Building { until, missing: 0 } => tracing::info!(view, until, "building the view"),
+        Progress::Building { until, missing } => tracing::warn!(
+            view,
+            until,
+            missing,
+            "building the view from the remaining events: changes from the missing events will not be in its rows"
+        ),
+        Progress::Complete => tracing::info!(view, "the view is complete"),
+        Progress::Promoted => tracing::info!(view, "this version of the view now answers queries"),
+        Progress::Removed => {
+            tracing::info!(view, "a version of a view was removed, with its rows and its consumer")
+        }
+    }
+}
+
+/// What the operations on views need of a running projection node.
+#[derive(Clone, Debug)]
+pub struct ViewsHandle {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) inputs: mpsc::WeakSender<Input>,
+    pub(crate) waiting: PendingRequests<u32>,
+}

@@ -1,0 +1,218 @@
+//! Measures the lag of every version once a second: the events after its committed checkpoint, and the age of the first one.
+//!
+//! It asks the broker, not the machine. So the result is right while commits fail, and while no consumer is bound: then a
+//! temporary consumer counts the events. If the broker does not answer, the age grows with the time since the last answer.
+
+use super::{STREAM, Shared, stored_versions};
+use cloudlysis_core::consumer::Members;
+use cloudlysis_core::placement::Tenants;
+use cloudlysis_core::projection::VersionRecord;
+use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::jetstream::{AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, StreamInfo};
+use cloudlysis_core::wire::stream::OWNER_METADATA;
+use cloudlysis_core::wire::subject::Filter;
+use cloudlysis_core::{Halt, ReadTxn};
+use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use cloudlysis_process::telemetry::{self, views as metrics};
+use serde_json::{Value, json};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+const PAUSE: Duration = Duration::from_secs(1);
+/// An older measurement says nothing about the present.
+const CURRENT_FOR: Duration = Duration::from_secs(4);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lag {
+    pub(crate) messages: u64,
+    age_ms: u64,
+    /// When there will be no lag, if it continues to shrink as it does.
+    pub(crate) remaining_ms: Option<u64>,
+    /// The version has all its events up to this sequence.
+    pub(super) complete_up_to: u64,
+    stream_end: u64,
+    measured_at: Instant,
+}
+
+impl Lag {
+    pub(crate) fn is_current(self) -> bool {
+        self.measured_at.elapsed() < CURRENT_FOR
+    }
+
+    /// The lag in time. If the measurement is old, the time since then is added.
+    pub(crate) fn ms(self) -> u64 {
+        self.age_ms + if self.is_current() { 0 } else { self.ms_since() }
+    }
+
+    fn ms_since(self) -> u64 {
+        u64::try_from(self.measured_at.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+}
+
+fn ok<T>(answer: ApiAnswer<T>) -> Option<T> {
+    if let ApiAnswer::Ok(value) = answer { Some(value) } else { None }
+}
+
+/// Measures all versions in rounds, until the node has stopped.
+pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: String) {
+    let mut reported: Vec<(Name, VersionRecord)> = Vec::new();
+    while let Some(shared) = shared.upgrade() {
+        let meter = Meter { shared, broker: &broker, store_id: &store_id };
+        let versions = meter.read(stored_versions).unwrap_or_else(|| reported.clone());
+
+        meter.forget_removed(&reported, &versions);
+        let end = meter.stream_end().await;
+        for (view, version) in &versions {
+            // The metrics of a view show the version that serves, or the first one while it is being built.
+            let is_only_version = versions.iter().filter(|(other, _)| other == view).count() == 1;
+            let is_shown = version.role.is_serving() || is_only_version;
+            meter.update(is_shown.then_some(view), version, end).await;
+        }
+
+        // Wakes the queries that wait for a position: `complete_up_to` may have reached it.
+        meter.shared.turns.send_replace(());
+
+        // The pause must not keep the node's state alive.
+        drop(meter);
+        reported = versions;
+
+        // A node that starts has no versions yet, and can be ready only after their first measurement.
+        tokio::time::sleep(if reported.is_empty() { PAUSE / 10 } else { PAUSE }).await;
+    }
+}
+
+struct Meter<'m> {
+    shared: Arc<Shared>,
+    broker: &'m JetStreamClient,
+    store_id: &'m str,
+}
+
+impl Meter<'_> {
+    fn read<T>(&self, read: impl FnOnce(&dyn ReadTxn) -> Result<T, Halt>) -> Option<T> {
+        self.shared.snapshots.read(read).ok()?.ok()
+    }
+
+    /// Resets the metrics of removed versions: an alert must not continue for something that no longer exists.
+    fn forget_removed(&self, before: &[(Name, VersionRecord)], now: &[(Name, VersionRecord)]) {
+        for (view, version) in before {
+            if now.iter().any(|(_, current)| current.name == version.name) {
+                continue;
+            }
+            telemetry::consumer("projection", version.consumer.as_str(), 0, 0);
+            metrics::lag(view, 0, 0, true);
+            self.shared.lags.send_modify(|lags| _ = lags.remove(&version.name));
+        }
+    }
+
+    async fn stream_end(&self) -> Option<u64> {
+        let endpoint = format!("STREAM.INFO.{STREAM}");
+        let response =
+            timeout(2 * PAUSE, self.broker.api::<StreamInfo>(&endpoint, &Value::Null)).await.ok()?;
+        Some(ok(response)?.state.last_seq)
+    }
+
+    /// Measures a version and updates its metrics. With `view`, the lag is also reported as that of the view.
+    async fn update(&self, view: Option<&Name>, version: &VersionRecord, stream_end: Option<u64>) {
+        if let Some(end) = stream_end
+            && let Ok(Some(lag)) = timeout(2 * PAUSE, self.measure(version, end)).await
+        {
+            self.shared.lags.send_modify(|lags| _ = lags.insert(version.name.clone(), lag));
+        }
+
+        let Some(lag) = self.shared.lag(&version.name) else { return };
+        if let Some(checkpoint) = self.read(|txn| version.checkpoint(txn)) {
+            telemetry::consumer("projection", version.consumer.as_str(), lag.messages, checkpoint.seq);
+        }
+        if let Some(view) = view {
+            metrics::lag(view, lag.messages, lag.ms(), self.shared.status(&version.name).is_bound);
+        }
+    }
+
+    /// The current lag of a version. `None` if the store or the broker does not answer.
+    async fn measure(&self, version: &VersionRecord, stream_end: u64) -> Option<Lag> {
+        let endpoint = format!("CONSUMER.INFO.{STREAM}.{}", version.consumer);
+        let info = ok(self.broker.api::<ConsumerInfo>(&endpoint, &Value::Null).await);
+        let (checkpoint, members, deferred) = self.read(|txn| {
+            let checkpoint = version.checkpoint(txn)?;
+            let members = Members::read(&version.consumer, txn)?.unwrap_or_default();
+            Ok((checkpoint, members, version.first_deferred(txn)?))
+        })?;
+        let status = self.shared.status(&version.name);
+        let previous = self.shared.lag(&version.name);
+
+        // While new tenants catch up, their position counts.
+        let seq = members.catch_up.as_ref().map_or(checkpoint.seq, |catch_up| catch_up.seq);
+
+        // The counts of the consumer are valid only while this store is bound to it.
+        let is_ours = |info: &ConsumerInfo| {
+            status.is_bound
+                && info.config.metadata.get(OWNER_METADATA).is_some_and(|owner| owner == self.store_id)
+        };
+        let unread = match info.filter(is_ours) {
+            // A message is acknowledged only after its commit.
+            Some(info) => {
+                info.num_pending + info.num_ack_pending.min(info.delivered.stream_seq.saturating_sub(seq))
+            }
+            None if seq >= stream_end => 0,
+            None => self.count(version, &members.tenants, seq + 1).await.unwrap_or(stream_end - seq),
+        };
+
+        // Deferred events are before the checkpoint, but not applied. The status may not count them yet.
+        let deferred_messages = if deferred.is_some() { status.deferred.max(1) } else { 0 };
+        let messages = unread + deferred_messages;
+
+        let complete_up_to = match previous {
+            _ if members.catch_up.is_some() => 0,
+            // The broker counts a new message a moment after it has stored it. So only the earlier end is certain.
+            Some(previous) if messages == 0 => previous.stream_end,
+            Some(previous) => previous.complete_up_to,
+            None => 0,
+        };
+
+        let first_missing = deferred.unwrap_or(seq.max(complete_up_to) + 1);
+        let age_ms = if messages > 0 { self.age_ms(version, first_missing).await? } else { 0 };
+
+        // An estimate from the rate since the previous measurement. There is none unless the lag has shrunk.
+        let remaining_ms = previous.and_then(|previous| {
+            let shrunk_by = previous.messages.checked_sub(messages)?;
+            (messages * previous.ms_since()).checked_div(shrunk_by)
+        });
+        Some(Lag { messages, age_ms, remaining_ms, complete_up_to, stream_end, measured_at: Instant::now() })
+    }
+
+    /// The age of the oldest event of the version from a sequence on. `None` if the broker does not answer.
+    async fn age_ms(&self, version: &VersionRecord, from: u64) -> Option<u64> {
+        let mut age_ms = 0;
+        for kind in &version.aggregates {
+            let filter = Filter::aggregates(kind).to_string();
+            let first = ok(self.broker.message(STREAM.name(), MessageSelector::NextOn(&filter, from)).await)?;
+            if let Some(stored_at_ns) = first.and_then(|message| message.stored_at_ns) {
+                age_ms = age_ms.max(self.shared.now().as_ms().saturating_sub(stored_at_ns / 1_000_000));
+            }
+        }
+        Some(age_ms)
+    }
+
+    /// Counts the events from a sequence on with a temporary consumer, which the broker removes after a moment.
+    async fn count(&self, version: &VersionRecord, tenants: &Tenants, from: u64) -> Option<u64> {
+        let filters = version.aggregates.iter().map(Filter::aggregates).flat_map(|filter| match tenants {
+            Tenants::All => vec![filter],
+            Tenants::Of(tenants) => tenants.iter().map(|tenant| filter.of_tenant(tenant)).collect(),
+        });
+        let config = ConsumerConfig {
+            deliver_policy: DeliverPolicy::ByStartSequence,
+            opt_start_seq: Some(from),
+            ack_policy: AckPolicy::Explicit,
+            filter_subjects: filters.map(|filter| filter.to_string()).collect(),
+            inactive_threshold_ns: 1_000_000_000,
+            num_replicas: 1,
+            mem_storage: true,
+            ..ConsumerConfig::default()
+        };
+
+        let body = json!({ "stream_name": STREAM.name(), "config": config });
+        ok(self.broker.api::<ConsumerInfo>(&format!("CONSUMER.CREATE.{STREAM}"), &body).await)
+            .map(|info| info.num_pending)
+    }
+}

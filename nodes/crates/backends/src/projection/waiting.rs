@@ -1,0 +1,166 @@
+//! Decides when a query may be answered: waits for the position of the client, and declines if another replica is fresher.
+//!
+//! A view never goes back (INV-PRJ-6). So the query can read any later snapshot.
+
+use super::errors::{BEHIND, BLOCKED, DECLINED, OTHER_STREAM, OVERLOADED, invalid};
+use super::queries::{ParsedQuery, Service};
+use cloudlysis_core::query::{Position, PositionStatus};
+use cloudlysis_process::limits::Class;
+use cloudlysis_proto::query::{ListRequest, Routing};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::Status;
+
+const WAIT_MS_DEFAULT: u32 = 2_000;
+const WAIT_MS_MAX: u32 = 30_000;
+/// How long the last replica tries to reach what the gateway has returned before.
+const CATCH_UP_WITHIN: Duration = Duration::from_millis(200);
+/// A replica with more lag declines, unless `ready.lag_ms_max` says otherwise.
+const FRESH_MS: u64 = 5_000;
+
+/// How long a query with these arguments can wait.
+pub fn wait_time(at_least: &str, wait_ms: Option<u32>) -> Duration {
+    if at_least.is_empty() {
+        return Duration::ZERO;
+    }
+    Duration::from_millis(wait_ms.unwrap_or(WAIT_MS_DEFAULT).min(WAIT_MS_MAX).into())
+}
+
+/// How recent the rows must be that a query reads.
+#[derive(Clone, Copy)]
+pub(super) struct Freshness<'r> {
+    pub(super) at_least: &'r str,
+    pub(super) wait_ms: Option<u32>,
+    pub(super) stale_ok: bool,
+    pub(super) routing: Option<&'r Routing>,
+}
+
+impl<'r> Freshness<'r> {
+    pub(super) fn of(request: &'r ListRequest) -> Self {
+        Self {
+            at_least: &request.at_least,
+            wait_ms: request.wait_ms,
+            stale_ok: request.stale_ok,
+            routing: request.routing.as_ref(),
+        }
+    }
+
+    pub(super) fn has_alternative(self) -> bool {
+        self.routing.is_some_and(|routing| routing.has_alternative)
+    }
+}
+
+impl Service {
+    /// Whether this replica is ready, can commit, and has little lag in the view.
+    pub(super) fn is_fresh(&self, request: &ParsedQuery) -> Result<bool, Status> {
+        let lag = self.read(request, |_, view| Ok(self.shared.lag(&view.version.name)))?;
+        let ms_max = if self.shared.lag_ms_max == 0 { FRESH_MS } else { self.shared.lag_ms_max };
+        let status = self.status.borrow();
+        Ok(status.not_ready.is_empty()
+            && status.store_error.is_none()
+            && lag.is_some_and(|lag| lag.ms() <= ms_max))
+    }
+
+    /// Waits until the view is as recent as the query needs. Returns true if it is not, and the client accepts stale rows.
+    pub(super) async fn wait_until_fresh(
+        &self,
+        request: &ParsedQuery,
+        freshness: Freshness<'_>,
+    ) -> Result<bool, Status> {
+        if freshness.wait_ms > Some(WAIT_MS_MAX) {
+            return Err(invalid("wait_ms", format!("at most {WAIT_MS_MAX} is allowed")));
+        }
+        if let Some(routing) = freshness.routing {
+            self.decline_if_behind(request, routing).await?;
+        }
+        if freshness.at_least.is_empty() {
+            return Ok(false);
+        }
+
+        let position: Position = freshness.at_least.parse().map_err(|error| invalid("at_least", error))?;
+        let time = wait_time(freshness.at_least, freshness.wait_ms);
+        let view = &request.view;
+        match Box::pin(self.wait_for_position(request, &position, time)).await? {
+            PositionStatus::Yes => Ok(false),
+            PositionStatus::NotYet | PositionStatus::Blocked if freshness.stale_ok => Ok(true),
+            PositionStatus::NotYet => {
+                let as_of = self.read(request, |txn, view| Ok(view.as_of(txn)?))?;
+                let detail = format!(
+                    "view `{view}` is at sequence {}, and the query needs {}",
+                    as_of.seq, position.seq
+                );
+                Err(BEHIND.status(detail))
+            }
+            PositionStatus::Blocked => Err(BLOCKED.status(format!(
+                "view `{view}` cannot apply the events of this aggregate; `cloudlysis dlq ls` shows the \
+                 dead letter"
+            ))),
+            PositionStatus::OtherStream => Err(OTHER_STREAM.status(
+                "at_least: the position is of another installation, or the event stream was replaced",
+            )),
+        }
+    }
+
+    /// Declines if the replica lags, or is behind what the gateway has returned before. The last replica never declines; it
+    /// tries to catch up for a moment instead.
+    async fn decline_if_behind(&self, request: &ParsedQuery, routing: &Routing) -> Result<(), Status> {
+        let mut is_fresh = self.is_fresh(request)?;
+        if is_fresh && let Ok(seen) = routing.seen.parse() {
+            let time = if routing.has_alternative { Duration::ZERO } else { CATCH_UP_WITHIN };
+            is_fresh =
+                Box::pin(self.wait_for_position(request, &seen, time)).await? != PositionStatus::NotYet;
+        }
+
+        if routing.has_alternative && !is_fresh {
+            return Err(DECLINED.status("the replica is behind"));
+        }
+        Ok(())
+    }
+
+    fn has_reached(&self, request: &ParsedQuery, position: &Position) -> Result<PositionStatus, Status> {
+        self.read(request, |txn, view| {
+            // The position of another view can be that of an event which this one never gets.
+            let lag = self.shared.lag(&view.version.name);
+            let has_nothing_before = lag.is_some_and(|lag| lag.complete_up_to >= position.seq);
+
+            let reached = view.has_reached(txn, position)?;
+            if reached == PositionStatus::NotYet && position.aggregate.is_none() && has_nothing_before {
+                return Ok(PositionStatus::Yes);
+            }
+            Ok(reached)
+        })
+    }
+
+    /// Waits until the view has reached a position, at most for `time`.
+    async fn wait_for_position(
+        &self,
+        request: &ParsedQuery,
+        position: &Position,
+        time: Duration,
+    ) -> Result<PositionStatus, Status> {
+        let started = Instant::now();
+        let mut turns = self.shared.turns.subscribe();
+        let mut slot = None;
+        loop {
+            let reached = self.has_reached(request, position)?;
+            if reached != PositionStatus::NotYet
+                || started.elapsed() >= time
+                || self.status.borrow().drained.is_some()
+            {
+                return Ok(reached);
+            }
+
+            // Only a query that has to wait counts against the limit.
+            if slot.is_none() {
+                let admitted = self.waiting.admit(Class::Queries, Some(&request.tenant));
+                slot = Some(admitted.map_err(|_| OVERLOADED.status("too many queries wait for a position"))?);
+            }
+
+            // A query that has waited long does not look at every commit. The pause adds at most a sixteenth to its wait.
+            if started.elapsed() > Duration::from_millis(50) {
+                sleep((started.elapsed() / 16).min(Duration::from_millis(100))).await;
+            }
+            drop(timeout_at(started + time, turns.changed()).await);
+        }
+    }
+}

@@ -1,0 +1,472 @@
+//! The runner node: passes messages from three streams to its machine, and sends commands, messages and effects for it.
+
+use crate::aggregate::context_message;
+use crate::upstream::{Call, Upstream};
+use cloudlysis_core::aggregate::Reply;
+use cloudlysis_core::drain::Report;
+use cloudlysis_core::effect::{self, NotSent};
+use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::manifest::{App, BuiltinRequest, Delivery, EffectRequest};
+use cloudlysis_core::outbox::{self, CommandAccepted, CommandRefused, Found, SubjectEnd, Target};
+use cloudlysis_core::program::contract::Refusal;
+use cloudlysis_core::program::payload::FieldError;
+use cloudlysis_core::runner::{Input, Output, Runner, Source};
+use cloudlysis_core::saga::Finished;
+use cloudlysis_core::wire::answer::publish_outcome;
+use cloudlysis_core::wire::envelope::Command;
+use cloudlysis_core::wire::headers::NATS_MSG_ID;
+use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::{Outcome, Token};
+use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::connect::Connection;
+use cloudlysis_io_nats::consumer::{ConsumerAdapter, Report as ConsumerReport, ReportSink};
+use cloudlysis_io_nats::http::{CallResult, HttpProvider, SetupError};
+use cloudlysis_io_nats::secrets::Secrets;
+use cloudlysis_io_nats::service::ServiceProvider;
+use cloudlysis_io_nats::store::Statistics;
+use cloudlysis_process::operator::{OperatorClient, PendingRequests};
+use cloudlysis_process::partition::Adapter;
+use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
+use cloudlysis_process::telemetry::{self, attention, trace_headers, traces};
+use cloudlysis_proto::command::submit_response::Outcome as WireOutcome;
+use cloudlysis_proto::command::{self as wire, SubmitRequest};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, watch};
+use tracing::{Instrument, Span};
+
+/// Sends the reports of a stream's consumer to the partition as inputs.
+#[derive(Clone, Debug)]
+struct SourceSink {
+    source: Source,
+    inputs: mpsc::WeakSender<Input>,
+    unsettled: UnsettledSpans,
+}
+
+impl ReportSink for SourceSink {
+    async fn report(&self, report: ConsumerReport) -> bool {
+        let source = self.source;
+        let input = match report {
+            ConsumerReport::Delivered(delivery) => {
+                self.unsettled.delivered("runner", None, source.stream(), &delivery);
+                Input::Delivered { source, delivery }
+            }
+            ConsumerReport::Input(input) => Input::Consumer { source, input },
+        };
+        match self.inputs.upgrade() {
+            Some(inputs) => inputs.send(input).await.is_ok(),
+            None => false,
+        }
+    }
+}
+
+/// The receivers of a runner's commands, messages, effects and notifications.
+#[derive(Clone, Debug)]
+pub struct Targets {
+    pub broker: JetStreamClient,
+    /// The connection for commands to aggregates.
+    pub commands: Upstream,
+    /// The deadline of a command.
+    pub command_deadline: Duration,
+    /// The application, which a reload can change.
+    pub application: watch::Receiver<Application>,
+    /// Is notified of finished sagas.
+    pub watcher: Watcher,
+}
+
+/// An application, and the clients that perform its effects.
+#[derive(Clone, Debug)]
+pub struct Application {
+    pub app: Arc<App>,
+    /// Performs effects over HTTP, if the application permits the address.
+    pub http: HttpProvider,
+    /// Performs effects by NATS services, if the application permits the subject.
+    pub services: ServiceProvider,
+}
+
+impl Application {
+    /// Creates the clients for the effects of an application.
+    ///
+    /// # Errors
+    /// If the HTTP client cannot be created.
+    pub fn new(app: Arc<App>, connection: &Connection, secrets: &Secrets) -> Result<Self, SetupError> {
+        let http = HttpProvider::new(app.egress.clone(), secrets.clone())?;
+        let services = ServiceProvider::new(connection.clone(), app.egress.clone(), secrets.clone());
+        Ok(Self { app, http, services })
+    }
+
+    /// Makes one call with an idempotency key.
+    async fn execute(
+        &self,
+        effect: &Name,
+        request: EffectRequest,
+        idempotency_key: &str,
+        timeout: Duration,
+    ) -> CallResult {
+        match request {
+            EffectRequest::Http(request) => {
+                // If a reload has removed the definition of the effect, its call must not be repeated.
+                let delivery = self
+                    .app
+                    .effects
+                    .get(effect)
+                    .map_or(Delivery::AtMostOnce, |definition| definition.delivery);
+                self.http.execute(&request, delivery, idempotency_key, timeout).await
+            }
+            EffectRequest::Nats(request) => self.services.execute(&request, idempotency_key, timeout).await,
+            EffectRequest::Builtin(BuiltinRequest { status, body, delay_ms }) => {
+                let delay = Duration::from_millis(delay_ms);
+                tokio::time::sleep(delay.min(timeout)).await;
+                if delay > timeout {
+                    let no_answer = format!("no answer within {} ms", timeout.as_millis());
+                    return CallResult { outcome: Outcome::Unknown, no_answer: Some(no_answer) };
+                }
+                CallResult { outcome: Outcome::Done(effect::Answered::new(status, body)), no_answer: None }
+            }
+        }
+    }
+}
+
+/// A function that is called for every finished saga instance, after the commit. It runs on the thread of the partition, so
+/// it must not block.
+#[derive(Clone, Default)]
+pub struct Watcher(Option<Arc<dyn Fn(Finished) + Send + Sync>>);
+
+impl Watcher {
+    /// Creates a watcher that calls this function.
+    pub fn new(callback: impl Fn(Finished) + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(callback)))
+    }
+
+    fn notify(&self, finished: Finished) {
+        if let Some(callback) = &self.0 {
+            callback(finished);
+        }
+    }
+}
+
+impl fmt::Debug for Watcher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.0.is_some() { "Watcher" } else { "nobody" })
+    }
+}
+
+/// Performs the outputs of a runner node.
+#[derive(Debug)]
+pub struct RunnerAdapter {
+    targets: Targets,
+    inputs: mpsc::WeakSender<Input>,
+    runtime: Handle,
+    consumers: BTreeMap<Source, (ConsumerAdapter<SourceSink>, UnsettledSpans)>,
+    waiting: PendingRequests,
+    drained: Option<Report>,
+}
+
+impl RunnerAdapter {
+    /// Creates an adapter that sends its results to `inputs`.
+    #[must_use]
+    pub fn new(targets: Targets, inputs: &mpsc::Sender<Input>, runtime: Handle) -> Self {
+        Self {
+            targets,
+            inputs: inputs.downgrade(),
+            runtime,
+            consumers: BTreeMap::new(),
+            waiting: PendingRequests::default(),
+            drained: None,
+        }
+    }
+
+    /// The access of operators to this runner.
+    #[must_use]
+    pub fn operator(&self) -> OperatorClient {
+        OperatorClient::new(self.inputs.clone(), self.waiting.clone())
+    }
+
+    fn spawn_and_report(&self, work: impl Future<Output = Input> + Send + 'static) {
+        let inputs = self.inputs.clone();
+        self.runtime.spawn(async move {
+            let input = work.await;
+            if let Some(inputs) = inputs.upgrade() {
+                // An error means that the partition has stopped.
+                drop(inputs.send(input).await);
+            }
+        });
+    }
+
+    /// Sends an input that is known already. If the channel is full, a task waits for free space. This thread must not wait,
+    /// because it reads the channel.
+    fn report_now(&self, input: Input) {
+        let Some(inputs) = self.inputs.upgrade() else { return };
+        match inputs.try_send(input) {
+            // A closed channel means that the partition has stopped.
+            Ok(()) | Err(TrySendError::Closed(_)) => {}
+            Err(TrySendError::Full(input)) => self.spawn_and_report(async move { input }),
+        }
+    }
+
+    fn send_outbox_entry(&self, output: outbox::Output) {
+        let broker = self.targets.broker.clone();
+        let started = Instant::now();
+
+        match output {
+            outbox::Output::Submit { token, command } => {
+                let client = self.targets.commands.clone();
+                let deadline = self.targets.command_deadline;
+                let span = traces::submit(&command);
+                self.spawn_and_report(async move {
+                    let outcome = submit(client, command, deadline).instrument(span.clone()).await;
+                    telemetry::outbox_dispatch(
+                        Target::Aggregates,
+                        telemetry::outcome_name(&outcome),
+                        started.elapsed(),
+                    );
+                    traces::record_outcome(&span, &outcome);
+                    Input::Outbox(outbox::Input::CommandAnswered { token, outcome })
+                });
+            }
+            outbox::Output::Publish { token, stream, subject, headers, payload } => {
+                let target = Target::of_stream(stream);
+                let span = traces::send(target, &subject, &headers);
+                self.spawn_and_report(async move {
+                    let answer =
+                        broker.publish(subject, &headers, payload.into()).instrument(span.clone()).await;
+                    let outcome = publish_outcome(answer, InjectedFaults::NONE);
+                    telemetry::outbox_dispatch(target, telemetry::outcome_name(&outcome), started.elapsed());
+                    traces::record_outcome(&span, &outcome);
+                    Input::Outbox(outbox::Input::PublishAnswered { token, outcome })
+                });
+            }
+            outbox::Output::ReadMessage { token, stream, subject, place } => {
+                self.spawn_and_report(async move {
+                    let outcome = read_message(&broker, stream.name(), &subject, place).await;
+                    Input::Outbox(outbox::Input::MessageRead { token, outcome })
+                });
+            }
+        }
+    }
+
+    /// Makes one attempt of an effect, and reports its result to the partition.
+    fn execute_effect(&self, output: effect::Output) {
+        let effect::Output::Execute {
+            token,
+            tenant,
+            effect,
+            idempotency_key,
+            attempt,
+            mut request,
+            timeout_ms,
+            context,
+        } = output;
+        let span = traces::effect(&tenant, &effect, attempt, context.as_ref());
+
+        // The result is known already, so a task would only cost time.
+        if let EffectRequest::Builtin(BuiltinRequest { status, body, delay_ms: 0 }) = request {
+            let outcome = Outcome::Done(effect::Answered::new(status, body));
+            telemetry::effect_attempt(effect.as_str(), &outcome, Duration::ZERO);
+            traces::record_call_outcome(&span, &outcome);
+            return self.report_now(call_result(token, outcome, None));
+        }
+        trace_headers::add_trace_headers(&span, context.as_ref(), &mut request);
+
+        let application = self.targets.application.borrow().clone();
+        let work = async move {
+            let started = Instant::now();
+            let timeout = Duration::from_millis(timeout_ms);
+            let result = application.execute(&effect, request, &idempotency_key, timeout).await;
+
+            let correlation_id = context.as_ref().map(|context| context.correlation_id.as_str());
+            telemetry::effect_attempt(effect.as_str(), &result.outcome, started.elapsed());
+            log_failed_call(&result, &tenant, correlation_id, &effect, &idempotency_key, attempt);
+            traces::record_call_outcome(&Span::current(), &result.outcome);
+            call_result(token, result.outcome, result.no_answer)
+        };
+        self.spawn_and_report(work.instrument(span));
+    }
+}
+
+/// Reads the first or the last message of a subject.
+async fn read_message<R>(
+    broker: &JetStreamClient,
+    stream: &str,
+    subject: &str,
+    place: SubjectEnd,
+) -> Outcome<Found, R> {
+    let selector = match place {
+        SubjectEnd::First => MessageSelector::NextOn(subject, 1),
+        SubjectEnd::Last => MessageSelector::LastOn(subject),
+    };
+    match broker.message(stream, selector).await {
+        ApiAnswer::Ok(None) => Outcome::Done(Found::Nothing),
+        ApiAnswer::Ok(Some(message)) => Outcome::Done(Found::Message {
+            seq: message.seq,
+            msg_id: message.headers.get(NATS_MSG_ID).map(str::to_owned),
+        }),
+        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => Outcome::Unknown,
+    }
+}
+
+/// Logs a call that got no response, or a server error.
+fn log_failed_call(
+    result: &CallResult,
+    tenant: &TenantId,
+    correlation_id: Option<&str>,
+    effect: &Name,
+    key: &str,
+    attempt: u32,
+) {
+    let why = match &result.outcome {
+        Outcome::Done(answer) => {
+            if answer.status >= 500 {
+                tracing::warn!(
+                    tenant_id = %tenant, correlation_id, %effect, key, attempt, status = answer.status,
+                    "a call was answered with an error"
+                );
+            }
+            return;
+        }
+        Outcome::Refused(NotSent { detail, .. }) => Some(detail),
+        Outcome::Unknown => result.no_answer.as_ref(),
+    };
+
+    let ended = telemetry::call_outcome_name(&result.outcome);
+    tracing::warn!(tenant_id = %tenant, correlation_id, %effect, key, attempt, ended, why, "a call failed");
+}
+
+fn call_result(token: Token, outcome: Outcome<effect::Answered, NotSent>, why: Option<String>) -> Input {
+    Input::Effect(effect::Input::Returned { token, outcome, why })
+}
+
+impl Adapter<Runner> for RunnerAdapter {
+    fn perform(&mut self, output: Output) {
+        match output {
+            Output::Consumer { source, output } => {
+                let (consumer, unsettled) = self.consumers.entry(source).or_insert_with(|| {
+                    let unsettled = UnsettledSpans::default();
+                    let sink =
+                        SourceSink { source, inputs: self.inputs.clone(), unsettled: unsettled.clone() };
+                    (ConsumerAdapter::new(self.targets.broker.clone(), sink, self.runtime.clone()), unsettled)
+                });
+                unsettled.output_requested(&output);
+                consumer.perform(output);
+            }
+            Output::Outbox(output) => self.send_outbox_entry(output),
+            Output::Effect(output) => self.execute_effect(output),
+            Output::EntryEnded(stats) => telemetry::outbox_entry_finished(stats),
+            Output::Finished(finished) => {
+                telemetry::saga_finished(&finished);
+                self.targets.watcher.notify(finished);
+            }
+            Output::KeyBlocked(blocked) => attention::dead_letter("runner", &blocked),
+            Output::Answered(answered) => self.waiting.answered(*answered),
+            Output::Drained(report) => self.drained = Some(report),
+        }
+    }
+
+    fn is_request(input: &Input) -> bool {
+        matches!(input, Input::OperatorRequest { .. })
+    }
+
+    fn recovered(&mut self, has_answered_all: bool) {
+        if !has_answered_all {
+            self.waiting.drop_all();
+        }
+        self.consumers.clear();
+    }
+
+    fn observe(&self, machine: &Runner, store: &Statistics) {
+        let (used, size) = store.usage();
+        telemetry::storage("runner", used, size);
+
+        let outbox = machine.outbox();
+        let effects = machine.effects();
+        let timers = machine.schedule().pending();
+        telemetry::runner(effects.durable(), effects.in_flight(), timers);
+        for (target, load) in outbox.loads() {
+            telemetry::outbox(target, load);
+        }
+        telemetry::outbox_oldest(
+            outbox.oldest().map(|at| Clock::default().now().wall.as_ms().saturating_sub(at.as_ms())),
+        );
+        telemetry::schedules(machine.recurring());
+        telemetry::circuits(effects.waiting_for_upstream(), effects.circuits());
+        telemetry::throttled(effects.queued());
+
+        let dead_letters = machine.dead_letters();
+        telemetry::dead_letters("runner", dead_letters.message_count(), dead_letters.keys());
+        telemetry::deferred("runner", machine.fairness());
+        for (_, consumer) in machine.consumers() {
+            telemetry::consumer(
+                "runner",
+                consumer.name().as_str(),
+                consumer.pending(),
+                consumer.checkpoint().seq,
+            );
+        }
+    }
+
+    fn not_ready(&self, machine: &Runner) -> Vec<String> {
+        machine.not_ready()
+    }
+
+    fn stopped(deadline_ms: u64) -> Input {
+        Input::Stopped { deadline_ms }
+    }
+
+    fn is_idle(&self, machine: &Runner) -> bool {
+        machine.outbox().in_flight() + machine.effects().in_flight() == 0
+    }
+
+    fn drained(&mut self) -> Option<Report> {
+        self.drained.take()
+    }
+}
+
+/// Submits a command. After an error the outcome is unknown. That includes a denial by the gateway: a missing grant must not
+/// make sagas compensate.
+async fn submit(
+    client: Upstream,
+    command: Command,
+    deadline: Duration,
+) -> Outcome<CommandAccepted, CommandRefused> {
+    let request = SubmitRequest {
+        tenant_id: command.tenant.to_string(),
+        aggregate_type: command.aggregate.to_string(),
+        aggregate_id: command.id.to_string(),
+        command: command.name.to_string(),
+        payload: serde_json::to_vec(&command.payload).expect("JSON values serialise"),
+        command_id: command.command_id.to_string(),
+        context: Some(context_message(&command.context)),
+        record_refusal: command.record_refusal,
+        precondition: None,
+    };
+
+    let call = Call { context: Some(&command.context), ..Call::within(deadline) };
+    let Ok(response) = client.submit(request, call).await else { return Outcome::Unknown };
+
+    let refusal = |wire::Refusal { code, message, errors }| {
+        let error = |wire::FieldError { field, message }| FieldError { field, message };
+        Refusal { code, message, errors: errors.into_iter().map(error).collect() }
+    };
+    let reply = match response.outcome {
+        Some(WireOutcome::Accepted(accepted)) => Reply::Accepted {
+            command_id: command.command_id,
+            seq: accepted.stream_seq,
+            version: accepted.version,
+            duplicate: accepted.duplicate,
+        },
+        Some(WireOutcome::Refused(reason)) => Reply::Refused(refusal(reason)),
+        Some(WireOutcome::Invalid(reason)) => Reply::Invalid(refusal(reason)),
+        Some(WireOutcome::Unreadable(wire::Unreadable { detail })) => Reply::Unreadable { detail },
+        // Commands of a runner have no precondition, so the second case cannot occur.
+        Some(WireOutcome::Busy(_) | WireOutcome::PreconditionFailed(_)) => {
+            Reply::Busy { reason: "aggregate_busy" }
+        }
+        Some(WireOutcome::Unknown(_)) | None => Reply::Unknown,
+    };
+    reply.outcome(InjectedFaults::NONE)
+}

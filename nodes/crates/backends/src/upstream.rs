@@ -1,0 +1,201 @@
+//! Calls to other nodes, over gRPC or inside the process.
+//!
+//! ```text
+//! call ─► Upstream ─► remote: an address whose circuit is closed, retries ─► pool: a connection ─► exchange
+//!                  └► local: the services of this process, without a socket
+//! ```
+//!
+//! Every call has a deadline. An error says whether the call was certainly not processed ([`was_not_sent`]).
+
+mod circuit;
+mod exchange;
+mod pool;
+mod remote;
+#[cfg(test)]
+mod tests;
+
+pub use pool::{Bearer, Pool, PoolOptions};
+pub use remote::UpstreamError;
+
+use crate::aggregate::Commands;
+use crate::projection::Queries;
+use axum::Router;
+use cloudlysis_core::wire::context::Context;
+use cloudlysis_proto::command::submit_response::Outcome;
+use cloudlysis_proto::command::{SubmitRequest, SubmitResponse, Unknown};
+use cloudlysis_proto::query::{GetRequest, GetResponse};
+use prost::Message;
+use remote::Remote;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+use tonic::metadata::MetadataValue;
+
+/// The metadata key in the responses of [`not_processed`].
+const NOT_TAKEN: &str = "cloudlysis-not-taken";
+
+/// The deadline and the metadata of a call.
+#[derive(Clone, Copy, Debug)]
+pub struct Call<'a> {
+    pub deadline: Instant,
+    /// The client chose the deadline. Then a timeout must not open a circuit for all other clients.
+    pub is_shortened: bool,
+    pub context: Option<&'a Context>,
+    pub request_id: Option<&'a str>,
+    pub caller: Option<&'a str>,
+}
+
+impl Call<'_> {
+    /// Adds time for which the node will wait, unless the client chose the deadline.
+    pub fn extended(self, time: Duration) -> Self {
+        if self.is_shortened { self } else { Self { deadline: self.deadline + time, ..self } }
+    }
+
+    pub fn within(time: Duration) -> Self {
+        Self {
+            deadline: Instant::now() + time,
+            is_shortened: false,
+            context: None,
+            request_id: None,
+            caller: None,
+        }
+    }
+}
+
+/// When a call may be repeated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Retry {
+    IfNotSent,
+    /// Also if its answer was lost, within the retry budget.
+    Idempotent,
+}
+
+/// The nodes of this process.
+#[derive(Debug)]
+pub struct Local {
+    pub commands: Commands,
+    pub queries: Option<Queries>,
+    /// All other gRPC services.
+    pub router: Router,
+}
+
+/// A node, or several equal nodes with one host name.
+#[derive(Clone, Debug)]
+pub struct Upstream(Kind);
+
+#[derive(Clone, Debug)]
+enum Kind {
+    Local(Arc<Local>),
+    Remote(Arc<Remote>),
+}
+
+impl Upstream {
+    /// `name` is for logs and metrics.
+    pub fn remote(name: String, url: &str, pool: &Arc<Pool>) -> Result<Self, UpstreamError> {
+        Remote::start(name, url, pool).map(Kind::Remote).map(Self)
+    }
+
+    pub fn local(nodes: Local) -> Self {
+        Self(Kind::Local(Arc::new(nodes)))
+    }
+
+    /// The aggregate node of this process.
+    pub fn of_commands(commands: Commands) -> Self {
+        Self::local(Local { commands, queries: None, router: Router::new() })
+    }
+
+    /// `None` if the node is in this process.
+    pub fn name(&self) -> Option<&str> {
+        match &self.0 {
+            Kind::Local(_) => None,
+            Kind::Remote(remote) => Some(&remote.name),
+        }
+    }
+
+    /// Calls the unary method with this path.
+    pub async fn call<A: Message + Default>(
+        &self,
+        path: &'static str,
+        message: &impl Message,
+        retry: Retry,
+        call: Call<'_>,
+    ) -> Result<A, Status> {
+        exchange::decode(self.call_encoded(path, &message.encode_to_vec(), retry, call).await?)
+    }
+
+    pub async fn call_encoded(
+        &self,
+        path: &'static str,
+        message: &[u8],
+        retry: Retry,
+        call: Call<'_>,
+    ) -> Result<bytes::Bytes, Status> {
+        let request = exchange::frame(message);
+        // Boxed, so that the futures of requests stay small.
+        Ok(match &self.0 {
+            Kind::Local(local) => Box::pin(exchange::in_process(&local.router, path, request, call)).await?,
+            Kind::Remote(remote) => Box::pin(remote.call(path, request, retry, call)).await?.body,
+        })
+    }
+
+    /// Submits a command. If the answer is lost, it is sent again with the same id.
+    pub async fn submit(&self, message: SubmitRequest, call: Call<'_>) -> Result<SubmitResponse, Status> {
+        let remote = match &self.0 {
+            Kind::Local(local) => {
+                return timeout_at(call.deadline, local.commands.answer(message))
+                    .await
+                    .map_err(|_| timed_out());
+            }
+            Kind::Remote(remote) => remote,
+        };
+
+        // Only a runner has refusals recorded, and its outbox repeats commands itself.
+        let is_from_runner = message.record_refusal;
+        let retry = if is_from_runner { Retry::IfNotSent } else { Retry::Idempotent };
+        let path = "/aggregate.gateway.v1.CommandService/Submit";
+        let answer = Box::pin(remote.call(path, exchange::encode(&message), retry, call)).await?;
+        let response: SubmitResponse = exchange::decode(answer.body)?;
+
+        // A refusal proves nothing about an earlier attempt, which may still be carried out (INV-ANS-1).
+        if answer.after_lost_attempt && !matches!(response.outcome, Some(Outcome::Accepted(_))) {
+            return Ok(SubmitResponse { outcome: Some(Outcome::Unknown(Unknown {})) });
+        }
+        Ok(response)
+    }
+
+    pub async fn get_row(&self, message: &GetRequest, call: Call<'_>) -> Result<GetResponse, Status> {
+        if let Kind::Local(local) = &self.0
+            && let Some(queries) = &local.queries
+        {
+            return timeout_at(call.deadline, queries.row(message)).await.map_err(|_| timed_out())?;
+        }
+        self.call("/projection.gateway.v1.QueryService/Get", message, Retry::Idempotent, call).await
+    }
+
+    /// Whether one of the nodes is ready; `None` if none answers.
+    pub async fn probe(&self, call: Call<'_>) -> Option<bool> {
+        match &self.0 {
+            Kind::Local(_) => Some(true),
+            Kind::Remote(remote) => remote.probe(call).await,
+        }
+    }
+}
+
+fn timed_out() -> Status {
+    Status::deadline_exceeded("the node did not answer in time")
+}
+
+/// The response of a node that has not processed the call. The gateway can repeat the call.
+#[must_use]
+pub fn not_processed(detail: &str) -> Status {
+    let mut status = Status::unavailable(detail);
+    status.metadata_mut().insert(NOT_TAKEN, MetadataValue::from_static("true"));
+    status
+}
+
+/// Whether it is certain that a call was not processed. It can be repeated, also on another node.
+#[must_use]
+pub fn was_not_sent(status: &Status) -> bool {
+    status.metadata().contains_key(NOT_TAKEN)
+}

@@ -1,0 +1,288 @@
+//! A node in another process: chooses one of its addresses for each attempt, and repeats calls.
+//!
+//! If a host name has several addresses, the calls go to them in turn. Names are resolved every few seconds, because
+//! containers are started and stopped. Only one family (IPv4 or IPv6) is used: `localhost` often has an address of each.
+
+use super::circuit::{Circuit, RetryBudget};
+use super::exchange::{self, Failure, Reply};
+use super::pool::{Pool, Target};
+use super::{Call, Retry, not_processed, timed_out, was_not_sent};
+use axum::http::uri::PathAndQuery;
+use axum::http::{Uri, header};
+use bytes::Bytes;
+use cloudlysis_core::backoff::full_jitter_ms;
+use cloudlysis_io_nats::address::Address;
+use cloudlysis_process::telemetry::gateway as metrics;
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+use thiserror::Error;
+use tokio::time::{Instant, timeout_at};
+use tonic::{Code, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
+
+const RESOLVE_EVERY: Duration = Duration::from_secs(5);
+const ATTEMPTS_MAX: u32 = 3;
+/// The limits of the first and of the longest random delay before a retry.
+const BACKOFF_FIRST_MS: u64 = 25;
+const BACKOFF_MAX_MS: u64 = 100;
+/// A failure that repeats is logged at this interval.
+const LOG_EVERY: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Error)]
+pub enum UpstreamError {
+    #[error("invalid address of a node `{0}`; use http://host:port or https://host:port")]
+    Address(Address),
+    #[error("`{0}` needs the setting `upstream.ca_file`: the CA certificates that verify the node")]
+    NoAuthority(Address),
+}
+
+#[derive(Debug)]
+struct Endpoint {
+    target: Target,
+    circuit: Mutex<Circuit>,
+}
+
+#[derive(Debug)]
+pub(super) struct Remote {
+    pub(super) name: String,
+    uri: Uri,
+    pool: Arc<Pool>,
+    /// Never empty.
+    endpoints: Mutex<Vec<Arc<Endpoint>>>,
+    calls: AtomicUsize,
+    budget: RetryBudget,
+    last_logged: Mutex<Option<(String, Instant)>>,
+}
+
+pub(super) struct Answer {
+    pub(super) body: Bytes,
+    /// An earlier attempt may have been processed too.
+    pub(super) after_lost_attempt: bool,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Remote {
+    pub(super) fn start(name: String, url: &str, pool: &Arc<Pool>) -> Result<Arc<Self>, UpstreamError> {
+        let uri = url.parse::<Uri>().ok().filter(|uri| uri.scheme().is_some());
+        let uri = uri.ok_or_else(|| UpstreamError::Address(url.into()))?;
+        let has_tls = uri.scheme_str() == Some("https");
+        if has_tls && !pool.has_tls() {
+            return Err(UpstreamError::NoAuthority(url.into()));
+        }
+
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        let port = uri.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
+        let address = host.parse::<IpAddr>().ok().map(|ip| (ip, port).into());
+        let target = Target { port, host, address, has_tls };
+
+        metrics::open_circuits(&name, 0);
+        let endpoints =
+            Mutex::new(vec![Arc::new(Endpoint { target: target.clone(), circuit: Mutex::default() })]);
+        let remote = Arc::new(Self {
+            name,
+            uri,
+            pool: Arc::clone(pool),
+            endpoints,
+            calls: AtomicUsize::new(0),
+            budget: RetryBudget::default(),
+            last_logged: Mutex::default(),
+        });
+        if address.is_none() {
+            tokio::spawn(resolve(Arc::downgrade(&remote), target));
+        }
+        Ok(remote)
+    }
+
+    /// Makes a call, with up to [`ATTEMPTS_MAX`] attempts. One that was not processed is always repeated; one whose answer was
+    /// lost only if `retry` and the budget allow it.
+    pub(super) async fn call(
+        &self,
+        path: &'static str,
+        body: Bytes,
+        retry: Retry,
+        call: Call<'_>,
+    ) -> Result<Answer, Status> {
+        self.budget.count_call();
+        let mut turn = self.calls.fetch_add(1, Ordering::Relaxed);
+        let mut after_lost_attempt = false;
+        let mut cause = "the node is not available";
+
+        for attempt in 1..=ATTEMPTS_MAX {
+            let started = Instant::now();
+            // No attempt begins after the deadline. "Not sent" tells the client more than a timeout would.
+            if started >= call.deadline {
+                break;
+            }
+            let Some(endpoint) = self.choose(&mut turn, started) else { break };
+
+            let result = self.attempt(&endpoint.target, path, body.clone(), call).await;
+            // A short deadline that the client has chosen says nothing about the node.
+            let is_timeout_of_client =
+                result.is_err() && call.is_shortened && Instant::now() >= call.deadline;
+            if !is_timeout_of_client {
+                self.record(&endpoint, started, result.as_ref().err());
+            }
+
+            // `Ok` is a reply of the node, which can be an error. `Err` means that there is no reply.
+            match result {
+                Ok(Ok(body)) => return Ok(Answer { body, after_lost_attempt }),
+                Ok(Err(status)) if was_not_sent(&status) => {}
+                // This is about our credentials. A client must not think that its own are wrong.
+                Ok(Err(status))
+                    if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) =>
+                {
+                    self.log(format!("it refuses the credentials of this node: {}", status.message()));
+                    cause = "the node refuses the token or the certificate of the calling node";
+                    break;
+                }
+                Ok(Err(status)) => return Err(status),
+                Err(Failure::NotSent(_)) => {}
+                Err(Failure::TimedOut) => return Err(timed_out()),
+                Err(Failure::Lost(_)) => {
+                    after_lost_attempt = true;
+                    if retry == Retry::IfNotSent || attempt == ATTEMPTS_MAX || !self.budget.take_retry() {
+                        break;
+                    }
+                    metrics::retried(&self.name);
+                    let delay_ms = full_jitter_ms(attempt, BACKOFF_FIRST_MS, BACKOFF_MAX_MS, turn as u64);
+                    let delay = Duration::from_millis(delay_ms);
+                    tokio::time::sleep_until(call.deadline.min(Instant::now() + delay)).await;
+                }
+            }
+        }
+
+        if after_lost_attempt {
+            Err(Status::unavailable("the connection to the node was lost"))
+        } else {
+            Err(not_processed(cause))
+        }
+    }
+
+    /// The next address whose circuit admits a call.
+    fn choose(&self, turn: &mut usize, now: Instant) -> Option<Arc<Endpoint>> {
+        let endpoints = lock(&self.endpoints);
+        (0..endpoints.len()).find_map(|_| {
+            *turn = turn.wrapping_add(1);
+            let endpoint = &endpoints[*turn % endpoints.len()];
+            lock(&endpoint.circuit).admit(now).then(|| Arc::clone(endpoint))
+        })
+    }
+
+    async fn attempt(
+        &self,
+        target: &Target,
+        path: &'static str,
+        body: Bytes,
+        call: Call<'_>,
+    ) -> Result<Reply, Failure> {
+        let connection = timeout_at(call.deadline, self.pool.connection(target)).await;
+        let connection = connection
+            .unwrap_or_else(|_| Err("no connection in time".to_owned()))
+            .map_err(Failure::NotSent)?;
+
+        let mut uri = self.uri.clone().into_parts();
+        uri.path_and_query = Some(PathAndQuery::from_static(path));
+        let mut head = exchange::head(Uri::from_parts(uri).expect("it has a scheme and a host"), call);
+        head.headers_mut().extend(self.pool.authorization().map(|value| (header::AUTHORIZATION, value)));
+
+        timeout_at(call.deadline, exchange::over_http2(connection, head, body))
+            .await
+            .unwrap_or(Err(Failure::TimedOut))
+    }
+
+    /// Updates the circuit of an endpoint with the result of an attempt, and reports failures and changes.
+    fn record(&self, endpoint: &Endpoint, started: Instant, failure: Option<&Failure>) {
+        let mut circuit = lock(&endpoint.circuit);
+        let was_open = circuit.is_open();
+        match failure {
+            None => *circuit = Circuit::default(),
+            Some(_) => circuit.failed(started, Instant::now()),
+        }
+        let is_open = circuit.is_open();
+
+        // `report_circuits` locks this circuit again.
+        drop(circuit);
+
+        if let Some(failure) = failure {
+            self.log(failure.to_string());
+        }
+        if is_open != was_open {
+            tracing::info!(
+                upstream = self.name,
+                "a circuit breaker {}",
+                if is_open { "opened" } else { "closed" }
+            );
+            self.report_circuits();
+        }
+    }
+
+    fn report_circuits(&self) {
+        let open = lock(&self.endpoints).iter().filter(|endpoint| lock(&endpoint.circuit).is_open()).count();
+        metrics::open_circuits(&self.name, open);
+    }
+
+    /// Logs a failure, unless the same one was logged within [`LOG_EVERY`].
+    fn log(&self, error: String) {
+        let mut last = lock(&self.last_logged);
+        if last.as_ref().is_none_or(|(logged, at)| *logged != error || at.elapsed() >= LOG_EVERY) {
+            tracing::warn!(upstream = self.name, address = %Address::from(self.uri.to_string()), error, "a call to another node failed");
+            *last = Some((error, Instant::now()));
+        }
+    }
+
+    /// Whether one of the endpoints is ready; `None` if none answers. Probes do not change circuits: a node can answer them
+    /// although its work hangs.
+    pub(super) async fn probe(&self, call: Call<'_>) -> Option<bool> {
+        let endpoints = lock(&self.endpoints).clone();
+        let probes = endpoints.into_iter().map(|endpoint| async move {
+            let request = exchange::encode(&HealthCheckRequest::default());
+            let reply = self.attempt(&endpoint.target, "/grpc.health.v1.Health/Check", request, call).await;
+            let health =
+                reply.map_err(|failure| self.log(failure.to_string())).ok()?.and_then(exchange::decode);
+            Some(health.is_ok_and(|health: HealthCheckResponse| health.status() == ServingStatus::Serving))
+        });
+        join_all(probes).await.into_iter().flatten().max()
+    }
+}
+
+/// The addresses that get a connection each. `None` stands for the name, if it has only one node.
+pub(super) fn addresses(resolved: &[SocketAddr]) -> BTreeSet<Option<SocketAddr>> {
+    let of_family = |is_v4| -> BTreeSet<_> {
+        resolved.iter().filter(|address| address.is_ipv4() == is_v4).copied().map(Some).collect()
+    };
+    [of_family(true), of_family(false)]
+        .into_iter()
+        .find(|family| family.len() > 1)
+        .unwrap_or_else(|| [None].into())
+}
+
+/// Updates the endpoints until the upstream is dropped. If the name cannot be resolved, the known ones are kept.
+async fn resolve(remote: Weak<Remote>, name: Target) {
+    while let Some(remote) = remote.upgrade() {
+        if let Ok(resolved) = tokio::net::lookup_host((name.host.as_str(), name.port)).await {
+            let mut endpoints = lock(&remote.endpoints);
+
+            // An address that is known already keeps its circuit.
+            let endpoint = |address| {
+                let known = endpoints.iter().find(|endpoint| endpoint.target.address == address).cloned();
+                known.unwrap_or_else(|| {
+                    Arc::new(Endpoint {
+                        target: Target { address, ..name.clone() },
+                        circuit: Mutex::default(),
+                    })
+                })
+            };
+            *endpoints = addresses(&resolved.collect::<Vec<_>>()).into_iter().map(endpoint).collect();
+        }
+        remote.report_circuits();
+        tokio::time::sleep(RESOLVE_EVERY).await;
+    }
+}

@@ -1,0 +1,97 @@
+//! The real server and ours must still give the recorded answers to core protocol scripts, byte for byte.
+//!
+//! ```text
+//!  recorded.txt ─► each script ─┬─► nats-server ─► same as recorded?
+//!                               └─► ours ────────► same as recorded?
+//! ```
+//!
+//! Unit tests send the same scripts to the state machine of our server, without a network. If only the
+//! tests here fail, the cause is the code around the state machine, or a new version of the real server. After a script that
+//! does not close the connection, a `PING` checks that the server still responds.
+
+use crate::servers::OURS;
+use cloudlysis_nats_transcripts::{OPEN, Transcript, WITH_USERS, transcripts};
+use cloudlysis_testkit::nats_server::NatsServer;
+use cloudlysis_testkit::{PATIENCE, needs};
+use std::path::Path;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
+
+#[tokio::test]
+async fn our_server_gives_the_recorded_answers() {
+    assert_recorded_answers(Path::new(OURS)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn the_original_server_gives_the_recorded_answers() {
+    assert_recorded_answers(&needs::original_nats_server()).await;
+}
+
+async fn assert_recorded_answers(program: &Path) {
+    let scripts = transcripts(OPEN).len() + transcripts(WITH_USERS).len();
+    assert!(scripts > 150, "{scripts} scripts");
+    let (preamble, _) = WITH_USERS.split_once("\n== ").expect("a configuration, then scripts");
+    let (_, users) = preamble.split_once('\n').expect("a title, then a configuration");
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let open = NatsServer::start(program, &dir.path().join("open")).await;
+    let with_users = NatsServer::start_with(program, &dir.path().join("users"), users).await;
+
+    let mut all = differences(&open, OPEN).await;
+    all.extend(differences(&with_users, WITH_USERS).await);
+    assert!(all.is_empty(), "{} differences:\n{}", all.len(), all.join("\n"));
+}
+
+/// Describes the answers of a server that differ from the recorded ones.
+async fn differences(server: &NatsServer, scripts: &'static str) -> Vec<String> {
+    let mut differences = Vec::new();
+    // The scripts run one after the other, because a script may subscribe to all subjects.
+    for transcript in transcripts(scripts) {
+        let (answer, closed) = run_script(server.port(), &transcript).await;
+        let Transcript { title, answer: recorded, closes, .. } = transcript;
+        if answer != recorded || closed != closes {
+            differences.push(format!(
+                "{title}:\n  received {} (closed: {closed})\n  recorded {} (closed: {closes})",
+                answer.escape_ascii(),
+                recorded.escape_ascii()
+            ));
+        }
+    }
+    differences
+}
+
+/// Returns the answer after the first `INFO`, and whether the server closed the connection.
+async fn run_script(port: u16, transcript: &Transcript) -> (Vec<u8>, bool) {
+    const PONG: &[u8] = b"PONG\r\n";
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the server listens");
+    let deadline = Instant::now() + PATIENCE;
+    while read_byte(&mut stream, deadline).await != Some(b'\n') {}
+
+    let mut sent = transcript.sent.clone();
+    let mut expected = transcript.answer.len();
+    if !transcript.closes {
+        sent.extend_from_slice(b"PING\r\n");
+        expected += PONG.len();
+    }
+    // The server may close the connection before it has read everything.
+    stream.write_all(&sent).await.ok();
+
+    let mut answer = Vec::new();
+    while transcript.closes || answer.len() < expected {
+        match timeout_at(deadline, stream.read_buf(&mut answer)).await {
+            Ok(Ok(count)) if count > 0 => {}
+            Ok(Ok(_) | Err(_)) => return (answer, true),
+            Err(_) => return (answer, false),
+        }
+    }
+    if answer.ends_with(PONG) {
+        answer.truncate(answer.len() - PONG.len());
+    }
+    (answer, false)
+}
+
+async fn read_byte(stream: &mut TcpStream, deadline: Instant) -> Option<u8> {
+    timeout_at(deadline, stream.read_u8()).await.expect("an INFO").ok()
+}

@@ -1,0 +1,560 @@
+//! The checks that every request passes, over HTTP and over gRPC.
+//!
+//! ```text
+//! Gateway::serve ─ authenticate ─► Incoming ─ permit(tenant, action): decide, limit, audit ─► Permit ─► nodes
+//! ```
+//!
+//! The nodes are private to this module, and only a [`Permit`] gives them out. So a handler that names no action does not
+//! compile. A caller is authenticated before the body of its request is read.
+//!
+//! | mode | clients | operators |
+//! |---|---|---|
+//! | no grants file | everyone, for the tenant that they name | the admin token; without one, programs on this machine |
+//! | `report` | the same; the rules only write the audit log | the rules |
+//! | `enforce` | the rules | the rules |
+
+mod caller;
+
+use super::audit::{Audit, AuditStream, Decision, Record};
+use super::description::CurrentDescription;
+use super::partitions::PartitionNodes;
+use super::replicas::Replicas;
+use super::{Upstreams, readiness};
+use crate::authentication::{AuthenticationError, Authenticator};
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use cloudlysis_backends::upstream::{Call, Upstream};
+use cloudlysis_core::access::{Action, AdminVerb, Allowed, Denied, Rights, RowRule, RowRules, Scope, decide};
+use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_process::application::{ApplicationError, CurrentApp};
+use cloudlysis_process::context::{REQUEST_ID_HEADER, RequestContext};
+use cloudlysis_process::limits::{Class, Limits, Slot};
+use cloudlysis_process::probes::{Findings, Probes};
+use cloudlysis_process::problem::{Problem, is_grpc};
+use cloudlysis_process::settings::{Key, Settings};
+use cloudlysis_process::telemetry::{gateway as metrics, traces};
+use cloudlysis_process::token::Guard;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::{Instrument, Span};
+
+/// The deadline of operator verbs. It is longer than the nodes' own limits.
+const ADMIN_DEADLINE: Duration = Duration::from_secs(90);
+/// The same for a drain or a reload, which an operator can allow an hour.
+const DRAIN_DEADLINE: Duration = Duration::from_secs(3_660);
+
+pub(super) struct Nodes {
+    pub(super) aggregate: Upstream,
+    pub(super) projections: Replicas,
+    pub(super) runners: PartitionNodes,
+}
+
+enum Access {
+    /// With the guard for operators; `None` if there are no operators.
+    Open(Option<Guard>),
+    Rules {
+        authenticator: Authenticator,
+        is_enforced: bool,
+    },
+}
+
+pub struct Gateway {
+    nodes: Nodes,
+    app: CurrentApp,
+    description: CurrentDescription,
+    access: Access,
+    limits: Limits,
+    audit: Audit,
+    upstream_findings: watch::Receiver<Findings>,
+    command_deadline: Duration,
+    query_deadline: Duration,
+    is_console_read_only: bool,
+}
+
+/// What is known of a request before it is parsed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RouteInfo {
+    /// The pattern of the path, or the gRPC service.
+    pub(super) name: &'static str,
+    /// As [`Action::kind`].
+    pub(super) kind: &'static str,
+    pub(super) is_for_operators: bool,
+}
+
+/// Whether a verb needs credentials even without access rules.
+pub(super) const fn is_for_operators(verb: AdminVerb) -> bool {
+    !matches!(verb, AdminVerb::NodeInfo | AdminVerb::NodeMetrics | AdminVerb::Openapi)
+}
+
+impl Gateway {
+    pub fn start(
+        settings: &Settings,
+        guard: Guard,
+        upstreams: Upstreams,
+        app: CurrentApp,
+        stream: Option<AuditStream>,
+    ) -> Result<Arc<Self>, ApplicationError> {
+        let access = match settings.file(Key::AccessFile) {
+            Some(path) => Access::Rules {
+                authenticator: Authenticator::start(path, Arc::clone(&app))?,
+                is_enforced: settings.enforces_access(),
+            },
+            None => {
+                // Without credentials the guard admits programs on this machine. With `--allow-unauthenticated` one of
+                // them is probably a proxy, which would make everyone an operator.
+                let serves_operators =
+                    guard.requires_credentials() || !settings.is_on(Key::AllowUnauthenticated);
+                Access::Open(serves_operators.then_some(guard))
+            }
+        };
+
+        metrics::begin();
+        let upstream_findings = readiness::follow(upstreams.clone());
+        let Upstreams { aggregate, projections, runners } = upstreams;
+        Ok(Arc::new(Self {
+            nodes: Nodes {
+                aggregate,
+                projections: Replicas::new(projections),
+                runners: PartitionNodes::new(runners),
+            },
+            description: CurrentDescription::new(Arc::clone(&app)),
+            app,
+            access,
+            limits: Limits::of(settings),
+            audit: Audit(stream),
+            upstream_findings,
+            command_deadline: settings.time(Key::CommandDeadlineMs),
+            query_deadline: settings.time(Key::QueryDeadlineMs),
+            is_console_read_only: settings.text(Key::Console) == "read-only",
+        }))
+    }
+
+    /// Whether all nodes are in this process, as in `dev`.
+    fn has_all_nodes(&self) -> bool {
+        self.nodes.aggregate.name().is_none()
+    }
+
+    /// Makes `/ready` of these probes report the findings of this gateway.
+    #[must_use]
+    pub fn add_findings(self: &Arc<Self>, probes: Probes) -> Probes {
+        let gateway = Arc::clone(self);
+        probes.with_findings(move || gateway.findings())
+    }
+
+    /// What `/ready` says about the nodes, the issuers and the grants file.
+    pub(crate) fn findings(&self) -> Findings {
+        let mut findings = self.upstream_findings.borrow().clone();
+        if let Access::Rules { authenticator, is_enforced } = &self.access {
+            let mut of_rules = Findings::default();
+            authenticator.report(&(self.app)().roles, &mut of_rules);
+            findings.warnings.extend(of_rules.warnings);
+
+            // Rules that only report refuse nothing, so the gateway is ready without their keys.
+            if *is_enforced {
+                findings.not_ready.extend(of_rules.not_ready);
+            } else {
+                findings.warnings.extend(of_rules.not_ready);
+            }
+        }
+        findings
+    }
+
+    /// Waits a moment for the last records of the audit stream.
+    pub async fn finish(&self) {
+        self.audit.flush().await;
+    }
+
+    /// Authenticates a request, and handles it inside its span.
+    pub(super) async fn serve<F: Future<Output = Result<Response, Problem>>>(
+        self: Arc<Self>,
+        route: RouteInfo,
+        request: Request,
+        handle: impl FnOnce(Incoming, Request) -> F,
+    ) -> Response {
+        let started = Instant::now();
+        let (parts, body) = request.into_parts();
+        let mut context = RequestContext::read(&parts.headers);
+        let is_grpc = is_grpc(&parts.headers);
+        let span =
+            traces::request(parts.method.as_str(), route.name, &mut context.context, context.begins_trace);
+        span.record("request_id", &context.id);
+        let request_id = HeaderValue::from_str(&context.id);
+
+        let mut incoming = Incoming {
+            gateway: self,
+            route,
+            request: context,
+            identity: Identity::Anonymous,
+            started,
+            is_continued: false,
+        };
+        let handled = async {
+            incoming.identity = incoming.authenticate(&parts).await?;
+            span.record("caller", incoming.caller());
+            handle(incoming, Request::from_parts(parts, body)).await
+        };
+        let mut response = match handled.instrument(span.clone()).await {
+            Ok(response) => response,
+            Err(problem) if is_grpc => tonic::Status::from(problem).into_http(),
+            Err(problem) => problem.into_response(),
+        };
+
+        if let Ok(id) = request_id {
+            response.headers_mut().insert(REQUEST_ID_HEADER, id);
+        }
+        traces::record_response(&span, response.status().as_u16());
+
+        // A gRPC response has the HTTP status 200 even for an error.
+        if !is_grpc {
+            metrics::request(route.kind, response.status(), started.elapsed());
+        }
+        response
+    }
+}
+
+#[derive(Clone)]
+enum Identity {
+    /// There are no rules.
+    Anonymous,
+    Known(Arc<Rights>),
+    /// The authentication has failed, but the rules only report.
+    Unknown(AuthenticationError),
+}
+
+/// A request that has passed the authentication.
+#[derive(Clone)]
+pub(super) struct Incoming {
+    gateway: Arc<Gateway>,
+    route: RouteInfo,
+    pub(super) request: RequestContext,
+    identity: Identity,
+    started: Instant,
+    /// It is a later round of a live query, which was admitted and reported in its first round.
+    is_continued: bool,
+}
+
+/// What a request is about, for the audit log.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Ids<'a> {
+    /// The aggregate, the instance or the row; for operators, the path or the key.
+    pub(super) id: Option<&'a str>,
+    /// The id of the command or the signal.
+    pub(super) command_id: Option<&'a str>,
+}
+
+impl Incoming {
+    fn caller(&self) -> Option<&str> {
+        match &self.identity {
+            Identity::Known(rights) => Some(&rights.caller.name),
+            Identity::Anonymous | Identity::Unknown(_) => None,
+        }
+    }
+
+    /// Whether the rules can refuse this request. For operators they always can.
+    fn is_enforced(&self) -> bool {
+        self.route.is_for_operators || matches!(self.gateway.access, Access::Rules { is_enforced: true, .. })
+    }
+
+    /// An audit record about this request, still without a tenant and ids.
+    fn record<'a>(&'a self, subject: &'a dyn std::fmt::Display) -> Record<'a> {
+        Record {
+            request: &self.request,
+            caller: self.caller(),
+            tenant: None,
+            action: self.route.kind,
+            subject,
+            ids: Ids::default(),
+        }
+    }
+
+    async fn authenticate(&self, request: &Parts) -> Result<Identity, Problem> {
+        let problem = match &self.gateway.access {
+            Access::Open(_) if !self.route.is_for_operators => return Ok(Identity::Anonymous),
+            Access::Open(Some(guard)) => match guard.check(&request.headers, &request.extensions) {
+                Ok(()) => return Ok(Identity::Anonymous),
+                Err(error) => error.into(),
+            },
+            Access::Open(None) => Problem::new(
+                StatusCode::FORBIDDEN,
+                "forbidden",
+                "this gateway serves no operators: start it with --access or --admin-token-file",
+            ),
+            Access::Rules { authenticator, .. } => match self.identify(authenticator, request).await {
+                Ok(rights) => return Ok(Identity::Known(rights)),
+                Err(error) if !self.is_enforced() => return Ok(Identity::Unknown(error)),
+                Err(error) => unauthenticated(error),
+            },
+        };
+        Err(self.deny(problem))
+    }
+
+    /// Finds the rights of the caller. This may wait for the keys of an issuer, within the caller's timeout.
+    async fn identify(
+        &self,
+        authenticator: &Authenticator,
+        request: &Parts,
+    ) -> Result<Arc<Rights>, AuthenticationError> {
+        let rights = authenticator.authenticate(&request.headers, request.extensions.get());
+        let in_time = if !self.is_enforced() {
+            // Rules that only report must not let a request wait for keys.
+            futures_util::FutureExt::now_or_never(rights)
+        } else if let Some(timeout) = self.request.timeout {
+            tokio::time::timeout(timeout, rights).await.ok()
+        } else {
+            Some(rights.await)
+        };
+        in_time.unwrap_or(Err(AuthenticationError::KeysUnavailable))
+    }
+
+    /// Records that the credentials of this request were refused.
+    fn deny(&self, problem: Problem) -> Problem {
+        self.gateway
+            .audit
+            .write(&self.record(&self.route.name), Decision::Denied(problem.code(), problem.detail()));
+        problem
+    }
+
+    /// Counts a live query for as long as it lasts.
+    pub(super) fn live_slot(&self, tenant: &TenantId) -> Result<Slot<'_>, Problem> {
+        self.gateway.limits.admit(Class::Live, Some(tenant))
+    }
+
+    /// Authenticates a live query again: tokens expire, and grants change.
+    pub(super) async fn continued(&self, request: &Parts) -> Result<Self, Problem> {
+        Ok(Self { identity: self.authenticate(request).await?, is_continued: true, ..self.clone() })
+    }
+
+    /// Decides about the action of this request. `requested` is the tenant that the request names.
+    pub(super) fn permit(
+        &self,
+        requested: Option<TenantId>,
+        action: Action<'_>,
+        ids: Ids<'_>,
+    ) -> Result<Permit<'_>, Problem> {
+        let Authorization { tenant, rule, rows, is_reported } =
+            self.authorize(requested.as_ref(), &action, ids)?;
+        let Treatment { class, deadline, is_audited } = self.treatment(&action);
+        Span::current().record("tenant_id", tenant.as_ref().map(TenantId::as_str));
+
+        let slot = class.map(|class| self.gateway.limits.admit(class, tenant.as_ref())).transpose();
+        let slot = slot.inspect_err(|problem| {
+            // An overloaded gateway only counts its refusals. A line for each would add to the load.
+            if problem.code() != "overloaded" {
+                self.audit(tenant.as_ref(), &action, ids, Decision::Denied(problem.code(), problem.detail()));
+            }
+        })?;
+
+        // A reported action has its audit record already.
+        if is_audited && !is_reported {
+            self.audit(tenant.as_ref(), &action, ids, Decision::Allowed(rule.as_deref()));
+        }
+        Ok(Permit { incoming: self, tenant, rows, call: self.call(deadline), _slot: slot })
+    }
+
+    fn audit(&self, tenant: Option<&TenantId>, action: &Action<'_>, ids: Ids<'_>, decision: Decision<'_>) {
+        self.gateway.audit.write(&Record { tenant, ids, ..self.record(action) }, decision);
+    }
+
+    /// Applies the access rules, and writes refusals and reports to the audit log.
+    fn authorize(
+        &self,
+        requested: Option<&TenantId>,
+        action: &Action<'_>,
+        ids: Ids<'_>,
+    ) -> Result<Authorization, Problem> {
+        let tenant_without_rules = || {
+            requested.cloned().or_else(|| (action.scope() == Scope::Tenant).then(TenantId::default_tenant))
+        };
+        let without_rules =
+            || Authorization { tenant: tenant_without_rules(), rule: None, rows: None, is_reported: false };
+        let report = |reason: &str, detail: &str| {
+            if !self.is_continued {
+                self.audit(requested, action, ids, Decision::Reported(reason, detail));
+            }
+            Authorization { is_reported: true, ..without_rules() }
+        };
+
+        let rights = match &self.identity {
+            Identity::Anonymous => return Ok(without_rules()),
+            Identity::Unknown(error) => {
+                return Ok(report(unauthenticated(*error).code(), &error.to_string()));
+            }
+            Identity::Known(rights) => rights,
+        };
+        let decision = decide(&(self.gateway.app)().roles, rights, requested, action);
+
+        if self.is_enforced() {
+            return match decision {
+                Ok(Allowed { tenant, rule, rows }) => {
+                    Ok(Authorization { tenant, rule: Some(rule), rows, is_reported: false })
+                }
+                Err(denied) => {
+                    let tenant = requested.or(rights.only_tenant());
+                    self.audit(tenant, action, ids, Decision::Denied(denied.reason(), &denied.to_string()));
+                    Err(forbidden(denied, &rights.caller.name, action))
+                }
+            };
+        }
+
+        // The rules only report: the action goes on as without rules, and each difference is logged.
+        Ok(match decision {
+            Ok(Allowed { tenant, .. }) if tenant.is_some() && tenant != tenant_without_rules() => {
+                report("tenant_changes", "the request names no tenant, and will be for the caller's tenant")
+            }
+            Ok(Allowed { rule, rows, .. }) => Authorization { rule: Some(rule), rows, ..without_rules() },
+            Err(denied) => report(denied.reason(), &denied.to_string()),
+        })
+    }
+
+    fn treatment(&self, action: &Action<'_>) -> Treatment {
+        let gateway = &*self.gateway;
+        match *action {
+            Action::Command(_) | Action::Signal(_) => Treatment {
+                class: Some(Class::Commands),
+                deadline: gateway.command_deadline,
+                is_audited: true,
+            },
+            // Runners limit their own commands, and sagas must be able to finish.
+            Action::RunnerCommand(_) => {
+                Treatment { class: None, deadline: gateway.command_deadline, is_audited: true }
+            }
+            Action::Query { .. } => {
+                // A live query is counted once, by its live slot, and not in each round.
+                let class = (!self.is_continued).then_some(Class::Queries);
+                Treatment { class, deadline: gateway.query_deadline, is_audited: false }
+            }
+            Action::Admin(verb) if !is_for_operators(verb) => {
+                Treatment { class: None, deadline: ADMIN_DEADLINE, is_audited: false }
+            }
+            Action::Admin(AdminVerb::NodeDrain | AdminVerb::NodeReload) => {
+                Treatment { class: Some(Class::Operators), deadline: DRAIN_DEADLINE, is_audited: true }
+            }
+            Action::Admin(verb) => {
+                // An open console would fill the terminal of `dev` with lines that name no caller.
+                let is_quiet = gateway.has_all_nodes() && self.caller().is_none() && verb.only_reads();
+                Treatment { class: Some(Class::Operators), deadline: ADMIN_DEADLINE, is_audited: !is_quiet }
+            }
+        }
+    }
+
+    /// The context for calls to nodes. The caller's own timeout applies if it is shorter than `deadline`.
+    fn call(&self, deadline: Duration) -> Call<'_> {
+        let own = Instant::now() + deadline;
+        let shorter =
+            self.request.timeout.filter(|timeout| *timeout < deadline).map(|timeout| self.started + timeout);
+        Call {
+            deadline: shorter.unwrap_or(own),
+            is_shortened: shorter.is_some(),
+            context: Some(&self.request.context),
+            request_id: Some(&self.request.id),
+            caller: self.caller(),
+        }
+    }
+}
+
+/// What the access rules say about an action that may go on.
+struct Authorization {
+    /// `None` for all tenants.
+    tenant: Option<TenantId>,
+    /// The rule that allows the action.
+    rule: Option<Arc<str>>,
+    rows: Option<Vec<Arc<RowRule>>>,
+    /// Enforced rules would have decided differently.
+    is_reported: bool,
+}
+
+/// How a kind of action is limited and audited.
+struct Treatment {
+    /// `None` if no limit applies.
+    class: Option<Class>,
+    deadline: Duration,
+    is_audited: bool,
+}
+
+fn unauthenticated(error: AuthenticationError) -> Problem {
+    let problem = |status, code| Problem::new(status, code, error.to_string());
+    match error {
+        AuthenticationError::Missing => problem(StatusCode::UNAUTHORIZED, "unauthenticated"),
+        AuthenticationError::Invalid(_) => problem(StatusCode::UNAUTHORIZED, "invalid_token"),
+        AuthenticationError::KeysUnavailable => {
+            problem(StatusCode::SERVICE_UNAVAILABLE, "keys_unavailable").retryable(5_000)
+        }
+    }
+}
+
+fn forbidden(denied: Denied, caller: &str, action: &Action<'_>) -> Problem {
+    if denied == Denied::TenantRequired {
+        return Problem::new(
+            StatusCode::BAD_REQUEST,
+            denied.reason(),
+            format!("{denied}: use `x-tenant-id` or --tenant"),
+        );
+    }
+    Problem::new(
+        StatusCode::FORBIDDEN,
+        "forbidden",
+        format!("`{:.200}` is denied for {caller}: {denied}", action.to_string()),
+    )
+}
+
+/// The permission for one action. The request counts as in flight until it is dropped.
+pub(super) struct Permit<'i> {
+    incoming: &'i Incoming,
+    /// `None` for all tenants.
+    pub(super) tenant: Option<TenantId>,
+    rows: Option<Vec<Arc<RowRule>>>,
+    pub(super) call: Call<'i>,
+    _slot: Option<Slot<'i>>,
+}
+
+impl Permit<'_> {
+    pub(super) fn nodes(&self) -> &Nodes {
+        &self.incoming.gateway.nodes
+    }
+
+    pub(super) fn app(&self) -> Arc<App> {
+        (self.incoming.gateway.app)()
+    }
+
+    pub(super) fn description(&self) -> &CurrentDescription {
+        &self.incoming.gateway.description
+    }
+
+    /// The tenant of a command, a signal or a query.
+    pub(super) fn one_tenant(&self) -> &TenantId {
+        self.tenant.as_ref().expect("these actions have a tenant")
+    }
+
+    /// Whether the row rules apply, or only report.
+    pub(super) fn is_enforced(&self) -> bool {
+        self.incoming.is_enforced()
+    }
+
+    /// Records that enforced rules would not show this row.
+    pub(super) fn report_row(&self, view: &str, id: &str) {
+        let ids = Ids { id: Some(id), command_id: None };
+        let record = Record { tenant: self.tenant.as_ref(), ids, ..self.incoming.record(&view) };
+        self.incoming
+            .gateway
+            .audit
+            .write(&record, Decision::Reported("row", "no condition is true for this row"));
+    }
+
+    /// `None` if a query may read everything.
+    pub(super) fn row_rules(&self) -> Option<RowRules<'_>> {
+        let (Some(rules), Identity::Known(rights)) = (&self.rows, &self.incoming.identity) else {
+            return None;
+        };
+        Some(RowRules {
+            rules,
+            caller: &rights.caller.fields,
+            claims: &rights.caller.claims,
+            tenant: self.one_tenant().as_str().into(),
+        })
+    }
+}

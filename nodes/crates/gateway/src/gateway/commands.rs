@@ -1,0 +1,229 @@
+//! The HTTP API for commands: `POST /v1/commands/{type}/{id}`.
+//!
+//! ```text
+//! {"command": "place", "payload": {…}, "command_id": "…"?}     x-tenant-id: acme
+//! 202 {"command_id": "…", "position": "…", "stream_seq": 7, "version": 1, "duplicate": false}   200 when it is a duplicate
+//! ```
+//!
+//! The command id is in the body or in the header `Idempotency-Key`. If both are missing, the gateway generates an id and
+//! returns it. Unknown fields are refused. Otherwise a misspelt `command_id` would be ignored, and a retry would execute the
+//! command twice.
+//!
+//! `If-Match` and `If-None-Match` are sent to the aggregate node, which checks them when it decides the command.
+
+use super::admission::{Ids, Incoming};
+use super::input::{self, bad_request};
+use super::{precondition, response};
+use axum::extract::Request;
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use cloudlysis_backends::aggregate::context_message;
+use cloudlysis_backends::upstream::{Call, was_not_sent};
+use cloudlysis_core::access::{Action, Message};
+use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
+use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_core::wire::precondition::Versions;
+use cloudlysis_process::problem::Problem;
+use cloudlysis_process::telemetry::traces;
+use cloudlysis_process::{body, context};
+use cloudlysis_proto::command::submit_response::Outcome;
+use cloudlysis_proto::command::{self as wire, SubmitRequest, SubmitResponse};
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+use tonic::{Code, Status};
+use tracing::Span;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Body {
+    command: String,
+    #[serde(default)]
+    payload: Option<Box<RawValue>>,
+    #[serde(default)]
+    command_id: Option<String>,
+}
+
+pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
+    let (mut request, body) = request.into_parts();
+    let body = input::body(body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
+    let tenant = context::tenant(&request.headers)?;
+    let (kind, id): (String, String) = input::path(&mut request).await?;
+    let headers = &request.headers;
+
+    let body: Body =
+        body::object(&body, " with `command`").map_err(|error| bad_request("invalid_body", error))?;
+    let kind = Name::parse(&kind).map_err(|error| bad_request("invalid_aggregate_type", error))?;
+    let id = EntityId::parse(&id).map_err(|error| bad_request("invalid_aggregate_id", error))?;
+    let name = Name::parse(&body.command)
+        .map_err(|error| bad_request("invalid_command", format!("command: {error}")))?;
+    let command_id = input::id("command_id", body.command_id, headers)?;
+    let precondition = precondition::read(headers)?;
+    let payload = input::payload(body.payload.as_deref())?;
+
+    let context = &incoming.request.context;
+    let message = SubmitRequest {
+        // `forward` sets the tenant of the permit.
+        tenant_id: String::new(),
+        aggregate_type: kind.to_string(),
+        aggregate_id: id.to_string(),
+        command: name.to_string(),
+        payload,
+        command_id: command_id.to_string(),
+        context: Some(context_message(context)),
+        record_refusal: false,
+        precondition: precondition.map(|precondition| wire::Precondition {
+            if_match: precondition.if_match.map(versions),
+            if_none_match: precondition.if_none_match.map(versions),
+        }),
+    };
+
+    let outcome = match forward(incoming, tenant, message).await? {
+        Ok(response) => response.outcome,
+        Err(status) => {
+            tracing::warn!(command_id = %command_id, code = ?status.code(), "the aggregate node did not answer");
+            if status.code() == Code::InvalidArgument {
+                return Err(bad_request("invalid_request", status.message()));
+            }
+            None
+        }
+    };
+    answer(outcome, &command_id, &context.correlation_id)
+}
+
+/// Forwards a command if it is permitted, with the tenant of the permit.
+///
+/// The outer error means that the gateway has refused the command, so it was not sent. The inner error means that the call
+/// to the aggregate node has failed, so the command may have been executed.
+pub(super) async fn forward(
+    incoming: &Incoming,
+    tenant: Option<TenantId>,
+    mut message: SubmitRequest,
+) -> Result<Result<SubmitResponse, Status>, Problem> {
+    let SubmitRequest {
+        aggregate_type: receiver, aggregate_id: id, command: name, payload, command_id, ..
+    } = &message;
+    traces::record_ids(&Span::current(), [("aggregate", receiver), ("id", id), ("command_id", command_id)]);
+
+    // Only sagas and schedules have their refusals recorded, and their commands need the right of a runner.
+    let is_from_runner = message.record_refusal;
+    let action = if is_from_runner { Action::RunnerCommand } else { Action::Command };
+    let permit = incoming.permit(
+        tenant,
+        action(Message { receiver, name, id, payload }),
+        Ids { id: Some(id), command_id: Some(command_id) },
+    )?;
+
+    message.tenant_id = permit.one_tenant().to_string();
+
+    // The context is in the message, so the call needs none.
+    let call = Call { context: None, ..permit.call };
+    let answer = permit.nodes().aggregate.submit(message, call).await;
+    if answer.as_ref().is_err_and(was_not_sent) {
+        let busy = wire::Busy { reason: "aggregate_unreachable".to_owned() };
+        return Ok(Ok(SubmitResponse { outcome: Some(Outcome::Busy(busy)) }));
+    }
+    Ok(answer)
+}
+
+fn versions(condition: Versions) -> wire::Versions {
+    match condition {
+        Versions::Any => wire::Versions { any: true, versions: Vec::new() },
+        Versions::OneOf(versions) => wire::Versions { any: false, versions },
+    }
+}
+
+/// The HTTP response for the outcome of a command. `None` means that the outcome is unknown.
+fn answer(
+    outcome: Option<Outcome>,
+    command_id: &CommandId,
+    correlation_id: &str,
+) -> Result<Response, Problem> {
+    let with_ids = |problem: Problem| problem.of(command_id.as_str(), correlation_id);
+    match outcome {
+        Some(Outcome::Accepted(accepted)) => Ok(accepted_response(accepted, correlation_id)),
+        Some(Outcome::Refused(why)) => {
+            Err(with_ids(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, &why.code, why.message)))
+        }
+        Some(Outcome::Invalid(why)) => {
+            let status = status_of_invalid_command(&why);
+            let errors = why.errors.into_iter().map(|error| (error.field, error.message));
+            Err(with_ids(Problem::new(status, &why.code, why.message).with_errors(errors)))
+        }
+        Some(Outcome::PreconditionFailed(wire::PreconditionFailed { version })) => {
+            let detail = match version {
+                0 => "the command was not executed: the aggregate has no events".to_owned(),
+                version => format!("the command was not executed: the aggregate is at version {version}"),
+            };
+            let problem =
+                with_ids(Problem::new(StatusCode::PRECONDITION_FAILED, "precondition_failed", detail));
+
+            // A response and not an error, because a `Problem` has no header `ETag`.
+            let mut response = problem.at_version(version).into_response();
+            response.headers_mut().extend(entity_tag(version));
+            Ok(response)
+        }
+        Some(Outcome::Busy(busy)) => {
+            let detail =
+                format!("the command was not executed ({}); retry with the same command_id", busy.reason);
+            Err(with_ids(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail).retryable(1_000)))
+        }
+        Some(Outcome::Unknown(_)) | None => {
+            let detail =
+                "the command may have been executed; retry with the same command_id to get its outcome";
+            Err(with_ids(
+                Problem::new(StatusCode::GATEWAY_TIMEOUT, "outcome_unknown", detail).retryable(1_000),
+            ))
+        }
+        Some(Outcome::Unreadable(wire::Unreadable { detail })) => {
+            let detail =
+                format!("the command cannot be executed until an operator repairs the aggregate: {detail}");
+            Err(with_ids(Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "aggregate_unreadable", detail)))
+        }
+    }
+}
+
+fn accepted_response(accepted: wire::Accepted, correlation_id: &str) -> Response {
+    let mut body = json!({
+        "command_id": accepted.command_id,
+        "stream_seq": accepted.stream_seq,
+        "version": accepted.version,
+        "duplicate": accepted.duplicate,
+    });
+    // A node of an earlier release sends no position.
+    let position = HeaderValue::from_str(&accepted.position).ok().filter(|position| !position.is_empty());
+    if position.is_some() {
+        body["position"] = accepted.position.into();
+    }
+
+    let mut response = response::accepted(body, accepted.duplicate, correlation_id);
+    response.headers_mut().extend(entity_tag(accepted.version));
+    response.headers_mut().extend(position.map(|position| (response::POSITION_HEADER, position)));
+    response
+}
+
+/// The codes with which an aggregate node calls a command invalid, if their status is not 400. The protocol has them as
+/// strings, and a node of a later release may send others.
+const STATUS_OF_CODE: [(&str, StatusCode); 7] = [
+    ("unknown_aggregate", StatusCode::NOT_FOUND),
+    ("unknown_command", StatusCode::NOT_FOUND),
+    ("tenant_erased", StatusCode::GONE),
+    ("payload_too_large", StatusCode::PAYLOAD_TOO_LARGE),
+    ("too_large", StatusCode::PAYLOAD_TOO_LARGE),
+    ("program_failed", StatusCode::UNPROCESSABLE_ENTITY),
+    ("command_id_reused", StatusCode::UNPROCESSABLE_ENTITY),
+];
+
+fn status_of_invalid_command(refusal: &wire::Refusal) -> StatusCode {
+    if let Some((_, status)) = STATUS_OF_CODE.iter().find(|(code, _)| *code == refusal.code) {
+        return *status;
+    }
+    // With errors, the payload is JSON, but it does not match its schema.
+    if refusal.errors.is_empty() { StatusCode::BAD_REQUEST } else { StatusCode::UNPROCESSABLE_ENTITY }
+}
+
+/// The header `ETag` with the version of an aggregate, for the condition of a later request. `None` if it has no events.
+pub(super) fn entity_tag(version: u64) -> Option<(HeaderName, HeaderValue)> {
+    let value = HeaderValue::from_str(&format!("\"{version}\"")).ok()?;
+    (version > 0).then_some((header::ETAG, value))
+}

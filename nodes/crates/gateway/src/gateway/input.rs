@@ -1,0 +1,78 @@
+//! The parts of a request that several routes have in common: the path, the body, the payload and the idempotency key.
+
+use axum::body::{Body, Bytes};
+use axum::extract::{FromRequestParts, Path};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use cloudlysis_core::source::exact;
+use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
+use cloudlysis_core::wire::id::CommandId;
+use cloudlysis_process::context;
+use cloudlysis_process::problem::Problem;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use std::fmt::Display;
+
+pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
+
+pub(super) fn bad_request(code: &str, detail: impl Display) -> Problem {
+    Problem::new(StatusCode::BAD_REQUEST, code, detail.to_string())
+}
+
+/// Maximum size of the body of a command or a signal: the largest payload and the other fields.
+pub(super) const BODY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + (16 << 10);
+
+pub(super) async fn path<T: DeserializeOwned + Send>(request: &mut Parts) -> Result<T, Problem> {
+    let path = Path::from_request_parts(request, &()).await;
+    path.map(|Path(path)| path).map_err(|error| bad_request("invalid_path", error.body_text()))
+}
+
+/// Reads a body of at most `bytes_max`. `payload_bytes_max` appears only in the error message.
+pub(super) async fn body(body: Body, bytes_max: usize, payload_bytes_max: usize) -> Result<Bytes, Problem> {
+    match Limited::new(body, bytes_max).collect().await {
+        Ok(body) => Ok(body.to_bytes()),
+        Err(error) if error.is::<LengthLimitError>() => {
+            let detail = format!("the body is too large; a payload may have {payload_bytes_max} bytes");
+            Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", detail))
+        }
+        Err(error) => Err(bad_request("unreadable_body", format!("the body cannot be read: {error}"))),
+    }
+}
+
+/// Checks the payload and returns it as the client wrote it; empty if there is none.
+pub(super) fn payload(payload: Option<&RawValue>) -> Result<Vec<u8>, Problem> {
+    let payload = payload.map(RawValue::get).unwrap_or_default();
+    exact::check_json("payload", payload).map_err(|error| bad_request("invalid_payload", error))?;
+    if payload.len() > PAYLOAD_BYTES_MAX {
+        let detail = format!("payload: {} bytes; at most {PAYLOAD_BYTES_MAX} are allowed", payload.len());
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", detail));
+    }
+    Ok(payload.as_bytes().to_vec())
+}
+
+/// Reads the id of a command or a signal: it is in the body, under the name `field`, or in the header `Idempotency-Key`. If
+/// both are missing, a new id is generated.
+pub(super) fn id(field: &str, in_body: Option<String>, headers: &HeaderMap) -> Result<CommandId, Problem> {
+    let invalid = |detail: &dyn Display| bad_request(&format!("invalid_{field}"), detail);
+    if headers.get_all(IDEMPOTENCY_KEY).iter().count() > 1 {
+        return Err(invalid(&"more than one header Idempotency-Key"));
+    }
+
+    let in_header = match headers.get(IDEMPOTENCY_KEY) {
+        None => None,
+        Some(raw) => {
+            let raw = raw.to_str().map_err(|_| invalid(&"Idempotency-Key is not ASCII text"))?;
+            Some(context::idempotency_key(raw).into_owned())
+        }
+    };
+
+    let id = match (in_body, in_header) {
+        (Some(body), Some(header)) if body != header => {
+            return Err(invalid(&format!("{field} and Idempotency-Key are different")));
+        }
+        (Some(id), _) | (None, Some(id)) => id,
+        (None, None) => uuid::Uuid::now_v7().to_string(),
+    };
+    CommandId::parse(&id).map_err(|error| invalid(&error))
+}

@@ -1,0 +1,60 @@
+//! The gateway: the one address for clients, runners and operators. It calls the other nodes over gRPC.
+//!
+//! ```text
+//! request ─► CORS ─► who? ─► which tenant, may they? ─► limits ─► audit ─► node
+//!            routes, grpc    └─────── admission: Incoming ─► Permit ────┘
+//! ```
+//!
+//! | module | content |
+//! |---|---|
+//! | [`routes`], `grpc` | all HTTP routes and gRPC methods |
+//! | `admission` | the checks of every request. A handler reaches the nodes only with the `Permit` for an action |
+//! | `commands`, `signals`, `queries`, `admin`, `nodes`, `description` | the handlers |
+//! | `console` | the files of the web console |
+//! | `partitions`, `replicas` | find the runner or the projection node that has a tenant |
+//! | `audit`, `readiness` | the audit log; probes of the nodes |
+//!
+//! Nothing of a request is forwarded by default: calls to nodes are built from parsed fields.
+
+mod admin;
+mod admission;
+mod audit;
+mod commands;
+pub mod console;
+mod description;
+mod grpc;
+mod input;
+mod live;
+mod nodes;
+mod partitions;
+mod precondition;
+mod queries;
+mod query_arguments;
+mod readiness;
+mod replicas;
+mod response;
+pub mod routes;
+mod signals;
+
+pub use admission::Gateway;
+pub use audit::AuditStream;
+pub use grpc::GRPC_SERVICES;
+
+use cloudlysis_backends::upstream::Upstream;
+
+/// The nodes that a gateway calls.
+#[derive(Clone, Debug)]
+pub struct Upstreams {
+    pub aggregate: Upstream,
+    /// Each has the views of its partition's tenants.
+    pub projections: Vec<Upstream>,
+    /// Each has the saga instances of its partition's tenants.
+    pub runners: Vec<Upstream>,
+}
+
+impl Upstreams {
+    /// All nodes are in this process.
+    pub fn local(nodes: Upstream) -> Self {
+        Self { projections: vec![nodes.clone()], runners: vec![nodes.clone()], aggregate: nodes }
+    }
+}

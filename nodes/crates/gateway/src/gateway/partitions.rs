@@ -1,0 +1,156 @@
+//! Sends requests to the runner that has the tenant. Each runner has the tenants of its partition.
+//!
+//! ```text
+//! request ─► the node that had the tenant last ─► answer
+//!                └─ the tenant is not there, or no node is known ─► all other nodes at the same time
+//! ```
+//!
+//! A node refuses requests for tenants that it does not have, so the gateway does not need to know the placement. If a node
+//! does not answer, only requests of its own tenants fail.
+//!
+//! Limit: the gateway remembers the nodes of [`KNOWN_MAX`] tenants. Then it forgets all of them and starts again.
+
+use axum::http::StatusCode;
+use cloudlysis_backends::upstream::{Upstream, was_not_sent};
+use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_process::problem::{CODE_METADATA, Problem};
+use futures_util::{StreamExt, stream};
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tonic::{Code, Status};
+
+/// Maximum number of tenants whose node is remembered.
+pub(super) const KNOWN_MAX: usize = 10_000;
+
+/// Nodes that one request asks at the same time.
+pub(super) const FAN_OUT_MAX: usize = 32;
+
+/// The nodes of one kind, of all partitions.
+#[derive(Debug)]
+pub(super) struct PartitionNodes {
+    pub(super) nodes: Vec<Upstream>,
+    known: Mutex<HashMap<TenantId, usize>>,
+}
+
+/// Why a request has no result.
+#[derive(Debug)]
+pub(super) enum PartitionError {
+    /// No node has the tenant.
+    NotPlaced(TenantId),
+    /// The node that has the tenant returned an error, or a node did not answer.
+    Failed(Status),
+}
+
+impl PartitionError {
+    /// Converts the error to a response. `of_status` converts the error of a node.
+    pub(super) fn into_problem(self, of_status: impl FnOnce(&Status) -> Problem) -> Problem {
+        match self {
+            Self::Failed(status) => of_status(&status),
+            Self::NotPlaced(tenant) => {
+                let detail = format!(
+                    "tenant `{}` is not placed, or it is in a partition whose node is not configured at this gateway",
+                    tenant.token()
+                );
+                Problem::new(StatusCode::NOT_FOUND, "tenant_not_placed", detail)
+            }
+        }
+    }
+}
+
+impl PartitionNodes {
+    pub(super) fn new(nodes: Vec<Upstream>) -> Self {
+        Self { nodes, known: Mutex::default() }
+    }
+
+    /// Sends a request to the node that has the tenant.
+    pub(super) async fn send<'n, A, F>(
+        &'n self,
+        tenant: &TenantId,
+        call: impl Fn(&'n Upstream) -> F,
+    ) -> Result<A, PartitionError>
+    where
+        F: Future<Output = Result<A, Status>>,
+    {
+        // With one node there is nothing to search or to remember.
+        if let [node] = &self.nodes[..] {
+            return call(node).await.map_err(|status| {
+                if is_elsewhere(&status) {
+                    PartitionError::NotPlaced(tenant.clone())
+                } else {
+                    PartitionError::Failed(status)
+                }
+            });
+        }
+
+        let send_to = |index: usize| {
+            let answer = call(&self.nodes[index]);
+            async move { (index, answer.await) }
+        };
+        let known = self.locked().get(tenant).copied();
+        let others = (0..self.nodes.len()).filter(|index| Some(*index) != known);
+
+        let mut no_answer = None;
+        let mut not_served = None;
+
+        // First the node that had the tenant last, then all others.
+        for round in [known.into_iter().collect::<Vec<usize>>(), others.collect()] {
+            let mut requests = stream::iter(round).map(send_to).buffer_unordered(FAN_OUT_MAX);
+            while let Some((index, answer)) = requests.next().await {
+                match answer {
+                    Ok(answer) => {
+                        if known != Some(index) {
+                            self.remember(tenant, index);
+                        }
+                        return Ok(answer);
+                    }
+                    Err(status) if is_elsewhere(&status) => {}
+                    // A runner that only executes effects has no signals.
+                    Err(status) if status.code() == Code::Unimplemented => not_served = Some(status),
+                    // The tenant may be on this node. But another node may have it and answer.
+                    Err(status) if is_no_answer(&status) => {
+                        // If one node may have processed the request, the outcome is unknown.
+                        if no_answer.as_ref().is_none_or(was_not_sent) {
+                            no_answer = Some(status);
+                        }
+                    }
+                    Err(status) => return Err(PartitionError::Failed(status)),
+                }
+            }
+        }
+
+        // The next request is sent to all nodes.
+        self.locked().remove(tenant);
+        match no_answer.or(not_served) {
+            Some(status) => Err(PartitionError::Failed(status)),
+            None => Err(PartitionError::NotPlaced(tenant.clone())),
+        }
+    }
+
+    fn locked(&self) -> MutexGuard<'_, HashMap<TenantId, usize>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn remember(&self, tenant: &TenantId, index: usize) {
+        let mut known = self.locked();
+        if known.len() >= KNOWN_MAX {
+            known.clear();
+        }
+        known.insert(tenant.clone(), index);
+    }
+}
+
+/// The code of an error, if the node has processed the request and gives a reason.
+pub(super) fn problem_code(status: &Status) -> Option<&str> {
+    status.metadata().get(CODE_METADATA)?.to_str().ok()
+}
+
+/// Whether a node says that the tenant is in another partition.
+pub(super) fn is_elsewhere(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition && problem_code(status).is_none()
+}
+
+/// Whether a call has failed without an answer of the node. An error that the node returns itself has a problem code.
+pub(super) fn is_no_answer(status: &Status) -> bool {
+    let has_code = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled);
+    has_code && problem_code(status).is_none()
+}

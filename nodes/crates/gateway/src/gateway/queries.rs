@@ -1,0 +1,255 @@
+//! The HTTP API for queries: `GET /v1/query/{view}/{id}`, and `GET` or `POST /v1/query/{view}`.
+//!
+//! The row rules of the caller are sent with the request for a page, so that the node can fill it. A single row is checked
+//! here. A row that is not visible gets the same answer as a missing one.
+//!
+//! Responses are written piece by piece, so that the JSON of a row is copied and not parsed again.
+
+use super::admission::{Ids, Incoming, Permit};
+use super::commands::entity_tag;
+use super::replicas::{Target, Wait};
+use super::response::POSITION_HEADER;
+use super::{input, live, query_arguments};
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::Response;
+use cloudlysis_backends::projection::wait_time;
+use cloudlysis_backends::upstream::Retry;
+use cloudlysis_core::access::Action;
+use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_process::context::{self, TENANT_HEADER};
+use cloudlysis_process::probes::Probes;
+use cloudlysis_process::problem::Problem;
+use cloudlysis_proto::query::{
+    Explanation, GetRequest, GetResponse, ListRequest, ListResponse, Row, RowRules,
+};
+use serde::Serialize;
+use serde_json::json;
+use tonic::Status;
+
+/// Appends text, and then a value as JSON.
+pub(super) fn append(json: &mut Vec<u8>, text: &str, value: &impl Serialize) {
+    json.extend_from_slice(text.as_bytes());
+    serde_json::to_writer(json, value).expect("strings and numbers serialise");
+}
+
+pub(super) fn append_row(json: &mut Vec<u8>, row: &Row) {
+    append_open_row(json, row);
+    json.push(b'}');
+}
+
+/// Appends a row as an object that is still open for further fields.
+fn append_open_row(json: &mut Vec<u8>, row: &Row) {
+    // 48 bytes are enough for the names of the fields and the sequence.
+    json.reserve(row.id.len() + row.value.len() + 48);
+    append(json, "{\"id\":", &row.id);
+    json.extend_from_slice(b",\"row\":");
+    // The node has serialised it, so it is valid JSON.
+    json.extend_from_slice(&row.value);
+    append(json, ",\"seq\":", &row.seq);
+}
+
+/// A page as an object that is still open for further fields.
+fn open_page(page: &ListResponse) -> Vec<u8> {
+    let mut json = Vec::new();
+    append(&mut json, "{\"as_of\":", &page.as_of);
+    if let Some(count) = page.count {
+        append(&mut json, ",\"count\":", &count);
+        append(&mut json, ",\"count_exact\":", &page.count_exact);
+    }
+    if let Some(Explanation { index, examined, version }) = &page.explain {
+        let explanation = json!({ "index": index, "examined": examined, "version": version });
+        append(&mut json, ",\"explain\":", &explanation);
+    }
+    append(&mut json, ",\"next\":", &(!page.next.is_empty()).then_some(&page.next));
+
+    json.extend_from_slice(b",\"rows\":[");
+    for (index, row) in page.rows.iter().enumerate() {
+        if index > 0 {
+            json.push(b',');
+        }
+        append_row(&mut json, row);
+    }
+    json.push(b']');
+    json
+}
+
+/// Closes the open object in `json`, and makes it the body of a response.
+fn respond(mut json: Vec<u8>, as_of: String, is_stale: bool) -> Response {
+    if is_stale {
+        json.extend_from_slice(b",\"stale\":true");
+    }
+    json.push(b'}');
+
+    let mut response = Response::new(json.into());
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response.headers_mut().extend(HeaderValue::try_from(as_of).map(|as_of| (POSITION_HEADER, as_of)));
+    response
+}
+
+/// The row rules that the node must apply. `None` if there are none, or if they only report.
+fn row_rules(permit: &Permit<'_>) -> Option<RowRules> {
+    if !permit.is_enforced() {
+        return None;
+    }
+
+    permit.row_rules().map(|rules| RowRules {
+        rules: rules.rules.iter().map(|rule| rule.source().to_owned()).collect(),
+        caller: rules.caller.to_string(),
+        claims: rules.claims.to_string(),
+    })
+}
+
+/// The error for a node of an earlier release. Such a node answers as if the arguments that it does not know were absent,
+/// and its answers have no `as_of`.
+fn node_too_old() -> Status {
+    Status::unimplemented("the node is of an earlier release")
+}
+
+fn is_too_old_for_row(request: &GetRequest, answer: &GetResponse) -> bool {
+    let has_new_arguments = !request.fields.is_empty() || !request.at_least.is_empty();
+    has_new_arguments && answer.as_of.is_empty()
+}
+
+fn is_too_old_for_page(request: &ListRequest, answer: &ListResponse) -> bool {
+    let strings = [&request.filter, &request.sort, &request.fields, &request.at_least];
+    let has_new_arguments = strings.iter().any(|string| !string.is_empty()) || request.count != 0;
+    let has_ignored_rules = request.row_rules.is_some() && !answer.row_rules_applied;
+    (has_new_arguments && answer.as_of.is_empty()) || has_ignored_rules
+}
+
+/// Reads a row if it is permitted. Sets the tenant of the message to that of the permit.
+pub(super) async fn get(
+    incoming: &Incoming,
+    tenant: Option<TenantId>,
+    message: &mut GetRequest,
+) -> Result<GetResponse, Problem> {
+    let permit = incoming.permit(
+        tenant,
+        Action::Query { view: &message.view },
+        Ids { id: Some(&message.id), command_id: None },
+    )?;
+    message.tenant_id = permit.one_tenant().to_string();
+
+    // A whole row is checked here. With `fields` the node must check it, because the rules may read other fields.
+    let is_whole_row = message.fields.is_empty();
+    message.row_rules = if is_whole_row { None } else { row_rules(&permit) };
+
+    let message = &*message;
+    let wait = wait_time(&message.at_least, message.wait_ms);
+    let target = Target::new(permit.one_tenant(), &message.view, Wait::ForPosition(wait), permit.call);
+    let call = target.call;
+    let send = permit.nodes().projections.send(
+        target,
+        |answer: &GetResponse| &answer.as_of,
+        |node, routing| async move {
+            let answer = node.get_row(&GetRequest { routing, ..message.clone() }, call).await?;
+            if is_too_old_for_row(message, &answer) { Err(node_too_old()) } else { Ok(answer) }
+        },
+    );
+    let answer = send.await?;
+
+    if is_whole_row { Ok(apply_row_rules(&permit, &message.view, answer)) } else { Ok(answer) }
+}
+
+/// Removes what the caller may not see of a whole row. Rules that are not enforced only report it.
+fn apply_row_rules(permit: &Permit<'_>, view: &str, mut answer: GetResponse) -> GetResponse {
+    let (Some(rules), Some(row)) = (permit.row_rules(), &mut answer.row) else { return answer };
+    let value = serde_json::from_slice(&row.value).ok();
+    let mut gas_used = 0;
+    let visible = value.and_then(|value| rules.apply(&row.id, value, &mut gas_used));
+
+    if !permit.is_enforced() {
+        if visible.is_none() {
+            permit.report_row(view, &row.id);
+        }
+        return answer;
+    }
+
+    let Some(visible) = visible else { return GetResponse { row: None, version: None, ..answer } };
+    row.value.clear();
+    append(&mut row.value, "", &visible);
+    answer
+}
+
+/// Gets the permit for a page or a live query, and sets the tenant and the row rules of the message to those of the permit.
+pub(super) fn permit<'i>(
+    incoming: &'i Incoming,
+    tenant: Option<TenantId>,
+    message: &mut ListRequest,
+) -> Result<Permit<'i>, Problem> {
+    let permit = incoming.permit(tenant, Action::Query { view: &message.view }, Ids::default())?;
+    message.tenant_id = permit.one_tenant().to_string();
+    message.row_rules = row_rules(&permit);
+    Ok(permit)
+}
+
+/// Reads a page if it is permitted.
+pub(super) async fn page(
+    incoming: &Incoming,
+    tenant: Option<TenantId>,
+    mut message: ListRequest,
+) -> Result<ListResponse, Problem> {
+    let permit = permit(incoming, tenant, &mut message)?;
+
+    let message = &message;
+    let wait = wait_time(&message.at_least, message.wait_ms);
+    let target = Target::new(permit.one_tenant(), &message.view, Wait::ForPosition(wait), permit.call);
+    let call = target.call;
+    let send = permit.nodes().projections.send(
+        target,
+        |answer: &ListResponse| &answer.as_of,
+        |node, routing| async move {
+            let path = "/projection.gateway.v1.QueryService/List";
+            let answer: ListResponse =
+                node.call(path, &ListRequest { routing, ..message.clone() }, Retry::Idempotent, call).await?;
+            if is_too_old_for_page(message, &answer) { Err(node_too_old()) } else { Ok(answer) }
+        },
+    );
+    send.await
+}
+
+/// The HTTP handler for one row.
+pub(super) async fn one(incoming: &Incoming, mut request: Parts) -> Result<Response, Problem> {
+    let (view, id) = input::path(&mut request).await?;
+    let ListRequest { fields, at_least, wait_ms, stale_ok, .. } = query_arguments::of_row(&request.uri)?;
+    let mut message = GetRequest { view, id, fields, at_least, wait_ms, stale_ok, ..GetRequest::default() };
+
+    let GetResponse { row, version, as_of, stale } =
+        get(incoming, context::tenant(&request.headers)?, &mut message).await?;
+    let Some(row) = row else {
+        let tenant = match message.tenant_id.as_str() {
+            "" => format!("the default tenant (the request has no header {TENANT_HEADER})"),
+            tenant => format!("tenant `{tenant}`"),
+        };
+        let note = if stale { "; it does not have the position `at_least`" } else { "" };
+        let detail = format!("view `{}` has no row `{}` for {tenant}{note}", message.view, message.id);
+        return Err(Problem::new(StatusCode::NOT_FOUND, "row_not_found", detail));
+    };
+
+    let mut json = Vec::new();
+    append_open_row(&mut json, &row);
+    let mut response = respond(json, as_of, stale);
+    response.headers_mut().extend(version.and_then(entity_tag));
+    Ok(response)
+}
+
+/// The HTTP handler for a page, or for a live query if the client asks for server-sent events.
+pub(super) async fn list(
+    incoming: &Incoming,
+    request: Request,
+    probes: &Probes,
+) -> Result<Response, Problem> {
+    let (mut request, body) = request.into_parts();
+    let view =
+        input::path(&mut request).await.map_err(|problem| query_arguments::invalid(problem.detail()))?;
+    let message = ListRequest { view, ..query_arguments::of_page(&request, body).await? };
+    let tenant = context::tenant(&request.headers)?;
+
+    if live::is_requested(&request.headers) {
+        return Box::pin(live::serve(incoming.clone(), request, tenant, message, probes.draining())).await;
+    }
+    let page = page(incoming, tenant, message).await?;
+    Ok(respond(open_page(&page), page.as_of, page.stale))
+}

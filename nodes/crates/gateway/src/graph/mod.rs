@@ -1,0 +1,128 @@
+//! The diagram of an application, from its manifests: which parts it has, and which messages connect them.
+//!
+//! ```text
+//! App ─► Graph ─┬─► Diagram, with positions ─┬─► svg
+//!               └─► mermaid                  └─► JSON for the console
+//! ```
+
+mod layout;
+pub mod mermaid;
+pub mod svg;
+#[cfg(test)]
+mod tests;
+
+pub use layout::Diagram;
+
+use cloudlysis_core::manifest::{App, ScheduleTarget, WorkKind};
+use cloudlysis_core::wire::id::Name;
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Kind {
+    Aggregate,
+    Command,
+    Event,
+    View,
+    Saga,
+    Schedule,
+    Effect,
+}
+
+impl Kind {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Aggregate => "aggregate",
+            Self::Command => "command",
+            Self::Event => "event",
+            Self::View => "view",
+            Self::Saga => "saga",
+            Self::Schedule => "schedule",
+            Self::Effect => "effect",
+        }
+    }
+}
+
+/// A part of an application. Names contain only letters, digits, `_` and `-`, so no format needs escapes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+struct Part {
+    kind: Kind,
+    /// The aggregate of a command or an event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    aggregate: Option<Name>,
+    name: Name,
+}
+
+impl Part {
+    fn new(kind: Kind, name: &Name) -> Self {
+        Self { kind, aggregate: None, name: name.clone() }
+    }
+
+    fn inside(aggregate: &Name, kind: Kind, name: &Name) -> Self {
+        Self { aggregate: Some(aggregate.clone()), ..Self::new(kind, name) }
+    }
+}
+
+#[derive(Debug)]
+pub struct Graph {
+    name: Name,
+    /// An aggregate is followed by its commands and its events.
+    parts: Vec<Part>,
+    /// From the sender to the receiver.
+    edges: BTreeSet<(Part, Part)>,
+}
+
+impl Graph {
+    pub fn of(app: &App) -> Self {
+        let mut parts = Vec::new();
+        let mut edges = BTreeSet::new();
+        for (name, aggregate) in &app.aggregates {
+            parts.push(Part::new(Kind::Aggregate, name));
+            parts.extend(aggregate.commands.keys().map(|command| Part::inside(name, Kind::Command, command)));
+            parts.extend(aggregate.events.keys().map(|event| Part::inside(name, Kind::Event, event)));
+        }
+
+        // A manifest can name an event by a former name. The part has the current one.
+        let event = |(aggregate, event): &(Name, Name)| {
+            let current = app.aggregates.get(aggregate).and_then(|definition| definition.event(event));
+            Part::inside(aggregate, Kind::Event, current.map_or(event, |(name, _)| name))
+        };
+        for (name, projection) in &app.projections {
+            let view = Part::new(Kind::View, name);
+            edges.extend(projection.on.keys().map(|source| (event(source), view.clone())));
+            parts.push(view);
+        }
+
+        for (name, definition) in &app.sagas {
+            let saga = Part::new(Kind::Saga, name);
+            edges.extend(definition.correlate.keys().map(|source| (event(source), saga.clone())));
+            edges.extend(definition.steps().map(|(_, work)| match work {
+                WorkKind::Command { aggregate, command } => {
+                    (saga.clone(), Part::inside(aggregate, Kind::Command, command))
+                }
+                WorkKind::Effect { effect } => (saga.clone(), Part::new(Kind::Effect, effect)),
+            }));
+            parts.push(saga);
+        }
+
+        for (name, schedule) in &app.schedules {
+            let target = match &schedule.target {
+                ScheduleTarget::Saga { saga, .. } => Part::new(Kind::Saga, saga),
+                ScheduleTarget::Command { aggregate, command, .. } => {
+                    Part::inside(aggregate, Kind::Command, command)
+                }
+                ScheduleTarget::Effect { effect, .. } => Part::new(Kind::Effect, effect),
+            };
+            edges.insert((Part::new(Kind::Schedule, name), target));
+            parts.push(Part::new(Kind::Schedule, name));
+        }
+        parts.extend(app.effects.keys().map(|name| Part::new(Kind::Effect, name)));
+
+        // A manifest can name the events that the platform writes, such as `command_refused`. They have no part, so their
+        // edges are removed.
+        let known: BTreeSet<&Part> = parts.iter().collect();
+        edges.retain(|(from, to)| known.contains(from) && known.contains(to));
+        Self { name: app.name.clone(), parts, edges }
+    }
+}

@@ -1,0 +1,32 @@
+//! The diagrams of the example applications.
+
+use super::layout::Placed;
+use super::{Diagram, Graph, mermaid, svg};
+use cloudlysis_core::manifest::Overrides;
+use cloudlysis_process::application;
+use std::path::Path;
+
+fn graph(example: &str) -> Graph {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../examples").join(example);
+    Graph::of(&application::load(&folder, &Overrides::default()).expect("an application"))
+}
+
+#[test]
+fn a_flowchart_has_every_part_and_every_message() {
+    insta::assert_snapshot!(mermaid::write(&graph("beacon")));
+}
+
+#[test]
+fn boxes_are_inside_the_picture_and_do_not_overlap() {
+    let is_apart = |a: &Placed, b: &Placed| a.x + a.width <= b.x || a.y + a.height <= b.y;
+    for example in ["bank", "beacon", "booking", "shop"] {
+        let diagram = Diagram::of(&graph(example));
+        for (at, one) in diagram.boxes.iter().enumerate() {
+            assert!(one.x + one.width < diagram.width && one.y + one.height < diagram.height, "{one:?}");
+            let overlapping =
+                diagram.boxes[..at].iter().find(|other| !is_apart(one, other) && !is_apart(other, one));
+            assert!(overlapping.is_none(), "{one:?} and {overlapping:?}");
+        }
+        assert_eq!(svg::write(&diagram).matches("marker-end").count(), diagram.edges.len());
+    }
+}

@@ -1,0 +1,120 @@
+//! `POST /v1/commands/{type}/{id}`: one operation for each aggregate, with a schema for each of its commands.
+
+use super::names::{component, operation};
+use super::responses::{header, known_problem, parameter, problem, schema};
+use super::{Document, schemas::Components};
+use cloudlysis_core::manifest::{AggregateDef, App};
+use cloudlysis_core::wire::id::Name;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+
+/// The codes of commands that the platform refuses, not the application.
+const REFUSED: [&str; 4] = ["command_id_reused", "invalid_payload", "not_applicable", "program_failed"];
+
+pub(super) fn add<'a>(app: &'a App, document: &mut Document<'a>) {
+    for aggregate in app.aggregates.values().filter(|aggregate| !aggregate.commands.is_empty()) {
+        let name = document.operations.unique(&operation(&["send", aggregate.name.as_str(), "command"]));
+        let operation = send(aggregate, &name, &mut document.components);
+        document
+            .paths
+            .insert(format!("/v1/commands/{}/{{id}}", aggregate.name), json!({ "post": operation }));
+    }
+}
+
+/// The operation that sends a command to this aggregate. `name` is its id.
+fn send<'a>(aggregate: &'a AggregateDef, name: &str, components: &mut Components<'a>) -> Value {
+    let mut bodies = Vec::new();
+    let mut mapping = Map::new();
+    for command in aggregate.commands.keys() {
+        let body = body(aggregate, command, components);
+        mapping.insert(command.to_string(), body["$ref"].clone());
+        bodies.push(body);
+    }
+    let body = json!({
+        "oneOf": bodies,
+        "discriminator": { "propertyName": "command", "mapping": mapping },
+    });
+
+    let parameters = [
+        "Id",
+        "Tenant",
+        "IdempotencyKey",
+        "IfMatch",
+        "IfNoneMatch",
+        "CorrelationId",
+        "Traceparent",
+        "Tracestate",
+    ];
+    json!({
+        "operationId": name,
+        "summary": format!("Send a command to an aggregate of the type `{}`.", aggregate.name),
+        "tags": [aggregate.name],
+        "parameters": parameters.map(parameter),
+        "requestBody": { "required": true, "content": { "application/json": { "schema": body } } },
+        "responses": {
+            "200": accepted("The same command was accepted before."),
+            "202": accepted("The command is accepted."),
+            "400": known_problem("invalid_request"),
+            "404": problem("Not found.", ["unknown_aggregate", "unknown_command"]),
+            "410": known_problem("tenant_erased"),
+            "412": known_problem("precondition_failed"),
+            "413": known_problem("too_large"),
+            "422": problem("The command is refused.", refusals(aggregate)),
+            "500": known_problem("unreadable"),
+            "503": known_problem("busy"),
+            "504": known_problem("outcome_unknown"),
+        },
+    })
+}
+
+/// The body of a request with this command.
+fn body<'a>(aggregate: &'a AggregateDef, command: &Name, components: &mut Components<'a>) -> Value {
+    let name = [command.as_str(), aggregate.name.as_str()];
+    let mut required = vec!["command"];
+    let payload = match aggregate.schemas.commands.get(command) {
+        Some(schema) => {
+            // A missing payload is `null`.
+            if !schema.errors(&Value::Null).is_empty() {
+                required.push("payload");
+            }
+            components.payload(&component(&[name[0], name[1], "payload"]), &schema.source)
+        }
+        None => json!({ "description": "Any JSON." }),
+    };
+
+    let body = json!({
+        "type": "object",
+        "description": format!("The command `{command}` of the aggregate `{}`.", aggregate.name),
+        "required": required,
+        "properties": {
+            // Generated clients fill in the default.
+            "command": { "type": "string", "const": command, "default": command },
+            "payload": payload,
+            "command_id": {
+                "type": "string",
+                "minLength": 1,
+                "maxLength": 64,
+                "description": "The same as the header `Idempotency-Key`.",
+            },
+        },
+        "additionalProperties": false,
+    });
+    schema(&components.add(&component(&name), body))
+}
+
+fn accepted(description: &str) -> Value {
+    json!({
+        "description": description,
+        "headers": {
+            "ETag": header("The new version of the aggregate, for `If-Match`."),
+            "x-correlation-id": header("The correlation id of the command."),
+        },
+        "content": { "application/json": { "schema": schema("AcceptedCommand") } },
+    })
+}
+
+/// The codes with which the commands can be refused, as far as the manifest names them.
+fn refusals(aggregate: &AggregateDef) -> BTreeSet<&str> {
+    let codes = aggregate.commands.values().flat_map(|program| program.written(&["refusal"], "code"));
+    codes.flatten().filter_map(Value::as_str).chain(REFUSED).collect()
+}

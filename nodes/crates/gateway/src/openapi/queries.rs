@@ -1,0 +1,169 @@
+//! `GET` and `POST /v1/query/{view}`, and `GET /v1/query/{view}/{id}`: three operations for each view.
+//!
+//! Live queries are only mentioned: generated clients would ask for them in `Accept`, and cannot read them.
+
+use super::Document;
+use super::names::{component, operation};
+use super::responses::{header, known_problem, parameter, parameters, problem, schema};
+use cloudlysis_core::manifest::{App, ProjectionDef};
+use cloudlysis_core::program::fields::KnownFields;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+
+const OF_PAGE: [&str; 6] = ["Filter", "Sort", "Limit", "After", "Count", "Explain"];
+const OF_ALL: [&str; 5] = ["Fields", "AtLeast", "WaitMs", "Stale", "Tenant"];
+
+pub(super) fn add(app: &App, document: &mut Document<'_>) {
+    if app.projections.is_empty() {
+        return;
+    }
+
+    let arguments = document.components.add("QueryArguments", arguments());
+    for view in app.projections.values() {
+        add_view(view, &arguments, document);
+    }
+}
+
+/// The schema of a row with its id. `row` is the name of the row's component.
+fn result_schema(row: &str) -> Value {
+    json!({
+        "type": "object",
+        "required": ["id", "row", "seq"],
+        "properties": {
+            "id": { "type": "string" },
+            "row": schema(row),
+            "stale": { "type": "boolean" },
+            "seq": {
+                "type": "integer",
+                "format": "int64",
+                "minimum": 0,
+                "description": "The sequence of the event that last changed the row.",
+            },
+        },
+    })
+}
+
+fn page_schema(result: &str) -> Value {
+    json!({
+        "type": "object",
+        "required": ["next", "rows"],
+        "properties": {
+            "next": {
+                "type": ["string", "null"],
+                "description": "The value of `after` for the next page; `null` at the end.",
+            },
+            "as_of": { "type": "string", "description": "The position of the view." },
+            "count": { "type": "integer" },
+            "count_exact": { "type": "boolean", "description": "Otherwise there may be more rows." },
+            "explain": { "type": "object", "description": "`index`, `examined` and `version`." },
+            "stale": { "type": "boolean" },
+            "rows": { "type": "array", "items": schema(result) },
+        },
+    })
+}
+
+/// Adds the schemas and the three operations of a view. `arguments` is the name of the component for the body of a search.
+fn add_view(view: &ProjectionDef, arguments: &str, document: &mut Document<'_>) {
+    let name = view.name.as_str();
+    let row = document.components.add(&component(&[name, "row"]), row(view));
+    let result = document.components.add(&component(&[name, "result"]), result_schema(&row));
+    let page = document.components.add(&component(&[name, "page"]), page_schema(&result));
+
+    let [list, get, search] =
+        ["list", "get", "search"].map(|verb| document.operations.unique(&operation(&[verb, name])));
+    let search = json!({
+        "operationId": search,
+        "summary": format!("Read a page of the view `{name}`, with a filter that is too long for an address."),
+        "tags": [name],
+        "parameters": [parameter("Tenant")],
+        "requestBody": { "required": true, "content": { "application/json": { "schema": schema(arguments) } } },
+        "responses": responses(&page, &["unknown_view", "tenant_not_placed"]),
+    });
+    let list = json!({
+        "operationId": list,
+        "summary": format!("Read a page of the view `{name}`."),
+        "description": "With `Accept: text/event-stream`, the answer is a stream of the rows and their changes.",
+        "tags": [name],
+        "parameters": OF_PAGE.iter().chain(&OF_ALL).copied().map(parameter).collect::<Value>(),
+        "responses": responses(&page, &["unknown_view", "tenant_not_placed"]),
+    });
+    let mut get = json!({
+        "operationId": get,
+        "summary": format!("Read a row of the view `{name}`."),
+        "tags": [name],
+        "parameters": std::iter::once("Id").chain(OF_ALL).map(parameter).collect::<Value>(),
+        "responses": responses(&result, &["row_not_found", "unknown_view", "tenant_not_placed"]),
+    });
+    let version = header("The version of the aggregate, if the row has its id. Send it in `If-Match`.");
+    get["responses"]["200"]["headers"] = json!({ "ETag": version });
+
+    document.paths.insert(format!("/v1/query/{name}"), json!({ "get": list, "post": search }));
+    document.paths.insert(format!("/v1/query/{name}/{{id}}"), json!({ "get": get }));
+}
+
+/// The parameters of a page as the fields of a body.
+fn arguments() -> Value {
+    let all = parameters();
+    let in_address = OF_PAGE.iter().chain(&OF_ALL).map(|name| &all[name]).filter(|one| one["in"] == "query");
+    let fields = in_address.filter_map(|one| {
+        let mut field = one["schema"].clone();
+        field["description"] = one["description"].clone();
+        Some((one["name"].as_str()?.to_owned(), field))
+    });
+    json!({ "type": "object", "additionalProperties": false, "properties": fields.collect::<Map<_, _>>() })
+}
+
+fn responses(found: &str, not_found: &[&str]) -> Value {
+    json!({
+        "200": {
+            "description": "Found.",
+            "content": { "application/json": { "schema": schema(found) } },
+        },
+        "400": known_problem("invalid_request"),
+        "404": problem("Not found.", not_found.iter().copied()),
+        "409": problem("The events of `at_least` are dead letters.", ["view_blocked"]),
+        "410": problem("The tenant, or the index of the cursor, is gone.", ["tenant_erased", "view_changed"]),
+        "412": problem("`at_least` is a position in another stream.", ["other_stream"]),
+        "422": problem("No index has the order.", ["not_indexed"]),
+        "503": known_problem("unavailable"),
+        "504": known_problem("unavailable"),
+    })
+}
+
+/// The schema of a row. No field is required, because each event may write other ones.
+fn row(view: &ProjectionDef) -> Value {
+    let description = format!("A row of the view `{}`.", view.name);
+    match &view.row {
+        KnownFields::Any => json!({ "description": description }),
+        KnownFields::Only(fields) => {
+            let fields: Map<String, Value> =
+                fields.keys().map(|field| (field.clone(), written(view, field))).collect();
+            json!({ "type": "object", "description": description, "properties": fields })
+        }
+    }
+}
+
+/// The schema of a field. Its type is known if the manifest contains all its values.
+fn written(view: &ProjectionDef, field: &str) -> Value {
+    let values = view.on.values().flat_map(|source| source.project.written(&["view", "set"], field));
+
+    // A computed value is `None`. One of them makes the set `None`, and so the list empty.
+    let types: Option<BTreeSet<&str>> = values.map(|value| value.map(kind)).collect();
+    let types: Vec<&str> = types.into_iter().flatten().collect();
+    match types[..] {
+        [] => json!({}),
+        [only] => json!({ "type": only }),
+        _ => json!({ "type": types }),
+    }
+}
+
+const fn kind(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "boolean",
+        Value::Number(_) => "number",
+        Value::String(_) => "string",
+        Value::Array(_) => "array",
+        Value::Object(_) => "object",
+    }
+}

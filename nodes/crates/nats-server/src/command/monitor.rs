@@ -1,0 +1,362 @@
+//! The HTTP monitoring endpoints: `/`, `/healthz`, `/varz`, `/connz`, `/subsz`, `/jsz`, `/accountz` and `/accstatz`.
+//!
+//! The responses have the fields of the original server, as far as this server has the data. Each response shows the
+//! state of the broker at the time of the request.
+
+use crate::server::options::Store;
+use crate::server::{Handle, Options, PROTOCOL_VERSION, Statistics};
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use cloudlysis_machine::Wall;
+use cloudlysis_nats_core::jetstream::API_LEVEL;
+use cloudlysis_nats_core::nats::auth::GLOBAL_ACCOUNT;
+use cloudlysis_nats_core::nats::queries::{Client, Traffic};
+use jiff::{SignedDuration, Timestamp};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+/// The monitoring service of a broker.
+#[derive(Clone, Debug)]
+pub struct Monitor {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    handle: Handle,
+    options: Options,
+    server_id: String,
+    server_name: String,
+    port: u16,
+    started: Instant,
+    start: String,
+}
+
+impl Monitor {
+    #[must_use]
+    pub fn of(handle: Handle, options: Options, server_id: String, port: u16) -> Self {
+        let server_name = options.server_name.clone().unwrap_or_else(|| server_id.clone());
+        let start = now();
+        let shared = Shared { handle, options, server_id, server_name, port, started: Instant::now(), start };
+        Self { shared: Arc::new(shared) }
+    }
+
+    /// The HTTP router with all endpoints.
+    pub fn router(self) -> Router {
+        Router::new()
+            .route("/", get(index))
+            .route("/healthz", get(healthz))
+            .route("/varz", get(varz))
+            .route("/connz", get(connz))
+            .route("/subsz", get(subsz))
+            .route("/jsz", get(jsz))
+            .route("/accountz", get(accountz))
+            .route("/accstatz", get(accstatz))
+            .with_state(self)
+    }
+
+    /// The statistics of the broker, with every stream if `has_streams`. The error is the response if it has stopped.
+    async fn statistics(&self, has_streams: bool) -> Result<Statistics, Response> {
+        let unavailable =
+            || (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "status": "unavailable" }))).into_response();
+        self.shared.handle.statistics(has_streams).await.ok_or_else(unavailable)
+    }
+}
+
+async fn index() -> Html<String> {
+    let links = ["varz", "connz", "subsz", "jsz", "accountz", "accstatz", "healthz"]
+        .map(|name| format!("<a href=\"/{name}\">{name}</a><br/>"));
+    Html(format!("<html lang=\"en\"><body>{}</body></html>", links.join("\n")))
+}
+
+async fn healthz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> {
+    if monitor.statistics(false).await?.is_lame_duck_mode {
+        let body = Json(json!({ "status": "error", "error": "server is in lame duck mode" }));
+        return Err((StatusCode::INTERNAL_SERVER_ERROR, body).into_response());
+    }
+    Ok(Json(json!({ "status": "ok" })))
+}
+
+async fn varz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> {
+    let statistics = monitor.statistics(false).await?;
+    let Shared { options, server_id, server_name, port, started, start, .. } = &*monitor.shared;
+    let mut out = json!({
+        "server_id": server_id, "server_name": server_name, "version": PROTOCOL_VERSION, "proto": 1,
+        "git_commit": "cloudlysis", "go": "rust", "host": options.listen.host, "port": port,
+        "auth_required": options.auth != cloudlysis_nats_core::nats::Auth::Open,
+        "tls_required": options.tls.as_ref().is_some_and(|tls| !tls.optional),
+        "tls_verify": options.tls.as_ref().is_some_and(|tls| tls.verify),
+        "max_connections": options.limits.connections_max,
+        "max_subscriptions": options.limits.subscriptions_per_connection_max,
+        "max_payload": options.limits.payload_bytes_max, "max_pending": options.pending_bytes_max,
+        "max_control_line": options.limits.control_line_bytes_max,
+        "ping_interval": options.limits.ping_interval_ms.saturating_mul(1_000_000),
+        "ping_max": options.limits.pings_out_max, "write_deadline": u64::try_from(options.write_deadline.as_nanos()).unwrap_or(u64::MAX),
+        "start": start, "now": now(), "uptime": format!("{}s", started.elapsed().as_secs()),
+        "connections": statistics.clients.len(), "total_connections": statistics.connections_total,
+        "subscriptions": statistics.subscriptions, "slow_consumers": statistics.slow_consumers,
+        "in_msgs": statistics.traffic.in_messages, "in_bytes": statistics.traffic.in_bytes,
+        "out_msgs": statistics.traffic.out_messages, "out_bytes": statistics.traffic.out_bytes,
+        "routes": 0, "remotes": 0, "leafnodes": 0, "system_account": "$SYS",
+    });
+
+    if !options.tags.is_empty() {
+        out["tags"] = json!(options.tags);
+    }
+    out["jetstream"] = match &statistics.jetstream {
+        None => json!({}),
+        Some(_) => json!({ "config": config(options), "stats": stats(&statistics) }),
+    };
+    Ok(Json(out))
+}
+
+/// The query parameters of a request. Unknown parameters are ignored, as in the original server.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct QueryOptions {
+    subs: Option<String>,
+    offset: usize,
+    limit: Option<usize>,
+    cid: Option<u64>,
+    state: Option<String>,
+    acc: Option<String>,
+    accounts: Option<String>,
+    streams: Option<String>,
+    consumers: Option<String>,
+    config: Option<String>,
+}
+
+/// Returns whether a parameter is true.
+fn is_on(parameter: Option<&String>) -> bool {
+    parameter.is_some_and(|text| matches!(text.as_str(), "1" | "t" | "T" | "true" | "TRUE" | "True"))
+}
+
+/// The default number of connections in one response.
+const PAGE: usize = 1024;
+
+async fn connz(
+    State(monitor): State<Monitor>,
+    Query(query): Query<QueryOptions>,
+) -> Result<Json<Value>, Response> {
+    let statistics = monitor.statistics(false).await?;
+
+    // Closed connections are not stored.
+    let only_closed = query.state.as_deref() == Some("closed");
+    let matching: Vec<&Client> = statistics
+        .clients
+        .iter()
+        .filter(|client| !only_closed && query.cid.is_none_or(|cid| cid == client.connection.0))
+        .collect();
+
+    let limit = query.limit.filter(|limit| *limit > 0).unwrap_or(PAGE);
+    let page = matching.iter().skip(query.offset).take(limit);
+    let connections: Vec<Value> = page.map(|client| connection(client, &statistics, &query)).collect();
+    Ok(Json(json!({
+        "server_id": monitor.shared.server_id, "now": now(), "num_connections": connections.len(),
+        "total": matching.len(), "offset": query.offset, "limit": limit, "connections": connections,
+    })))
+}
+
+/// One entry of `/connz`.
+fn connection(client: &Client, statistics: &Statistics, query: &QueryOptions) -> Value {
+    let seconds_since = |time: Wall| {
+        let ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis());
+        format!("{}s", (ms.saturating_sub(u128::from(time.as_ms()))) / 1_000)
+    };
+    let (ip, port) = client.address.rsplit_once(':').unwrap_or((&client.address, "0"));
+    let Traffic { in_messages, in_bytes, out_messages, out_bytes } = client.traffic;
+
+    let mut out = json!({
+        "cid": client.connection.0, "kind": "Client", "type": "nats", "ip": ip.trim_matches(['[', ']']),
+        "port": port.parse::<u16>().unwrap_or_default(), "start": client.since.rfc3339(),
+        "last_activity": client.last_activity.rfc3339(),
+        "rtt": format!("{}us", client.round_trip_ns.unwrap_or_default() / 1_000), "uptime": seconds_since(client.since),
+        "idle": seconds_since(client.last_activity), "pending_bytes": statistics.pending_bytes.get(&client.connection),
+        "in_msgs": in_messages, "out_msgs": out_messages, "in_bytes": in_bytes, "out_bytes": out_bytes,
+        "subscriptions": client.subscriptions.len(), "name": client.name, "lang": client.lang,
+        "version": client.version, "account": client.account,
+    });
+
+    if query.subs.as_deref() == Some("detail") {
+        let subscriptions = client.subscriptions.iter().map(|sub| {
+            let mut details =
+                json!({ "subject": sub.subject, "sid": sub.sid, "msgs": sub.messages, "cid": client.connection.0 });
+            if let Some(queue) = &sub.queue {
+                details["qgroup"] = queue.as_str().into();
+            }
+            details
+        });
+        out["subscriptions_list_detail"] = subscriptions.collect();
+    } else if is_on(query.subs.as_ref()) {
+        out["subscriptions_list"] =
+            client.subscriptions.iter().map(|subscription| subscription.subject.as_str()).collect();
+    }
+
+    // Absent values are omitted.
+    if let Some(fields) = out.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+    }
+    out
+}
+
+async fn subsz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> {
+    let statistics = monitor.statistics(false).await?;
+    let id = &monitor.shared.server_id;
+    Ok(Json(json!({ "server_id": id, "now": now(), "num_subscriptions": statistics.subscriptions })))
+}
+
+async fn jsz(
+    State(monitor): State<Monitor>,
+    Query(query): Query<QueryOptions>,
+) -> Result<Json<Value>, Response> {
+    let streams = is_on(query.streams.as_ref());
+    let consumers = is_on(query.consumers.as_ref());
+    let has_details = is_on(query.accounts.as_ref()) || query.acc.is_some() || streams || consumers;
+    let statistics = monitor.statistics(has_details).await?;
+
+    let mut out = stats(&statistics);
+    out["server_id"] = json!(monitor.shared.server_id);
+    out["now"] = json!(now());
+    let Some(totals) = &statistics.jetstream else {
+        out["disabled"] = json!(true);
+        return Ok(Json(out));
+    };
+
+    out["config"] = config(&monitor.shared.options);
+    out["streams"] = json!(totals.streams);
+    out["consumers"] = json!(totals.consumers);
+    out["messages"] = json!(totals.messages);
+    out["bytes"] = json!(totals.memory_bytes + totals.storage_bytes);
+
+    let jetstream = monitor.shared.options.jetstream.as_ref();
+    let account = jetstream.map(|jetstream| jetstream.account.clone()).unwrap_or_default();
+    if has_details && query.acc.as_ref().is_none_or(|name| *name == account) {
+        let mut detail = stats(&statistics);
+        detail["name"] = json!(account);
+        detail["id"] = json!(account);
+        if streams || consumers {
+            detail["stream_detail"] = stream_details(&statistics, &query);
+        }
+        out["account_details"] = json!([detail]);
+        out["total"] = json!(1);
+    }
+    Ok(Json(out))
+}
+
+/// The streams, with their configurations and consumers if the query asks for them.
+fn stream_details(statistics: &Statistics, query: &QueryOptions) -> Value {
+    let has_config = is_on(query.config.as_ref());
+    let describe_consumer = |consumer| {
+        let mut details = json!(consumer);
+        if !has_config && let Some(fields) = details.as_object_mut() {
+            fields.remove("config");
+        }
+        details
+    };
+
+    let mut streams = Vec::new();
+    for (info, consumers) in &statistics.streams {
+        let mut stream = json!({ "name": info.config.name, "created": info.created, "state": info.state });
+        if has_config {
+            stream["config"] = json!(info.config);
+        }
+        if is_on(query.consumers.as_ref()) {
+            stream["consumer_detail"] = consumers.iter().map(describe_consumer).collect();
+        }
+        streams.push(stream);
+    }
+    Value::Array(streams)
+}
+
+/// All accounts of the configuration, with their clients.
+fn accounts(monitor: &Monitor, statistics: &Statistics) -> BTreeMap<String, Vec<Client>> {
+    let options = &monitor.shared.options;
+    let jetstream = options.jetstream.iter().map(|jetstream| jetstream.account.clone());
+    let names = options.auth.accounts().into_iter().chain(jetstream).chain([GLOBAL_ACCOUNT.to_owned()]);
+    let mut out: BTreeMap<String, Vec<Client>> = names.map(|name| (name, Vec::new())).collect();
+    for client in &statistics.clients {
+        if let Some(account) = &client.account {
+            out.entry(account.clone()).or_default().push(client.clone());
+        }
+    }
+    out
+}
+
+async fn accountz(
+    State(monitor): State<Monitor>,
+    Query(query): Query<QueryOptions>,
+) -> Result<Json<Value>, Response> {
+    let statistics = monitor.statistics(false).await?;
+    let accounts = accounts(&monitor, &statistics);
+    let mut out = json!({ "server_id": monitor.shared.server_id, "now": now(), "system_account": "$SYS" });
+
+    match query.acc {
+        None => out["accounts"] = accounts.keys().map(String::as_str).collect(),
+        Some(name) => {
+            let jetstream = monitor.shared.options.jetstream.as_ref().map(|jetstream| &jetstream.account);
+            out["account_detail"] = accounts.get(&name).map_or(Value::Null, |clients| {
+                json!({
+                    "account_name": name, "expired": false, "complete": true,
+                    "jetstream_enabled": jetstream == Some(&name), "leafnode_connections": 0,
+                    "client_connections": clients.len(),
+                    "subscriptions": clients.iter().map(|client| client.subscriptions.len()).sum::<usize>(),
+                })
+            });
+        }
+    }
+    Ok(Json(out))
+}
+
+async fn accstatz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> {
+    let statistics = monitor.statistics(false).await?;
+    let stats: Vec<Value> = accounts(&monitor, &statistics)
+        .into_iter()
+        .filter(|(_, clients)| !clients.is_empty())
+        .map(|(name, clients)| {
+            let sum = |field: fn(&Traffic) -> u64| clients.iter().map(|client| field(&client.traffic)).sum::<u64>();
+            json!({
+                "acc": name, "name": name, "conns": clients.len(), "leafnodes": 0, "total_conns": clients.len(),
+                "num_subscriptions": clients.iter().map(|client| client.subscriptions.len()).sum::<usize>(),
+                "sent": { "msgs": sum(|traffic| traffic.out_messages), "bytes": sum(|traffic| traffic.out_bytes) },
+                "received": { "msgs": sum(|traffic| traffic.in_messages), "bytes": sum(|traffic| traffic.in_bytes) },
+                "slow_consumers": 0,
+            })
+        })
+        .collect();
+    Ok(Json(json!({ "server_id": monitor.shared.server_id, "now": now(), "account_statz": stats })))
+}
+
+/// The totals of JetStream, for `/varz` and `/jsz`.
+fn stats(statistics: &Statistics) -> Value {
+    let totals = statistics.jetstream.unwrap_or_default();
+    json!({
+        "memory": totals.memory_bytes, "storage": totals.storage_bytes, "reserved_memory": 0, "reserved_storage": 0,
+        "accounts": 1, "ha_assets": 0,
+        "api": { "level": API_LEVEL, "total": totals.api_calls, "errors": totals.api_errors },
+    })
+}
+
+/// The configuration of JetStream, for `/varz` and `/jsz`.
+fn config(options: &Options) -> Value {
+    let Some(jetstream) = &options.jetstream else { return json!({}) };
+    let directory = match &jetstream.store {
+        Store::Memory => None,
+        Store::Directory { directory, .. } => Some(directory.display().to_string()),
+    };
+    json!({
+        "max_memory": jetstream.memory_bytes_max, "max_storage": jetstream.storage_bytes_max, "store_dir": directory,
+        "domain": jetstream.domain,
+    })
+}
+
+fn now() -> String {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since_epoch = SignedDuration::try_from(since_epoch).unwrap_or_default();
+    Timestamp::from_duration(since_epoch).unwrap_or_default().to_string()
+}

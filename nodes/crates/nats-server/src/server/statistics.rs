@@ -1,0 +1,96 @@
+//! Statistics of a running broker, for monitoring.
+
+use cloudlysis_machine::wire::jetstream::{ConsumerInfo, Storage, StreamInfo};
+use cloudlysis_nats_core::jetstream::JetStream;
+use cloudlysis_nats_core::nats::ConnectionId;
+use cloudlysis_nats_core::nats::queries::{Client, Traffic};
+use cloudlysis_nats_core::server::NatsServer;
+use std::collections::BTreeMap;
+
+/// The state of a broker at one moment.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Statistics {
+    pub clients: Vec<Client>,
+    /// The number of unsent bytes of each connection.
+    pub pending_bytes: BTreeMap<ConnectionId, usize>,
+    /// The number of subscriptions.
+    pub subscriptions: usize,
+    /// The number of connections since the start.
+    pub connections_total: u64,
+    /// The number of connections that were closed because they were too slow.
+    pub slow_consumers: u64,
+    /// Counters of all messages from and to clients.
+    pub traffic: Traffic,
+    /// `None` if JetStream is disabled.
+    pub jetstream: Option<JetStreamStatistics>,
+    /// Each stream with its consumers, if requested.
+    pub streams: Vec<(StreamInfo, Vec<ConsumerInfo>)>,
+    /// Whether the server is in lame duck mode.
+    pub is_lame_duck_mode: bool,
+}
+
+/// Totals of JetStream.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct JetStreamStatistics {
+    pub streams: usize,
+    pub consumers: u64,
+    pub messages: u64,
+    /// The size of all memory streams.
+    pub memory_bytes: u64,
+    /// The size of all file streams.
+    pub storage_bytes: u64,
+    /// The number of API requests.
+    pub api_calls: u64,
+    /// The number of refused API requests.
+    pub api_errors: u64,
+}
+
+impl Statistics {
+    pub(super) fn of(
+        broker: &NatsServer,
+        pending_bytes: BTreeMap<ConnectionId, usize>,
+        connections_total: u64,
+        slow_consumers: u64,
+        has_streams: bool,
+    ) -> Self {
+        let server = broker.server();
+        let engine = if has_streams { broker.jetstream() } else { None };
+        Self {
+            clients: server.clients().collect(),
+            pending_bytes,
+            subscriptions: server.subscriptions(),
+            connections_total,
+            slow_consumers,
+            traffic: server.traffic(),
+            jetstream: broker.jetstream().map(jetstream_statistics),
+            streams: engine.map(describe_streams).unwrap_or_default(),
+            is_lame_duck_mode: false,
+        }
+    }
+}
+
+fn describe_streams(engine: &JetStream) -> Vec<(StreamInfo, Vec<ConsumerInfo>)> {
+    let consumers = |stream| {
+        engine.consumer_names(stream).filter_map(|consumer| engine.consumer(stream, consumer)).collect()
+    };
+    engine.stream_names().filter_map(|name| Some((engine.stream(name)?, consumers(name)))).collect()
+}
+
+fn jetstream_statistics(engine: &JetStream) -> JetStreamStatistics {
+    let api = engine.api_calls();
+    let mut out = JetStreamStatistics {
+        api_calls: api.total,
+        api_errors: api.errors,
+        ..JetStreamStatistics::default()
+    };
+    for stream in engine.stream_names().filter_map(|name| engine.stream(name)) {
+        out.streams += 1;
+        out.consumers += stream.state.consumer_count;
+        out.messages += stream.state.messages;
+        match stream.config.storage {
+            Storage::Memory => out.memory_bytes += stream.state.bytes,
+            Storage::File => out.storage_bytes += stream.state.bytes,
+        }
+    }
+    out
+}

@@ -1,0 +1,224 @@
+//! Loads an application from its folder of manifests, and reports the diagnostics of the manifests.
+
+mod excerpt;
+mod folder;
+pub mod watch;
+
+use cloudlysis_core::manifest::{App, Diagnostic, Overrides, SourceFile};
+use cloudlysis_core::program::Natives;
+use excerpt::Excerpt;
+use folder::{FILES_MAX, Found};
+use miette::{Diagnostic as MietteDiagnostic, LabeledSpan, Severity, SourceCode};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
+use thiserror::Error;
+
+/// Returns the application that the process uses now.
+pub type CurrentApp = Arc<dyn Fn() -> Arc<App> + Send + Sync>;
+
+#[derive(Debug, Error)]
+pub enum ApplicationError {
+    /// A file or the folder cannot be read.
+    #[error("{}: {source}", path.display())]
+    Io { path: PathBuf, source: io::Error },
+    /// Too many files for an application.
+    #[error("{} contains more than {FILES_MAX} manifests: is it the folder of an application?", .0.display())]
+    TooMany(PathBuf),
+    #[error("{0}")]
+    Diagnostics(Diagnostics),
+}
+
+impl ApplicationError {
+    /// The errors in these files, with their excerpts.
+    #[must_use]
+    pub fn invalid(errors: Vec<Diagnostic>, files: &[SourceFile]) -> Self {
+        Self::Diagnostics(Diagnostics::of(errors, files))
+    }
+
+    /// Returns a JSON object for each diagnostic: file, position, message, help.
+    #[must_use]
+    pub fn to_json(&self) -> serde_json::Value {
+        match self {
+            Self::Diagnostics(diagnostics) => diagnostics.to_json(),
+            Self::Io { path, .. } | Self::TooMany(path) => serde_json::json!([{
+                "file": path.to_string_lossy(), "line": 1, "column": 1,
+                "start": 0, "end": 0, "message": self.to_string(), "help": null,
+            }]),
+        }
+    }
+}
+
+/// The errors or warnings of an application, each with an excerpt of its manifest.
+#[derive(Debug)]
+pub struct Diagnostics {
+    entries: Vec<SourceDiagnostic>,
+}
+
+impl Diagnostics {
+    /// Adds the excerpts from the files.
+    fn of(diagnostics: Vec<Diagnostic>, files: &[SourceFile]) -> Self {
+        let with_excerpt = |diagnostic: Diagnostic| {
+            let source = files.iter().find(|file| file.path == diagnostic.file);
+            SourceDiagnostic::new(diagnostic, source.map_or("", |file| &file.text))
+        };
+        Self { entries: diagnostics.into_iter().map(with_excerpt).collect() }
+    }
+
+    #[must_use]
+    pub const fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Only a list of warnings can be empty.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Returns a JSON object for each diagnostic: file, position, message, help.
+    #[must_use]
+    pub fn to_json(&self) -> serde_json::Value {
+        let to_json = |entry: &SourceDiagnostic| {
+            let Diagnostic { file, span, message, help, is_warning: _ } = &entry.diagnostic;
+            let (line, column) = entry.excerpt.position();
+            serde_json::json!({
+                "file": file, "line": line, "column": column,
+                "start": span.start, "end": span.end, "message": message, "help": help,
+            })
+        };
+        self.entries.iter().map(to_json).collect()
+    }
+}
+
+impl fmt::Display for Diagnostics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let theme = miette::GraphicalTheme::unicode_nocolor();
+        let handler = miette::GraphicalReportHandler::new_themed(theme).with_width(100);
+        for entry in &self.entries {
+            handler.render_report(f, entry)?;
+            writeln!(f)?;
+        }
+
+        let count = self.entries.len();
+        let only_warnings = self.entries.iter().all(|entry| entry.diagnostic.is_warning);
+        let kind = if only_warnings { "warning" } else { "fault" };
+        write!(f, "{count} {kind}{} found", if count == 1 { "" } else { "s" })
+    }
+}
+
+/// Maximum length of a message or help text, in characters. Both can quote parts of a manifest of any length.
+const TEXT_CHARS_MAX: usize = 600;
+
+/// A diagnostic with the excerpt of its manifest.
+#[derive(Debug)]
+struct SourceDiagnostic {
+    diagnostic: Diagnostic,
+    excerpt: Excerpt,
+}
+
+impl SourceDiagnostic {
+    fn new(diagnostic: Diagnostic, source: &str) -> Self {
+        let Diagnostic { file, span, message, help, is_warning } = diagnostic;
+        let excerpt = Excerpt::around(&file, source, span);
+        let message = truncate_text(message);
+        let help = help.map(truncate_text);
+        Self { diagnostic: Diagnostic { file, span, message, help, is_warning }, excerpt }
+    }
+}
+
+fn truncate_text(mut text: String) -> String {
+    if let Some((at, _)) = text.char_indices().nth(TEXT_CHARS_MAX) {
+        text.truncate(at);
+        text.push('…');
+    }
+    text
+}
+
+impl fmt::Display for SourceDiagnostic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.diagnostic.message)
+    }
+}
+
+impl std::error::Error for SourceDiagnostic {}
+
+impl MietteDiagnostic for SourceDiagnostic {
+    fn severity(&self) -> Option<Severity> {
+        Some(if self.diagnostic.is_warning { Severity::Warning } else { Severity::Error })
+    }
+    fn help<'a>(&'a self) -> Option<Box<dyn fmt::Display + 'a>> {
+        self.diagnostic.help.as_ref().map(|help| Box::new(help) as Box<dyn fmt::Display>)
+    }
+    fn source_code(&self) -> Option<&dyn SourceCode> {
+        Some(&self.excerpt)
+    }
+    fn labels(&self) -> Option<Box<dyn Iterator<Item = LabeledSpan> + '_>> {
+        let label = LabeledSpan::new_with_span(Some("here".into()), self.excerpt.span);
+        Some(Box::new(std::iter::once(label)))
+    }
+}
+
+/// The native programs of this binary. Manifests refer to them by name.
+static NATIVES: OnceLock<Natives> = OnceLock::new();
+
+/// Registers the native programs of this binary. Must be called before an application is loaded.
+pub fn install(natives: Natives) {
+    // An error means that they are registered already, by the same `main`.
+    drop(NATIVES.set(natives));
+}
+
+/// Loads and checks the application in a folder, and logs its warnings. If files cannot be read, only these diagnostics are
+/// reported, because references to their contents would fail too.
+///
+/// # Errors
+/// [`ApplicationError`] if the folder cannot be read, or if manifests have errors (all of them are reported).
+pub fn load(folder: &Path, vars: &Overrides) -> Result<App, ApplicationError> {
+    let (app, warnings) = check(folder, vars)?;
+    for SourceDiagnostic { diagnostic: Diagnostic { file, message, help, .. }, excerpt } in warnings.entries {
+        let (line, _) = excerpt.position();
+        tracing::warn!(%file, line, help, "{message}");
+    }
+    Ok(app)
+}
+
+/// Like [`load`], but returns the warnings.
+///
+/// # Errors
+/// As [`load`].
+pub fn check(folder: &Path, vars: &Overrides) -> Result<(App, Diagnostics), ApplicationError> {
+    let files = read_manifests(folder)?;
+    load_files(&files, vars)
+}
+
+/// Reads the manifests in the folder of an application, without parsing them.
+pub fn read_manifests(folder: &Path) -> Result<Vec<SourceFile>, ApplicationError> {
+    files_or_errors(Found::read(folder)?)
+}
+
+/// Reads the YAML files in one folder of an application, such as `tests`.
+///
+/// # Errors
+/// [`ApplicationError`] if they cannot be read.
+pub fn read_within(folder: &Path, name: &str) -> Result<Vec<SourceFile>, ApplicationError> {
+    files_or_errors(Found::read_subfolder(folder, name)?)
+}
+
+fn files_or_errors(Found { files, diagnostics }: Found) -> Result<Vec<SourceFile>, ApplicationError> {
+    if diagnostics.is_empty() {
+        Ok(files)
+    } else {
+        Err(ApplicationError::Diagnostics(Diagnostics { entries: diagnostics }))
+    }
+}
+
+/// Parses and checks manifests that were already read. Returns the application and its warnings.
+pub fn load_files(files: &[SourceFile], vars: &Overrides) -> Result<(App, Diagnostics), ApplicationError> {
+    let mut app = App::load_with(files, vars, NATIVES.get_or_init(Natives::default))
+        .map_err(|diagnostics| ApplicationError::Diagnostics(Diagnostics::of(diagnostics, files)))?;
+    let warnings = Diagnostics::of(std::mem::take(&mut app.warnings), files);
+    Ok((app, warnings))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,577 @@
+//! Runs the machine of a partition, with one thread, one store and one driver.
+//!
+//! ```text
+//!   inputs ─► bounded channel ─► [ wait for input or deadline ─► turn (one commit) ─► perform released outputs ] ─► …
+//!                                         ▲                           │ halt
+//!                                         └──── recover from store ◄──┤ recoverable
+//!                                                    stop, not ready ◄┘ fenced, corrupt, broken
+//! ```
+//!
+//! The thread has a current-thread runtime, but uses it only to wait. The turn itself is synchronous. An [`Adapter`] performs
+//! the released outputs on the shared runtime of the process, and sends their results back as inputs through the channel.
+//!
+//! Between turns the store's [`Writer`] can be ahead of what readers see. A checkpoint makes the new rows visible: when a
+//! reader waits, when the partition is idle, and when the machine stops.
+//!
+//! A panic on the thread is a bug in our code or in a native program, and would probably happen again after a restart. So
+//! the partition stays halted and reports the reason, as for any other error that needs manual action.
+
+mod adapter;
+mod backlog;
+mod held;
+mod metered;
+mod orders;
+mod sweeping;
+#[cfg(test)]
+mod tests;
+
+use crate::status::Status;
+use crate::telemetry::{self, attention};
+pub use adapter::Adapter;
+use backlog::Backlog;
+use cloudlysis_core::drain::{Remaining, Report};
+use cloudlysis_core::driver::RECOVER_PAUSE_MS;
+use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Machine, MarkCounts, Mono, Now, StoreError};
+use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::store::{Commits, HeedStore, Statistics, Writer};
+use cloudlysis_io_nats::worker::Worker;
+use futures_util::FutureExt;
+use held::HeldRequests;
+use metered::Metered;
+pub use orders::{Reload, Stop};
+use std::any::Any;
+use std::panic::AssertUnwindSafe;
+use std::time::{Duration, Instant};
+use sweeping::Sweeping;
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// Capacity of the input channel. Every sender has its own limit; this one applies to all of them together.
+pub const INPUTS_MAX: usize = 4096;
+/// The interval at which metrics are updated.
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
+/// The same while the partition has no inputs.
+const IDLE_OBSERVE_INTERVAL: Duration = OBSERVE_INTERVAL.saturating_mul(4);
+/// An idle partition runs a checkpoint after this time, so that readers see the new rows.
+const IDLE_MAX: Duration = Duration::from_millis(5);
+/// Pause before the machine is recovered, so that a store that fails repeatedly is not overloaded.
+const RECOVER_PAUSE: Duration = Duration::from_millis(RECOVER_PAUSE_MS);
+/// The error of a store is reported for this time after the recovery, if nothing is stored in the meantime.
+const STORE_ERROR_SHOWN: Duration = Duration::from_secs(10);
+
+/// A running partition.
+#[derive(Debug)]
+pub struct Partition<I> {
+    pub inputs: mpsc::Sender<I>,
+    /// Starts a drain.
+    pub stop: Stop,
+    /// Restarts the machine with another configuration.
+    pub reloads: mpsc::Sender<Reload>,
+    pub status: watch::Receiver<Status>,
+    thread: Worker<()>,
+}
+
+impl<I> Partition<I> {
+    /// Waits for the thread to end. It ends when all senders of inputs are dropped.
+    pub async fn join(self) {
+        drop(self.inputs);
+        if self.thread.join().await.is_none() {
+            tracing::error!("a partition's thread panicked");
+        }
+    }
+}
+
+/// The parts of a new partition.
+#[derive(Debug)]
+pub struct Parts<C> {
+    /// The name of the node in logs, metrics and the name of the thread.
+    pub name: &'static str,
+    pub store: HeedStore,
+    pub commits: Commits,
+    /// Creates the configuration of the machine at every recovery.
+    pub config: C,
+    /// Tenants whose rows are removed. A reload can add more.
+    pub erased: watch::Receiver<Erased>,
+}
+
+/// Starts a partition. The caller creates the channel, because the adapter needs its sender.
+///
+/// # Errors
+/// If the thread cannot be started.
+pub fn start<M, E>(
+    parts: Parts<impl Fn() -> M::Config + Send + 'static>,
+    inputs: (mpsc::Sender<M::Input>, mpsc::Receiver<M::Input>),
+    adapter: E,
+) -> std::io::Result<Partition<M::Input>>
+where
+    M: Machine + 'static,
+    M::Input: Send + 'static,
+    E: Adapter<M>,
+{
+    let (sender, receiver) = inputs;
+    let (status, status_receiver) = watch::channel(Status::starting());
+    let stop = Stop::default();
+    let stop_receiver = stop.0.subscribe();
+    let (reloads, reload_receiver) = mpsc::channel(1);
+    let Parts { name, mut store, commits, config, erased } = parts;
+    telemetry::partition(name);
+
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let thread = Worker::spawn(format!("partition-{name}"), runtime.enable_time(), move || async move {
+        let mut runner = PartitionRunner::<M, E, _> {
+            name,
+            commits,
+            config,
+            erased,
+            sweeping: Sweeping::default(),
+            inputs: receiver,
+            status,
+            stop: stop_receiver,
+            reloads: reload_receiver,
+            reload: None,
+            replaced: None,
+            held: HeldRequests::new(),
+            store_error: None,
+            adapter,
+            clock: Clock::default(),
+        };
+
+        // After a panic the machine may be inconsistent. It is not used again; only the adapter is told that it has stopped.
+        let result = AssertUnwindSafe(runner.run(&mut store)).catch_unwind().await;
+        let why = match result {
+            Ok(None) => return,
+            Ok(Some(halt)) => halt.to_string(),
+            Err(panic) => format!("the partition's thread panicked: {}", panic_message(&*panic)),
+        };
+        runner.halt(&why);
+
+        // Readers can still use the store of a halted partition, so they get the last committed rows.
+        if store.is_open() {
+            runner.checkpoint(&mut store.writer(commits));
+        }
+    })?;
+
+    Ok(Partition { inputs: sender, stop, reloads, status: status_receiver, thread })
+}
+
+/// The message of a panic.
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let literal = panic.downcast_ref::<&str>().copied();
+    literal.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("nothing")
+}
+
+struct PartitionRunner<M: Machine, E, C> {
+    name: &'static str,
+    commits: Commits,
+    config: C,
+    erased: watch::Receiver<Erased>,
+    /// Removes the remaining rows of erased tenants between the turns.
+    sweeping: Sweeping,
+    inputs: mpsc::Receiver<M::Input>,
+    status: watch::Sender<Status>,
+    /// The deadline of a requested drain. A machine that is recovered during the drain is told to stop again.
+    stop: watch::Receiver<Option<Instant>>,
+    reloads: mpsc::Receiver<Reload>,
+    /// The reload in progress. The machine drains for it.
+    reload: Option<Reload>,
+    /// The caller of a reload, who waits for the next machine, and the drain report of the previous one.
+    replaced: Option<(oneshot::Sender<Report>, Report)>,
+    held: HeldRequests<M::Input>,
+    /// Why a commit failed. Cleared when something has been stored again.
+    store_error: Option<String>,
+    adapter: E,
+    clock: Clock,
+}
+
+/// Why a machine no longer runs.
+enum Ended {
+    /// All senders of inputs were dropped.
+    Closed,
+    /// The configuration was replaced.
+    Reloaded,
+    /// The machine must be recovered, or stays halted.
+    Halted(Halt),
+}
+
+impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
+    /// Recovers the machine and runs its turns, and recovers it again after an error. Returns an error that recovery cannot
+    /// solve, or `None` when all senders of inputs are dropped.
+    async fn run(&mut self, store: &mut HeedStore) -> Option<Halt> {
+        loop {
+            let checks = if cfg!(debug_assertions) { Checks::ChangedRows } else { Checks::InHandlersOnly };
+            let statistics = store.statistics();
+            let mut writer = store.writer(self.commits);
+            let ended = match self.recover(&mut writer, checks) {
+                Ok(driver) => {
+                    self.notify_previous_callers();
+                    self.run_machine(driver, &mut writer, &statistics).await
+                }
+                Err(halt) => Ended::Halted(halt),
+            };
+            self.checkpoint(&mut writer);
+            drop(writer);
+
+            // A machine that halted did not drain. The dropped reload tells its caller that the old definitions stay in use.
+            self.reload = None;
+            match ended {
+                Ended::Closed => return None,
+                Ended::Reloaded => {
+                    tracing::info!(partition = self.name, "recovering with other definitions")
+                }
+                Ended::Halted(halt) if halt.is_recoverable() => {
+                    tracing::warn!(partition = self.name, %halt, "recovering from the store");
+                    telemetry::partition_recovered(self.name);
+                    self.report_store_error(halt.to_string());
+                    if !self.repair_until_usable(store, &halt).await {
+                        return None;
+                    }
+                }
+                Ended::Halted(halt) => return Some(halt),
+            }
+        }
+    }
+
+    /// Repairs the store, with a pause after each attempt. Returns `false` if all senders of inputs are dropped meanwhile.
+    async fn repair_until_usable(&mut self, store: &mut HeedStore, halt: &Halt) -> bool {
+        loop {
+            let is_usable = self.repair(store, halt);
+            tokio::time::sleep(RECOVER_PAUSE).await;
+            if self.inputs.is_closed() {
+                return false;
+            }
+            if is_usable {
+                return true;
+            }
+        }
+    }
+
+    /// Tells the callers of the previous machine that the next one was recovered. Their requests wait for it only after a
+    /// reload with a clean drain.
+    fn notify_previous_callers(&mut self) {
+        let replaced = self.replaced.take();
+        let has_answered_all = replaced.as_ref().is_some_and(|(_, report)| report.clean);
+        if !has_answered_all {
+            self.held.clear();
+        }
+        self.adapter.recovered(has_answered_all);
+
+        if let Some((done, report)) = replaced {
+            self.held.replaced(Instant::now());
+            // An error means that the caller no longer waits.
+            let _ = done.send(report);
+        }
+    }
+
+    /// Whether requests wait for the next machine, or until the current one is ready.
+    fn holds_requests(&mut self) -> bool {
+        let is_ready = self.status.borrow().not_ready.is_empty();
+        let is_starting = self.held.wait_for_start(is_ready, Instant::now());
+
+        // After a stop there is no next machine.
+        let is_stopping = self.stop.borrow().is_some();
+        !is_stopping && (self.reload.is_some() || is_starting)
+    }
+
+    /// Recovers the machine, without the rows of erased tenants.
+    fn recover(&mut self, writer: &mut Writer<'_>, checks: Checks) -> Result<Driver<M>, Halt> {
+        let erased = self.erased.borrow().clone();
+        let now = self.now().wall;
+        self.sweeping = Sweeping::begin(&erased, now, &mut self.metered(writer))?;
+        let driver =
+            Driver::recover((self.config)(), &mut self.metered(writer), checks, InjectedFaults::NONE)?;
+        Ok(driver.measured_by(metered::elapsed_ns))
+    }
+
+    /// Removes more rows of erased tenants.
+    fn sweep(&mut self, writer: &mut Writer<'_>) -> Result<(), Halt> {
+        let now = self.now().wall;
+
+        // It is taken out of `self` for the call, which borrows `self` too.
+        let mut sweeping = std::mem::take(&mut self.sweeping);
+        let is_finished = sweeping.continue_sweep(now, &mut self.metered(writer))?;
+        self.sweeping = sweeping;
+
+        if is_finished {
+            writer.remove_copies()?;
+            tracing::info!(partition = self.name, "all rows of erased tenants were removed");
+        }
+        Ok(())
+    }
+
+    /// Publishes that the store cannot be written.
+    fn report_store_error(&mut self, error: String) {
+        self.store_error = Some(error);
+        self.status.send_modify(|status| status.store_error.clone_from(&self.store_error));
+    }
+
+    /// Tries to make the store usable again after an error. Returns `false` if it is not usable yet.
+    fn repair(&mut self, store: &mut HeedStore, halt: &Halt) -> bool {
+        match halt {
+            Halt::Store(StoreError::Full) => match store.grow() {
+                Ok(true) => {}
+                Ok(false) => {
+                    tracing::error!(partition = self.name, "the store is full and at its maximum size")
+                }
+                Err(error) => tracing::error!(partition = self.name, %error, "the store cannot grow"),
+            },
+            Halt::Store(StoreError::Io | StoreError::CommitUnknown) => {
+                if let Err(error) = store.reopen() {
+                    tracing::error!(partition = self.name, %error, "cannot reopen the store; will retry");
+                    self.report_store_error(error.to_string());
+                }
+            }
+
+            // A full disk needs no repair here: the next recovery tries again. The other errors are not recoverable.
+            Halt::Store(StoreError::DiskFull) | Halt::Corrupt { .. } | Halt::Broken(_) | Halt::Fenced(_) => {}
+        }
+        store.is_open()
+    }
+
+    /// Runs a checkpoint, so that the committed rows are visible to readers, and to an earlier release that opens the
+    /// directory.
+    fn checkpoint(&self, writer: &mut Writer<'_>) {
+        if let Err(error) = metered::checkpoint(self.name, writer) {
+            tracing::warn!(partition = self.name, fault = %error, "the checkpoint failed; committed rows stay in the journal");
+        }
+    }
+
+    /// Stops permanently and publishes the reason. Later inputs are refused, and the callers of earlier ones no longer wait.
+    fn halt(&mut self, why: &str) {
+        self.inputs.close();
+        while self.inputs.try_recv().is_ok() {}
+        tracing::error!(partition = self.name, why, "stopped");
+
+        self.status.send_modify(|status| {
+            status.halted = Some(why.to_owned());
+            status.not_ready = vec![format!("halted: {why}")];
+        });
+
+        // Callers that wait for an answer or for a reload get none.
+        self.adapter.recovered(false);
+        self.reload = None;
+        self.replaced = None;
+    }
+
+    /// Runs turns until the machine ends, and then reports its last coverage marks.
+    async fn run_machine(
+        &mut self,
+        mut driver: Driver<M>,
+        store: &mut Writer<'_>,
+        statistics: &Statistics,
+    ) -> Ended {
+        let mut reported_marks = MarkCounts::default();
+        let ended = self.run_turns(&mut driver, &mut reported_marks, store, statistics).await;
+        self.report_marks(&driver, &mut reported_marks);
+        ended
+    }
+
+    /// Exports the coverage marks, and logs new ones that need manual action.
+    fn report_marks(&self, driver: &Driver<M>, reported: &mut MarkCounts) {
+        telemetry::marks(self.name, driver.marks());
+        attention::needs_manual_action(self.name, reported, driver.marks());
+        reported.clone_from(driver.marks());
+    }
+
+    /// The loop of one machine: it publishes the state, receives inputs, begins a requested drain, and runs a turn.
+    async fn run_turns(
+        &mut self,
+        driver: &mut Driver<M>,
+        reported_marks: &mut MarkCounts,
+        store: &mut Writer<'_>,
+        statistics: &Statistics,
+    ) -> Ended {
+        let mut inputs = Vec::with_capacity(E::TURN_INPUTS_MAX);
+        let mut backlog = Backlog::new();
+        let mut told_to_stop = false;
+        let stored_at_recovery = statistics.stored();
+        let recovered_at = Instant::now();
+
+        // This time is in the past, so that the first iteration updates the metrics.
+        let mut observed_at = Instant::now().checked_sub(OBSERVE_INTERVAL).unwrap_or_else(Instant::now);
+
+        loop {
+            if observed_at.elapsed() >= OBSERVE_INTERVAL {
+                observed_at = Instant::now();
+                self.adapter.observe(driver.machine(), statistics);
+                self.report_marks(driver, reported_marks);
+            }
+
+            // When the machine has drained for a reload, it is replaced.
+            let drained = self.drain_report(driver, told_to_stop);
+            if let Some(report) = drained
+                && let Some(reload) = self.reload.take()
+            {
+                (reload.swap)();
+                self.replaced = Some((reload.done, report));
+                return Ended::Reloaded;
+            }
+
+            // A recovery does not prove that the store works: it writes only one row, which may fit although the failed
+            // write does not, or may fit only into the journal.
+            if self.store_error.is_some()
+                && (statistics.stored() > stored_at_recovery || recovered_at.elapsed() >= STORE_ERROR_SHOWN)
+            {
+                self.store_error = None;
+            }
+            self.publish_status(driver, drained);
+
+            if !self.holds_requests() {
+                self.held.release(&mut backlog);
+            }
+            if let Err(ended) = self.receive(driver, store, observed_at, &mut inputs, &mut backlog).await {
+                return ended;
+            }
+
+            // A stop or a reload may have come during the wait. It applies before the received inputs.
+            let started = Instant::now();
+            let stop = *self.stop.borrow_and_update();
+            self.accept_reload(stop.is_some());
+            if self.holds_requests() {
+                self.held.hold(&mut backlog, E::is_request);
+            }
+
+            // A stop and a reload both drain the machine. It is told only once.
+            let drain_deadline = stop.or(self.reload.as_ref().map(|reload| reload.deadline));
+            if !told_to_stop && let Some(deadline) = drain_deadline {
+                told_to_stop = true;
+                let remaining_ms = deadline.saturating_duration_since(started).as_millis();
+                backlog.push_front(E::stopped(u64::try_from(remaining_ms).unwrap_or(u64::MAX)));
+            }
+
+            if let Err(halt) = self.turn(driver, store, &mut backlog, started) {
+                return Ended::Halted(halt);
+            }
+        }
+    }
+
+    /// The report of a finished drain. For a reload it is enough that the machine is idle.
+    fn drain_report(&mut self, driver: &Driver<M>, told_to_stop: bool) -> Option<Report> {
+        let can_be_replaced = told_to_stop && self.reload.is_some() && self.adapter.is_idle(driver.machine());
+        match self.adapter.drained() {
+            None if can_be_replaced => Some(Report { clean: true, left: Remaining::default() }),
+            report => report,
+        }
+    }
+
+    /// Fills the backlog, and waits only if it is empty. Runs a checkpoint if a reader waits, or if the partition is idle.
+    async fn receive(
+        &mut self,
+        driver: &Driver<M>,
+        store: &mut Writer<'_>,
+        observed_at: Instant,
+        inputs: &mut Vec<M::Input>,
+        backlog: &mut Backlog<M::Input>,
+    ) -> Result<(), Ended> {
+        let halted = |error: StoreError| Ended::Halted(error.into());
+        if store.has_waiting_reader() {
+            metered::checkpoint(self.name, store).map_err(halted)?;
+        }
+
+        let wait_started = Instant::now();
+        if backlog.len() > 0 {
+            let capacity = E::TURN_INPUTS_MAX.saturating_sub(backlog.len());
+            inputs.extend(std::iter::from_fn(|| self.inputs.try_recv().ok()).take(capacity));
+        } else if !self.wait(driver, store, observed_at, inputs).await {
+            return Err(Ended::Closed);
+        }
+        backlog.extend(inputs);
+
+        let is_idle = backlog.len() == 0 && wait_started.elapsed() >= IDLE_MAX;
+        if is_idle && store.has_journaled_turns() {
+            metered::checkpoint(self.name, store).map_err(halted)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the next reload. Only one runs at a time; the next one waits in the channel.
+    fn accept_reload(&mut self, is_stopping: bool) {
+        if is_stopping {
+            // A drain cannot be undone: a dropped reload tells its caller that it does not happen.
+            drop(self.reloads.try_recv());
+        } else if self.reload.is_none() {
+            self.reload = self.reloads.try_recv().ok();
+        }
+    }
+
+    /// Runs one turn with inputs of the backlog, and performs its outputs. Then removes more rows of erased tenants.
+    fn turn(
+        &mut self,
+        driver: &mut Driver<M>,
+        store: &mut Writer<'_>,
+        backlog: &mut Backlog<M::Input>,
+        started: Instant,
+    ) -> Result<(), Halt> {
+        let now = self.now();
+        let waiting = backlog.len();
+        let released = driver.turn(&mut self.metered(store), now, backlog.turn(started))?;
+        telemetry::turn(self.name, waiting - backlog.len(), started.elapsed());
+        self.adapter.committed(driver.machine(), released.into_outputs());
+
+        if self.sweeping.is_unfinished() {
+            self.sweep(store)?;
+        }
+        Ok(())
+    }
+
+    fn metered<'m, S>(&self, store: &'m mut S) -> Metered<'m, S> {
+        Metered { node: self.name, store }
+    }
+
+    fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    /// Waits for inputs, a stop, a reload, a reader, the deadline of the machine, or the next update of metrics. Returns
+    /// `false` when all senders of inputs are dropped.
+    async fn wait(
+        &mut self,
+        driver: &Driver<M>,
+        store: &Writer<'_>,
+        observed_at: Instant,
+        inputs: &mut Vec<M::Input>,
+    ) -> bool {
+        let deadline = driver.deadline().map_or(Mono::from_ns(u64::MAX), |(at, _)| at);
+        let mut wake = self.clock.instant_of(deadline).min(observed_at + IDLE_OBSERVE_INTERVAL);
+        if self.sweeping.is_unfinished() {
+            // Rows of erased tenants are removed after turns, so the next turn must not wait.
+            wake = Instant::now();
+        } else if store.has_journaled_turns() {
+            // If no input comes until then, a checkpoint makes these turns visible.
+            wake = wake.min(Instant::now() + IDLE_MAX);
+        }
+
+        tokio::select! {
+            biased;
+            received = self.inputs.recv_many(inputs, E::TURN_INPUTS_MAX) => received > 0,
+            Ok(()) = self.stop.changed() => true,
+            Some(reload) = self.reloads.recv(), if self.reload.is_none() => {
+                // During a stop the reload is dropped, which tells its caller that it does not happen.
+                let is_stopping = self.stop.borrow().is_some();
+                if !is_stopping {
+                    self.reload = Some(reload);
+                }
+                true
+            }
+            () = store.reader_waits(), if store.has_journaled_turns() => true,
+            () = tokio::time::sleep_until(wake.into()) => true,
+        }
+    }
+
+    fn publish_status(&mut self, driver: &Driver<M>, drained: Option<Report>) {
+        let new_status = Status {
+            not_ready: self.adapter.not_ready(driver.machine()),
+            catching_up: self.adapter.catching_up(driver.machine()),
+            halted: None,
+            store_error: self.store_error.clone(),
+            drained,
+        };
+        self.status.send_if_modified(|status| {
+            // The adapter reports a drain only once, so an earlier report is kept.
+            let drained = new_status.drained.or(status.drained);
+            let new_status = Status { drained, ..new_status };
+            let is_changed = *status != new_status;
+            *status = new_status;
+            is_changed
+        });
+    }
+}

@@ -1,0 +1,47 @@
+//! The adapter of a machine: it connects the machine with real I/O.
+
+use cloudlysis_core::Machine;
+use cloudlysis_core::drain::Report;
+use cloudlysis_io_nats::store::Statistics;
+
+/// Performs the outputs of a machine, and reports its state.
+pub trait Adapter<M: Machine>: Send + 'static {
+    /// The most inputs of one turn, if they are fast.
+    const TURN_INPUTS_MAX: usize = cloudlysis_core::driver::TURN_INPUTS_MAX;
+
+    /// Performs the outputs of a turn.
+    fn committed(&mut self, _machine: &M, outputs: Vec<M::Output>) {
+        outputs.into_iter().for_each(|output| self.perform(output));
+    }
+
+    /// Performs a released output, and sends its result back as an input.
+    fn perform(&mut self, output: M::Output);
+
+    /// Whether a caller waits for the answer to this input. While a machine is replaced, such inputs wait for the next one.
+    fn is_request(input: &M::Input) -> bool;
+
+    /// Called when the machine was recovered, or has halted. Callers that wait for the previous machine get no reply. If it
+    /// has answered all its requests, the remaining callers wait for the next machine.
+    fn recovered(&mut self, has_answered_all: bool);
+
+    /// Updates metrics. Called periodically.
+    fn observe(&self, machine: &M, store: &Statistics);
+
+    /// The reasons why the machine does not accept work.
+    fn not_ready(&self, machine: &M) -> Vec<String>;
+
+    /// The parts of its work that the machine cannot do yet although it is ready, with reasons.
+    fn catching_up(&self, _machine: &M) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Creates the input that starts a drain.
+    fn stopped(deadline_ms: u64) -> M::Input;
+
+    /// Whether every request of the machine has its answer. Then another machine can replace it, although the drain also
+    /// waits for stored entries that cannot be delivered at the moment.
+    fn is_idle(&self, machine: &M) -> bool;
+
+    /// Returns the report of a finished drain, once.
+    fn drained(&mut self) -> Option<Report>;
+}

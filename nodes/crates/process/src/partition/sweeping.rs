@@ -1,0 +1,60 @@
+//! Removes the rows of erased tenants from a partition's store: some before its machine is recovered, the rest between its
+//! turns, in separate commits.
+
+use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::erasure::sweep::Sweep;
+use cloudlysis_core::store::WriteBatch;
+use cloudlysis_core::{Halt, Store, Txn, Wall};
+
+/// The rows that are still to be removed while the machine runs.
+#[derive(Debug, Default)]
+pub(super) struct Sweeping(Option<Sweep>);
+
+impl Sweeping {
+    /// Removes the rows that a machine would load into memory. No machine may run at this time.
+    pub(super) fn begin<S: Store>(erased: &Erased, now: Wall, store: &mut S) -> Result<Self, Halt> {
+        if erased.is_empty() {
+            return Ok(Self::default());
+        }
+
+        let sweep = Sweep::of(erased, &store.begin()?)?;
+        let Some(mut sweep) = sweep else { return Ok(Self::default()) };
+
+        // The first stage runs to its end here. The second one runs between the turns of the machine.
+        let is_last_stage = false;
+        while step(&mut sweep, is_last_stage, now, store)? {}
+        Ok(Self(Some(sweep.beside())))
+    }
+
+    /// Whether there are more rows to remove.
+    pub(super) const fn is_unfinished(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Removes more rows. Returns `true` if these were the last ones.
+    pub(super) fn continue_sweep<S: Store>(&mut self, now: Wall, store: &mut S) -> Result<bool, Halt> {
+        let Some(sweep) = &mut self.0 else { return Ok(false) };
+        let is_last_stage = true;
+        let has_more = step(sweep, is_last_stage, now, store)?;
+        if !has_more {
+            self.0 = None;
+        }
+        Ok(!has_more)
+    }
+}
+
+/// Runs one step in one commit. Returns `true` if there are more.
+fn step<S: Store>(sweep: &mut Sweep, is_last_stage: bool, now: Wall, store: &mut S) -> Result<bool, Halt> {
+    let mut txn = store.begin()?;
+    let mut batch = WriteBatch::default();
+    let has_more = sweep.step(now, &txn, &mut batch)?;
+    if !has_more && is_last_stage {
+        sweep.finish(&mut batch);
+    }
+
+    if !batch.is_empty() {
+        txn.apply(&batch)?;
+        txn.commit()?;
+    }
+    Ok(has_more)
+}

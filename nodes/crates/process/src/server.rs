@@ -1,0 +1,241 @@
+//! The listener of a node, which serves gRPC and HTTP on the same port.
+//!
+//! Limits: [`CONNECTIONS_MAX`] connections, or half of the files that the process may open. Further connections are refused
+//! with status 503. If a client pauses for [`BODY_PAUSE_MAX`] while it sends a body, the request fails.
+
+pub(crate) mod connection;
+pub mod id_in_query;
+
+use crate::shutdown::stopped;
+use crate::tls::ServerTls;
+use crate::token::Guard;
+use axum::Router;
+use axum::serve::Listener;
+use rustix::process::{Resource, getrlimit};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use thiserror::Error;
+use tokio::net::TcpListener;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinHandle;
+use tonic::service::Routes;
+
+/// Maximum number of connections of one listener.
+pub const CONNECTIONS_MAX: usize = 10_000;
+/// How long a client may pause while it sends the body of a request.
+pub const BODY_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// How long [`finish`] waits for the last responses.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a node cannot listen.
+#[derive(Debug, Error)]
+pub enum ListenError {
+    /// The address is in use, or does not belong to this machine.
+    #[error("cannot listen on {address}: {source}; choose another with --listen")]
+    Bind { address: String, source: std::io::Error },
+    /// Without authentication, everyone on the network could send commands.
+    #[error(
+        "{0} is not a loopback address, and callers are not authenticated: enforce access rules with --access FILE \
+         (docs/operations/access.md), or add a proxy that authenticates callers and start with --allow-unauthenticated"
+    )]
+    Unauthenticated(SocketAddr),
+    #[error(
+        "{0} is not a loopback address, and clients are not authenticated: add --tls-client-ca-file or --allow-unauthenticated"
+    )]
+    OpenBroker(SocketAddr),
+    /// Without a token, everyone on the network could use the API for operators.
+    #[error(
+        "{0} can be reached from other machines, and /admin is not protected: set a token with --admin-token-file"
+    )]
+    NoToken(SocketAddr),
+}
+
+/// Which requests a listener serves, and how they are protected.
+#[derive(Clone, Debug)]
+pub struct ListenerAccess {
+    /// `None` if other machines need credentials for commands and queries. Otherwise the value of `--allow-unauthenticated`.
+    pub unauthenticated: Option<bool>,
+    /// The guard of `/admin`, if that is served.
+    pub admin: Option<Guard>,
+}
+
+/// Binds a listener. Other addresses than loopback need authentication or `--allow-unauthenticated`. `/admin` always needs
+/// credentials there.
+///
+/// # Errors
+/// [`ListenError`] if the address cannot be used, or if it is not protected as described.
+pub async fn bind(address: &str, openness: &ListenerAccess) -> Result<TcpListener, ListenError> {
+    let bind_error = |source| ListenError::Bind { address: address.to_owned(), source };
+    let listener = TcpListener::bind(address).await.map_err(bind_error)?;
+    let local = listener.local_addr().map_err(bind_error)?;
+
+    let is_loopback = local.ip().is_loopback();
+    if !is_loopback && openness.unauthenticated == Some(false) {
+        return Err(ListenError::Unauthenticated(local));
+    }
+
+    // With `--allow-unauthenticated` a proxy probably forwards requests from other machines, also to a loopback address.
+    let is_open = !is_loopback || openness.unauthenticated == Some(true);
+    if is_open && openness.admin.as_ref().is_some_and(|guard| !guard.requires_credentials()) {
+        return Err(ListenError::NoToken(local));
+    }
+    Ok(listener)
+}
+
+/// Turns gRPC services into a router that can be merged with others. Unknown methods get a plain 404, which gRPC clients
+/// treat as "unimplemented".
+pub fn grpc(routes: Routes) -> Router {
+    routes.into_axum_router().reset_fallback()
+}
+
+/// The maximum number of connections: at most half of the files that the process may open, because it needs others too.
+fn connections_max() -> usize {
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    CONNECTIONS_MAX.min(usize::try_from(files / 2).unwrap_or(usize::MAX))
+}
+
+/// Waits until a stopped listener has answered the requests in flight, with a timeout, because some clients never read.
+pub async fn finish(server: JoinHandle<()>) {
+    // An error means a timeout, or that the task was cancelled.
+    drop(tokio::time::timeout(FINISH_TIMEOUT, server).await);
+}
+
+/// Serves until `stop` is `true`, and then finishes the requests in flight.
+#[must_use]
+pub fn serve(
+    listener: TcpListener,
+    tls: Option<ServerTls>,
+    router: Router,
+    stop: watch::Receiver<bool>,
+) -> JoinHandle<()> {
+    serve_with_limit(listener, tls, router, stop, connections_max())
+}
+
+fn serve_with_limit(
+    mut listener: TcpListener,
+    tls: Option<ServerTls>,
+    router: Router,
+    mut stop: watch::Receiver<bool>,
+    connections_max: usize,
+) -> JoinHandle<()> {
+    tokio::spawn(async move {
+        // This prepares the routes once, and not for each request.
+        let router: Router = router.with_state(());
+        let permits = Arc::new(Semaphore::new(connections_max));
+
+        loop {
+            let (stream, _) = tokio::select! {
+                accepted = Listener::accept(&mut listener) => accepted,
+                () = stopped(&mut stop) => break,
+            };
+            connection::prepare(&stream);
+
+            let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+                tracing::warn!(
+                    connections_max,
+                    "connection refused: the maximum number of connections is reached"
+                );
+                // With TLS it is only closed: an answer would cost a handshake.
+                if tls.is_none() {
+                    tokio::spawn(connection::refuse(stream));
+                }
+                continue;
+            };
+
+            let tls = tls.clone();
+            let router = router.clone();
+            let stop = stop.clone();
+            tokio::spawn(async move {
+                connection::serve(stream, tls, router, stop).await;
+                drop(permit);
+            });
+        }
+
+        drop(listener);
+        let all = u32::try_from(connections_max).unwrap_or(u32::MAX);
+        // All permits are free when all connections are closed. The semaphore itself is never closed.
+        drop(permits.acquire_many(all).await);
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::token::Token;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+
+    fn openness(unauthenticated: Option<bool>, admin: Option<Option<&str>>) -> ListenerAccess {
+        let guard =
+            |token: Option<&str>| Guard::new(token.map(|text| Token::parse(text).expect("a token")).as_ref());
+        ListenerAccess { unauthenticated, admin: admin.map(guard) }
+    }
+
+    #[tokio::test]
+    async fn a_public_address_needs_authentication_or_the_option_to_allow_it() {
+        let bind_public = async |openness: ListenerAccess| bind("0.0.0.0:0", &openness).await;
+        let token = Some("a-token-of-some-length");
+        let refused = bind_public(openness(Some(false), None)).await;
+        assert!(matches!(refused, Err(ListenError::Unauthenticated(_))), "{refused:?}");
+        for unprotected in [openness(None, Some(None)), openness(Some(true), Some(None))] {
+            let refused = bind_public(unprotected).await;
+            assert!(matches!(refused, Err(ListenError::NoToken(_))), "{refused:?}");
+        }
+        for protected in
+            [openness(None, Some(token)), openness(Some(true), Some(token)), openness(Some(true), None)]
+        {
+            assert!(bind_public(protected).await.is_ok());
+        }
+        assert!(bind("127.0.0.1:0", &openness(Some(false), Some(None))).await.is_ok());
+        let behind_a_proxy = bind("127.0.0.1:0", &openness(Some(true), Some(None))).await;
+        assert!(
+            matches!(behind_a_proxy, Err(ListenError::NoToken(_))),
+            "a proxy forwards requests of others: {behind_a_proxy:?}"
+        );
+    }
+
+    #[tokio::test]
+    async fn connections_are_prepared_with_nodelay() {
+        let listener = bind("127.0.0.1:0", &openness(None, None)).await.expect("a port");
+        let client = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
+        let (accepted, _) = listener.accept().await.expect("accepted");
+        connection::prepare(&accepted);
+        assert!(accepted.nodelay().expect("an option"));
+        drop(client);
+    }
+
+    /// Starts a listener with this router. It runs until the sender is dropped.
+    async fn start_listener(router: Router, connections_max: usize) -> (SocketAddr, watch::Sender<bool>) {
+        let listener = bind("127.0.0.1:0", &openness(None, None)).await.expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let (stop, stopping) = watch::channel(false);
+        drop(serve_with_limit(listener, None, router, stopping, connections_max));
+        (address, stop)
+    }
+
+    #[tokio::test]
+    async fn a_connection_above_the_limit_is_refused() {
+        let (address, _stop) = start_listener(Router::new(), 1).await;
+        let mut first = TcpStream::connect(address).await.expect("connected");
+        first.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.expect("sent");
+        assert!(first.read(&mut [0; 12]).await.expect("an answer") > 0);
+        let mut second = TcpStream::connect(address).await.expect("connected");
+        let mut answer = String::new();
+        second.read_to_string(&mut answer).await.expect("an answer");
+        assert!(answer.starts_with("HTTP/1.1 503 ") && answer.contains("too_many_connections"), "{answer}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_without_a_request_are_closed() {
+        let (address, _stop) = start_listener(Router::new(), 4).await;
+        for partial_request in ["", "P", "GET / HT"] {
+            let mut silent = TcpStream::connect(address).await.expect("connected");
+            silent.write_all(partial_request.as_bytes()).await.expect("sent");
+            // The paused clock advances while all tasks wait. If the connection stayed open, the test would wait forever.
+            assert_eq!(silent.read_to_end(&mut Vec::new()).await.ok(), Some(0), "{partial_request:?}");
+        }
+    }
+}

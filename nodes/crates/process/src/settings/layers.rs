@@ -1,0 +1,388 @@
+//! Reads the sources of settings and merges them. Each one is a layer that overrides the previous ones: defaults, a file,
+//! the environment, the command line.
+
+use super::diagnostic::{Diagnostic, SettingsError};
+use super::key::{Key, NodeKind};
+use cloudlysis_core::source::yaml;
+use cloudlysis_io_nats::address::Address;
+use figment::providers::{Format, Serialized, Toml};
+use figment::value::{Dict, Map, Tag, Value as Tagged};
+use figment::{Figment, Metadata, Profile, Provider};
+use serde_json::{Value, json};
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::{fmt, fs};
+
+/// Maximum size of a file with settings, in bytes.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Variables that begin with our prefix but are not settings. The runners of GitHub and GitLab set them.
+const FOREIGN_VARIABLES: [&str; 14] = [
+    "RUNNER_ALLOW_RUNASROOT",
+    "RUNNER_ARCH",
+    "RUNNER_DEBUG",
+    "RUNNER_ENVIRONMENT",
+    "RUNNER_MANUALLY_TRAP_SIG",
+    "RUNNER_NAME",
+    "RUNNER_OS",
+    "RUNNER_TEMP",
+    "RUNNER_TEMP_PROJECT_DIR",
+    "RUNNER_TOOL_CACHE",
+    "RUNNER_TRACKING_ID",
+    "RUNNER_USER",
+    "RUNNER_WORKSPACE",
+    "RUNNER_PERFLOG",
+];
+
+/// Another name for the variable with the address of the broker. Many programs with a NATS connection use it.
+const NATS_URL: &str = "NATS_URL";
+
+/// The source of a value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Origin {
+    Default,
+    /// A file with settings.
+    File(PathBuf),
+    /// An environment variable.
+    Env(String),
+    /// The command line.
+    Flag,
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Default => f.write_str("default"),
+            Self::File(path) => write!(f, "file:{}", path.display()),
+            Self::Env(name) => write!(f, "env:{name}"),
+            Self::Flag => f.write_str("flag"),
+        }
+    }
+}
+
+/// The sources of settings, besides the defaults.
+#[derive(Clone, Debug, Default)]
+pub struct SettingSources {
+    pub file: Option<PathBuf>,
+    /// Names and values of environment variables.
+    pub env: Vec<(String, String)>,
+    /// Names and values of settings on the command line. If a name occurs several times, the last value applies.
+    pub flags: Vec<(String, String)>,
+}
+
+/// A value after all layers were merged, and its origin.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct LayerValue {
+    pub(super) name: String,
+    pub(super) value: Value,
+    pub(super) origin: Origin,
+}
+
+const DEFAULT: &str = "default";
+const FILE: &str = "file";
+const ENV: &str = "env";
+const FLAG: &str = "flag";
+
+/// A layer of values. The dots in their names separate groups.
+struct Layer {
+    metadata: Metadata,
+    values: Vec<(String, Value)>,
+}
+
+impl Provider for Layer {
+    fn metadata(&self) -> Metadata {
+        self.metadata.clone()
+    }
+
+    /// Turns names with dots into nested groups: `a.b = 1` becomes `{"a": {"b": 1}}`.
+    fn data(&self) -> Result<Map<Profile, Dict>, figment::Error> {
+        let mut nested = json!({});
+        for (name, value) in &self.values {
+            let mut target = &mut nested;
+            for part in name.split('.') {
+                // If another name has put a value here, the group replaces it.
+                if !target.is_object() {
+                    *target = json!({});
+                }
+                target = &mut target[part];
+            }
+            *target = value.clone();
+        }
+        Serialized::defaults(nested).data()
+    }
+}
+
+/// A file with settings.
+struct File {
+    path: PathBuf,
+    dict: Dict,
+}
+
+impl Provider for File {
+    fn metadata(&self) -> Metadata {
+        Metadata::from(FILE, self.path.as_path())
+    }
+
+    fn data(&self) -> Result<Map<Profile, Dict>, figment::Error> {
+        Ok(Profile::Default.collect(self.dict.clone()))
+    }
+}
+
+impl File {
+    fn read(path: &Path) -> Result<Self, SettingsError> {
+        let io_error = |source| SettingsError::Io { path: path.to_owned(), source };
+        // The message may contain lines of the file, and these may contain passwords.
+        let syntax_error = |detail: String| {
+            let lines: Vec<String> = detail.lines().map(|line| Address::from(line).to_string()).collect();
+            SettingsError::Syntax { path: path.to_owned(), detail: lines.join("\n") }
+        };
+
+        let bytes = fs::metadata(path).map_err(io_error)?.len();
+        if bytes > FILE_BYTES_MAX {
+            return Err(syntax_error(format!(
+                "the file has {bytes} bytes; at most {FILE_BYTES_MAX} are allowed"
+            )));
+        }
+        let text = fs::read_to_string(path).map_err(io_error)?;
+
+        let from_json = |value: Value| Tagged::serialize(value).map_err(|error| error.to_string());
+        let parsed = match path.extension().and_then(|extension| extension.to_str()) {
+            Some("toml") => parse_toml(&text),
+            Some("yaml" | "yml") => yaml::parse(&path.display().to_string(), &text)
+                .map_err(|diagnostic| diagnostic.to_string())
+                .and_then(|node| from_json(node.to_json())),
+            Some("json") => {
+                serde_json::from_str(&text).map_err(|error| error.to_string()).and_then(from_json)
+            }
+            Some(_) | None => return Err(SettingsError::Extension(path.to_owned())),
+        };
+
+        let dict = parsed.map_err(syntax_error)?.into_dict();
+        let mut dict =
+            dict.ok_or_else(|| syntax_error("the file must contain names with values".to_owned()))?;
+        rename_earlier_settings(&mut dict).map_err(syntax_error)?;
+        Ok(Self { path: path.to_owned(), dict })
+    }
+}
+
+fn parse_toml(text: &str) -> Result<Tagged, String> {
+    Toml::from_str::<Dict>(text).map(Tagged::from).map_err(|error| {
+        // The text of the error would contain the whole line, which may contain a token.
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        format!("line {}: {}", before.matches('\n').count() + 1, error.message())
+    })
+}
+
+/// The environment of the process. Text that is not UTF-8 contains [`char::REPLACEMENT_CHARACTER`], which is refused in
+/// settings.
+#[must_use]
+pub fn environment() -> Vec<(String, String)> {
+    let text = |value: OsString| value.to_string_lossy().into_owned();
+    std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
+}
+
+/// Whether a variable is a setting of this node. Some variables have the same prefix, but another origin: Kubernetes
+/// creates them for services, and GitHub or GitLab for their runners.
+fn is_setting(variable: &str, value: &str, node: NodeKind) -> bool {
+    let Some(rest) = variable.strip_prefix(node.prefix()) else { return false };
+
+    // `CONFIG` names the file with the settings.
+    rest != "CONFIG" && !is_kubernetes_variable(rest, value) && !FOREIGN_VARIABLES.contains(&variable)
+}
+
+/// Kubernetes sets variables for every service X: `X_SERVICE_HOST`, `X_SERVICE_PORT`, `X_SERVICE_PORT_WEB`,
+/// `X_PORT=tcp://…` and `X_PORT_4222_TCP_ADDR`. For a service `runner-admin`, one is `RUNNER_ADMIN_SERVICE_HOST`.
+fn is_kubernetes_variable(rest: &str, value: &str) -> bool {
+    // With this underscore, the patterns also match if the name of the service is only our prefix.
+    let rest = format!("_{rest}");
+    let is_url = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
+    let has_port = rest.split("_PORT_").skip(1).any(|after_port| {
+        let (number, protocol) = after_port.split_once('_').unwrap_or_default();
+        number.parse::<u16>().is_ok() && ["TCP", "UDP", "SCTP"].iter().any(|name| protocol.starts_with(name))
+    });
+
+    // Docker links also copy the variables of the linked container, with `_ENV_` in their names.
+    rest.starts_with("_ENV_")
+        || rest.ends_with("_SERVICE_HOST")
+        || rest.ends_with("_SERVICE_PORT")
+        || rest.contains("_SERVICE_PORT_")
+        || (rest.ends_with("_PORT") && (is_url || rest == "_PORT"))
+        || has_port
+}
+
+/// Splits the environment for a node that runs in the process of `dev`: the variables that apply, and the names of those
+/// that `dev` ignores because they are only for `serve`. `dev` has flags for these settings, or chooses the values itself.
+#[must_use]
+pub fn split_environment_for_dev(
+    env: Vec<(String, String)>,
+    node: NodeKind,
+) -> (Vec<(String, String)>, Vec<String>) {
+    let config = format!("{}CONFIG", node.prefix());
+    let is_for_serve = |(variable, value): &(String, String)| {
+        let name = variable.strip_prefix(node.prefix()).map(|rest| rest.replace("__", ".").to_lowercase());
+        let key = name.as_deref().and_then(Key::named);
+        *variable == config
+            || *variable == format!("{}{NATS_URL}", node.prefix())
+            || (is_setting(variable, value, node) && key.is_some_and(Key::is_for_serve))
+    };
+
+    let (ignored, applied): (Vec<_>, Vec<_>) = env.into_iter().partition(is_for_serve);
+    (applied, ignored.into_iter().map(|(variable, _)| variable).collect())
+}
+
+/// The file with settings that is configured in the environment. An empty variable means that there is none.
+#[must_use]
+pub fn file_of(env: &[(String, String)], node: NodeKind) -> Option<PathBuf> {
+    let variable = format!("{}CONFIG", node.prefix());
+    env.iter().find(|(name, path)| *name == variable && !path.is_empty()).map(|(_, path)| PathBuf::from(path))
+}
+
+/// The current name of a setting. Unknown names are returned unchanged.
+fn current_name(name: String) -> String {
+    Key::named(&name).map_or(name, |key| key.name().to_owned())
+}
+
+/// Moves values from earlier names to the current names.
+fn rename_earlier_settings(dict: &mut Dict) -> Result<(), String> {
+    for key in Key::ALL {
+        let Some(earlier) = key.earlier_name() else { continue };
+        let Some(value) = take(dict, earlier) else { continue };
+        if !insert(dict, key.name(), value) {
+            return Err(format!("`{earlier}` is the earlier name of `{}`: remove one of them", key.name()));
+        }
+    }
+    Ok(())
+}
+
+/// Removes the value with this dotted name from nested groups, and its group if that is then empty.
+fn take(dict: &mut Dict, name: &str) -> Option<Tagged> {
+    let Some((group, rest)) = name.split_once('.') else { return dict.remove(name) };
+    let Some(Tagged::Dict(_, inner)) = dict.get_mut(group) else { return None };
+    let value = take(inner, rest);
+    if value.is_some() && inner.is_empty() {
+        dict.remove(group);
+    }
+    value
+}
+
+/// Puts a value under a dotted name into nested groups. Returns `false` if there is already a value.
+fn insert(dict: &mut Dict, name: &str, value: Tagged) -> bool {
+    let Some((group, rest)) = name.split_once('.') else {
+        return dict.insert(name.to_owned(), value).is_none();
+    };
+    let inner = dict.entry(group.to_owned()).or_insert_with(|| Tagged::from(Dict::new()));
+    if let Tagged::Dict(_, inner) = inner { insert(inner, rest, value) } else { false }
+}
+
+/// Parses the text of a setting. If the name is unknown or the type is wrong, the result is the text itself.
+fn parse_text(name: &str, text: &str) -> Value {
+    let parsed = Key::named(name).and_then(|key| key.kind().read(text));
+    parsed.unwrap_or_else(|| Value::from(text))
+}
+
+/// An environment variable that is a setting of this node.
+struct Variable<'env> {
+    name: String,
+    variable: &'env str,
+    text: &'env str,
+}
+
+/// The variables that are settings of this node, each with the current name of its setting.
+fn variables(node: NodeKind, env: &[(String, String)]) -> Vec<Variable<'_>> {
+    let settings = env.iter().filter(|(variable, value)| is_setting(variable, value, node));
+    let variables = settings.map(|(variable, text)| {
+        let name = match &variable[node.prefix().len()..] {
+            NATS_URL => Key::Broker.name().to_owned(),
+            rest => current_name(rest.replace("__", ".").to_lowercase()),
+        };
+        Variable { name, variable, text }
+    });
+    variables.collect()
+}
+
+/// Two variables for the same setting are an error, because their values could be different.
+pub(super) fn duplicate_variables(node: NodeKind, sources: &SettingSources) -> Vec<Diagnostic> {
+    let variables = variables(node, &sources.env);
+    let mut diagnostics = Vec::new();
+    for (index, second) in variables.iter().enumerate() {
+        let first = variables[..index].iter().find(|first| first.name == second.name);
+        let (Some(first), Some(key)) = (first, Key::named(&second.name)) else { continue };
+
+        // The diagnostic is reported for the variable that does not have the canonical name.
+        let canonical = key.variable(node);
+        let (kept, other) = if second.variable == canonical { (second, first) } else { (first, second) };
+        let value = if key == Key::Broker {
+            Value::from(Address::HIDDEN)
+        } else {
+            key.kind().without_secrets(&parse_text(key.name(), other.text))
+        };
+
+        let rule = format!("omitted, because {} is also set", kept.variable);
+        diagnostics.push(Diagnostic::Conflict {
+            name: key.name(),
+            value,
+            origin: Origin::Env(other.variable.to_owned()),
+            rule,
+        });
+    }
+    diagnostics
+}
+
+/// Reads all layers and merges them.
+pub(super) fn merge(node: NodeKind, sources: &SettingSources) -> Result<Vec<LayerValue>, SettingsError> {
+    let keys = Key::ALL.iter().filter(|key| key.is_of(node));
+    let defaults = keys.map(|key| (key.name().to_owned(), parse_text(key.name(), &key.default_of(node))));
+    let variables = variables(node, &sources.env);
+    let env =
+        variables.iter().map(|variable| (variable.name.clone(), parse_text(&variable.name, variable.text)));
+    let flags = sources.flags.iter().map(|(name, text)| (current_name(name.clone()), parse_text(name, text)));
+
+    let layer = |name, values| Layer { metadata: Metadata::named(name), values };
+    let mut figment = Figment::from(layer(DEFAULT, defaults.collect()));
+    if let Some(path) = sources.file.clone().or_else(|| file_of(&sources.env, node)) {
+        figment = figment.merge(File::read(&path)?);
+    }
+    let figment = figment.merge(layer(ENV, env.collect())).merge(layer(FLAG, flags.collect()));
+
+    // The merged groups become a flat list again, with the origin of each value.
+    let mut values = Vec::new();
+    let syntax = |error: figment::Error| SettingsError::Syntax {
+        path: sources.file.clone().unwrap_or_default(),
+        detail: error.to_string(),
+    };
+    let Tagged::Dict(_, dict) = figment.find_value("").map_err(syntax)? else { return Ok(values) };
+    visit_settings(&dict, "", &mut |name, value| {
+        let variable =
+            variables.iter().find(|known| known.name == name).map_or("", |known| known.variable).to_owned();
+        let origin = origin(&figment, value.tag(), variable);
+        let value = serde_json::to_value(value).unwrap_or(Value::Null);
+        values.push(LayerValue { name, value, origin });
+    });
+    Ok(values)
+}
+
+/// Visits all settings in nested groups. The name of a setting is never treated as a group.
+fn visit_settings(dict: &Dict, prefix: &str, visit: &mut impl FnMut(String, &Tagged)) {
+    for (key, value) in dict {
+        let name = if prefix.is_empty() { key.clone() } else { format!("{prefix}.{key}") };
+        let group = value.as_dict().filter(|inner| Key::named(&name).is_none() && !inner.is_empty());
+        match group {
+            Some(inner) => visit_settings(inner, &name, visit),
+            None => visit(name, value),
+        }
+    }
+}
+
+/// The layer from which the value with this tag came. `variable` is the environment variable of its setting, if any.
+fn origin(figment: &Figment, tag: Tag, variable: String) -> Origin {
+    let metadata = figment.get_metadata(tag);
+    match metadata.map(|metadata| metadata.name.as_ref()) {
+        Some(FILE) => {
+            let path =
+                metadata.and_then(|metadata| metadata.source.as_ref()).and_then(|from| from.file_path());
+            Origin::File(path.unwrap_or(Path::new("")).to_owned())
+        }
+        Some(ENV) => Origin::Env(variable),
+        Some(FLAG) => Origin::Flag,
+        Some(_) | None => Origin::Default,
+    }
+}

@@ -1,0 +1,178 @@
+//! Converts settings to the limits and options of the machines.
+
+use super::{Key, NodeKind, PlacementFrom, Settings, key};
+use cloudlysis_core::runner::Mode;
+use cloudlysis_core::saga::Dispatch;
+use cloudlysis_core::wire::stream::StreamCapacity;
+use cloudlysis_core::{aggregate, consumer, effect, fairness, outbox, schedule};
+use std::time::Duration;
+
+const GIB: u64 = 1 << 30;
+
+/// The names of the runners' stores, by mode.
+const COMBINED: &str = "runner";
+const SAGAS: &str = "runner-saga";
+const EFFECTS: &str = "runner-effect";
+
+impl Settings {
+    /// The value of a setting, as a number of things in memory.
+    pub fn count(&self, key: Key) -> usize {
+        usize::try_from(self.number(key)).unwrap_or(usize::MAX)
+    }
+
+    /// The value of a setting in milliseconds, as a duration.
+    #[must_use]
+    pub fn time(&self, key: Key) -> Duration {
+        Duration::from_millis(self.number(key))
+    }
+
+    /// The number of the node's partition.
+    #[must_use]
+    pub fn partition(&self) -> u32 {
+        u32::try_from(self.number(Key::Partition)).expect("checked when the settings were loaded")
+    }
+
+    /// The placement of the tenants.
+    #[must_use]
+    pub fn placement(&self) -> PlacementFrom {
+        PlacementFrom::parse(self.text(Key::Placement)).expect("checked when the settings were loaded")
+    }
+
+    /// What a runner does, and how it dispatches effects.
+    #[must_use]
+    pub fn mode(&self) -> Mode {
+        match self.text(Key::Mode) {
+            key::SAGAS => Mode::Sagas,
+            key::EFFECTS => Mode::Effects,
+            _ => {
+                let dispatch = Dispatch::parse(self.text(Key::Dispatch));
+                Mode::Combined(dispatch.expect("checked when the settings were loaded"))
+            }
+        }
+    }
+
+    /// The name of the folder with the store. Each partition has its own store, and also each mode of a runner, so that one
+    /// runner does not use the data of another.
+    #[must_use]
+    pub fn store_name(&self) -> String {
+        match self.node() {
+            NodeKind::Aggregate | NodeKind::Gateway => self.node().name().to_owned(),
+            NodeKind::Projection => match (self.of_partition(self.node().name()), self.text(Key::Replica)) {
+                (name, "") => name,
+                (name, replica) => format!("{name}_{replica}"),
+            },
+            NodeKind::Runner => match self.mode() {
+                Mode::Combined(_) => self.of_partition(COMBINED),
+                Mode::Sagas => self.of_partition(SAGAS),
+                Mode::Effects => self.of_partition(EFFECTS),
+            },
+        }
+    }
+
+    /// The stores that a runner in another mode would use for the same work.
+    #[must_use]
+    pub fn store_names_of_other_modes(&self) -> Vec<String> {
+        let others: &[&str] = match self.node() {
+            NodeKind::Aggregate | NodeKind::Gateway | NodeKind::Projection => &[],
+            NodeKind::Runner => match self.mode() {
+                Mode::Combined(_) => &[SAGAS, EFFECTS],
+                Mode::Sagas | Mode::Effects => &[COMBINED],
+            },
+        };
+        others.iter().map(|name| self.of_partition(name)).collect()
+    }
+
+    /// The name of a store in the node's partition. Partition 0 has no suffix.
+    fn of_partition(&self, name: &str) -> String {
+        match self.partition() {
+            0 => name.to_owned(),
+            partition => format!("{name}-p{partition}"),
+        }
+    }
+
+    /// The size and the replicas of new streams.
+    #[must_use]
+    pub fn stream_capacity(&self) -> StreamCapacity {
+        StreamCapacity {
+            replicas: u8::try_from(self.number(Key::Replicas)).unwrap_or(u8::MAX),
+            events_bytes_max: self.number(Key::EventsGib).saturating_mul(GIB),
+            workflow_bytes_max: self.number(Key::WorkflowGib).saturating_mul(GIB),
+        }
+    }
+
+    /// The limits of a consumer.
+    #[must_use]
+    pub fn consumer_limits(&self) -> consumer::Limits {
+        consumer::Limits {
+            batch: self.number(Key::ConsumerBatch),
+            in_flight_max: self.number(Key::ConsumerInFlightMax),
+            ack_wait_ms: self.number(Key::ConsumerAckWaitMs),
+            pull_expires_ms: self.number(Key::ConsumerPullExpiresMs),
+            heartbeat_ms: self.number(Key::ConsumerHeartbeatMs),
+            request_timeout_ms: self.number(Key::ConsumerRequestTimeoutMs),
+            confirm_ms: self.number(Key::ConsumerConfirmMs),
+            audit_ms: self.number(Key::ConsumerAuditMs),
+            rebind_ms: self.number(Key::ConsumerRebindMs),
+            rebind_ms_max: self.number(Key::ConsumerRebindMsMax),
+        }
+    }
+
+    /// The limits of an aggregate node.
+    #[must_use]
+    pub fn aggregate_limits(&self) -> aggregate::Limits {
+        aggregate::Limits {
+            commands_max: self.count(Key::CommandsMax),
+            commands_per_aggregate_max: self.count(Key::CommandsPerAggregateMax),
+            attempts_max: u32::try_from(self.number(Key::CommandsAttemptsMax)).unwrap_or(u32::MAX),
+            load_messages_max: self.count(Key::CommandsLoadMessagesMax),
+            loading_ms_max: self.number(Key::CommandsLoadingMsMax),
+            answer_timeout_ms: self.number(Key::CommandsAnswerTimeoutMs),
+            audit_ms: self.number(Key::CommandsAuditMs),
+            confirm_ms: self.number(Key::CommandsConfirmMs),
+            backoff_ms: self.number(Key::CommandsBackoffMs),
+            backoff_ms_max: self.number(Key::CommandsBackoffMsMax),
+            slice_ns: fairness::Limits::default().slice_ns,
+            refusals_max: self.count(Key::CommandsRefusalsMax),
+        }
+    }
+
+    /// The limits of an outbox.
+    #[must_use]
+    pub fn outbox_limits(&self) -> outbox::Limits {
+        outbox::Limits {
+            in_flight_max: self.count(Key::OutboxInFlightMax),
+            in_flight_tenant_max: self.count(Key::OutboxInFlightTenantMax),
+            tracked_max: self.count(Key::OutboxTrackedMax),
+            tracked_tenant_max: self.count(Key::OutboxTrackedTenantMax),
+            attempt_timeout_ms: self.number(Key::OutboxAttemptTimeoutMs),
+            backoff_ms: self.number(Key::OutboxBackoffMs),
+            backoff_ms_max: self.number(Key::OutboxBackoffMsMax),
+            retry_ms_max: self.number(Key::OutboxRetryMsMax),
+        }
+    }
+
+    /// The limits of the timers of sagas.
+    #[must_use]
+    pub fn schedule_limits(&self) -> schedule::Limits {
+        schedule::Limits {
+            fired_max: self.count(Key::ScheduleFiredMax),
+            clock_check_ms_max: self.number(Key::ScheduleLookMsMax),
+        }
+    }
+
+    /// The limits of effects.
+    #[must_use]
+    pub fn effect_limits(&self) -> effect::Limits {
+        effect::Limits {
+            in_flight_max: self.count(Key::EffectsInFlightMax),
+            tracked_max: self.count(Key::EffectsTrackedMax),
+            throttles_max: self.count(Key::EffectsLimitKeysMax),
+            answer_slack_ms: self.number(Key::EffectsAnswerSlackMs),
+            circuit: effect::CircuitLimits {
+                failures_max: u32::try_from(self.number(Key::EffectsCircuitFailuresMax)).unwrap_or(u32::MAX),
+                pause_ms: self.number(Key::EffectsCircuitPauseMs),
+                pause_ms_max: self.number(Key::EffectsCircuitPauseMsMax),
+            },
+        }
+    }
+}

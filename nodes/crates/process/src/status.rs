@@ -1,0 +1,25 @@
+//! What a partition reports to probes and metrics.
+
+use cloudlysis_core::drain::Report;
+
+/// The status of a partition, for probes and metrics.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Status {
+    /// The reasons why it does not accept work; empty if it does.
+    pub not_ready: Vec<String>,
+    /// The parts of its work that it cannot do yet although it is ready, with reasons.
+    pub catching_up: Vec<String>,
+    /// Why it has stopped permanently.
+    pub halted: Option<String>,
+    /// Why the store cannot be written: set when a commit fails, and cleared when one succeeds.
+    pub store_error: Option<String>,
+    /// The result of its drain.
+    pub drained: Option<Report>,
+}
+
+impl Status {
+    /// Until the machine is recovered, the partition reports that it is not ready.
+    pub fn starting() -> Self {
+        Self { not_ready: vec!["starting".to_owned()], ..Self::default() }
+    }
+}

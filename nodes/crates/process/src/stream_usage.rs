@@ -1,0 +1,141 @@
+//! Monitors how full the platform's streams are, for metrics, the log and `/ready`.
+//!
+//! | used | effect |
+//! |---|---|
+//! | 80 % | a warning in the log and in `/ready` (`warnings`) |
+//! | less free space than the largest message needs | the node is not ready: `stream_full` |
+//!
+//! A full stream accepts no messages. Commands and sagas stop until the stream is larger (`nats stream edit --max-bytes`, or
+//! `--events-gib` when it is created). Nothing is lost.
+//!
+//! This module also reads the lag of the consumers from the broker while a store cannot be written. Their partition
+//! processes nothing then, so it does not know the current lag.
+
+use crate::status::Status;
+use crate::telemetry;
+use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamConfig, StreamInfo};
+use cloudlysis_core::wire::stream::{ConsumerRole, PlatformStream};
+use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use serde_json::Value;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The interval at which the streams are checked.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// Warn if a stream is fuller than this, in percent.
+const WARN_PERCENT: u64 = 80;
+
+/// The problems with streams that `/ready` reports.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct StreamUsage {
+    /// The streams that are full.
+    pub full: Vec<String>,
+    /// The streams that will soon be full.
+    pub warnings: Vec<String>,
+}
+
+/// Checks the streams periodically until all receivers are dropped.
+#[must_use]
+pub fn follow(
+    broker: JetStreamClient,
+    partitions: Vec<watch::Receiver<Status>>,
+) -> watch::Receiver<StreamUsage> {
+    let (sender, receiver) = watch::channel(StreamUsage::default());
+    tokio::spawn(async move {
+        loop {
+            let usage = read_usage(&broker).await;
+
+            // A partition whose store cannot be written does not know its lag.
+            if partitions.iter().any(|status| status.borrow().store_error.is_some()) {
+                report_lags(&broker).await;
+            }
+
+            sender.send_if_modified(|known| {
+                for warning in usage.warnings.iter().filter(|warning| !known.warnings.contains(warning)) {
+                    tracing::warn!("{warning}");
+                }
+                let is_changed = *known != usage;
+                *known = usage;
+                is_changed
+            });
+
+            tokio::select! {
+                () = tokio::time::sleep(CHECK_EVERY) => {}
+                () = sender.closed() => return,
+            }
+        }
+    });
+    receiver
+}
+
+/// Asks the broker how full the streams are, and updates their metrics.
+async fn read_usage(broker: &JetStreamClient) -> StreamUsage {
+    let mut usage = StreamUsage::default();
+    for stream in PlatformStream::ALL {
+        let endpoint = format!("STREAM.INFO.{stream}");
+        if let ApiAnswer::Ok(info) = broker.api::<StreamInfo>(&endpoint, &Value::Null).await {
+            telemetry::stream(stream.name(), info.state.bytes, info.config.max_bytes);
+            usage.add(stream, info.state.bytes, &info.config);
+        }
+    }
+    usage
+}
+
+/// Updates the metrics of the consumers' lag with the numbers of the broker.
+async fn report_lags(broker: &JetStreamClient) {
+    for (consumer, node) in telemetry::consumers() {
+        let stream =
+            ConsumerRole::ALL.into_iter().find(|role| role.is_of(&consumer)).map(ConsumerRole::stream);
+        let Some(stream) = stream else { continue };
+        let endpoint = format!("CONSUMER.INFO.{stream}.{consumer}");
+        if let ApiAnswer::Ok(info) = broker.api::<ConsumerInfo>(&endpoint, &Value::Null).await {
+            let unacknowledged = info.num_ack_pending;
+            telemetry::lag(node, consumer, info.num_pending + unacknowledged);
+        }
+    }
+}
+
+impl StreamUsage {
+    /// Lists the stream if it is full or nearly full. `used` is in bytes.
+    fn add(&mut self, stream: PlatformStream, used: u64, config: &StreamConfig) {
+        // A stream without a limit is limited only by the disk of the broker.
+        let Some(max) = u64::try_from(config.max_bytes).ok().filter(|max| *max > 0) else { return };
+        let largest_message = u64::try_from(config.max_msg_size).unwrap_or_default();
+        let percent = used.saturating_mul(100) / max;
+
+        if used.saturating_add(largest_message) > max {
+            self.full.push(format!("stream_full: {stream} uses {used} of {max} bytes"));
+        }
+        if percent >= WARN_PERCENT {
+            // Rounded to 5 %, so that the log does not contain a line for every percent.
+            let percent = percent / 5 * 5;
+            self.warnings.push(format!(
+                "stream {stream} is {percent} % full: increase its limit (`nats stream edit {stream} --max-bytes=…`)"
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cloudlysis_core::wire::stream::StreamCapacity;
+
+    fn problem_counts(used: u64, max: i64) -> (usize, usize) {
+        let stream = PlatformStream::AggregateEvents;
+        let mut config = stream.policy(StreamCapacity::DEVELOPMENT);
+        config.max_bytes = max;
+        let mut usage = StreamUsage::default();
+        usage.add(stream, used, &config);
+        (usage.full.len(), usage.warnings.len())
+    }
+
+    #[test]
+    fn a_warning_comes_before_the_stream_is_full() {
+        let max = 100 << 20;
+        assert_eq!(problem_counts(79 << 20, max), (0, 0));
+        assert_eq!(problem_counts(80 << 20, max), (0, 1));
+        assert_eq!(problem_counts((99 << 20) + 1, max), (1, 1));
+        assert_eq!(problem_counts(u64::MAX, -1), (0, 0), "there is no limit");
+    }
+}

@@ -1,0 +1,179 @@
+//! Log lines for events that need manual action: dead letters, effects that need manual action, and slow tenants.
+//!
+//! The line for a dead letter contains its position in the stream and the reason. For effects and for outbox entries that
+//! could not be delivered, the log contains only their number. The details are in the store.
+
+use cloudlysis_core::consumer::Output;
+use cloudlysis_core::dead_letters::Subject;
+use cloudlysis_core::fairness::Fairness;
+use cloudlysis_core::registry::marks;
+use cloudlysis_core::runner::KeyBlocked;
+use cloudlysis_core::wire::jetstream::AckSubject;
+use cloudlysis_core::{Mark, MarkCounts};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Coverage marks that need manual action, and the command that lists the details.
+const NEED_ACTION: [(Mark, &str); 2] =
+    [(marks::EFFECT_NEEDS_ATTENTION, "effect ls --stage parked"), (marks::OUTBOX_GAVE_UP, "dlq ls")];
+
+/// Minimum time between two lines about slow tenants.
+const SLOW_TENANT_EVERY: Duration = Duration::from_secs(60);
+
+/// Logs the tenant with the most deferred messages, but not too often.
+pub(crate) fn slow_tenant(node: &'static str, fairness: &Fairness) {
+    static LAST_LOGGED: Mutex<BTreeMap<&'static str, Instant>> = Mutex::new(BTreeMap::new());
+    let Some((flow, messages)) = fairness.longest() else { return };
+    let mut last_logged = LAST_LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    if last_logged.get(node).is_some_and(|at| at.elapsed() < SLOW_TENANT_EVERY) {
+        return;
+    }
+    last_logged.insert(node, Instant::now());
+
+    let tenant_id = flow.tenant.to_string();
+    let name = flow.name.as_str();
+    let (view, saga) = if node == "projection" { (Some(name), None) } else { (None, Some(name)) };
+    tracing::warn!(
+        node,
+        tenant_id,
+        view,
+        saga,
+        messages,
+        "the messages of a tenant need more time than its time slice, so they are deferred"
+    );
+}
+
+/// Logs a message that has become a dead letter. Later messages of the same key are not logged.
+pub fn message_terminated(node: &'static str, output: &Output) {
+    let (ack, reason) = match output {
+        Output::Term { ack, reason } => (ack, reason),
+        Output::Ack { .. }
+        | Output::Position { .. }
+        | Output::Remove { .. }
+        | Output::Inspect { .. }
+        | Output::Fetch { .. } => {
+            return;
+        }
+    };
+
+    let position = AckSubject::parse(ack);
+    let stream = position.as_ref().map(|position| &*position.stream);
+    let consumer = position.as_ref().map(|position| &*position.consumer);
+    let stream_seq = position.as_ref().map(|position| position.stream_seq);
+    tracing::warn!(node, stream, stream_seq, consumer, reason, "a message is a dead letter: see `dlq ls`");
+}
+
+/// Logs a message that blocks its key: its subject, its position in the stream and the reason.
+pub fn dead_letter(node: &'static str, blocked: &KeyBlocked) {
+    let KeyBlocked { key, cause, position } = blocked;
+    let subject = key.subject();
+    let tenant_id = subject.as_ref().and_then(|subject| subject.tenant()).map(|tenant| tenant.to_string());
+    let (saga, instance, consumer) = match &subject {
+        Some(Subject::Instance { saga, correlation, .. }) => {
+            (Some(saga.as_str()), Some(correlation.as_str()), None)
+        }
+        Some(Subject::Events { saga, .. }) => (Some(saga.as_str()), None, None),
+        Some(Subject::Source { consumer, .. }) => (None, None, Some(consumer.as_str())),
+        Some(Subject::Lane { .. }) | None => (None, None, None),
+    };
+    let stream = position.map(|(stream, _)| stream.name());
+    let stream_seq = position.map(|(_, seq)| seq);
+    let reason = format!("{}: {}", cause.kind, cause.detail);
+
+    tracing::warn!(
+        node,
+        tenant_id,
+        saga,
+        instance,
+        stream,
+        stream_seq,
+        consumer,
+        reason,
+        key = key.display(),
+        "a message is a dead letter: see `dlq ls`"
+    );
+}
+
+/// Logs the marks that need manual action and were hit after `reported`.
+pub(crate) fn needs_manual_action(node: &'static str, reported: &MarkCounts, marks: &MarkCounts) {
+    for (mark, command) in NEED_ACTION {
+        let times = marks.count(mark).saturating_sub(reported.count(mark));
+        if times > 0 {
+            tracing::warn!(node, mark = mark.id(), times, "{}: see `{command}`", mark.sentence());
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    //! The tests of the partition also use [`lines`].
+
+    use super::*;
+    use cloudlysis_core::dead_letters::{Cause, DeadLetterKey};
+    use std::io;
+    use std::sync::{Arc, Mutex};
+
+    #[derive(Clone, Default)]
+    struct Log(Arc<Mutex<Vec<u8>>>);
+
+    impl io::Write for Log {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.lock().expect("nobody panicked").extend_from_slice(bytes);
+            Ok(bytes.len())
+        }
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    /// Runs a function, and returns the lines that it logs.
+    pub(crate) fn lines(write: impl FnOnce()) -> Vec<String> {
+        let log = Log::default();
+        let writer = log.clone();
+        let subscriber =
+            tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
+        tracing::subscriber::with_default(subscriber, write);
+        let bytes = log.0.lock().expect("nobody panicked").clone();
+        String::from_utf8(bytes).expect("text").lines().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_saga_step_that_fails_is_one_line_with_its_instance_and_reason() {
+        let names = ("checkout".parse().expect("a name"), "o-17".parse().expect("an id"));
+        let tenant = "acme".parse().expect("a tenant");
+        let key = DeadLetterKey::instance(&tenant, &names.0, &names.1).expect("a key");
+        let cause = Cause { kind: "program_failed".into(), detail: "no such field".into() };
+        let log = lines(|| dead_letter("runner", &KeyBlocked { key, cause, position: None }));
+        let [line] = &log[..] else { panic!("{log:?}") };
+        for text in [
+            "WARN",
+            "tenant_id=\"acme\"",
+            "saga=\"checkout\"",
+            "instance=\"o-17\"",
+            "reason=\"program_failed: no such field\"",
+        ] {
+            assert!(line.contains(text), "{text}: {line}");
+        }
+    }
+
+    #[test]
+    fn a_terminated_message_is_one_line_with_its_position_and_reason() {
+        let ack = "$JS.ACK.AGGREGATE_EVENTS.runner-0.1.42.7.1795231870594117302.0".to_owned();
+        let term = Output::Term { ack: ack.clone(), reason: "program: no such field".into() };
+        let log = lines(|| {
+            message_terminated("runner", &Output::Ack { ack });
+            message_terminated("runner", &term);
+        });
+        let [line] = &log[..] else { panic!("{log:?}") };
+        for text in [
+            "WARN",
+            "node=\"runner\"",
+            "stream=\"AGGREGATE_EVENTS\"",
+            "stream_seq=42",
+            "reason=\"program: no such field\"",
+        ] {
+            assert!(line.contains(text), "{text}: {line}");
+        }
+    }
+}

@@ -1,0 +1,386 @@
+//! The list of all metrics, with their labels and descriptions. `/metrics` and `docs/operations/metrics.md` contain the same texts.
+//!
+//! The names are stable, because users have alerts on them. Labels have a limited number of values, so tenants and ids are
+//! only in the logs.
+
+use metrics::{describe_counter, describe_gauge, describe_histogram};
+use std::fmt::Write;
+
+/// The type of a metric.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// A number that only increases while the process runs.
+    Counter,
+    /// A current value.
+    Gauge,
+    /// A distribution of values, in buckets.
+    Histogram,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Metric {
+    pub name: &'static str,
+    pub kind: Kind,
+    /// The labels, without the one for the buckets.
+    pub labels: &'static [&'static str],
+    /// The description.
+    pub meaning: &'static str,
+}
+
+const fn metric(
+    name: &'static str,
+    kind: Kind,
+    labels: &'static [&'static str],
+    meaning: &'static str,
+) -> Metric {
+    Metric { name, kind, labels, meaning }
+}
+
+/// All metrics, sorted by name.
+pub const CATALOGUE: &[Metric] = &[
+    metric(
+        "cloudlysis_access_denied_total",
+        Kind::Counter,
+        &["action", "reason"],
+        "Requests that the gateway denied, or would deny in the mode `report`.",
+    ),
+    metric(
+        "cloudlysis_audit_dropped_total",
+        Kind::Counter,
+        &[],
+        "Audit records that are in the log, but not in the audit stream.",
+    ),
+    metric(
+        "cloudlysis_build_info",
+        Kind::Gauge,
+        &["version", "commit"],
+        "The version of the node, and the commit of a release build; always 1.",
+    ),
+    metric(
+        "cloudlysis_checkpoint_sequence",
+        Kind::Gauge,
+        &["node", "consumer"],
+        "The sequence up to which a stream was applied.",
+    ),
+    metric("cloudlysis_commands_in_flight", Kind::Gauge, &[], "Commands in progress at an aggregate node."),
+    metric(
+        "cloudlysis_commands_unreadable_total",
+        Kind::Counter,
+        &["aggregate"],
+        "Commands that failed because their aggregate cannot be read or changed: events are missing or unknown, or the program of an event fails. The log contains the id of the aggregate.",
+    ),
+    metric(
+        "cloudlysis_consumer_lag_messages",
+        Kind::Gauge,
+        &["node", "consumer"],
+        "Messages of a stream that are not applied yet.",
+    ),
+    metric("cloudlysis_deadletter_keys", Kind::Gauge, &["node"], "Keys that are blocked by a dead letter."),
+    metric(
+        "cloudlysis_deadletter_records",
+        Kind::Gauge,
+        &["node"],
+        "Dead letters, including the messages that are stored behind them.",
+    ),
+    metric(
+        "cloudlysis_deferred_messages",
+        Kind::Gauge,
+        &["node"],
+        "Messages that wait because their tenant has used up its time slice.",
+    ),
+    metric(
+        "cloudlysis_drain_state",
+        Kind::Gauge,
+        &["node"],
+        "0: running. 1: draining. 2: drained, no new work is accepted.",
+    ),
+    metric(
+        "cloudlysis_effect_attempts_total",
+        Kind::Counter,
+        &["effect", "outcome"],
+        "Calls to services, by outcome: `answered_2xx` and so on (the HTTP status), `not_sent`, or `unknown` (no answer).",
+    ),
+    metric(
+        "cloudlysis_effect_circuit_state",
+        Kind::Gauge,
+        &["upstream"],
+        "The circuit breaker of a service. 0: closed. 1: half-open. 2: open, the service is not called.",
+    ),
+    metric(
+        "cloudlysis_effect_duration_seconds",
+        Kind::Histogram,
+        &["effect"],
+        "The duration of calls to services.",
+    ),
+    metric(
+        "cloudlysis_effects_held",
+        Kind::Gauge,
+        &[],
+        "Effects in memory that wait because a circuit breaker is open.",
+    ),
+    metric("cloudlysis_effects_in_flight", Kind::Gauge, &[], "Calls to services in flight."),
+    metric(
+        "cloudlysis_effects_open",
+        Kind::Gauge,
+        &[],
+        "Effects that are not finished and do not need manual action.",
+    ),
+    metric("cloudlysis_effects_parked", Kind::Gauge, &[], "Effects that need manual action."),
+    metric(
+        "cloudlysis_effects_queued",
+        Kind::Gauge,
+        &[],
+        "Effects in memory that wait because of the `limits` of their key.",
+    ),
+    metric(
+        "cloudlysis_gateway_request_duration_seconds",
+        Kind::Histogram,
+        &["route"],
+        "The duration of requests at the gateway.",
+    ),
+    metric(
+        "cloudlysis_gateway_requests_total",
+        Kind::Counter,
+        &["route", "status"],
+        "Requests at the gateway, by HTTP status.",
+    ),
+    metric(
+        "cloudlysis_marks_total",
+        Kind::Counter,
+        &["node", "mark"],
+        "How often a rare branch of the code was executed.",
+    ),
+    metric("cloudlysis_nats_connected", Kind::Gauge, &[], "1 while the broker is connected."),
+    metric(
+        "cloudlysis_nats_reconnects_total",
+        Kind::Counter,
+        &[],
+        "How often the node has reconnected to the broker.",
+    ),
+    metric("cloudlysis_outbox_depth", Kind::Gauge, &["target"], "Outbox entries that are not delivered yet."),
+    metric(
+        "cloudlysis_outbox_dispatch_duration_seconds",
+        Kind::Histogram,
+        &["target", "outcome"],
+        "The duration of one attempt to deliver an outbox entry, by outcome.",
+    ),
+    metric("cloudlysis_outbox_in_flight", Kind::Gauge, &["target"], "Outbox entries in flight."),
+    metric("cloudlysis_outbox_oldest_age_seconds", Kind::Gauge, &[], "The age of the oldest outbox entry."),
+    metric(
+        "cloudlysis_outbox_wait_duration_seconds",
+        Kind::Histogram,
+        &["target"],
+        "The time from the creation of an outbox entry until its final outcome, including restarts.",
+    ),
+    metric(
+        "cloudlysis_partition_halted",
+        Kind::Gauge,
+        &["node"],
+        "1 if a partition has halted; `/health` contains the reason.",
+    ),
+    metric(
+        "cloudlysis_partition_recoveries_total",
+        Kind::Counter,
+        &["node"],
+        "How often a partition was recovered from its store after a failed commit.",
+    ),
+    metric(
+        "cloudlysis_sagas_finished_total",
+        Kind::Counter,
+        &["saga", "outcome"],
+        "Finished saga instances, by outcome.",
+    ),
+    metric(
+        "cloudlysis_schedule_lag_seconds",
+        Kind::Gauge,
+        &["schedule"],
+        "The delay of the latest occurrence; with several tenants, the longest one.",
+    ),
+    metric(
+        "cloudlysis_schedule_occurrences_total",
+        Kind::Counter,
+        &["schedule", "outcome"],
+        "Occurrences of a schedule, by outcome.",
+    ),
+    metric("cloudlysis_schedule_pending", Kind::Gauge, &[], "Pending timers of sagas."),
+    metric(
+        "cloudlysis_storage_commit_duration_seconds",
+        Kind::Histogram,
+        &["node"],
+        "The duration of a commit: of one turn, or of a checkpoint, which commits the turns in the journal to LMDB.",
+    ),
+    metric(
+        "cloudlysis_storage_commit_failures_total",
+        Kind::Counter,
+        &["node"],
+        "Failed commits, including turns that did not fit into a full store.",
+    ),
+    metric("cloudlysis_storage_map_size_bytes", Kind::Gauge, &["node"], "The size of a store."),
+    metric("cloudlysis_storage_map_used_bytes", Kind::Gauge, &["node"], "The used part of a store."),
+    metric("cloudlysis_stream_bytes", Kind::Gauge, &["stream"], "The size of a stream."),
+    metric(
+        "cloudlysis_stream_max_bytes",
+        Kind::Gauge,
+        &["stream"],
+        "The size limit of a stream; 0 if it has none. A full stream accepts no messages.",
+    ),
+    metric(
+        "cloudlysis_turn_duration_seconds",
+        Kind::Histogram,
+        &["node"],
+        "The duration of one turn of a partition, including its commit.",
+    ),
+    metric("cloudlysis_turn_inputs_total", Kind::Counter, &["node"], "Inputs that partitions have handled."),
+    metric(
+        "cloudlysis_turns_total",
+        Kind::Counter,
+        &["node"],
+        "Turns of partitions. Each has at most one commit.",
+    ),
+    metric(
+        "cloudlysis_upstream_circuits_open",
+        Kind::Gauge,
+        &["upstream"],
+        "Addresses of another node whose circuit breaker is open.",
+    ),
+    metric(
+        "cloudlysis_upstream_ready",
+        Kind::Gauge,
+        &["upstream"],
+        "1 if a node behind the gateway answers and is ready.",
+    ),
+    metric(
+        "cloudlysis_upstream_retries_total",
+        Kind::Counter,
+        &["upstream"],
+        "Calls to another node that were repeated after a lost answer.",
+    ),
+    metric(
+        "cloudlysis_view_bound",
+        Kind::Gauge,
+        &["view"],
+        "1 while the consumer of a view receives events.",
+    ),
+    metric(
+        "cloudlysis_view_complete",
+        Kind::Gauge,
+        &["view"],
+        "1 if a view has all its rows and answers queries; 0 while it is being built, or if it cannot be built.",
+    ),
+    metric(
+        "cloudlysis_view_lag_messages",
+        Kind::Gauge,
+        &["view"],
+        "Stored events that the serving version of a view has not committed yet.",
+    ),
+    metric(
+        "cloudlysis_view_lag_seconds",
+        Kind::Gauge,
+        &["view"],
+        "The age of the oldest such event. It also grows while the broker does not answer.",
+    ),
+    metric(
+        "cloudlysis_view_redeliveries_total",
+        Kind::Counter,
+        &[],
+        "Events that a view received again, for example after a failed commit.",
+    ),
+];
+
+impl Kind {
+    /// The name of the type in Prometheus.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Counter => "counter",
+            Self::Gauge => "gauge",
+            Self::Histogram => "histogram",
+        }
+    }
+}
+
+/// Registers the descriptions, so that `/metrics` contains them.
+pub(super) fn describe() {
+    for Metric { name, kind, meaning, .. } in CATALOGUE {
+        match kind {
+            Kind::Counter => describe_counter!(*name, *meaning),
+            Kind::Gauge => describe_gauge!(*name, *meaning),
+            Kind::Histogram => describe_histogram!(*name, *meaning),
+        }
+    }
+}
+
+/// The catalogue as a table for the documentation.
+#[must_use]
+pub fn table() -> String {
+    let mut out = "| metric | kind | labels | meaning |\n|---|---|---|---|\n".to_owned();
+    for Metric { name, kind, labels, meaning } in CATALOGUE {
+        let labels: Vec<String> = labels.iter().map(|label| format!("`{label}`")).collect();
+        let kind = kind.as_str();
+        writeln!(out, "| `{name}` | {kind} | {} | {meaning} |", labels.join(", "))
+            .expect("a string takes it");
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+    use std::path::Path;
+
+    #[test]
+    fn names_are_sorted_and_no_label_names_a_tenant() {
+        assert!(CATALOGUE.is_sorted_by(|a, b| a.name < b.name));
+        for Metric { name, labels, .. } in CATALOGUE {
+            assert!(name.starts_with("cloudlysis_"), "{name}");
+            assert!(!labels.iter().any(|label| label.contains("tenant")), "{name}");
+        }
+    }
+
+    /// Finds the names of metrics in a text.
+    fn metric_names(text: &str) -> impl Iterator<Item = &str> {
+        text.match_indices("cloudlysis_").map(|(at, _)| {
+            let rest = &text[at..];
+            let end = rest
+                .find(|character: char| !character.is_ascii_lowercase() && character != '_')
+                .unwrap_or(rest.len());
+            &rest[..end]
+        })
+    }
+
+    #[test]
+    fn alerts_use_only_existing_metrics() {
+        let rules = include_str!("../../../../../deploy/alerts.yaml");
+        let unknown: Vec<&str> =
+            metric_names(rules).filter(|name| !CATALOGUE.iter().any(|metric| metric.name == *name)).collect();
+        assert_eq!(unknown, [""; 0]);
+        let (_, guide) = include_str!("../../../../../docs/operations/monitoring.md")
+            .split_once("## Metrics worth an alert")
+            .expect("a table of alerts");
+        let (table, _) = guide.split_once("\n## ").expect("something after it");
+        let documented = table.lines().filter_map(|line| metric_names(line.strip_prefix("| ")?).next());
+        // The normal value of the first one depends on the application. The second one is for developers.
+        let exceptions = ["cloudlysis_outbox_depth", "cloudlysis_marks_total"];
+        let missing: Vec<&str> =
+            documented.filter(|name| !exceptions.contains(name) && !rules.contains(name)).collect();
+        assert_eq!(missing, [""; 0], "deploy/alerts.yaml has no rule for these");
+    }
+
+    /// With `CLOUDLYSIS_WRITE_DOCS=1` this test writes the table.
+    #[test]
+    fn the_table_of_metrics_in_the_documentation_is_up_to_date() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operations/metrics.md");
+        let text = fs::read_to_string(&path).expect("the documentation");
+        let (before, _) = text.split_once("| metric |").expect("a table");
+        let expected = format!("{before}{}", table());
+        if std::env::var_os("CLOUDLYSIS_WRITE_DOCS").is_some() {
+            fs::write(&path, expected).expect("written");
+        } else {
+            assert_eq!(
+                text, expected,
+                "docs/operations/metrics.md is outdated; run this test with CLOUDLYSIS_WRITE_DOCS=1 to update it"
+            );
+        }
+    }
+}

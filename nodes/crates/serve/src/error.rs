@@ -1,0 +1,33 @@
+//! Why a node cannot start, or did not stop in order.
+
+use cloudlysis_core::wire::id::Name;
+use cloudlysis_io_nats::http::SetupError;
+use cloudlysis_io_nats::secrets::HeaderError;
+use cloudlysis_io_nats::store::OpenError;
+use thiserror::Error;
+
+#[derive(Debug, Error)]
+pub enum ServeError {
+    #[error("{0}")]
+    Store(#[from] OpenError),
+    #[error("{0}")]
+    Http(#[from] SetupError),
+    /// The data directory belongs to another application.
+    #[error(
+        "the data directory belongs to the application `{owner}`, not to `{app}`: choose another one with --data; if `{owner}` \
+         was renamed, add `renamed_from: {owner}` to app.yaml"
+    )]
+    AnotherApplication { owner: String, app: Name },
+    /// A secret that an effect needs cannot be used.
+    #[error("effect `{effect}`, {source}")]
+    Secret { effect: Name, source: HeaderError },
+    /// The process ended with requests in flight.
+    #[error("stopped with {in_flight} request(s) in flight; stored work continues at the next start")]
+    Unclean { in_flight: usize },
+    /// A partition has stopped.
+    #[error("{0}")]
+    Halted(String),
+    /// The operating system returned an error.
+    #[error("{what}: {source}")]
+    System { what: &'static str, source: std::io::Error },
+}

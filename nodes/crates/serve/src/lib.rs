@@ -1,0 +1,16 @@
+//! Starts and stops the nodes of a process. The command line decides which nodes it has.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`node`] | builds a node: its partition, and its services |
+//! | [`node_store`] | opens the store of a node |
+//! | [`starting`] | answers requests while a node waits for its broker |
+//! | [`stopped`] | the result of stopping the nodes |
+
+mod error;
+pub mod node;
+pub mod node_store;
+pub mod starting;
+pub mod stopped;
+
+pub use error::ServeError;

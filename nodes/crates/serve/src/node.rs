@@ -1,0 +1,460 @@
+//! Builds the nodes of a process: their partitions, with store and machine, and the services that they provide.
+
+mod runner_parts;
+
+use super::node_store::seed;
+use super::stopped::Stopped;
+use crate::ServeError;
+use axum::Router;
+use cloudlysis_backends::admin::aggregates::Aggregates;
+use cloudlysis_backends::admin::dlq::DeadLetterReader;
+use cloudlysis_backends::admin::drain::{Drainable, Process};
+use cloudlysis_backends::admin::events::Events;
+use cloudlysis_backends::admin::forwarded::{Forwarded, with_caller};
+use cloudlysis_backends::admin::redrive::Redrive;
+use cloudlysis_backends::admin::reload::{Peer, Read, ReloadContext, Reloader};
+use cloudlysis_backends::admin::{self, grpc, http};
+use cloudlysis_backends::aggregate::{Commands, unknown};
+use cloudlysis_backends::projection::{ProjectionAdapter, Queries, Shared, lag};
+use cloudlysis_backends::runner::{Application, RunnerAdapter, Targets, Watcher};
+use cloudlysis_backends::upstream::Upstream;
+use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::{aggregate, fairness, projection, runner};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::secrets::Secrets;
+use cloudlysis_io_nats::store::{Commits, HeedStore};
+use cloudlysis_process::erasure::{ErasureParts, Erasures};
+use cloudlysis_process::partition::{self, INPUTS_MAX, Partition, Parts, Reload};
+use cloudlysis_process::placement::PartitionTenants;
+use cloudlysis_process::probes::{Info, Probes};
+use cloudlysis_process::settings::{Key, Settings};
+use cloudlysis_process::status::Status;
+use cloudlysis_process::{server, telemetry};
+use cloudlysis_proto::command::command_service_server::{self, CommandServiceServer};
+use cloudlysis_proto::node::DescribeResponse;
+use cloudlysis_proto::query::query_service_server::{self, QueryServiceServer};
+use futures_util::future::BoxFuture;
+use serde_json::json;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+use tonic::service::Routes;
+
+/// The parts that all nodes need.
+#[derive(Clone)]
+pub struct Common {
+    pub app: Arc<App>,
+    pub broker: JetStreamClient,
+    pub settings: Settings,
+    pub secrets: Secrets,
+    /// Reads the application again. `None` if the node cannot be reloaded.
+    pub read: Option<Read>,
+    /// The other nodes of this process, which are reloaded together with the runner.
+    pub peers: Vec<Peer>,
+    /// The tenants of the node's partition.
+    pub placed: PartitionTenants,
+    /// The tenants that were erased before the process started.
+    pub erased: Erased,
+}
+
+impl Common {
+    /// The same parts, with the settings of another node.
+    pub fn with_settings(&self, settings: Settings) -> Self {
+        Self { settings, ..self.clone() }
+    }
+}
+
+/// A running node. Closures hide the type of its machine, because each kind of node has its own.
+pub struct Node {
+    pub name: &'static str,
+    pub status: watch::Receiver<Status>,
+    /// The services for other nodes.
+    pub services: Router,
+    /// The names of all gRPC services, including those for operators.
+    pub grpc_services: &'static [&'static str],
+    /// Present if a runner in the same process can reload this node.
+    pub peer: Option<Peer>,
+    admin: Admin,
+    pub info: Info,
+    drainable: Drainable,
+    drain_deadline: Duration,
+    join: BoxFuture<'static, ()>,
+}
+
+/// The services of a node for other nodes.
+struct NodeServices {
+    router: Router,
+    /// The names of all gRPC services, including those for operators.
+    names: &'static [&'static str],
+}
+
+/// The services of a node for operators.
+#[derive(Default)]
+struct Admin {
+    http: Router,
+    /// The part of the runner that is also available over gRPC.
+    runner: Option<admin::Runner>,
+}
+
+/// The routes for operators of a process: those of each node, the events, and the drain of all nodes, in this order.
+pub fn admin_router(
+    common: &Common,
+    nodes: &[&Node],
+    probes: &Probes,
+    stopping: watch::Receiver<bool>,
+) -> Router {
+    let partitions = nodes.iter().map(|node| node.drainable.clone()).collect();
+    let process = Process { partitions, deadline: common.settings.time(Key::DrainDeadlineMs) };
+    let events = Events::new(common.broker.clone(), stopping);
+    let mut routes =
+        http::drain(process.clone()).merge(http::events(events)).merge(http::nodes(probes.clone()));
+    for node in nodes {
+        routes = routes.merge(node.admin.http.clone());
+    }
+
+    let runner = nodes.iter().find_map(|node| node.admin.runner.as_ref());
+    let description = DescribeResponse {
+        name: common.settings.store_name(),
+        // It is set for each request.
+        has_tenant: false,
+        sagas: runner.is_some_and(|runner| runner.sagas.is_some()),
+        effects: runner.is_some_and(|runner| runner.effects.is_some()),
+    };
+    let forwarded = Forwarded { description, tenants: common.placed.tenants(), routes: routes.clone() };
+    let grpc = runner.map(|runner| grpc::router(runner.clone(), process)).unwrap_or_default();
+    with_caller(routes.merge(forwarded.router()).merge(grpc))
+}
+
+impl Node {
+    /// Reloads the manifests of the process. Only a runner has it.
+    pub fn reloader(&self) -> Option<Reloader> {
+        self.admin.runner.as_ref()?.reloads.clone()
+    }
+
+    /// Drains the partition, and waits for its end.
+    pub async fn stop(self) -> Stopped {
+        let Self { name, status, join, .. } = self;
+        let report = self.drainable.drain(Instant::now() + self.drain_deadline).await;
+        if let Some(report) = report {
+            tracing::info!(
+                node = name,
+                clean = report.clean,
+                in_flight = report.left.in_flight,
+                waiting = report.left.waiting,
+                "drained"
+            );
+        }
+
+        // The thread ends when the last sender is dropped. All other parts have weak senders.
+        join.await;
+        Stopped::of(name, report, &status.borrow())
+    }
+}
+
+/// Rows of a changed view that are removed in one commit. It takes a few milliseconds, and other views wait for it.
+const ROWS_REMOVED_AT_ONCE_MAX: usize = 1_000;
+
+/// Sends an input to the machine when the connection to the broker is lost or restored.
+fn follow_connection<I: Send + 'static>(
+    broker: &JetStreamClient,
+    inputs: &mpsc::Sender<I>,
+    changed: fn(bool) -> I,
+) {
+    let mut changes = broker.connection().changes();
+    let inputs = inputs.downgrade();
+    tokio::spawn(async move {
+        while changes.changed().await.is_ok() {
+            let connected = *changes.borrow_and_update();
+            let Some(inputs) = inputs.upgrade() else { return };
+            if inputs.send(changed(connected)).await.is_err() {
+                return;
+            }
+        }
+    });
+}
+
+/// What the task needs that informs a node about tenants that are erased while it runs.
+fn erasure_parts(
+    common: &Common,
+    node: &'static str,
+    partition: Option<u32>,
+    reloads: &mpsc::Sender<Reload>,
+) -> ErasureParts {
+    let within = common.settings.time(Key::DrainDeadlineMs);
+    ErasureParts { node, partition, broker: common.broker.clone(), reloads: reloads.clone(), within }
+}
+
+/// Makes a node of a running partition and its services. The name of the store's folder is added to `/info`.
+fn assemble<I: Send + 'static>(
+    settings: &Settings,
+    partition: Partition<I>,
+    services: NodeServices,
+    admin: Admin,
+    info: Info,
+) -> Node {
+    let name = settings.node().name();
+    let status = partition.status.clone();
+    let folder = settings.store_name();
+    let info = Arc::new(move || {
+        let mut info = info();
+        info["folder"] = folder.as_str().into();
+        info
+    });
+
+    Node {
+        name,
+        status: status.clone(),
+        services: services.router,
+        grpc_services: services.names,
+        peer: None,
+        admin,
+        info,
+        drainable: Drainable { name, stop: partition.stop.clone(), status },
+        drain_deadline: settings.time(Key::DrainDeadlineMs),
+        join: Box::pin(partition.join()),
+    }
+}
+
+fn thread_error(source: std::io::Error) -> ServeError {
+    ServeError::System { what: "a partition's thread", source }
+}
+
+pub fn aggregate(common: &Common, store: HeedStore) -> Result<Node, ServeError> {
+    aggregate_and_commands(common, store).map(|(node, _)| node)
+}
+
+/// The aggregate node, and its command service for callers in this process.
+pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node, Commands), ServeError> {
+    let (sender, receiver) = mpsc::channel(INPUTS_MAX);
+    let tenants_over_share = cloudlysis_backends::aggregate::share::follow(
+        common.broker.clone(),
+        common.settings.number(Key::TenantSharePercent),
+    );
+    let (adapter, commands) = cloudlysis_backends::aggregate::node(
+        common.broker.clone(),
+        &sender,
+        Handle::current(),
+        tenants_over_share,
+    );
+    follow_connection(&common.broker, &sender, |connected| aggregate::Input::ConnectionChanged { connected });
+
+    let (current, app) = watch::channel(Arc::clone(&common.app));
+    tokio::spawn(unknown::follow(common.broker.clone(), app.clone(), store.snapshots()));
+    let info: Info = Arc::new({
+        let app = app.clone();
+        let store_id = store.store_id().to_owned();
+        move || json!({ "store": store_id, "aggregates": names(app.borrow().aggregates.keys()) })
+    });
+    let gas_max = common.settings.number(Key::GasMax);
+    let aggregates = Aggregates {
+        commands: commands.clone(),
+        app: app.clone(),
+        snapshots: store.snapshots(),
+        broker: common.broker.clone(),
+        gas_max,
+    };
+
+    let erasures = Erasures::of(&store, &common.erased);
+    let erased = erasures.erased();
+    let seed = seed(&store);
+    let settings = common.settings.clone();
+
+    // Called at every recovery, so that the machine gets the current manifests.
+    let config = move || {
+        let definitions = app.borrow().aggregates.clone();
+
+        // Creates the counters with the value zero. Otherwise an alert would miss the first error.
+        definitions.keys().for_each(|kind| telemetry::count_unreadable_commands(kind.as_str(), 0));
+        aggregate::Config {
+            definitions,
+            erased: erased.borrow().clone(),
+            limits: settings.aggregate_limits(),
+            gas_max,
+            seed,
+            faults: InjectedFaults::NONE,
+        }
+    };
+
+    let parts =
+        Parts { name: "aggregate", store, commits: Commits::Journaled, config, erased: erasures.erased() };
+    let partition = partition::start::<aggregate::Aggregate, _>(parts, (sender, receiver), adapter)
+        .map_err(thread_error)?;
+    erasures.follow(erasure_parts(common, "aggregate", None, &partition.reloads));
+
+    let services = NodeServices {
+        router: server::grpc(Routes::new(CommandServiceServer::new(commands.clone()))),
+        names: &[command_service_server::SERVICE_NAME],
+    };
+    let admin = Admin { http: http::aggregates(aggregates), runner: None };
+    let peer = Some(Peer { kind: "aggregate", current, partition: partition.reloads.clone() });
+    let node = assemble(&common.settings, partition, services, admin, info);
+    Ok((Node { peer, ..node }, commands))
+}
+
+pub fn projection(common: &Common, store: HeedStore) -> Result<Node, ServeError> {
+    projection_and_queries(common, store).map(|(node, _)| node)
+}
+
+/// The projection node, and its query service for callers in this process.
+pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node, Queries), ServeError> {
+    // A turn of this node can take `INPUTS_MAX` inputs, so the channel has room for two turns.
+    let (sender, receiver) = mpsc::channel(2 * INPUTS_MAX);
+    let shared = Shared::new(store.snapshots(), common.settings.number(Key::ReadyLagMsMax));
+    tokio::spawn(lag::follow(Arc::downgrade(&shared), common.broker.clone(), store.store_id().to_owned()));
+    let adapter =
+        ProjectionAdapter::new(common.broker.clone(), &sender, Handle::current(), Arc::clone(&shared));
+    let operator = adapter.operator();
+    let views = http::views(adapter.views());
+    follow_connection(&common.broker, &sender, |connected| projection::Input::ConnectionChanged {
+        connected,
+    });
+
+    let snapshots = store.snapshots();
+    let (current, app) = watch::channel(Arc::clone(&common.app));
+    let erasures = Erasures::of(&store, &common.erased);
+    let info = projection_info(common, &store, app.clone());
+    let config = projection_config(common, &store, app, erasures.erased());
+    // Each turn is committed immediately, so that queries do not wait for a checkpoint.
+    let parts =
+        Parts { name: "projection", store, commits: Commits::Each, config, erased: erasures.erased() };
+    let running = partition::start::<projection::Projection, _>(parts, (sender, receiver), adapter)
+        .map_err(thread_error)?;
+    erasures.follow(erasure_parts(common, "projection", Some(common.placed.partition()), &running.reloads));
+    common.placed.follow(running.reloads.clone(), common.settings.time(Key::DrainDeadlineMs));
+
+    let queries = Queries::new(
+        current.subscribe(),
+        common.placed.tenants(),
+        erasures.erased(),
+        running.status.clone(),
+        shared,
+    );
+    let services = NodeServices {
+        router: server::grpc(Routes::new(QueryServiceServer::new(queries.clone()))),
+        names: &[query_service_server::SERVICE_NAME],
+    };
+
+    let dead_letters = http::dead_letters("projection", DeadLetterReader { snapshots: snapshots.clone() });
+    let redrive = http::redrive("projection", Redrive { snapshots, operator });
+    let admin = Admin { http: dead_letters.merge(redrive).merge(views), runner: None };
+    let peer = Some(Peer { kind: "projection", current, partition: running.reloads.clone() });
+    let node = assemble(&common.settings, running, services, admin, info);
+    Ok((Node { peer, ..node }, queries))
+}
+
+fn projection_info(common: &Common, store: &HeedStore, app: watch::Receiver<Arc<App>>) -> Info {
+    let store_id = store.store_id().to_owned();
+    let partition = common.placed.partition();
+    Arc::new(move || {
+        let app = app.borrow();
+        json!({ "store": store_id, "partition": partition, "views": names(app.projections.keys()) })
+    })
+}
+
+/// Returns the function that creates the configuration of the machine at every recovery.
+fn projection_config(
+    common: &Common,
+    store: &HeedStore,
+    app: watch::Receiver<Arc<App>>,
+    erased: watch::Receiver<Erased>,
+) -> impl Fn() -> projection::Config + Send + use<> {
+    let settings = common.settings.clone();
+    let seed = seed(store);
+    let store_id = store.store_id().to_owned();
+    let partition = common.placed.partition();
+    let tenants = common.placed.tenants();
+    let narrows = common.placed.narrows();
+
+    move || projection::Config {
+        definitions: app.borrow().projections.clone(),
+        replica: settings.text(Key::Replica).parse().ok(),
+        always_promotes: settings.is_on(Key::ViewsAlwaysPromote),
+        retention_ms: settings.number(Key::ViewsRetentionMs),
+        partition,
+        tenants: tenants.borrow().clone(),
+        erased: erased.borrow().clone(),
+        narrows,
+        store_id: store_id.clone(),
+        adopt: settings.is_on(Key::Adopt),
+        consumer_limits: settings.consumer_limits(),
+        dead_letters_max: settings.number(Key::DeadLettersMax),
+        removed_at_once_max: ROWS_REMOVED_AT_ONCE_MAX,
+        gas_max: settings.number(Key::GasMax),
+        fairness: fairness::Limits::default(),
+        seed,
+        faults: InjectedFaults::NONE,
+    }
+}
+
+/// Checks that all secrets of the effects exist, before a runner starts.
+pub fn check_secrets(app: &App, secrets: &Secrets) -> Result<(), ServeError> {
+    app.effects.iter().try_for_each(|(effect, definition)| {
+        let result = secrets.check(definition.secret_headers());
+        result.map_err(|source| ServeError::Secret { effect: effect.clone(), source })
+    })
+}
+
+pub fn runner(common: &Common, store: HeedStore, commands: Upstream) -> Result<Node, ServeError> {
+    runner_watched(common, store, commands, Watcher::default())
+}
+
+/// A runner that notifies `watcher` of every finished saga.
+pub fn runner_watched(
+    common: &Common,
+    store: HeedStore,
+    commands: Upstream,
+    watcher: Watcher,
+) -> Result<Node, ServeError> {
+    let (sender, receiver) = mpsc::channel(INPUTS_MAX);
+    let connection = common.broker.connection();
+    let initial = Application::new(Arc::clone(&common.app), connection, &common.secrets)?;
+    let (current, application) = watch::channel(initial);
+    let command_deadline = common.settings.time(Key::CommandDeadlineMs);
+    let targets = Targets {
+        broker: common.broker.clone(),
+        commands,
+        command_deadline,
+        application: application.clone(),
+        watcher,
+    };
+    let adapter = RunnerAdapter::new(targets, &sender, Handle::current());
+    let operator = adapter.operator();
+    follow_connection(&common.broker, &sender, |connected| runner::Input::ConnectionChanged { connected });
+
+    let snapshots = store.snapshots();
+    let info = runner_parts::info(common, &store, application.clone());
+    let admin_runner = runner_parts::admin(common, &application, &snapshots, operator);
+
+    let erasures = Erasures::of(&store, &common.erased);
+    let config = runner_parts::config(common, &store, application, erasures.erased());
+    let parts =
+        Parts { name: "runner", store, commits: Commits::Journaled, config, erased: erasures.erased() };
+    let running =
+        partition::start::<runner::Runner, _>(parts, (sender, receiver), adapter).map_err(thread_error)?;
+    erasures.follow(erasure_parts(common, "runner", Some(common.placed.partition()), &running.reloads));
+    common.placed.follow(running.reloads.clone(), common.settings.time(Key::DrainDeadlineMs));
+
+    let reloads = common.read.clone().map(|read| ReloadContext {
+        read,
+        mode: common.settings.mode(),
+        current,
+        connection: connection.clone(),
+        secrets: common.secrets.clone(),
+        partition: running.reloads.clone(),
+        snapshots,
+        peers: common.peers.clone(),
+        deadline: common.settings.time(Key::DrainDeadlineMs),
+    });
+    let services = runner_parts::services(common, admin_runner.sagas.clone(), erasures.erased());
+    let admin_runner = admin::Runner { reloads: reloads.map(Reloader::new), ..admin_runner };
+    let admin = Admin { http: http::runner(admin_runner.clone()), runner: Some(admin_runner) };
+    Ok(assemble(&common.settings, running, services, admin, info))
+}
+
+fn names<'n>(names: impl Iterator<Item = &'n Name>) -> Vec<&'n str> {
+    names.map(|name| name.as_str()).collect()
+}

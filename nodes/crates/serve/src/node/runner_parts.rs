@@ -1,0 +1,166 @@
+//! The parts of a runner node that depend on its mode: its configuration, its `/info`, and its services.
+//!
+//! All of them read the application anew at each use, because a reload can replace it.
+
+use super::{Common, NodeServices, names};
+use crate::node_store::seed;
+use axum::Router;
+use cloudlysis_backends::admin;
+use cloudlysis_backends::admin::dlq::DeadLetterReader;
+use cloudlysis_backends::admin::effects::Effects;
+use cloudlysis_backends::admin::redrive::Redrive;
+use cloudlysis_backends::admin::sagas::Sagas;
+use cloudlysis_backends::admin::schedules::Schedules;
+use cloudlysis_backends::admin::signal_service::Signals;
+use cloudlysis_backends::runner::Application;
+use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::fairness;
+use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::runner::{Config, Mode};
+use cloudlysis_core::wire::id::Name;
+use cloudlysis_io_nats::store::{HeedStore, Snapshots};
+use cloudlysis_process::operator::OperatorClient;
+use cloudlysis_process::probes::Info;
+use cloudlysis_process::settings::Key;
+use cloudlysis_process::{server, telemetry};
+use cloudlysis_proto::admin::runner_admin_server;
+use cloudlysis_proto::signal::signal_service_server::{self, SignalServiceServer};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tonic::service::Routes;
+
+const fn runs_sagas(mode: Mode) -> bool {
+    match mode {
+        Mode::Combined(_) | Mode::Sagas => true,
+        Mode::Effects => false,
+    }
+}
+
+const fn runs_effects(mode: Mode) -> bool {
+    match mode {
+        Mode::Combined(_) | Mode::Effects => true,
+        Mode::Sagas => false,
+    }
+}
+
+/// The definitions, or none if the mode of the runner does not run them.
+fn definitions_if<T: Clone>(is_run: bool, definitions: &BTreeMap<Name, T>) -> BTreeMap<Name, T> {
+    if is_run { definitions.clone() } else { BTreeMap::new() }
+}
+
+pub(super) fn info(common: &Common, store: &HeedStore, application: watch::Receiver<Application>) -> Info {
+    let mode = common.settings.mode();
+    let mode_name = common.settings.text(Key::Mode).to_owned();
+    let store_id = store.store_id().to_owned();
+    let partition = common.placed.partition();
+
+    Arc::new(move || {
+        let app = Arc::clone(&application.borrow().app);
+        json!({
+            "store": store_id,
+            "partition": partition,
+            "mode": mode_name,
+            "sagas": names(definitions_if(runs_sagas(mode), &app.sagas).keys()),
+            "effects": names(definitions_if(runs_effects(mode), &app.effects).keys()),
+            "schedules": names(definitions_if(runs_sagas(mode), &app.schedules).keys()),
+        })
+    })
+}
+
+/// The services for operators, still without reloads: these need the running partition.
+pub(super) fn admin(
+    common: &Common,
+    application: &watch::Receiver<Application>,
+    snapshots: &Snapshots,
+    operator: OperatorClient,
+) -> admin::Runner {
+    let mode = common.settings.mode();
+    admin::Runner {
+        sagas: runs_sagas(mode).then(|| Sagas {
+            application: application.clone(),
+            snapshots: snapshots.clone(),
+            broker: common.broker.clone(),
+            operator: operator.clone(),
+        }),
+        schedules: runs_sagas(mode).then(|| Schedules {
+            application: application.clone(),
+            snapshots: snapshots.clone(),
+            operator: operator.clone(),
+        }),
+        effects: runs_effects(mode).then(|| Effects {
+            snapshots: snapshots.clone(),
+            broker: common.broker.clone(),
+            tenants: common.placed.tenants(),
+            operator: operator.clone(),
+        }),
+        dead_letters: DeadLetterReader { snapshots: snapshots.clone() },
+        redrive: Redrive { snapshots: snapshots.clone(), operator },
+        reloads: None,
+    }
+}
+
+/// Returns the function that creates the configuration of the machine at every recovery.
+pub(super) fn config(
+    common: &Common,
+    store: &HeedStore,
+    application: watch::Receiver<Application>,
+    erased: watch::Receiver<Erased>,
+) -> impl Fn() -> Config + Send + use<> {
+    let settings = common.settings.clone();
+    let mode = settings.mode();
+    let seed = seed(store);
+    let store_id = store.store_id().to_owned();
+    let partition = common.placed.partition();
+    let tenants = common.placed.tenants();
+    let narrows = common.placed.narrows();
+
+    move || {
+        let app = Arc::clone(&application.borrow().app);
+        let sagas = definitions_if(runs_sagas(mode), &app.sagas);
+        let effects = definitions_if(runs_effects(mode), &app.effects);
+        telemetry::create_saga_counters(sagas.keys().map(Name::as_str), effects.keys().map(Name::as_str));
+
+        Config {
+            sagas,
+            natives: app.natives.clone(),
+            effects,
+            schedules: definitions_if(runs_sagas(mode), &app.schedules),
+            mode,
+            partition,
+            tenants: tenants.borrow().clone(),
+            erased: erased.borrow().clone(),
+            narrows,
+            store_id: store_id.clone(),
+            adopt: settings.is_on(Key::Adopt),
+            consumer_limits: settings.consumer_limits(),
+            outbox_limits: settings.outbox_limits(),
+            effect_limits: settings.effect_limits(),
+            schedule_limits: settings.schedule_limits(),
+            dead_letters_max: settings.number(Key::DeadLettersMax),
+            retention_ms: settings.number(Key::RetentionMs),
+            gas_max: settings.number(Key::GasMax),
+            fairness: fairness::Limits::default(),
+            seed,
+            faults: InjectedFaults::NONE,
+        }
+    }
+}
+
+/// The services for other nodes. Only a runner with sagas accepts signals.
+pub(super) fn services(
+    common: &Common,
+    sagas: Option<Sagas>,
+    erased: watch::Receiver<Erased>,
+) -> NodeServices {
+    let Some(sagas) = sagas else {
+        return NodeServices { router: Router::new(), names: &[runner_admin_server::SERVICE_NAME] };
+    };
+
+    let signals = Signals { sagas, tenants: common.placed.tenants(), erased };
+    NodeServices {
+        router: server::grpc(Routes::new(SignalServiceServer::new(signals))),
+        names: &[runner_admin_server::SERVICE_NAME, signal_service_server::SERVICE_NAME],
+    }
+}

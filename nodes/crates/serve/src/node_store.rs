@@ -1,0 +1,98 @@
+//! Opens the store of a node, and checks that it belongs to the application.
+
+use crate::ServeError;
+use cloudlysis_core::Table;
+use cloudlysis_core::consumer::CheckpointedConsumer;
+use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::id::derive_hex;
+use cloudlysis_io_nats::store::{HeedStore, MapSize};
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::{fs, io};
+
+/// This file contains the name of the application that the store belongs to.
+const APPLICATION_FILE: &str = "application";
+
+/// A seed for random numbers that differs between stores, so that nodes do not retry at the same time.
+pub fn seed(store: &HeedStore) -> u64 {
+    let hex = derive_hex(&["seed", store.store_id()]);
+
+    // Sixteen hex digits are 64 bits.
+    u64::from_str_radix(&hex[..16], 16).unwrap_or_default()
+}
+
+/// Opens the store of a node. It belongs to one application, which may have been renamed.
+pub fn open(data: &Path, name: &str, app: &App) -> Result<HeedStore, ServeError> {
+    let directory = data.join(name);
+    let store = HeedStore::open(&directory, MapSize::default())?;
+
+    let file = directory.join(APPLICATION_FILE);
+    let system_error =
+        |source| ServeError::System { what: "the file `application` in the data directory", source };
+    let owner = match fs::read_to_string(&file) {
+        Ok(text) => text.trim().to_owned(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        Err(error) => return Err(system_error(error)),
+    };
+
+    let is_renamed = app.renamed_from.as_ref().is_some_and(|before| owner == before.as_str());
+
+    // A store without an owner is claimed.
+    if owner.is_empty() || is_renamed {
+        write_owner(&directory, app.name.as_str()).map_err(system_error)?;
+    } else if owner != app.name.as_str() {
+        return Err(ServeError::AnotherApplication { owner, app: app.name.clone() });
+    }
+    Ok(store)
+}
+
+pub fn write_owner(directory: &Path, application: &str) -> io::Result<()> {
+    fs::write(directory.join(APPLICATION_FILE), format!("{application}\n"))
+}
+
+/// Whether the store has applied messages of a stream. Then a missing stream means lost data, not a first start.
+pub fn has_checkpoints(store: &HeedStore) -> bool {
+    let mut found = false;
+    let scanned = store.snapshots().read(|txn| {
+        txn.scan(Table::Checkpoint, b"", &mut |_, _| {
+            found = true;
+            ControlFlow::Break(())
+        })
+    });
+
+    // If the store cannot be read, missing streams must not be created.
+    found || !matches!(scanned, Ok(Ok(())))
+}
+
+/// Whether the store has recorded its tenants. If it cannot be read, the answer is yes, so that no tenant is removed.
+pub fn is_placed(store: &HeedStore) -> bool {
+    match store.snapshots().read(|txn| CheckpointedConsumer::has_recorded_tenants(txn)) {
+        Ok(Ok(has_tenants)) => has_tenants,
+        Ok(Err(_)) | Err(_) => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cloudlysis_core::manifest::SourceFile;
+
+    #[test]
+    fn a_store_belongs_to_one_application() {
+        let data = tempfile::tempdir().expect("a directory");
+        let app = |text: &str| {
+            let file = SourceFile { path: "app.yaml".into(), text: text.into() };
+            App::load(&[file], &[].into()).expect("an application")
+        };
+        for _ in 0..2 {
+            assert!(open(data.path(), "runner", &app("app: shop")).is_ok());
+        }
+        let refused = open(data.path(), "runner", &app("app: beacon")).map(drop);
+        assert!(matches!(refused, Err(ServeError::AnotherApplication { .. })), "{refused:?}");
+        assert!(open(data.path(), "aggregate", &app("app: shop")).is_ok());
+        for renamed in ["app: store\nrenamed_from: shop", "app: store"] {
+            assert!(open(data.path(), "runner", &app(renamed)).is_ok(), "{renamed}");
+        }
+        assert!(open(data.path(), "runner", &app("app: shop")).is_err());
+    }
+}

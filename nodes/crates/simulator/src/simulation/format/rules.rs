@@ -1,0 +1,155 @@
+//! `always`, `eventually` and `values` of a simulation: the rules that must hold for each tenant.
+//!
+//! A rule reads lists such as `aggregates.order`. If it reads a bare name such as `order`, it must hold for each order.
+
+use crate::named::{Named as _, named_enum};
+use crate::sources::Location;
+use cloudlysis_core::manifest::{App, SourceFile};
+use cloudlysis_core::program::dag::{Condition, NamedValues};
+use cloudlysis_core::program::fields::KnownFields;
+use cloudlysis_core::program::reader::{Fields, Reader};
+use cloudlysis_core::source::yaml::{Node, Yaml};
+use cloudlysis_core::wire::id::Name;
+use std::collections::BTreeMap;
+
+named_enum! {
+    When {
+        /// After every change.
+        Always = "always",
+        /// When nothing happens any more.
+        Eventually = "eventually",
+    }
+}
+
+named_enum! {
+    /// A variable of rules: an object with a list for each name in the application.
+    Collection {
+        Aggregates = "aggregates",
+        Views = "views",
+        Sagas = "sagas",
+        Effects = "effects",
+        Events = "events",
+    }
+}
+
+impl Collection {
+    pub(crate) fn members(self, app: &App) -> Vec<&Name> {
+        match self {
+            Self::Aggregates | Self::Events => app.aggregates.keys().collect(),
+            Self::Views => app.projections.keys().collect(),
+            Self::Sagas => app.sagas.keys().collect(),
+            Self::Effects => app.effects.keys().collect(),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::simulation) struct Rule {
+    pub(crate) when: When,
+    /// `always: stock.on_hand >= 0`, or with the name that the file gives it.
+    pub(crate) title: String,
+    pub(crate) location: Location,
+    pub(crate) condition: Condition,
+    /// The list for whose items it must hold.
+    pub(crate) for_each: Option<(Collection, Name)>,
+    /// The collections that it reads as a whole.
+    pub(crate) reads: Vec<Collection>,
+}
+
+/// Makes misspelt names in collections an error.
+pub(super) fn declare_collections(app: &App, reader: &mut Reader<'_>) {
+    for collection in Collection::ALL {
+        let names: Vec<&str> = collection.members(app).into_iter().map(Name::as_str).collect();
+        reader.set_fields(collection.name(), KnownFields::named(&names));
+    }
+}
+
+/// Reads the rules. Each can use the collections, the bare names, and the `values` of the file.
+pub(super) fn read(
+    fields: &mut Fields<'_>,
+    file: &SourceFile,
+    app: &App,
+    reader: &mut Reader<'_>,
+) -> Vec<Rule> {
+    let written = [When::Always, When::Eventually].map(|when| (when, fields.optional(when.name())));
+    let values_node = fields.optional("values");
+
+    let lists_by_bare_name = bare_names(app, values_node);
+    let mut allowed_names: Vec<&str> = Collection::names().collect();
+    allowed_names.extend(lists_by_bare_name.keys());
+
+    let named_values = match values_node {
+        Some(node) => {
+            let Some(compiled) = NamedValues::compile(node, &allowed_names, reader) else {
+                return Vec::new();
+            };
+            compiled
+        }
+        None => NamedValues::default(),
+    };
+
+    let mut rules = Vec::new();
+    for (when, node) in written {
+        for (name, node) in node.map(expressions).unwrap_or_default() {
+            let Some(condition) = Condition::compile(node, &allowed_names, &named_values, reader) else {
+                continue;
+            };
+
+            // A name in the rule is a bare name, which stands for each item of a list, or that of a whole collection.
+            let names_in_rule = condition.inputs();
+            let lists = names_in_rule.iter().filter_map(|name| lists_by_bare_name.get(name));
+            let for_each = list_of_items(lists, node, reader);
+            let whole_collections = names_in_rule.iter().filter_map(|name| Collection::parse(name)).collect();
+
+            let title = format!("{}: {name}", when.name());
+            let location = Location::of(file, node.span);
+            rules.push(Rule { when, title, location, condition, for_each, reads: whole_collections });
+        }
+    }
+    rules
+}
+
+/// The list for which each bare name stands. Of several lists with one name, that of the first collection counts.
+fn bare_names<'a>(app: &'a App, values: Option<&Node>) -> BTreeMap<&'a str, (Collection, Name)> {
+    let mut bare = BTreeMap::new();
+    for collection in Collection::ALL {
+        for name in collection.members(app) {
+            let is_taken = Collection::parse(name.as_str()).is_some()
+                || values.is_some_and(|values| values.field(name.as_str()).is_some());
+            if !is_taken {
+                bare.entry(name.as_str()).or_insert((*collection, name.clone()));
+            }
+        }
+    }
+    bare
+}
+
+/// The list for whose items a rule must hold. `lists` are those that it reads by a bare name; a second one is an error.
+fn list_of_items<'l>(
+    mut lists: impl Iterator<Item = &'l (Collection, Name)>,
+    rule: &Node,
+    reader: &mut Reader<'_>,
+) -> Option<(Collection, Name)> {
+    let (collection, first) = lists.next()?;
+    if let Some((other_collection, second)) = lists.next() {
+        let message = format!("a rule is for each `{first}` or for each `{second}`, not for both");
+        let help = format!(
+            "read one of them as a list: `{}.{second}.exists(x, x.id == {first}.id)`",
+            other_collection.name()
+        );
+        reader.error(rule.span, message, Some(help));
+    }
+    Some((*collection, first.clone()))
+}
+
+/// One expression, a list of them, or an object of them: each with its name.
+fn expressions(node: &Node) -> Vec<(String, &Node)> {
+    match &node.value {
+        Yaml::List(items) => items.iter().flat_map(expressions).collect(),
+        Yaml::Map(entries) => entries.iter().map(|(key, node)| (key.text.clone(), node)).collect(),
+        Yaml::Text(text) => vec![(text.split_whitespace().collect::<Vec<_>>().join(" "), node)],
+        Yaml::Null | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) => {
+            vec![(node.to_json().to_string(), node)]
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! `services` of a simulation: how the service of each effect answers, and what can go wrong with it.
+
+use super::duration_field;
+use crate::format::{names, step};
+use crate::simulation::scenario::RequestFault;
+use crate::sources::Location;
+use cloudlysis_core::manifest::{App, SourceFile};
+use cloudlysis_core::program::dag::{Contract, DagProgram, Section};
+use cloudlysis_core::program::reader::{Fields, Reader};
+use cloudlysis_core::source::yaml::Node;
+use cloudlysis_core::wire::id::Name;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+const ANSWER: Contract = Contract {
+    inputs: &["payload", "request", "effects", "n", "tenant_id"],
+    sections: &[
+        Section::Template("succeeded"),
+        Section::Template("failed"),
+        Section::Template("status"),
+        Section::Template("body"),
+    ],
+};
+
+#[derive(Clone, Debug)]
+pub(in crate::simulation) struct Service {
+    pub(crate) answer: Option<(DagProgram, Location)>,
+    /// The fields of an answer that sagas read. Without `answer`, each is a made-up text.
+    pub(crate) fields_read: Vec<String>,
+    /// The body of the fault `refused`.
+    pub(crate) refusal: Value,
+    /// How long it remembers an idempotency key.
+    pub(crate) keys_ms: u64,
+    pub(crate) latency_ms: u64,
+    pub(crate) faults: Vec<RequestFault>,
+}
+
+/// Changes the services that the file describes.
+pub(super) fn read(
+    node: &Node,
+    services: &mut BTreeMap<Name, Service>,
+    file: &SourceFile,
+    app: &App,
+    reader: &mut Reader<'_>,
+) {
+    for (key, node) in reader.entries(node) {
+        let effect = names::find("effect", &key.text, &app.effects, key.span, reader);
+        let Some(service) = effect.and_then(|(name, _)| services.get_mut(&name)) else { continue };
+
+        let mut fields = Fields::of(node, "service", reader);
+        if let Some(node) = fields.optional("answer") {
+            service.answer = Some((DagProgram::compile(node, ANSWER, reader), Location::of(file, node.span)));
+        }
+        if let Some(node) = fields.optional("refusal") {
+            service.refusal = node.to_json();
+        }
+        if let Some(node) = fields.optional("keys") {
+            service.keys_ms = read_keys(node, reader).unwrap_or(0);
+        }
+        service.latency_ms = duration_field("latency", &mut fields, reader).unwrap_or(service.latency_ms);
+
+        let mut faults = |node| -> Vec<RequestFault> {
+            reader.items(node).iter().filter_map(|item| names::one_of("fault", item, reader)).collect()
+        };
+        if let Some(node) = fields.optional("faults") {
+            service.faults = faults(node);
+        }
+        let never = fields.optional("never").map(faults).unwrap_or_default();
+        service.faults.retain(|fault| !never.contains(fault));
+        fields.finish(reader);
+    }
+}
+
+fn read_keys(node: &Node, reader: &mut Reader<'_>) -> Option<u64> {
+    match node.to_json().as_str() {
+        Some("remembered") => Some(u64::MAX),
+        Some("ignored") => Some(0),
+        Some(text) if text.starts_with(|c: char| c.is_ascii_digit()) => step::duration("keys", node, reader),
+        Some(_) | None => {
+            reader.error(
+                node.span,
+                "`keys` is `remembered`, `ignored` or a duration such as `10m`".into(),
+                None,
+            );
+            None
+        }
+    }
+}

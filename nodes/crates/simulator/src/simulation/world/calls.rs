@@ -1,0 +1,514 @@
+//! The services that effects call, and the operator who handles effects that need manual action.
+//!
+//! | a call arrives, and its key is | the service |
+//! |---|---|
+//! | new, forgotten or ignored | does the work, and answers after its latency |
+//! | still being processed | answers 409 with `Retry-After` |
+//! | known | repeats its answer |
+//!
+//! Rules see what services have really done, whatever the runner was told. The operator asks the service, and settles the
+//! effect accordingly. If the service has not decided anything, the operator retries the effect.
+
+use super::{CheckResult, Event, WorkKey, World};
+use crate::format::answers::status_with;
+use crate::simulation::format::Collection;
+use crate::simulation::scenario::RequestFault;
+use crate::simulation::story::{Violation, duration_text, payload_text};
+use cloudlysis_core::effect::operate::{Operation as EffectOperation, Verb};
+use cloudlysis_core::effect::{Answered, Input, NotSent, Output, Phase, queries};
+use cloudlysis_core::manifest::{Delivery, EffectDef, EffectRequest, Meaning};
+use cloudlysis_core::operator::Reason;
+use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, Program as _};
+use cloudlysis_core::runner::Input as RunnerInput;
+use cloudlysis_core::runner::operate::Operation;
+use cloudlysis_core::wire::envelope::EffectOutcome;
+use cloudlysis_core::wire::id::{CommandId, Name};
+use cloudlysis_core::{Outcome, Token};
+use serde_json::{Value, json};
+
+/// How long the operator needs to look at an effect.
+const OPERATOR_MS: u64 = 60_000;
+
+/// A service that is undecided this often for one effect will never decide it.
+const UNDECIDED_MAX: u32 = 30;
+
+/// What a service knows of one effect.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Execution {
+    /// The effect, if the service has carried it out and has changed something by that.
+    pub(super) done: Option<Name>,
+    /// Its last definite answer, and the time of it.
+    answer: Option<(Answered, u64)>,
+    /// Until when it works on a call.
+    busy_until_ms: Option<u64>,
+    was_retried: bool,
+    /// How often it answered with a status that means neither success nor failure.
+    undecided: u32,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Call {
+    key: WorkKey,
+    token: Token,
+    effect: Name,
+    payload: Value,
+    request: EffectRequest,
+    fault: Option<(RequestFault, u64)>,
+    /// When the runner stops waiting.
+    timeout_at_ms: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum CallEvent {
+    Processed(Box<Call>),
+    Returned(Token, Outcome<Answered, NotSent>),
+    OperatorLooks(WorkKey),
+}
+
+impl RequestFault {
+    /// The status with which a service answers in this fault.
+    fn status(self, def: &EffectDef) -> Option<u16> {
+        match self {
+            Self::Refused => status_with(def, Meaning::Failed),
+            Self::Unavailable => Some(503),
+            Self::ErrorAfterWork => Some(500),
+            Self::RateLimited => Some(429),
+            Self::Conflict => Some(409),
+            Self::Lost | Self::AnswerLost | Self::Slow | Self::AnswerLate | Self::RunnerCrash => None,
+        }
+    }
+}
+
+impl World<'_> {
+    /// The runner calls a service.
+    pub(super) fn call(&mut self, call: Output) -> CheckResult {
+        let Output::Execute { token, tenant, effect, idempotency_key, request, timeout_ms, .. } = call;
+        let simulation = self.simulation;
+        if let Some(detail) = request.forbidden_by(&simulation.app.egress) {
+            let title = format!("effect {effect} calls a target that `egress` does not allow");
+            return Err(Violation::new(title, simulation.sources.head("effect", &effect)).with(detail));
+        }
+
+        // The request does not contain the payload of the effect. The key leads to its row in the ledger, which does.
+        let id = idempotency_key.split_once(':').and_then(|(_, id)| CommandId::from_token(id));
+        let row = id
+            .as_ref()
+            .map(|id| queries::show(&self.cluster.runner.store.committed(), &tenant, id))
+            .transpose()?;
+        let Some((id, stored)) = id.zip(row.flatten().and_then(|row| row.call)) else {
+            return Err(Violation::of_platform(
+                "a call is not in the ledger",
+                format!("its key is {idempotency_key}"),
+            ));
+        };
+
+        let key = (tenant, id);
+        let fault = self.fault_of_call(&key, &effect);
+        let timeout_at_ms = self.now_ms() + timeout_ms;
+        self.send_call(Call { key, token, effect, payload: stored.payload, request, fault, timeout_at_ms });
+        Ok(())
+    }
+
+    /// Counts an attempt, and chooses among the faults that the manifest of the effect leaves possible.
+    fn fault_of_call(&mut self, key: &WorkKey, effect: &Name) -> Option<(RequestFault, u64)> {
+        let def = &self.simulation.app.effects[effect];
+        let step = self.observed.steps.get(key);
+        let compensates = step.is_some_and(|step| step.work.compensates);
+        let is_possible = |fault: &RequestFault| match fault.status(def).map(|status| def.meaning(status)) {
+            // The manifest says that the service uses this status for work that is done.
+            Some(Meaning::Succeeded) => false,
+            // A refused compensation always needs an operator, so it would show nothing.
+            Some(Meaning::Failed) => !compensates,
+            Some(Meaning::NotNow | Meaning::Unclear) => true,
+            // The fault has no status. For a refusal this means that the manifest has none for failures.
+            None => *fault != RequestFault::Refused,
+        };
+
+        let service = &self.simulation.services[effect];
+        let possible: Vec<_> = service.faults.iter().copied().filter(is_possible).collect();
+        let request = step.map_or_else(|| effect.to_string(), ToString::to_string);
+        self.attempt(&key.0, request, &possible)
+    }
+
+    /// Passes a call to its service, unless its fault prevents that.
+    fn send_call(&mut self, call: Call) {
+        let Some((fault, for_ms)) = call.fault else { return self.receive(call) };
+        let tenant = Some(&call.key.0);
+        let effect = &call.effect;
+
+        match fault {
+            RequestFault::Lost => {
+                self.tell(tenant, || format!("FAULT: the call of {effect} is lost"));
+                self.time_out(&call);
+            }
+            RequestFault::Unavailable | RequestFault::RateLimited | RequestFault::Conflict => {
+                let status = fault.status(&self.simulation.app.effects[effect]).unwrap_or_default();
+                let retry_after_ms = (for_ms > 0).then_some(for_ms);
+                self.tell(tenant, || {
+                    let wait = retry_after_ms.map(|ms| format!(" and asks to wait {}", duration_text(ms)));
+                    format!("FAULT: service {effect} answers {status}{}", wait.unwrap_or_default())
+                });
+                self.return_answer(&call, Answered { status, body: Value::Null, retry_after_ms }, 1);
+            }
+            RequestFault::RunnerCrash => {
+                self.receive(call);
+                self.crash_runner(for_ms);
+            }
+            RequestFault::AnswerLost
+            | RequestFault::Slow
+            | RequestFault::AnswerLate
+            | RequestFault::Refused
+            | RequestFault::ErrorAfterWork => self.receive(call),
+        }
+    }
+
+    /// A call arrives at its service: see the table in the header.
+    fn receive(&mut self, call: Call) {
+        let now_ms = self.now_ms();
+        let tenant = Some(&call.key.0);
+        let effect = &call.effect;
+        let service = &self.simulation.services[effect];
+        let execution = self.executions.entry(call.key.clone()).or_default();
+
+        let remembers_keys = service.keys_ms > 0;
+        if remembers_keys && let Some(until_ms) = execution.busy_until_ms {
+            self.tell(tenant, || {
+                format!("service {effect} is called again, and answers 409: it still works on the first call")
+            });
+            let answer = Answered { status: 409, body: Value::Null, retry_after_ms: Some(until_ms - now_ms) };
+            return self.return_answer(&call, answer, 1);
+        }
+
+        if let Some((answer, at_ms)) = execution.answer.clone()
+            && now_ms - at_ms < service.keys_ms
+        {
+            self.tell(tenant, || {
+                format!("service {effect} is called again, knows the key, and repeats its answer")
+            });
+            return self.return_answer(&call, answer, 1);
+        }
+
+        let slow_ms = if let Some((RequestFault::Slow, ms)) = call.fault { ms } else { 0 };
+        let builtin_ms =
+            if let EffectRequest::Builtin(builtin) = &call.request { builtin.delay_ms } else { 0 };
+        let takes_ms = service.latency_ms.max(builtin_ms) + slow_ms;
+        execution.busy_until_ms = execution.busy_until_ms.max(Some(now_ms + takes_ms));
+        if slow_ms > 0 {
+            self.tell(tenant, || format!("FAULT: service {effect} needs {} longer", duration_text(slow_ms)));
+        }
+
+        // The runner stops waiting, but the service still does the work.
+        if now_ms + takes_ms > call.timeout_at_ms {
+            self.time_out(&call);
+        }
+        self.after(takes_ms, Event::Call(CallEvent::Processed(Box::new(call))));
+    }
+
+    /// Tells the runner at the timeout of the call that its outcome is unknown.
+    fn time_out(&mut self, call: &Call) {
+        self.after(
+            call.timeout_at_ms - self.now_ms(),
+            Event::Call(CallEvent::Returned(call.token, Outcome::Unknown)),
+        );
+    }
+
+    /// Sends an answer to the runner, if it still waits and no fault prevents it.
+    fn return_answer(&mut self, call: &Call, mut answer: Answered, mut delay_ms: u64) {
+        let tenant = Some(&call.key.0);
+        let effect = &call.effect;
+
+        // After the timeout, `receive` has already told the runner.
+        let Some(left_ms) = call.timeout_at_ms.checked_sub(self.now_ms()) else { return };
+
+        if let Some((RequestFault::AnswerLost, _)) = call.fault {
+            self.tell(tenant, || format!("FAULT: the answer of {effect} is lost"));
+
+            // It never arrives, so the call times out below.
+            delay_ms = u64::MAX;
+        } else if let Some((RequestFault::AnswerLate, ms)) = call.fault {
+            let late = if delay_ms + ms > left_ms { ", so the call times out" } else { "" };
+            self.tell(tenant, || {
+                format!("FAULT: the answer of {effect} is delayed by {}{late}", duration_text(ms))
+            });
+            delay_ms += ms;
+        } else if let Some((RequestFault::ErrorAfterWork, _)) = call.fault {
+            self.tell(tenant, || {
+                format!("FAULT: the runner gets status 500 instead of the answer of {effect}")
+            });
+            answer = Answered::new(500, Value::Null);
+        }
+
+        if delay_ms <= left_ms {
+            self.after(delay_ms, Event::Call(CallEvent::Returned(call.token, Outcome::Done(answer))));
+        } else {
+            self.time_out(call);
+        }
+    }
+
+    pub(super) fn on_call_event(&mut self, event: CallEvent) -> CheckResult {
+        match event {
+            CallEvent::Processed(call) => self.process(&call),
+            CallEvent::OperatorLooks(key) => self.handle_manually(key),
+            CallEvent::Returned(token, outcome) => {
+                self.cluster.runner.send(RunnerInput::Effect(Input::Returned { token, outcome, why: None }));
+                Ok(())
+            }
+        }
+    }
+
+    /// The service decides a call, and does the work.
+    fn process(&mut self, call: &Call) -> CheckResult {
+        let def = &self.simulation.app.effects[&call.effect];
+        let refusal = match call.fault {
+            Some((RequestFault::Refused, _)) => RequestFault::Refused.status(def),
+            Some(_) | None => None,
+        };
+        let answer = match refusal {
+            Some(status) => Answered::new(status, self.simulation.services[&call.effect].refusal.clone()),
+            None => self.decide(call, def)?,
+        };
+
+        let meaning = def.meaning(answer.status);
+        self.tell_at(Some(&call.key.0), |world| {
+            let marker = if refusal.is_some() { "FAULT: " } else { "" };
+            let text = format!("{marker}{}", describe_answer(call, &answer, meaning));
+            (world.simulation.sources.head("effect", &call.effect), text)
+        });
+
+        self.remember_answer(call, &answer, meaning)?;
+        if meaning == Meaning::Succeeded {
+            self.carry_out(call, &answer, def)?;
+        }
+        self.return_answer(call, answer, 0);
+        Ok(())
+    }
+
+    /// Updates what the service knows of the effect.
+    fn remember_answer(&mut self, call: &Call, answer: &Answered, meaning: Meaning) -> CheckResult {
+        let now_ms = self.now_ms();
+        let execution = self.executions.entry(call.key.clone()).or_default();
+
+        // The service stays busy if it still works on a later call with this key.
+        execution.busy_until_ms.take_if(|until_ms| *until_ms <= now_ms);
+
+        execution.undecided += u32::from(matches!(meaning, Meaning::NotNow | Meaning::Unclear));
+        if execution.undecided > UNDECIDED_MAX {
+            let title = format!("effect {} is repeated without end", call.effect);
+            let cause =
+                format!("The service always answers {}, and this status means \"try again\".", answer.status);
+            let help = "If it is a refusal, add it to `failed`. Outages need no `answer`: they are simulated as faults.";
+            let location = self.simulation.sources.head("effect", &call.effect);
+            return Err(Violation::new(title, location).with(cause).with(help));
+        }
+
+        // A refusal of a repeated call does not undo the work that is done.
+        if meaning == Meaning::Succeeded || (meaning == Meaning::Failed && execution.done.is_none()) {
+            execution.answer = Some((answer.clone(), now_ms));
+        }
+        Ok(())
+    }
+
+    /// Records the work of a successful call, for the checks and the rules.
+    fn carry_out(&mut self, call: &Call, answer: &Answered, def: &EffectDef) -> CheckResult {
+        let Call { key, effect, payload, request, .. } = call;
+        let method = if let EffectRequest::Http(http) = request { http.method } else { "POST" };
+
+        // A GET changes nothing, so there is nothing to repeat or to undo.
+        if method != "GET" {
+            let execution = self.executions.entry(key.clone()).or_default();
+            let was_done = execution.done.replace(effect.clone()).is_some();
+            // A repetition of the other methods changes nothing.
+            let is_repeated = was_done && matches!(method, "POST" | "PATCH");
+            self.check_execution(key, def, is_repeated)?;
+        }
+
+        let instance = self.observed.steps.get(key).map(|step| &step.correlation);
+        let item = json!({ "instance": instance, "payload": payload, "request": body(request), "answer": answer.body });
+        self.data.push(&key.0, Collection::Effects, effect, item);
+        Ok(())
+    }
+
+    /// The answer of a service that has no fault: the recorded one, that of the simulation's program, or a made-up one.
+    fn decide(&self, call: &Call, def: &EffectDef) -> CheckResult<Answered> {
+        match self.recorded_outcome(&call.key) {
+            Some((true, body)) => return Ok(Answered::new(success_status(def), body)),
+            Some((false, result)) => {
+                let status = status_in(&result["status"]).unwrap_or_else(|| failure_status(def));
+                return Ok(Answered::new(status, result["body"].clone()));
+            }
+            None => {}
+        }
+
+        let effects = self.data.get(&call.key.0, Collection::Effects);
+        let nth_call = effects[call.effect.as_str()].as_array().map_or(0, Vec::len) + 1;
+        if let Some(answer) = self.programmed_answer(call, def, nth_call)? {
+            return Ok(answer);
+        }
+
+        Ok(match &call.request {
+            EffectRequest::Builtin(builtin) => Answered::new(builtin.status, builtin.body.clone()),
+            EffectRequest::Http(_) | EffectRequest::Nats(_) => {
+                let fields = self.simulation.services[&call.effect].fields_read.iter();
+                Answered::new(
+                    success_status(def),
+                    fields.map(|field| (field, format!("made-up-{nth_call}"))).collect(),
+                )
+            }
+        })
+    }
+
+    /// Runs `answer` of the service, which has carried out `n - 1` calls. `None` if it has no case for this call.
+    fn programmed_answer(&self, call: &Call, def: &EffectDef, n: usize) -> CheckResult<Option<Answered>> {
+        let Some((program, location)) = &self.simulation.services[&call.effect].answer else {
+            return Ok(None);
+        };
+        let invalid = |detail: &str| {
+            let title = format!("the simulation cannot make the answer of {}", call.effect);
+            Violation::new(title, Some(location.clone())).with(detail)
+        };
+
+        let tenant = &call.key.0;
+        let inputs = [
+            ("payload", &call.payload),
+            ("request", body(&call.request)),
+            ("effects", self.data.get(tenant, Collection::Effects)),
+            ("n", &json!(n)),
+            ("tenant_id", &json!(tenant)),
+        ];
+        let out = program
+            .run(&inputs, &mut Gas::new(GAS_MAX_DEFAULT))
+            .map_err(|error| invalid(&error.to_string()))?;
+
+        let status = out.get("status").map(status_in);
+        match (out.get("succeeded"), out.get("failed"), status, out.get("body")) {
+            (Some(body), None, None, None) => Ok(Some(Answered::new(success_status(def), body.clone()))),
+            (None, Some(body), None, None) => Ok(Some(Answered::new(failure_status(def), body.clone()))),
+            (None, None, Some(Some(status)), body) => {
+                Ok(Some(Answered::new(status, body.cloned().unwrap_or_default())))
+            }
+            (None, None, None, None) => Ok(None),
+            _ => Err(invalid(
+                "a case has `succeeded`, or `failed`, or a `status` from 100 to 599 with a `body`",
+            )),
+        }
+    }
+
+    /// An effect must not be carried out twice, or after its compensation.
+    fn check_execution(&self, key: &WorkKey, def: &EffectDef, is_repeated: bool) -> CheckResult {
+        let effect = &def.name;
+        let location = || self.simulation.sources.head("effect", effect);
+
+        if is_repeated && def.delivery == Delivery::AtMostOnce {
+            return Err(Violation::of_platform(
+                "an at-most-once effect is carried out twice",
+                effect.to_string(),
+            ));
+        }
+        if is_repeated && !self.simulation.allowed.repeated.contains(effect) {
+            return Err(Violation::new(format!("effect {effect} is carried out twice"), location())
+                .with("The call was repeated, and the service did not know its idempotency key.")
+                .with("Set `delivery: at_most_once`, or end the retries earlier with `retry.total_ms_max`.")
+                .with(format!(
+                    "If a repetition does no harm, add `allow: {{ repeated: [{effect}] }}` to the simulation."
+                )));
+        }
+
+        if let Some(step) = self.observed.steps.get(key)
+            && step.is_undo_requested
+        {
+            let title = format!("effect {effect} is carried out after its compensation");
+            let cause =
+                format!("Step {step} had ended for the saga, but the service still worked on a call.");
+            let help = "This happens if 409 is in `failed` or `succeeded`, or if the service ignores idempotency keys.";
+            return Err(Violation::new(title, location()).with(cause).with(help));
+        }
+        Ok(())
+    }
+
+    pub(super) fn call_operator(&mut self, key: WorkKey) {
+        self.after(OPERATOR_MS, Event::Call(CallEvent::OperatorLooks(key)));
+    }
+
+    /// The operator looks at an effect, and settles or retries it if it still needs manual action.
+    fn handle_manually(&mut self, key: WorkKey) -> CheckResult {
+        let Some(row) = queries::show(&self.cluster.runner.store.committed(), &key.0, &key.1)? else {
+            return Ok(());
+        };
+        let Phase::NeedsAttention { reason: why } = &row.phase else { return Ok(()) };
+        let effect = &row.effect;
+
+        // The request of the operator may be lost in a crash, so the operator looks again later.
+        self.call_operator(key.clone());
+        let execution = self.executions.entry(key.clone()).or_default();
+
+        // The operator waits for the decision of the service, and for a runner that can take the request.
+        if execution.busy_until_ms.is_some() || !self.cluster.runner.is_up() {
+            return Ok(());
+        }
+
+        // Even after a retry no call was made, so another retry would not help.
+        if row.attempts == 0 && execution.was_retried {
+            return Err(Violation::new(
+                format!("effect {effect} cannot be called"),
+                self.simulation.sources.head("effect", effect),
+            )
+            .with(why));
+        }
+
+        let verb = operator_verb(execution, &self.simulation.app.effects[effect]);
+        execution.was_retried = true;
+        self.totals.manual_actions += 1;
+        self.tell(Some(&key.0), || {
+            format!("effect {effect} needs manual action ({why}); an operator chooses: {}", verb.as_str())
+        });
+        self.cluster.operate(Operation::Effect(EffectOperation { tenant: key.0, command_id: key.1, verb }));
+        Ok(())
+    }
+}
+
+/// The operator settles an effect as its service has decided it, or else retries it.
+fn operator_verb(execution: &Execution, def: &EffectDef) -> Verb {
+    let reason = Reason::parse("simulated operator").expect("a short text is a reason");
+    let Some((Answered { status, body, .. }, _)) = &execution.answer else {
+        return Verb::Retry { may_repeat: true, reason };
+    };
+
+    if def.meaning(*status) == Meaning::Succeeded {
+        Verb::Settle { outcome: EffectOutcome::Succeeded, payload: body.clone(), reason }
+    } else {
+        let payload = json!({ "status": status, "body": body });
+        Verb::Settle { outcome: EffectOutcome::Failed, payload, reason }
+    }
+}
+
+fn describe_answer(call: &Call, answer: &Answered, meaning: Meaning) -> String {
+    let verb = match meaning {
+        Meaning::Succeeded => "carries out",
+        Meaning::Failed => "refuses",
+        Meaning::NotNow | Meaning::Unclear => "does not decide",
+    };
+    let payload = payload_text(&call.payload);
+    format!("service {verb} {}{payload} → {}{}", call.effect, answer.status, payload_text(&answer.body))
+}
+
+fn success_status(def: &EffectDef) -> u16 {
+    status_with(def, Meaning::Succeeded).unwrap_or(200)
+}
+
+fn failure_status(def: &EffectDef) -> u16 {
+    status_with(def, Meaning::Failed).unwrap_or(422)
+}
+
+/// The HTTP status in a JSON value.
+fn status_in(value: &Value) -> Option<u16> {
+    let status = u16::try_from(value.as_u64()?).ok()?;
+    (100..600).contains(&status).then_some(status)
+}
+
+/// The body that a service receives. `builtin` sends nothing: its body is its answer.
+fn body(request: &EffectRequest) -> &Value {
+    if matches!(request, EffectRequest::Builtin(_)) {
+        return &Value::Null;
+    }
+    request.body().unwrap_or(&Value::Null)
+}

@@ -1,0 +1,342 @@
+//! The requests of clients, and the way of all commands to the aggregate node and back.
+//!
+//! A client repeats a command under the same id until it has a definite answer. A signal waits until the runner is up to date.
+
+use super::{CheckResult, Event, WorkKey, World};
+use crate::cluster::NodeId;
+use crate::simulation::scenario::{Message, MessageKind, Request, RequestFault, Start};
+use crate::simulation::story::{Violation, duration_text, payload_text};
+use crate::sources::Location;
+use cloudlysis_core::Token;
+use cloudlysis_core::aggregate::{Input, Reply, RequestId};
+use cloudlysis_core::program::contract::Refusal;
+use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
+use cloudlysis_core::wire::context::Context;
+use cloudlysis_core::wire::envelope::{self, Command, EventMessage};
+use cloudlysis_core::wire::id::CommandId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// How long a command or its answer is on its way.
+const LATENCY_MS: u64 = 1;
+/// After this time a caller notices a lost message, and a client tries again.
+const RETRY_MS: u64 = 1_000;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Caller {
+    /// With the position of its request.
+    Client(usize),
+    Runner(Token),
+}
+
+/// One attempt of a command.
+#[derive(Clone, Debug)]
+pub(super) struct SentCommand {
+    caller: Caller,
+    command: Arc<Command>,
+    fault: Option<(RequestFault, u64)>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum CommandEvent {
+    /// A client sends the request at this position. The second value is its next pause, if it has to wait.
+    Due(usize, u64),
+    Repeated(SentCommand),
+    Arrived(SentCommand),
+    Answered(SentCommand, Reply),
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Commands {
+    /// The source of ids.
+    count: u64,
+    /// The commands that the aggregate node has not answered.
+    open: BTreeMap<RequestId, SentCommand>,
+    /// The requests that follow each request.
+    followers: BTreeMap<usize, Vec<usize>>,
+    /// A request that waits for steps of a recorded instance, and their number.
+    pub(super) awaits_steps: Option<(usize, u64)>,
+    pub(super) all: BTreeMap<WorkKey, Arc<Command>>,
+    /// The commands whose events are in the stream.
+    pub(super) stored: BTreeSet<WorkKey>,
+    refused: BTreeSet<WorkKey>,
+    /// The sequences of the messages that stand for the events of recorded commands.
+    pub(super) placeholders: BTreeMap<WorkKey, u64>,
+}
+
+fn key(command: &Command) -> WorkKey {
+    (command.tenant.clone(), command.command_id.clone())
+}
+
+impl World<'_> {
+    pub(super) fn schedule_requests(&mut self) {
+        for at in 0..self.scenario.requests.len() {
+            match self.scenario.requests[at].start.parent() {
+                Some(parent) => self.commands.followers.entry(parent).or_default().push(at),
+                None => self.schedule_request(at),
+            }
+        }
+    }
+
+    pub(super) fn schedule_request(&mut self, at: usize) {
+        self.totals.requests += 1;
+        self.after(self.scenario.requests[at].after_ms, Event::Command(CommandEvent::Due(at, RETRY_MS)));
+    }
+
+    pub(super) fn on_command_event(&mut self, event: CommandEvent) -> CheckResult {
+        match event {
+            CommandEvent::Due(at, pause_ms) => self.send_request(at, pause_ms)?,
+            CommandEvent::Repeated(sent) => self.send(sent.caller, sent.command),
+            CommandEvent::Arrived(sent) => self.on_arrived(sent),
+            CommandEvent::Answered(sent, reply) => self.on_answered(sent, reply)?,
+        }
+        Ok(())
+    }
+
+    fn on_arrived(&mut self, sent: SentCommand) {
+        // A simulation of a recorded instance has no aggregates.
+        if self.simulation.recording.is_some() {
+            let reply = self.recorded_reply(&sent.command);
+            return self.answer(sent, reply);
+        }
+        if !self.cluster.aggregate.is_up() {
+            return self.answer(sent, Reply::Busy { reason: "unreachable" });
+        }
+
+        self.commands.count += 1;
+        let request = RequestId(self.commands.count);
+        self.cluster.aggregate.send(Input::Commanded { request, command: Command::clone(&sent.command) });
+        self.commands.open.insert(request, sent);
+    }
+
+    fn on_answered(&mut self, sent: SentCommand, reply: Reply) -> CheckResult {
+        let at = match sent.caller {
+            Caller::Client(at) => at,
+            Caller::Runner(token) => {
+                self.cluster.answer_runner(token, reply);
+                return Ok(());
+            }
+        };
+
+        match reply {
+            Reply::Accepted { .. } => self.on_request_answered(at, Ok(())),
+            Reply::Refused(refusal) | Reply::Invalid(refusal) => self.on_request_answered(at, Err(refusal)),
+            Reply::Busy { .. }
+            | Reply::Unknown
+            | Reply::Unreadable { .. }
+            | Reply::PreconditionFailed { .. } => {
+                // A node that never answers would keep a client busy without any turn.
+                self.cluster.turns += 1;
+                self.after(RETRY_MS, Event::Command(CommandEvent::Repeated(sent)));
+                Ok(())
+            }
+        }
+    }
+
+    /// An event needs the broker. A signal is checked against its instance, so the runner must be up to date.
+    fn can_send(&self, kind: MessageKind) -> bool {
+        let runner = &self.cluster.runner;
+        match kind {
+            MessageKind::Command => true,
+            MessageKind::Event => self.cluster.broker.is_up(),
+            MessageKind::Signal => {
+                self.cluster.is_healthy(NodeId::Runner) && runner.machine().not_ready().is_empty()
+            }
+        }
+    }
+
+    /// Sends the request at this position. If that is not possible yet, tries again after `pause_ms`, which grows by half.
+    fn send_request(&mut self, at: usize, pause_ms: u64) -> CheckResult {
+        let Request { tenant, message: Message { of, id, payload }, .. } = self.scenario.requests[at].clone();
+        if !self.can_send(of.kind) {
+            self.after(pause_ms, Event::Command(CommandEvent::Due(at, pause_ms + pause_ms / 2)));
+            return Ok(());
+        }
+
+        self.tell(Some(&tenant), || format!("a client sends {of} {id}{}", payload_text(&payload)));
+        self.commands.count += 1;
+        let now = self.cluster.now().wall;
+        let command_id = CommandId::derive_at(Some(now), &["client", &self.commands.count.to_string()]);
+        let context = Context::generate(command_id.as_str());
+
+        match of.kind {
+            MessageKind::Command => {
+                let command = Command {
+                    tenant,
+                    aggregate: of.owner,
+                    id,
+                    name: of.name,
+                    payload,
+                    command_id,
+                    context,
+                    record_refusal: false,
+                    precondition: None,
+                };
+                self.send(Caller::Client(at), Arc::new(command));
+                Ok(())
+            }
+            MessageKind::Signal => {
+                let answer =
+                    self.cluster.signal((&tenant, &of.owner, &id), command_id, &of.name, &payload)?;
+                if let Err(refusal) = &answer {
+                    self.tell(Some(&tenant), || format!("the signal is refused: {}", refusal.message));
+                }
+                self.on_request_answered(at, answer)
+            }
+            MessageKind::Event => {
+                let message = EventMessage {
+                    tenant,
+                    aggregate: of.owner,
+                    id,
+                    version: 0,
+                    events: vec![envelope::Event { kind: of.name, payload }],
+                    command_id: None,
+                    timestamp: Some(now.rfc3339()),
+                    context,
+                };
+                let subject = message.route().subject().to_string();
+                self.cluster.publish(subject, message.context.headers(&message.tenant), message.encode());
+                self.on_request_answered(at, Ok(()))
+            }
+        }
+    }
+
+    /// Counts the definite answer to the request at this position. If it is accepted, the requests that follow it begin.
+    fn on_request_answered(&mut self, at: usize, answer: Result<(), Refusal>) -> CheckResult {
+        let Message { of, id, .. } = &self.scenario.requests[at].message;
+        if let Err(Refusal { code, message, .. }) = answer {
+            // Clients may be refused, but what is `given` must succeed.
+            let is_given = self.began_ms.is_none();
+            if is_given {
+                return Err(Violation::new(format!("`given`: {of} {id} is refused"), None)
+                    .with(format!("{code}: {message}")));
+            }
+            self.totals.refused.entry(of.clone()).or_default().insert(code);
+            return Ok(());
+        }
+
+        self.totals.accepted.insert(of.clone());
+        for next in self.commands.followers.remove(&at).unwrap_or_default() {
+            match self.scenario.requests[next].start {
+                Start::AcceptedAndSteps(_, steps) => self.commands.awaits_steps = Some((next, steps)),
+                Start::Beginning | Start::Accepted(_) => self.schedule_request(next),
+            }
+        }
+        self.continue_recording();
+        Ok(())
+    }
+
+    pub(super) fn send_for_runner(&mut self, token: Token, command: Command) {
+        self.send(Caller::Runner(token), Arc::new(command));
+    }
+
+    /// Sends one attempt of a command, which a fault may lose or delay.
+    fn send(&mut self, caller: Caller, command: Arc<Command>) {
+        let Command { tenant, aggregate, id, name, .. } = &*command;
+        let step = self.observed.steps.get(&key(&command));
+        let request = step.map_or_else(|| format!("{aggregate}/{id}/{name}"), ToString::to_string);
+        let fault = self.attempt(tenant, request, &RequestFault::OF_COMMANDS);
+
+        self.commands.all.entry(key(&command)).or_insert_with(|| Arc::clone(&command));
+        let sent = SentCommand { caller, command: Arc::clone(&command), fault };
+
+        if let Some((RequestFault::Lost, _)) = fault {
+            self.tell(Some(tenant), || format!("FAULT: command {aggregate}.{name} {id} is lost"));
+            self.after(RETRY_MS, Event::Command(CommandEvent::Answered(sent, Reply::Unknown)));
+        } else if let Some((RequestFault::Slow, ms)) = fault {
+            self.tell(Some(tenant), || {
+                format!("FAULT: command {aggregate}.{name} {id} is delayed by {}", duration_text(ms))
+            });
+            self.after(LATENCY_MS + ms, Event::Command(CommandEvent::Arrived(sent)));
+        } else {
+            self.after(LATENCY_MS, Event::Command(CommandEvent::Arrived(sent)));
+        }
+    }
+
+    /// Returns a reply to the caller, unless the fault of the attempt loses or delays it.
+    fn answer(&mut self, sent: SentCommand, mut reply: Reply) {
+        let Command { tenant, aggregate, id, name, .. } = &*sent.command;
+        let mut delay_ms = LATENCY_MS;
+        if let Some((RequestFault::AnswerLost, _)) = sent.fault {
+            self.tell(Some(tenant), || format!("FAULT: the answer to {aggregate}.{name} {id} is lost"));
+            delay_ms = RETRY_MS;
+            reply = Reply::Unknown;
+        } else if let Some((RequestFault::AnswerLate, ms)) = sent.fault {
+            self.tell(Some(tenant), || {
+                format!("FAULT: the answer to {aggregate}.{name} {id} is delayed by {}", duration_text(ms))
+            });
+            delay_ms += ms;
+        }
+
+        self.after(delay_ms, Event::Command(CommandEvent::Answered(sent, reply)));
+    }
+
+    /// The aggregate node has crashed: the outcomes of its open commands are unknown.
+    pub(super) fn abandon_open_commands(&mut self) {
+        for sent in std::mem::take(&mut self.commands.open).into_values() {
+            self.answer(sent, Reply::Unknown);
+        }
+    }
+
+    pub(super) fn on_reply(&mut self, request: RequestId, reply: Reply) -> CheckResult {
+        // A command that was open at a crash has its answer already.
+        let Some(sent) = self.commands.open.remove(&request) else { return Ok(()) };
+        if !self.has_lost_messages() {
+            self.check_reply(&sent.command, &reply)?;
+        }
+        self.answer(sent, reply);
+        Ok(())
+    }
+
+    /// The program of a command must not fail, and a command is accepted exactly if its events are in the stream.
+    fn check_reply(&mut self, command: &Command, reply: &Reply) -> CheckResult {
+        let Command { tenant, aggregate, id, name, payload, .. } = command;
+        let fails = |detail: &str| {
+            let title = format!("command {aggregate}.{name} cannot be carried out");
+            let cause = format!("{aggregate}/{id} gets `{name}`{}", payload_text(payload));
+            Err(Violation::new(title, self.case_of(command)).with(cause).with(detail))
+        };
+
+        let is_accepted = match reply {
+            Reply::Unreadable { detail } => return fails(detail),
+            Reply::Invalid(refusal) => return fails(&refusal.message),
+            // For a saga, these errors are recorded as refusals.
+            Reply::Refused(refusal) if refusal.code == "program_failed" || !refusal.errors.is_empty() => {
+                return fails(&refusal.message);
+            }
+            Reply::Refused(refusal) => {
+                let is_first_refusal = self.commands.refused.insert(key(command));
+                if is_first_refusal {
+                    self.tell_at(Some(tenant), |world| {
+                        let text = format!("{aggregate}/{id} refuses `{name}`: {}", refusal.code);
+                        (world.case_of(command), text)
+                    });
+                }
+                false
+            }
+            Reply::Accepted { .. } => true,
+            Reply::Busy { .. } | Reply::Unknown | Reply::PreconditionFailed { .. } => return Ok(()),
+        };
+
+        if is_accepted == self.commands.stored.contains(&key(command)) {
+            return Ok(());
+        }
+        Err(Violation::of_platform(
+            "the answer to a command does not match the stream",
+            format!("{aggregate}.{name} {id}: {reply:?}"),
+        ))
+    }
+
+    /// The line that decides a command in the present state of its aggregate.
+    pub(super) fn case_of(&self, command: &Command) -> Option<Location> {
+        let Command { tenant, aggregate, id, name, .. } = command;
+        let def = self.simulation.app.aggregates.get(aggregate)?;
+        let record = self.observed.aggregates.get(&(tenant.clone(), aggregate.clone(), id.clone()));
+
+        let input = command.program_input(self.cluster.now().wall);
+        let inputs =
+            [("state", record.map_or(&def.initial_state, |record| &record.state)), ("command", &input)];
+        let case = def.commands.get(name)?.case_for(&inputs, &mut Gas::new(GAS_MAX_DEFAULT));
+        self.simulation.sources.program("aggregate", aggregate, "commands", name.as_str(), case)
+    }
+}

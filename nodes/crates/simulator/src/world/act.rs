@@ -1,0 +1,210 @@
+//! What a test does: commands, events, signals, occurrences of schedules, and time that passes.
+//!
+//! Everything goes the way that it goes in production: a command to the aggregate, a signal through the stream, an
+//! occurrence through the machine of the schedules. Each action ends when everything that it caused has ended.
+
+use super::{Caller, MS, Stuck, World};
+use crate::format::answers::Answers;
+use cloudlysis_core::aggregate::{Input as AggregateInput, Record, Reply, RequestId, keys};
+use cloudlysis_core::operator::{self, Reason};
+use cloudlysis_core::program::contract::{Refusal, TIMER_MS_MAX};
+use cloudlysis_core::runner::operate::Operation;
+use cloudlysis_core::store::{ReadTxn as _, Table};
+use cloudlysis_core::wire::context::Context;
+use cloudlysis_core::wire::envelope::{Command, Event, EventMessage};
+use cloudlysis_core::wire::id::{CommandId, EntityId, Name};
+use cloudlysis_core::wire::precondition::{Precondition, Versions};
+use cloudlysis_core::{Wall, recurring};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use thiserror::Error;
+
+/// The answer to a command, a signal or an operator. In `Result<Answer, NotDone>`, the inner error is a refusal, which a test
+/// can expect; the outer one always fails the test.
+pub(crate) type Answer = Result<(), Refusal>;
+
+/// Why an action has no answer.
+#[derive(Clone, PartialEq, Debug, Error)]
+pub(crate) enum NotDone {
+    #[error("{0}")]
+    Stuck(#[from] Stuck),
+    /// The events of an aggregate cannot be read, or the aggregate makes an event that it cannot apply.
+    #[error("the aggregate cannot be read any more: {detail}")]
+    Unreadable { detail: String },
+    #[error("the command has no answer: {reason}")]
+    Unanswered { reason: String },
+    #[error("it is {now} already")]
+    Past { now: String },
+    #[error("this is more than ten years later")]
+    TooLate,
+}
+
+impl World {
+    /// A new id for something that the test sends. It is the same in every run.
+    fn next_id(&mut self) -> CommandId {
+        self.sent += 1;
+        CommandId::derive_at(Some(self.now().wall), &["test", &self.sent.to_string()])
+    }
+
+    pub(super) fn submit(&mut self, caller: Caller, command: Command) {
+        self.commands += 1;
+        let request = RequestId(self.commands);
+        self.callers.insert(request, caller);
+        self.cluster.aggregate.send(AggregateInput::Commanded { request, command });
+    }
+
+    /// Sends a command, and lets everything that it causes run to its end.
+    pub(crate) fn command(
+        &mut self,
+        aggregate: &Name,
+        id: &EntityId,
+        name: &Name,
+        payload: &Value,
+    ) -> Result<Answer, NotDone> {
+        match self.ask(aggregate, id, name, payload, None)? {
+            Reply::Accepted { .. } => Ok(Ok(())),
+            Reply::Refused(refusal) | Reply::Invalid(refusal) => Ok(Err(refusal)),
+            Reply::Unreadable { detail } => Err(NotDone::Unreadable { detail }),
+            reply @ (Reply::Busy { .. } | Reply::Unknown | Reply::PreconditionFailed { .. }) => {
+                Err(NotDone::Unanswered { reason: format!("{reply:?}") })
+            }
+        }
+    }
+
+    /// Sends a command of the test, and returns the reply of the aggregate as it is.
+    fn ask(
+        &mut self,
+        aggregate: &Name,
+        id: &EntityId,
+        name: &Name,
+        payload: &Value,
+        precondition: Option<Precondition>,
+    ) -> Result<Reply, NotDone> {
+        let command_id = self.next_id();
+        let command = Command {
+            tenant: self.tenant.clone(),
+            aggregate: aggregate.clone(),
+            id: id.clone(),
+            name: name.clone(),
+            payload: payload.clone(),
+            context: Context::generate(command_id.as_str()),
+            command_id,
+            record_refusal: false,
+            precondition,
+        };
+
+        self.submit(Caller::Test, command);
+        self.run_until(self.cluster.now_ns)?;
+        self.reply.take().ok_or_else(|| NotDone::Unanswered { reason: "the aggregate is busy".to_owned() })
+    }
+
+    /// Appends an event as if the aggregate had decided it.
+    pub(crate) fn append(
+        &mut self,
+        aggregate: &Name,
+        id: &EntityId,
+        kind: &Name,
+        payload: &Value,
+    ) -> Result<(), NotDone> {
+        let any_command =
+            self.cluster.app.aggregates.get(aggregate).and_then(|def| def.commands.keys().next()).cloned();
+        // No node reads the events of an aggregate without commands. They come from elsewhere, without versions.
+        let version = if any_command.is_some() { self.version(aggregate, id) + 1 } else { 0 };
+
+        let message = EventMessage {
+            tenant: self.tenant.clone(),
+            aggregate: aggregate.clone(),
+            id: id.clone(),
+            version,
+            events: vec![Event { kind: kind.clone(), payload: payload.clone() }],
+            command_id: None,
+            timestamp: Some(self.now().wall.rfc3339()),
+            context: Context::generate(self.next_id().as_str()),
+        };
+        let subject = message.route().subject().to_string();
+        self.cluster.publish(subject, message.context.headers(&message.tenant), message.encode());
+        self.run_until(self.cluster.now_ns)?;
+
+        let Some(any_command) = any_command else { return Ok(()) };
+        // The aggregate reads the event when it gets a command. This one has a condition that is never met.
+        let never = Precondition { if_match: Some(Versions::OneOf(Vec::new())), if_none_match: None };
+        match self.ask(aggregate, id, &any_command, &Value::Null, Some(never))? {
+            Reply::PreconditionFailed { .. } => Ok(()),
+            Reply::Unreadable { detail } => Err(NotDone::Unreadable { detail }),
+            reply @ (Reply::Accepted { .. }
+            | Reply::Refused(_)
+            | Reply::Invalid(_)
+            | Reply::Busy { .. }
+            | Reply::Unknown) => Err(NotDone::Unanswered { reason: format!("{reply:?}") }),
+        }
+    }
+
+    /// The version of an aggregate; zero if it has no events.
+    fn version(&self, aggregate: &Name, id: &EntityId) -> u64 {
+        let key = keys::aggregate(&self.tenant, aggregate, id);
+        let rows = self.cluster.aggregate.store.committed();
+        let row = rows.get(Table::Aggregate, &key).ok().flatten();
+        row.and_then(|row| Record::decode(row).ok()).map_or(0, |record| record.version)
+    }
+
+    /// Sends a signal to a saga instance, if it would have an effect.
+    pub(crate) fn signal(
+        &mut self,
+        saga: &Name,
+        correlation: &EntityId,
+        signal: &Name,
+        payload: &Value,
+    ) -> Result<Answer, NotDone> {
+        let id = self.next_id();
+        let answer = self
+            .cluster
+            .signal((&self.tenant, saga, correlation), id, signal, payload)
+            .map_err(Stuck::from)?;
+        self.run_until(self.cluster.now_ns)?;
+        Ok(answer)
+    }
+
+    /// Fires one occurrence of a schedule, as an operator does.
+    pub(crate) fn trigger(&mut self, schedule: &Name) -> Result<Answer, NotDone> {
+        let reason = Reason::parse("test").expect("a short text is a reason");
+        let verb = recurring::Verb::Trigger { key: self.next_id(), reason };
+        let operation =
+            recurring::Operation { schedule: schedule.clone(), tenant: self.tenant.clone(), verb };
+        self.cluster.operate(Operation::Schedule(operation));
+        self.run_until(self.cluster.now_ns)?;
+
+        let answer = self.operated.take().map(|answered| answered.answer);
+        let Some(Err(refusal)) = answer else { return Ok(Ok(())) };
+        let code = match refusal {
+            operator::Refusal::NotFound { .. } => "not_found",
+            operator::Refusal::Finished { .. } | operator::Refusal::EffectFinished { .. } => {
+                "already_finished"
+            }
+            operator::Refusal::Conflict { .. } => "conflict",
+            operator::Refusal::Invalid { .. } => "invalid",
+            operator::Refusal::Draining => "node_draining",
+        };
+        Ok(Err(Refusal::new(code, refusal.to_string())))
+    }
+
+    /// Changes how services answer, and answers the calls in flight.
+    pub(crate) fn answer(&mut self, answers: &BTreeMap<Name, Answers>) -> Result<(), NotDone> {
+        self.calls.answer(self.cluster.now_ns, answers);
+        Ok(self.run_until(self.cluster.now_ns)?)
+    }
+
+    /// Lets time pass.
+    pub(crate) fn wait(&mut self, ms: u64) -> Result<(), NotDone> {
+        Ok(self.run_until(self.cluster.now_ns.saturating_add(ms.saturating_mul(MS)))?)
+    }
+
+    /// Lets time pass until it is `at`.
+    pub(crate) fn wait_until(&mut self, at: Wall) -> Result<(), NotDone> {
+        let now = self.now().wall;
+        if at < now {
+            return Err(NotDone::Past { now: now.rfc3339() });
+        }
+        let ms = at.ms_since(now);
+        if ms > TIMER_MS_MAX { Err(NotDone::TooLate) } else { self.wait(ms) }
+    }
+}

@@ -1,0 +1,222 @@
+//! The world of a test: a cluster without faults, and the services that the test describes.
+//!
+//! ```text
+//!  test ──command──► aggregate ──events──► broker ──► projection ──► views
+//!                        ▲                   │
+//!                        └────commands──── runner ──requests──► answers of the test
+//! ```
+//!
+//! The machines of `core` decide everything; this module passes messages between them. A message arrives at once. Time
+//! passes only between two rounds of messages, and jumps from one deadline of a machine to the next.
+//!
+//! A world is made once for an application, and cloned for each test.
+//!
+//! - `calls`: the requests of effects, and their answers
+//! - `act`: what a test does
+//! - `observe`: what a test can see
+
+mod act;
+mod calls;
+mod observe;
+
+pub(crate) use act::{Answer, NotDone};
+
+use crate::cluster::{Cluster, MS, Observation};
+use crate::format::answers::Answers;
+use calls::Calls;
+use cloudlysis_core::aggregate::{Reply, RequestId};
+use cloudlysis_core::manifest::App;
+use cloudlysis_core::runner::Input as RunnerInput;
+use cloudlysis_core::runner::operate::Answered;
+use cloudlysis_core::wire::envelope::Command;
+use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::{Halt, InjectedFaults, Now, Token, Wall};
+use cloudlysis_io_sim::store::Change;
+use observe::Baseline;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use thiserror::Error;
+
+/// How many turns all nodes together may take at one time. Real reactions need some hundreds.
+const TURNS_AT_ONCE_MAX: u64 = 50_000;
+
+/// How many turns they may take in one step of a test.
+const TURNS_MAX: u64 = 5_000_000;
+
+/// How long a step waits for effects that are called again, after its own time.
+const RETRIES_MS_MAX: u64 = 3_600_000;
+
+/// Why a step did not come to its end.
+#[derive(Clone, PartialEq, Debug, Error)]
+pub(crate) enum Stuck {
+    #[error(
+        "the step does not come to its end: events and commands cause each other again and again ({TURNS_AT_ONCE_MAX} turns \
+         without any time between them)"
+    )]
+    Endless,
+    #[error(
+        "too much happens in this time: the limit is {TURNS_MAX} turns. Does a schedule fire very often?"
+    )]
+    TooMuch,
+    #[error("a node has stopped: {0}")]
+    Halted(#[from] Halt),
+}
+
+/// Who waits for the answer to a command.
+#[derive(Clone, Debug)]
+enum Caller {
+    Test,
+    Runner { token: Token, command: Box<Command> },
+}
+
+/// A simulated application. See the module documentation.
+#[derive(Clone, Debug)]
+pub(crate) struct World {
+    cluster: Cluster,
+    tenant: TenantId,
+    /// Commands without an answer.
+    callers: BTreeMap<RequestId, Caller>,
+    /// The number of commands so far, those of sagas included.
+    commands: u64,
+    /// The number of things that the test has sent; their ids derive from it.
+    sent: u64,
+    reply: Option<Reply>,
+    operated: Option<Box<Answered>>,
+    calls: Calls,
+    /// The rows that the runner has added in this step, each with the number of its turn.
+    changes: Vec<(u64, Change)>,
+    baseline: Baseline,
+}
+
+impl World {
+    /// Starts the nodes of an application at this time, with empty streams. Only the schedules of the tenant run.
+    ///
+    /// # Errors
+    /// [`Stuck`] if the nodes do not become ready.
+    pub(crate) fn new(app: &Arc<App>, at: Wall, tenant: &TenantId) -> Result<Self, Stuck> {
+        let mut world = Self {
+            cluster: Cluster::new(app, at, std::slice::from_ref(tenant), InjectedFaults::NONE)?,
+            tenant: tenant.clone(),
+            callers: BTreeMap::new(),
+            commands: 0,
+            sent: 0,
+            reply: None,
+            operated: None,
+            calls: Calls::default(),
+            changes: Vec::new(),
+            baseline: Baseline::default(),
+        };
+        world.run_until(0)?;
+        Ok(world)
+    }
+
+    /// Prepares a clone for a test.
+    pub(crate) fn of_test(&self, answers: &Arc<BTreeMap<Name, Answers>>) -> Self {
+        Self { calls: Calls::with(answers), ..self.clone() }
+    }
+
+    pub(crate) fn now(&self) -> Now {
+        self.cluster.now()
+    }
+
+    /// Begins a step of a test: what happened before does not count as new any more.
+    pub(crate) fn begin_step(&mut self) {
+        self.cluster.turns = 0;
+        self.changes.clear();
+        self.calls.begin_step();
+        self.set_baseline();
+    }
+
+    /// Lets time pass up to `until_ns`, and everything that is due run to its end.
+    fn run_until(&mut self, until_ns: u64) -> Result<(), Stuck> {
+        loop {
+            self.run_now()?;
+
+            let next_ns = self.next_ns();
+            let is_over = next_ns.is_none_or(|next_ns| next_ns > until_ns);
+
+            // A step runs beyond its own time while services still have to answer.
+            let last_ns = if is_over && self.waits_for_calls() {
+                until_ns.saturating_add(RETRIES_MS_MAX * MS)
+            } else {
+                until_ns
+            };
+            match next_ns.filter(|next_ns| *next_ns <= last_ns) {
+                Some(next_ns) => self.cluster.now_ns = next_ns.max(self.cluster.now_ns),
+                None => break,
+            }
+        }
+        self.cluster.now_ns = self.cluster.now_ns.max(until_ns);
+        Ok(())
+    }
+
+    /// When something is due next, in whole milliseconds.
+    fn next_ns(&self) -> Option<u64> {
+        self.cluster.next_ns().into_iter().chain(self.calls.next_ns()).min()
+    }
+
+    /// Passes messages until nothing is left to do at this time.
+    fn run_now(&mut self) -> Result<(), Stuck> {
+        let turns_before = self.cluster.turns;
+        while self.cluster.step()? || self.return_calls() {
+            while let Some(output) = self.cluster.observations.pop_front() {
+                self.handle(output)?;
+            }
+
+            if self.cluster.turns - turns_before > TURNS_AT_ONCE_MAX {
+                return Err(Stuck::Endless);
+            }
+            if self.cluster.turns > TURNS_MAX {
+                return Err(Stuck::TooMuch);
+            }
+        }
+        Ok(())
+    }
+
+    fn handle(&mut self, output: Observation) -> Result<(), Halt> {
+        match output {
+            Observation::Committed(changes) => {
+                let changes = changes.into_iter().filter(observe::shows_work);
+                self.changes.extend(changes.map(|change| (self.cluster.turns, change)));
+            }
+            Observation::Command { token, command } => {
+                self.submit(Caller::Runner { token, command: command.clone() }, *command)
+            }
+            Observation::Reply { request, reply } => self.on_reply(request, reply),
+            Observation::Call(call) => self.calls.start(&self.cluster.app, self.cluster.now_ns, *call),
+            Observation::Operated(answered) => self.operated = Some(answered),
+            Observation::Halted(_, halt) => return Err(halt),
+            Observation::Published | Observation::Faulted(..) => {}
+        }
+        Ok(())
+    }
+
+    /// Gives the answer of an aggregate to its caller.
+    fn on_reply(&mut self, request: RequestId, reply: Reply) {
+        match self.callers.remove(&request) {
+            Some(Caller::Test) => self.reply = Some(reply),
+            Some(Caller::Runner { token, command }) => {
+                if let Reply::Unreadable { detail } = &reply {
+                    self.baseline.add_unreadable(&command, detail);
+                }
+                self.cluster.answer_runner(token, reply);
+            }
+            None => {}
+        }
+    }
+
+    /// Gives the results of calls that are due to the runner. Returns whether there were any.
+    fn return_calls(&mut self) -> bool {
+        let mut has_returned = false;
+        for input in self.calls.ended(self.cluster.now_ns) {
+            self.cluster.runner.send(RunnerInput::Effect(input));
+            has_returned = true;
+        }
+        has_returned
+    }
+
+    /// The effects whose calls have no answer in the test.
+    pub(crate) fn unanswered_effects(&self) -> BTreeSet<&Name> {
+        self.calls.in_flight.values().collect()
+    }
+}

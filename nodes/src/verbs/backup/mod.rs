@@ -1,0 +1,275 @@
+//! `cloudlysis backup`: saves the stores of running nodes, and then the streams.
+//!
+//! The order matters. A store that is older than the streams reads on from its checkpoints. A newer one would find that
+//! messages are lost, and halt. What a runner did in between is handled by the restore
+//! ([`cloudlysis_core::runner::restore`]).
+
+mod folder;
+pub(super) mod restore;
+
+use super::installation::{self, NodeInfo};
+use super::request::{self, RequestError};
+use super::{VerbError, exit, print, progress, tenant};
+use crate::cli::{BackupArguments, NodeArguments};
+use cloudlysis_core::wire::stream::{APPLICATION_METADATA, ConsumerRole, OWNER_METADATA, PlatformStream};
+use cloudlysis_io_nats::archive::{self, ArchiveError};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::store::CopyError;
+use folder::{Contents, FORMAT, Folder, STORES, STREAMS, SavedFile, SavedStore, SavedStream};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::path::PathBuf;
+use thiserror::Error;
+
+/// The streams that exist only in some installations. They come last, because they describe the others.
+const OPTIONAL_STREAMS: [&str; 3] = ["KV_TENANT_PLACEMENT", "KV_TENANT_ERASURE", "ACCESS_AUDIT"];
+
+#[derive(Debug, Error)]
+pub enum BackupError {
+    #[error("{}: {source}", path.display())]
+    File { path: PathBuf, source: std::io::Error },
+    #[error("--to: {} is not empty; each backup needs a new folder", .0.display())]
+    NotEmpty(PathBuf),
+    #[error("--from: {} has no file backup.json: it is not a backup, or the backup was interrupted", .0.display())]
+    NoBackup(PathBuf),
+    #[error("--from: {} is not a folder", .0.display())]
+    NoFolder(PathBuf),
+    #[error("{} cannot be used: {detail}", path.display())]
+    Damaged { path: PathBuf, detail: String },
+    #[error("{node}: {source}{}", hint(source))]
+    Node { node: String, source: RequestError },
+    #[error("--node {node}: {detail}")]
+    Unsuitable { node: String, detail: String },
+    #[error(
+        "--node does not name the runners that own the consumers {0}; add their addresses, or use --partial to make a backup \
+         without them"
+    )]
+    RunnersMissing(String),
+    #[error(
+        "--node names no runner; add its address, or use --partial to make a backup without sagas and effects"
+    )]
+    NoRunner,
+    #[error("stream {stream}: {source}")]
+    Stream { stream: String, source: ArchiveError },
+    #[error("stream {0} does not exist on this NATS server; check --broker")]
+    NoStream(&'static str),
+    #[error("store {store}: {source}")]
+    Store { store: String, source: CopyError },
+    #[error("--store: the backup has no store `{store}`; it has: {all}")]
+    NoStore { store: String, all: String },
+    #[error("--data: the backup has no stores")]
+    NoStores,
+    #[error(
+        "{} exists already; a restore replaces nothing, so move it away first, or name the other stores with --store",
+        .0.display()
+    )]
+    StoreExists(PathBuf),
+    #[error(
+        "stream {0} exists, but lacks messages of the backup; a restore replaces nothing, so stop all nodes and delete all \
+         streams of the application first (`nats stream rm`)"
+    )]
+    StreamExists(String),
+}
+
+impl BackupError {
+    pub(super) const fn exit_code(&self) -> u8 {
+        match self {
+            Self::Node { source, .. } => source.exit_code(),
+            Self::Stream { source: ArchiveError::NoAnswer, .. } => exit::UNAVAILABLE,
+            Self::File { .. } | Self::Stream { .. } | Self::Store { .. } => exit::FAILED,
+            Self::Damaged { .. } | Self::Unsuitable { .. } | Self::RunnersMissing(_) | Self::NoRunner => {
+                exit::INVALID
+            }
+            Self::NoBackup(_)
+            | Self::NoFolder(_)
+            | Self::NoStream(_)
+            | Self::NoStore { .. }
+            | Self::NoStores => exit::NOT_FOUND,
+            Self::NotEmpty(_) | Self::StoreExists(_) | Self::StreamExists(_) => exit::CONFLICT,
+        }
+    }
+}
+
+fn hint(error: &RequestError) -> &'static str {
+    let is_unauthenticated = matches!(error, RequestError::Refused { status: 401, .. });
+    if is_unauthenticated {
+        "; a backup needs the admin token, and addresses of nodes, not of a gateway"
+    } else {
+        ""
+    }
+}
+
+fn stream_error(stream: &str) -> impl FnOnce(ArchiveError) -> BackupError + use<> {
+    let stream = stream.to_owned();
+    |source| BackupError::Stream { stream, source }
+}
+
+fn node_error(node: &NodeArguments) -> impl Fn(RequestError) -> BackupError {
+    |source| BackupError::Node { node: node.node.to_string(), source }
+}
+
+/// Prints what was done with one store or stream.
+fn report(is_json: bool, result: &str, part: &str, SavedFile { name, bytes, .. }: &SavedFile) {
+    let kind = part.trim_end_matches('s');
+    if is_json {
+        print(&json!({ "result": result, "kind": kind, "name": name, "bytes": bytes }).to_string());
+    } else {
+        let mib = *bytes as f64 / f64::from(1 << 20);
+        print(&format!("{result:8}  {kind:6}  {name:20}  {mib:9.1} MiB"));
+    }
+}
+
+/// A node whose store is saved.
+struct Source {
+    node: NodeArguments,
+    kind: String,
+    folder: String,
+    store_id: String,
+    version: String,
+}
+
+/// Asks a node for its store, and checks that it can be saved with the streams of `application`.
+async fn inspect_node(node: NodeArguments, application: &str) -> Result<Source, BackupError> {
+    let info = NodeInfo::of(&node).await.map_err(node_error(&node))?;
+    let unsuitable =
+        |detail: &str| BackupError::Unsuitable { node: node.node.to_string(), detail: detail.to_owned() };
+    if info.starting {
+        return Err(unsuitable("the node is starting; try again when it is ready"));
+    }
+
+    let (kind, part) = match &Vec::from_iter(info.nodes)[..] {
+        [only] => only.clone(),
+        [] => return Err(unsuitable("a gateway has no store; name the runners and projection nodes")),
+        _ => return Err(unsuitable("to back up `cloudlysis dev`, stop it and copy its data directory")),
+    };
+
+    // The name is empty if the streams do not record their application.
+    if !application.is_empty() && info.application != application {
+        return Err(unsuitable(&format!(
+            "it runs `{}`, but the streams belong to `{application}`",
+            info.application
+        )));
+    }
+    let folder = part.folder.ok_or_else(|| unsuitable("its release cannot make backups"))?;
+    Ok(Source { node, kind, folder, store_id: part.store, version: info.version })
+}
+
+/// Checks that the backup has every runner that owns a consumer, unless it is partial. Projection nodes are optional.
+async fn check_runners(
+    broker: &JetStreamClient,
+    sources: &[Source],
+    is_partial: bool,
+) -> Result<(), VerbError> {
+    let mut missing = BTreeSet::new();
+    for consumer in installation::consumers(broker).await? {
+        let owner = consumer.config.metadata.get(OWNER_METADATA);
+        let is_of_runner = !ConsumerRole::Projection.is_of(&consumer.name);
+        let is_owner_saved = sources.iter().any(|source| Some(&source.store_id) == owner);
+        if is_of_runner && !is_owner_saved {
+            missing.insert(consumer.name);
+        }
+    }
+
+    let missing = Vec::from_iter(missing).join(", ");
+    if !missing.is_empty() {
+        if !is_partial {
+            return Err(BackupError::RunnersMissing(missing).into());
+        }
+        progress(&format!("warning: the backup lacks the runners of {missing}"));
+    }
+
+    // The check above is not enough: there are no consumers between a restore and the start of the nodes.
+    if !is_partial && sources.iter().all(|source| source.kind != "runner") {
+        return Err(BackupError::NoRunner.into());
+    }
+    Ok(())
+}
+
+async fn save_store(folder: &Folder, source: Source) -> Result<SavedStore, BackupError> {
+    let download = async |file: &mut std::fs::File| {
+        let mut body =
+            request::download(&source.node, &["admin", "backup"]).await.map_err(node_error(&source.node))?;
+        while let Some(chunk) = body.chunk().await.map_err(node_error(&source.node))? {
+            file.write_all(&chunk).map_err(folder::file_error(&folder.0))?;
+        }
+        Ok(())
+    };
+    let (file, ()) = folder.write(STORES, &source.folder, download).await?;
+    Ok(SavedStore { file, node: source.kind, version: source.version })
+}
+
+/// The name of the application to which the streams belong. It is empty if they do not record it.
+async fn application_of_streams(broker: &JetStreamClient) -> Result<String, BackupError> {
+    let name = PlatformStream::AggregateEvents.name();
+    let events = archive::describe(broker, name)
+        .await
+        .map_err(stream_error(name))?
+        .ok_or(BackupError::NoStream(name))?;
+    Ok(events.config["metadata"][APPLICATION_METADATA].as_str().unwrap_or_default().to_owned())
+}
+
+pub(super) async fn run(arguments: BackupArguments) -> Result<(), VerbError> {
+    let (broker, _) = tenant::open(&arguments.broker).await?;
+    let application = application_of_streams(&broker).await?;
+
+    let mut sources: Vec<Source> = Vec::new();
+    for node in &arguments.nodes.nodes {
+        let source = inspect_node(arguments.nodes.at(node), &application).await?;
+        if sources.iter().any(|other| other.folder == source.folder) {
+            let detail = format!("another address names a store `{}` too", source.folder);
+            return Err(BackupError::Unsuitable { node: node.to_string(), detail }.into());
+        }
+        sources.push(source);
+    }
+    check_runners(&broker, &sources, arguments.partial).await?;
+
+    let folder = Folder::create(&arguments.to)?;
+    let started_at = Clock::default().now().wall.rfc3339();
+    let contents = Contents {
+        format: FORMAT,
+        application,
+        started_at,
+        partial: arguments.partial,
+        stores: Vec::new(),
+        streams: Vec::new(),
+    };
+    save(&broker, sources, &folder, contents, arguments.broker.json).await.inspect_err(|_| folder.clear())?;
+    progress(&format!("the backup in {} is complete", arguments.to.display()));
+    Ok(())
+}
+
+async fn save(
+    broker: &JetStreamClient,
+    mut sources: Vec<Source>,
+    folder: &Folder,
+    mut contents: Contents,
+    is_json: bool,
+) -> Result<(), BackupError> {
+    // Runners come last: the less they do between their copy and the streams, the fewer effects need a decision after a
+    // restore.
+    sources.sort_by_key(|source| source.kind == "runner");
+    for source in sources {
+        let saved = save_store(folder, source).await?;
+        report(is_json, "saved", STORES, &saved.file);
+        contents.stores.push(saved);
+    }
+
+    // The largest stream comes last of the three, so that all of them show nearly the same moment.
+    for stream in PlatformStream::ALL.map(PlatformStream::name).into_iter().rev().chain(OPTIONAL_STREAMS) {
+        if OPTIONAL_STREAMS.contains(&stream)
+            && archive::describe(broker, stream).await.map_err(stream_error(stream))?.is_none()
+        {
+            continue;
+        }
+
+        let save = async |file: &mut std::fs::File| {
+            archive::save(broker, stream, file).await.map_err(stream_error(stream))
+        };
+        let (file, description) = folder.write(STREAMS, stream, save).await?;
+        report(is_json, "saved", STREAMS, &file);
+        contents.streams.push(SavedStream { file, description });
+    }
+    folder.finish(&contents)
+}

@@ -1,0 +1,185 @@
+//! `cloudlysis restore`: creates streams and stores from a backup.
+//!
+//! It checks all files and all targets before it changes anything, and it replaces nothing. A store gets its name only when it
+//! is complete. A stream that has all messages of the backup is kept, so the verb can be repeated after a failure.
+
+use super::folder::{self, Contents, Folder, STORES, STREAMS, SavedStore, SavedStream};
+use super::{BackupError, report, stream_error};
+use crate::cli::RestoreArguments;
+use crate::verbs::{VerbError, installation, progress};
+use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::runner::restore::convert_row;
+use cloudlysis_core::wire::stream::INCARNATION_METADATA;
+use cloudlysis_io_nats::archive::{self, Description};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::store::{HeedStore, MapSize};
+use cloudlysis_serve::node_store;
+use std::fs::{self, File};
+use std::io::BufReader;
+use std::path::Path;
+
+/// The stores with these names, or all stores if there are no names.
+fn selected<'c>(contents: &'c Contents, names: &[String]) -> Result<Vec<&'c SavedStore>, BackupError> {
+    let all: Vec<&str> = contents.stores.iter().map(|store| store.file.name.as_str()).collect();
+    if let Some(store) = names.iter().find(|name| !all.contains(&name.as_str())) {
+        return Err(BackupError::NoStore { store: store.clone(), all: all.join(", ") });
+    }
+    Ok(contents.stores.iter().filter(|store| names.is_empty() || names.contains(&store.file.name)).collect())
+}
+
+/// Whether the stream is there already. It is an error if another stream has its name.
+async fn is_present(broker: &JetStreamClient, saved: &SavedStream) -> Result<bool, BackupError> {
+    let name = &saved.file.name;
+    let Some(found) = archive::describe(broker, name).await.map_err(stream_error(name))? else {
+        return Ok(false);
+    };
+
+    let identity = |stream: &Description| stream.config["metadata"][INCARNATION_METADATA].clone();
+    let end = |stream: &Description| stream.state["last_seq"].as_u64();
+    if identity(&found) == identity(&saved.description) && end(&found) >= end(&saved.description) {
+        Ok(true)
+    } else {
+        Err(BackupError::StreamExists(name.clone()))
+    }
+}
+
+/// Builds a store under a temporary name, and renames it when it is complete.
+fn restore_store(saved: &SavedStore, copy: File, data: &Path, application: &str) -> Result<(), VerbError> {
+    let name = &saved.file.name;
+    let partial = data.join(format!("{name}.restoring"));
+    let target = data.join(name);
+    if partial.exists() {
+        // An interrupted restore has left this folder. If that restore still runs, it has the lock, and this one fails.
+        let _lock = cloudlysis_io_nats::store::lock(&partial)?;
+        fs::remove_dir_all(&partial).map_err(folder::file_error(&partial))?;
+    }
+
+    let filled =
+        HeedStore::open(&partial, MapSize::default())?.fill_from(BufReader::new(copy), |row, out| {
+            // A runner may have called services since the backup, so its rows are converted.
+            if saved.node == "runner" {
+                return convert_row(row, InjectedFaults::NONE, out);
+            }
+            let (table, key, value) = row;
+            out.put(table, key, value);
+            Ok(())
+        });
+    filled.map_err(|source| BackupError::Store { store: name.clone(), source })?;
+
+    node_store::write_owner(&partial, application).map_err(folder::file_error(&partial))?;
+    folder::sync(&partial)?;
+    fs::rename(&partial, &target).map_err(folder::file_error(&target))?;
+    Ok(folder::sync(data)?)
+}
+
+pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), VerbError> {
+    let RestoreArguments { from, broker, replicas, data, stores, verify, access, json } = arguments;
+    // `--verify` changes nothing, even if the environment names a broker.
+    let broker = if verify { None } else { broker };
+    if broker.is_none() && data.is_none() && !verify {
+        return Err(VerbError::Argument(
+            "say what to restore: --broker for the streams, --data for the stores, or both".to_owned(),
+        ));
+    }
+
+    let folder = Folder(from);
+    let contents = folder.contents()?;
+    progress(&format!("backup of `{}` from {}", contents.application, contents.started_at));
+    let stores = if verify || data.is_some() { selected(&contents, &stores)? } else { Vec::new() };
+    if contents.partial {
+        progress("warning: the backup was made with --partial, so it may lack runners");
+    }
+    if data.is_some() && stores.is_empty() && !verify {
+        return Err(BackupError::NoStores.into());
+    }
+
+    // Opening a file compares its checksum. So all files are checked before anything is changed.
+    let streams = if verify || broker.is_some() { &contents.streams[..] } else { &[] };
+    let open = |part, file| folder.open(part, file);
+    let copies = stores.iter().map(|store| open(STORES, &store.file)).collect::<Result<Vec<_>, _>>()?;
+    let archives = streams.iter().map(|stream| open(STREAMS, &stream.file)).collect::<Result<Vec<_>, _>>()?;
+    if verify {
+        stores.iter().for_each(|store| report(json, "intact", STORES, &store.file));
+        streams.iter().for_each(|stream| report(json, "intact", STREAMS, &stream.file));
+        return Ok(());
+    }
+    if let Some(data) = &data {
+        check_targets(data, &stores)?;
+    }
+
+    if let Some(address) = broker {
+        let broker = installation::connect(&address, &access).await?;
+        restore_streams(&broker, streams, archives, replicas, json).await?;
+    }
+    match data {
+        Some(data) => restore_stores(&stores, copies, &data, &contents.application, json),
+        None => Ok(()),
+    }
+}
+
+/// Checks that the folder of each store is missing or empty.
+fn check_targets(data: &Path, stores: &[&SavedStore]) -> Result<(), BackupError> {
+    for store in stores {
+        let target = data.join(&store.file.name);
+        let is_empty = fs::read_dir(&target).is_ok_and(|mut entries| entries.next().is_none());
+        if target.exists() && !is_empty {
+            return Err(BackupError::StoreExists(target));
+        }
+    }
+    Ok(())
+}
+
+async fn restore_streams(
+    broker: &JetStreamClient,
+    streams: &[SavedStream],
+    archives: Vec<File>,
+    replicas: Option<u8>,
+    json: bool,
+) -> Result<(), BackupError> {
+    // All streams are checked before the first one is restored.
+    let mut present = Vec::new();
+    for stream in streams {
+        present.push(is_present(broker, stream).await?);
+    }
+
+    for ((stream, file), is_present) in streams.iter().zip(archives).zip(present) {
+        let name = &stream.file.name;
+        if is_present {
+            if replicas.is_some() {
+                progress(&format!("warning: --replicas does not change the existing stream {name}"));
+            }
+            report(json, "kept", STREAMS, &stream.file);
+            continue;
+        }
+
+        let mut description = stream.description.clone();
+        if let (Some(replicas), Some(config)) = (replicas, description.config.as_object_mut()) {
+            config.insert("num_replicas".to_owned(), replicas.into());
+        }
+        archive::restore(broker, name, &description, file).await.map_err(stream_error(name))?;
+        report(json, "restored", STREAMS, &stream.file);
+    }
+    Ok(())
+}
+
+fn restore_stores(
+    stores: &[&SavedStore],
+    copies: Vec<File>,
+    data: &Path,
+    application: &str,
+    json: bool,
+) -> Result<(), VerbError> {
+    for (store, copy) in stores.iter().zip(copies) {
+        restore_store(store, copy, data, application)?;
+        report(json, "restored", STORES, &store.file);
+        progress(&format!("start its node with --data {}", data.display()));
+    }
+
+    if stores.iter().any(|store| store.node == "runner") {
+        progress(
+            "effects that may have been called since the backup will wait for your decision: start the runners first, then see \
+             `cloudlysis effect ls --stage parked`",
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,215 @@
+//! `cloudlysis bench saga`: starts the nodes of `dev`, and measures them while they run sagas.
+
+use super::gateway::GatewayListener;
+use super::{VerbError, embedded, print};
+use crate::cli::{BenchEffects, BenchSagaArguments, Durability};
+use cloudlysis_backends::runner::Watcher;
+use cloudlysis_backends::upstream::Upstream;
+use cloudlysis_bench::child::Server;
+use cloudlysis_bench::http::on_own_thread;
+use cloudlysis_bench::saga::{self, Conditions, Entry, Load, Meters, SagaBenchError, Waiting};
+use cloudlysis_core::Outcome;
+use cloudlysis_core::consumer::requests::Inspect;
+use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
+use cloudlysis_gateway::gateway::{Gateway, Upstreams};
+use cloudlysis_io_nats::access::Access;
+use cloudlysis_io_nats::address::Address;
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_io_nats::consumer::inspect;
+use cloudlysis_io_nats::secrets::Secrets;
+use cloudlysis_io_nats::store;
+use cloudlysis_io_nats::streams::{self, Application, IfMissing};
+use cloudlysis_nats_server::server::Running;
+use cloudlysis_nats_server::server::options::SyncPolicy;
+use cloudlysis_process::placement::PartitionTenants;
+use cloudlysis_process::probes::{self, Probes};
+use cloudlysis_process::settings::{Key, NodeKind, SettingSources, Settings};
+use cloudlysis_process::token::Guard;
+use cloudlysis_serve::node::{self, Common, Node};
+use cloudlysis_serve::node_store;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long the nodes may take until they are ready.
+const READY_WITHIN: Duration = Duration::from_secs(20);
+
+pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> {
+    let system_error = |what| move |source| VerbError::System { what, source };
+    let temporary = tempfile::tempdir().map_err(system_error("a temporary directory"))?;
+    let data = arguments.data.clone().unwrap_or_else(|| temporary.path().to_owned());
+    let (sync, durability) = match arguments.durability {
+        Durability::PowerLoss => (SyncPolicy::Always, "power-loss"),
+        Durability::ProcessCrash => (SyncPolicy::Every(Duration::from_secs(120)), "process-crash"),
+    };
+    let (broker, embedded) = start_broker(&arguments, &data, sync).await?;
+    let service = match arguments.effects {
+        BenchEffects::Builtin => None,
+        BenchEffects::Http => Some(Server::of(&["bench", "service"]).await?),
+    };
+    let app = Arc::new(saga::application(service.as_ref().map(Server::url)));
+    create_empty_streams(&broker, &app).await?;
+
+    let runner_settings = runner_settings(&arguments)?;
+    let common = Common {
+        app,
+        broker,
+        settings: Settings::load(NodeKind::Aggregate, &SettingSources::default())?,
+        secrets: Secrets::new(None),
+        read: None,
+        peers: Vec::new(),
+        placed: PartitionTenants::all(),
+        erased: Erased::default(),
+    };
+    let aggregate_store = node_store::open(&data, "aggregate", &common.app)?;
+    let runner_store = node_store::open(&data, "runner", &common.app)?;
+    let store_statistics = [aggregate_store.statistics(), runner_store.statistics()];
+
+    let (aggregate, commands) = node::aggregate_and_commands(&common, aggregate_store)?;
+    let waiting = Waiting::default();
+    let notified = waiting.clone();
+    let watcher = Watcher::new(move |finished| notified.finished(&finished));
+    let upstream = Upstream::of_commands(commands.clone());
+    let of_runner = common.with_settings(runner_settings);
+    let runner = node::runner_watched(&of_runner, runner_store, upstream.clone(), watcher)?;
+    wait_until_ready(&aggregate).await?;
+    wait_until_ready(&runner).await?;
+
+    let dispatch = arguments.dispatch.get().as_str();
+    let load = Load { concurrency: arguments.concurrency.max(1), count: arguments.count.max(1) };
+    // The durability of an external broker is not known.
+    let conditions = match &embedded {
+        Some(_) => Conditions { broker: "embedded broker".to_owned(), durability, dispatch },
+        None => Conditions { broker: arguments.broker.to_string(), durability: "as the broker's", dispatch },
+    };
+    let syncs = embedded.as_ref().map(Running::sync_count);
+    let meters = meters(data, store_statistics, move || syncs.as_ref().map_or(0, |syncs| syncs()));
+    let measure = async move |entry| saga::run(&entry, &waiting, load, &meters, conditions, &progress).await;
+    let statistics = match arguments.effects {
+        BenchEffects::Builtin => measure(Entry::Aggregate(commands)).await,
+        BenchEffects::Http => {
+            let (_stop, stopping) = watch::channel(false);
+            let url = start_gateway(Arc::clone(&common.app), upstream, stopping).await?;
+            on_own_thread(|| measure(Entry::Gateway(url))).await.map_err(system_error("a thread"))?
+        }
+    };
+
+    // Everything is stopped before an error of the measurement is returned.
+    let stopped = runner.stop().await.and(aggregate.stop().await);
+    if let Some(running) = embedded {
+        embedded::stop(running, Some(common.broker.connection())).await?;
+    }
+
+    let statistics = statistics?;
+    if arguments.json {
+        print(&serde_json::to_string_pretty(&statistics).expect("statistics are JSON"));
+    } else {
+        print(&statistics.text());
+    }
+    Ok(stopped.done()?)
+}
+
+/// Connects to the broker. If it is the embedded one, starts it first.
+async fn start_broker(
+    arguments: &BenchSagaArguments,
+    data: &Path,
+    sync: SyncPolicy,
+) -> Result<(JetStreamClient, Option<Running>), VerbError> {
+    let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let embedded = match arguments.broker.as_str() {
+        "embedded" => Some(embedded::start_near(any_port, data.join("broker"), sync).await?),
+        _ => None,
+    };
+
+    let embedded_url = embedded.as_ref().map(|running| Address::from(format!("nats://{}", running.address)));
+    let options = Options {
+        url: embedded_url.unwrap_or_else(|| arguments.broker.clone()),
+        access: if embedded.is_some() { Access::default() } else { arguments.access.access() },
+        name: "cloudlysis-bench".into(),
+        fail_fast: true,
+        seed: u64::from(std::process::id()),
+    };
+    Ok((JetStreamClient::new(Connection::open(&options).await?), embedded))
+}
+
+/// Creates the missing streams. Fails if the broker has events already.
+async fn create_empty_streams(broker: &JetStreamClient, app: &App) -> Result<(), VerbError> {
+    let capacity = StreamCapacity::DEVELOPMENT;
+    streams::ensure(broker, Application::of(app), capacity, IfMissing::Create, |_| false).await?;
+
+    if let Outcome::Done(stream) = inspect(broker, PlatformStream::AggregateEvents, Inspect::default()).await
+        && stream.messages > 0
+    {
+        return Err(SagaBenchError::NotEmpty { messages: stream.messages }.into());
+    }
+    Ok(())
+}
+
+fn runner_settings(arguments: &BenchSagaArguments) -> Result<Settings, VerbError> {
+    let dispatch = arguments.dispatch.get().as_str();
+    let retention_ms = arguments.keep_ms.unwrap_or(arguments.retention_ms).to_string();
+    let flags = [(Key::Adopt, "true"), (Key::Dispatch, dispatch), (Key::RetentionMs, &retention_ms)];
+    let flags = flags.map(|(key, text)| (key.name().to_owned(), text.to_owned())).to_vec();
+    Ok(Settings::load(NodeKind::Runner, &SettingSources { flags, ..SettingSources::default() })?)
+}
+
+async fn wait_until_ready(node: &Node) -> Result<(), VerbError> {
+    let mut status = node.status.clone();
+    let ready = status.wait_for(|status| status.not_ready.is_empty());
+    if !matches!(tokio::time::timeout(READY_WITHIN, ready).await, Ok(Ok(_))) {
+        return Err(VerbError::Halted(format!("{}: {:?}", node.name, node.status.borrow().not_ready)));
+    }
+    Ok(())
+}
+
+/// Starts a gateway in this process, and returns its URL.
+async fn start_gateway(
+    app: Arc<App>,
+    nodes: Upstream,
+    stopping: watch::Receiver<bool>,
+) -> Result<String, VerbError> {
+    let settings = Settings::load(NodeKind::Gateway, &SettingSources::default())?;
+    let metrics = cloudlysis_process::telemetry::metrics(crate::cli::COMMIT)?;
+    let gateway = Gateway::start(
+        &settings,
+        Guard::new(None),
+        Upstreams::local(nodes),
+        Arc::new(move || Arc::clone(&app)),
+        None,
+    )?;
+
+    let draining = stopping.clone();
+    let info = Arc::new(serde_json::Value::default);
+    let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info });
+    let listener = GatewayListener::bind(&settings, None).await?;
+    let url = listener.url();
+
+    // The task serves in the background until `stopping` ends it.
+    drop(listener.serve(&gateway, &probes, &settings, stopping));
+    Ok(url)
+}
+
+fn meters(
+    data: PathBuf,
+    stores: [store::Statistics; 2],
+    broker_syncs: impl Fn() -> u64 + Send + Sync + 'static,
+) -> Meters {
+    Meters {
+        commits: Box::new({
+            let stores = stores.clone();
+            move || stores.iter().map(store::Statistics::commits).sum()
+        }),
+        syncs: Box::new(move || stores.iter().map(store::Statistics::syncs).sum::<u64>() + broker_syncs()),
+        disk_bytes: Box::new(move || saga::disk_bytes(&data)),
+    }
+}
+
+#[expect(clippy::print_stderr, reason = "progress; the statistics are written to standard output")]
+fn progress(text: &str) {
+    eprintln!("{text}");
+}

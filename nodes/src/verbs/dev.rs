@@ -1,0 +1,178 @@
+//! `cloudlysis dev`: runs all nodes in one process.
+
+mod parts;
+mod saved;
+
+use super::gateway::{GatewayListener, audit_stream};
+use super::services::Services;
+use super::validate::contents;
+use super::{VerbError, print};
+use crate::cli::DevArguments;
+use cloudlysis_core::manifest::App;
+use cloudlysis_gateway::authentication::read_grants;
+use cloudlysis_gateway::gateway::{Gateway, console};
+use cloudlysis_io_nats::secrets::Secrets;
+use cloudlysis_process::application::watch::Watch;
+use cloudlysis_process::placement::PartitionTenants;
+use cloudlysis_process::probes::Probes;
+use cloudlysis_process::settings::{Key, Settings};
+use cloudlysis_process::shutdown::Signals;
+use cloudlysis_process::token::{Guard, Token};
+use cloudlysis_process::{erasure, server, telemetry};
+use cloudlysis_serve::node::{self, Common};
+use parts::{Broker, NodeSettings, Nodes, Stores};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// After this time, `dev` prints which parts are not ready.
+const READY_WITHIN: Duration = Duration::from_secs(20);
+
+pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
+    let started = Instant::now();
+    let mut signals = Signals::listen().map_err(|source| VerbError::System { what: "signals", source })?;
+    let metrics = telemetry::metrics(crate::cli::COMMIT)?;
+
+    // The watch starts first, so that no change is missed.
+    let watch = (!arguments.no_watch).then(|| Watch::start(&arguments.application.app_dir));
+    let read = super::serve::manifest_reader(&arguments.application);
+    let app = Arc::new(read()?);
+    let secrets = Secrets::new(arguments.secrets_dir.as_deref());
+    node::check_secrets(&app, &secrets)?;
+    let stores = Stores::open(&arguments.data, &app)?;
+    print_heading(&app, &arguments.data, stores.has_checkpoints);
+
+    let settings = NodeSettings::load(&arguments)?;
+    let (guard, listener) = bind_gateway(&arguments, &settings.gateway, &app).await?;
+    let (starting, listener) = listener.answer_while_starting(&settings.gateway)?;
+
+    let dev_services = if arguments.services { &app.dev_services[..] } else { &[] };
+    let services = tokio::select! {
+        services = Services::start(dev_services) => services?,
+        _ = signals.requested() => return Ok(()),
+    };
+    let broker = Broker::start(&arguments).await?;
+    broker.ensure_streams(&app, stores.has_checkpoints).await?;
+
+    let common = Common {
+        app: Arc::clone(&app),
+        broker: broker.client.clone(),
+        settings: settings.aggregate.clone(),
+        secrets,
+        read: Some(read),
+        peers: Vec::new(),
+        placed: PartitionTenants::all(),
+        erased: erasure::find(&broker.client).await,
+    };
+    let (stop_listener, stopping) = watch::channel(false);
+    let nodes = Nodes::start(&common, &settings, stores)?;
+    let info = nodes.info(&app, &arguments, &broker, &settings.gateway);
+    let probes = nodes.probes(&broker, stopping.clone(), metrics, info);
+
+    let gateway = start_gateway(&common, &settings.gateway, guard, &nodes, &probes, stopping.clone())?;
+    let probes = gateway.add_findings(probes);
+    let url = listener.url();
+
+    // From here on the gateway answers, in place of the server that said "starting".
+    drop(starting);
+    let server = listener.serve(&gateway, &probes, &settings.gateway, stopping);
+    print_gateway(&url, &settings.gateway, &app);
+
+    let use_saved_manifests = saved::follow(watch, nodes.reloader());
+
+    // The process runs until a signal, even if the manifests are not watched.
+    tokio::select! {
+        _ = signals.requested() => {}
+        ((), ()) = async { tokio::join!(print_readiness(&probes, started), use_saved_manifests) } => {
+            signals.requested().await;
+        }
+    }
+
+    // First the gateway accepts no new requests, then the nodes finish their work.
+    stop_listener.send_replace(true);
+    let stopped = nodes.stop().await;
+    server::finish(server).await;
+    gateway.finish().await;
+    services.stop().await;
+    broker.stop().await?;
+    Ok(stopped.done()?)
+}
+
+/// Binds the address of the gateway. It also checks the grants, so that an error is reported before anything is started.
+async fn bind_gateway(
+    arguments: &DevArguments,
+    settings: &Settings,
+    app: &App,
+) -> Result<(Guard, GatewayListener), VerbError> {
+    let token = arguments.admin_token_file.as_deref().map(Token::read).transpose()?;
+    let guard = Guard::new(token.as_ref());
+    let listener = GatewayListener::bind(settings, Some(guard.clone())).await?;
+
+    if let Some(path) = settings.file(Key::AccessFile) {
+        read_grants(path, Some(&app.roles))?;
+    }
+    Ok((guard, listener))
+}
+
+fn start_gateway(
+    common: &Common,
+    settings: &Settings,
+    guard: Guard,
+    nodes: &Nodes,
+    probes: &Probes,
+    stopping: watch::Receiver<bool>,
+) -> Result<Arc<Gateway>, VerbError> {
+    let upstreams = nodes.upstreams(common, probes, stopping);
+
+    let reloader = nodes.reloader();
+    let started_with = Arc::clone(&common.app);
+    let current_app = move || match &reloader {
+        Some(reloader) => reloader.app(),
+        None => Arc::clone(&started_with),
+    };
+
+    let stream = settings.is_on(Key::AuditStream).then(|| audit_stream(settings, common.broker.clone()));
+    Ok(Gateway::start(settings, guard, upstreams, Arc::new(current_app), stream)?)
+}
+
+fn print_heading(app: &App, data: &Path, has_checkpoints: bool) {
+    let version = env!("CARGO_PKG_VERSION");
+    let state = if has_checkpoints { "existing" } else { "new" };
+    print(&format!("cloudlysis {version} dev   {}   data {} ({state})", app.name, data.display()));
+}
+
+fn print_gateway(url: &str, settings: &Settings, app: &App) {
+    print(&format!("  gateway   {url}"));
+    if console::is_served(settings) {
+        print(&format!("  console   {url}/console/"));
+    }
+    print(&format!("  loaded    {}", contents(app)));
+}
+
+/// Prints when everything is ready. If that takes long, prints once what is not ready.
+async fn print_readiness(probes: &Probes, started: Instant) {
+    // Services may have been compiled before. That time does not count here.
+    let waiting_since = Instant::now();
+    let mut is_reported = false;
+    loop {
+        let reasons = probes.not_ready();
+        if reasons.is_empty() {
+            print(&format!("ready in {:.1} s", started.elapsed().as_secs_f64()));
+            return;
+        }
+
+        let halted = reasons.iter().any(|reason| reason.contains("halted"));
+        if !is_reported && (halted || waiting_since.elapsed() > READY_WITHIN) {
+            print("not ready:");
+            reasons.iter().for_each(|reason| print(&format!("  {reason}")));
+            is_reported = true;
+        }
+
+        // A halted node will never be ready.
+        if halted {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}

@@ -1,0 +1,69 @@
+//! Uses manifests when they are saved, and prints what has changed.
+
+use crate::verbs::{print, print_error};
+use cloudlysis_backends::admin::reload::{Change, Difference, ReloadError, Reloader};
+use cloudlysis_process::application::watch::{TooManyFiles, Watch};
+use std::convert::Infallible;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+/// If a reload takes longer, `dev` prints the reason.
+const SOON: Duration = Duration::from_secs(1);
+
+/// Uses the manifests whenever they are saved. Ends if they are not watched.
+pub(super) async fn follow(watch: Option<Result<Watch, TooManyFiles>>, reloader: Option<Reloader>) {
+    let (Some(watch), Some(reloader)) = (watch, reloader) else { return };
+    let Err(error) = use_saved(watch, &reloader).await;
+    print(&format!("{error}: changes are not noticed; use `cloudlysis node reload`"));
+}
+
+/// Reloads after every change, and prints the result. It only returns if the folder has too many files to watch.
+async fn use_saved(
+    watch: Result<Watch, TooManyFiles>,
+    reloader: &Reloader,
+) -> Result<Infallible, TooManyFiles> {
+    let mut watch = watch?;
+    loop {
+        watch.changed().await?;
+
+        let started = Instant::now();
+        let mut reload = pin!(reloader.use_saved());
+        let result = match tokio::time::timeout(SOON, &mut reload).await {
+            Ok(result) => result,
+            Err(_) => {
+                print("the manifests were saved: waiting for the answers to requests in flight");
+                reload.await
+            }
+        };
+
+        match result {
+            Ok(report) if report.changed.is_empty() => {
+                print("not changed: the saved manifests mean the same as before");
+            }
+            Ok(report) => {
+                let changes: Vec<String> = report.changed.iter().map(describe).collect();
+                print(&format!(
+                    "changed: {} in {:.1} s",
+                    changes.join(", "),
+                    started.elapsed().as_secs_f64()
+                ));
+            }
+            Err(error) => {
+                match &error {
+                    ReloadError::Manifests(diagnostics) => print_error(diagnostics),
+                    ReloadError::Refused(refusal) => print_error(refusal),
+                }
+                print("not changed: the application continues with the previous manifests");
+            }
+        }
+    }
+}
+
+fn describe(Change { kind, name, change }: &Change) -> String {
+    let note = match change {
+        Difference::Added => " (new)",
+        Difference::Removed => " (removed)",
+        Difference::Changed => "",
+    };
+    format!("{kind} {name}{note}")
+}

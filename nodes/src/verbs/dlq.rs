@@ -1,0 +1,203 @@
+//! `cloudlysis dlq`: lists and shows dead letters through `/admin` of a running node.
+//!
+//! Not here: verbs that replay, discard or change dead letters ([`redrive`](super::redrive)).
+
+use super::answer::Answer;
+use super::output::Table;
+use super::redrive::Client;
+use super::request::{RequestError, call, for_each};
+use super::{VerbError, print};
+use crate::cli::{Dlq, DlqNode, NodeArguments};
+use cloudlysis_backends::admin::messages::dead_letters::{
+    GroupsPage, KeysPage, KeysQuery, Messages, MessagesQuery, RunBody,
+};
+use cloudlysis_backends::admin::messages::{Page, PageRequest};
+use cloudlysis_backends::admin::verbs::Operation;
+use cloudlysis_core::dead_letters::{BlockedKey, Cause, DeadLetter, Group};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+pub(super) async fn run(command: Dlq) -> Result<(), VerbError> {
+    match command {
+        Dlq::Ls { node, of: node_kind, group } => print_keys(&node, node_kind, group).await,
+        Dlq::Groups { node, of: node_kind } => {
+            let header = "NODE       GROUP              KEYS  MESSAGES  SINCE                     CAUSE";
+            let query = |after| PageRequest { after, limit: None };
+            print_list::<GroupsPage<_>, _, _>(
+                &node,
+                node_kind,
+                Operation::DlqGroups,
+                query,
+                header,
+                group_row,
+            )
+            .await
+        }
+        Dlq::Show { node, of: node_kind, key } => show(&node, node_kind, &key).await,
+        Dlq::Select { node, of: node_kind, keys, because } => {
+            Client::new(&node, node_kind, keys.key.as_deref()).select(&keys, &because.reason).await
+        }
+        Dlq::Selections { node, of: node_kind } => Client::new(&node, node_kind, None).selections().await,
+        Dlq::Replay { node, of: node_kind, what, per_second, migrate } => {
+            let options = RunBody { per_second: Some(per_second), migrate };
+            Client::new(&node, node_kind, what.keys.key.as_deref())
+                .run(what, Operation::DlqReplay, options)
+                .await
+        }
+        Dlq::Discard { node, of: node_kind, what } => {
+            let client = Client::new(&node, node_kind, what.keys.key.as_deref());
+            client.run(what, Operation::DlqDiscard, RunBody::default()).await
+        }
+
+        // Without `--yes`, a purge only lists what it would discard.
+        Dlq::Purge { node, of: node_kind, yes: false, because: _ } => {
+            print_keys(&node, Some(node_kind.unwrap_or(DlqNode::Runner)), None).await?;
+            Err(VerbError::NotConfirmed)
+        }
+        Dlq::Purge { node, of: node_kind, yes: true, because } => {
+            Client::new(&node, node_kind, None).purge(because.reason).await
+        }
+        Dlq::Unselect { node, of: node_kind, selection } => {
+            Client::new(&node, node_kind, None).unselect(&selection).await
+        }
+        Dlq::Skip { node, of: node_kind, key, position, because } => {
+            Client::new(&node, node_kind, Some(&key)).skip(key, position, because.reason).await
+        }
+        Dlq::Edit { node, of: node_kind, key, position, payload, because } => {
+            Client::new(&node, node_kind, Some(&key)).edit(key, position, &payload, because.reason).await
+        }
+    }
+}
+
+/// The kinds of nodes to which requests are sent: both, unless one is selected.
+fn kinds(node_kind: Option<DlqNode>) -> Vec<DlqNode> {
+    node_kind.map_or_else(|| vec![DlqNode::Runner, DlqNode::Projection], |kind| vec![kind])
+}
+
+async fn print_keys(
+    node: &NodeArguments,
+    node_kind: Option<DlqNode>,
+    group: Option<String>,
+) -> Result<(), VerbError> {
+    let header = "NODE       GROUP          MESSAGES  SINCE                     KEY";
+    let query = |after| KeysQuery { group: group.clone(), after, limit: None };
+    print_list::<KeysPage<_>, _, _>(node, node_kind, Operation::DlqList, query, header, key_row).await
+}
+
+/// Prints a list of each kind of node. A process may have only one of them, so it is only a failure if no kind answers.
+async fn print_list<P, T, Q>(
+    node: &NodeArguments,
+    node_kind: Option<DlqNode>,
+    operation: Operation,
+    query: impl Fn(String) -> Q,
+    header: &str,
+    row: fn(DlqNode, T) -> String,
+) -> Result<(), VerbError>
+where
+    P: Page<Item = Answer<T>> + DeserializeOwned,
+    T: DeserializeOwned,
+    Q: Serialize,
+{
+    let mut table = Table::new(header.to_owned());
+    let mut missing = None;
+    let mut has_answer = false;
+    for kind in kinds(node_kind) {
+        let arguments = [kind.as_str()];
+        let listed = for_each::<P, Q>(node, operation, &arguments, &query, |item| {
+            if node.json {
+                print(&with_node(kind, item.json()).to_string());
+            } else {
+                table.row(&row(kind, item.read()?));
+            }
+            Ok(())
+        });
+        match listed.await {
+            Ok(()) => has_answer = true,
+            Err(refused @ RequestError::Refused { status: 404, .. }) => missing = Some(refused),
+            Err(error) => return Err(error.into()),
+        }
+    }
+
+    match missing {
+        Some(refused) if !has_answer => Err(refused.into()),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Prints all messages of a key, in order, from the first kind of node that has the key.
+async fn show(node: &NodeArguments, node_kind: Option<DlqNode>, key: &str) -> Result<(), VerbError> {
+    let mut missing = None;
+    for kind in kinds(node_kind) {
+        match show_at(node, kind, key).await {
+            Err(refused @ RequestError::Refused { status: 404, .. }) => missing = Some(refused),
+            shown => return Ok(shown?),
+        }
+    }
+    missing.map_or(Ok(()), |refused| Err(refused.into()))
+}
+
+async fn show_at(node: &NodeArguments, kind: DlqNode, key: &str) -> Result<(), RequestError> {
+    let mut from = 0;
+    loop {
+        let query = MessagesQuery { key: key.to_owned(), from, limit: None };
+        let page: Answer<Messages<Answer<BlockedKey>, Answer<DeadLetter>>> =
+            call(node, Operation::DlqShow, &[kind.as_str()], &query).await?;
+        let Messages { key, messages, next } = page.read()?;
+
+        // The key itself is printed only above the first page.
+        if !node.json && from == 0 {
+            print(&key_row(kind, key.read()?));
+        }
+        for message in messages {
+            print(&if node.json {
+                with_node(kind, message.json()).to_string()
+            } else {
+                message_lines(&message.read()?)
+            });
+        }
+
+        match next {
+            Some(next) => from = next,
+            None => return Ok(()),
+        }
+    }
+}
+
+/// Adds the kind of node to a JSON object.
+fn with_node(kind: DlqNode, item: &Value) -> Value {
+    let mut item = item.clone();
+    if let Some(fields) = item.as_object_mut() {
+        fields.insert("node".to_owned(), json!(kind.as_str()));
+    }
+    item
+}
+
+fn cause_text(Cause { kind, detail }: &Cause) -> String {
+    format!("{kind}: {detail}")
+}
+
+fn key_row(kind: DlqNode, blocked: BlockedKey) -> String {
+    let BlockedKey { key, messages, since, cause, group, .. } = blocked;
+    let node = kind.as_str();
+    let since = since.rfc3339();
+    let cause = cause_text(&cause);
+    format!("{node:<10} {group} {messages:>8}  {since}  {key}\n{:11}{cause}", "")
+}
+
+fn group_row(kind: DlqNode, group: Group) -> String {
+    let Group { group, kind: cause, pattern, keys, messages, since, .. } = group;
+    let node = kind.as_str();
+    let since = since.rfc3339();
+    format!("{node:<10} {group} {keys:>8} {messages:>9}  {since}  {cause}: {pattern}")
+}
+
+fn message_lines(message: &DeadLetter) -> String {
+    let DeadLetter { position, stream, stream_seq, subject, parked_at, cause, payload, .. } = message;
+    let from = match stream.as_str() {
+        "" => "internal message".to_owned(),
+        stream => format!("{stream} {stream_seq} {subject}"),
+    };
+    let cause = cause.as_ref().map_or_else(|| "blocked by an earlier message".to_owned(), cause_text);
+    format!("{position}  {}  {from}\n        {cause}\n        {payload}", parked_at.rfc3339())
+}

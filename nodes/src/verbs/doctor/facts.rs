@@ -1,0 +1,259 @@
+//! Asks the nodes and the broker. A missing answer is a fact too.
+
+use crate::cli::{DEFAULT_NODE, DoctorArguments, NodeArguments};
+use crate::verbs::installation::{self, NodeInfo};
+use crate::verbs::request::{self, RequestError};
+use crate::verbs::{VerbError, exit};
+use cloudlysis_core::Wall;
+use cloudlysis_core::placement::Placement;
+use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
+use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_io_nats::address::Address;
+use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::placement::Bucket;
+use futures_util::{StreamExt, stream};
+use serde::Deserialize;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const NODE_WITHIN: Duration = Duration::from_secs(5);
+const NODES_AT_ONCE: usize = 32;
+
+#[derive(Debug)]
+pub(super) struct Facts {
+    pub(super) now: Wall,
+    pub(super) nodes: Vec<Node>,
+    /// Address and reason.
+    pub(super) silent: Vec<(String, String)>,
+    /// Whether a gateway has named all other nodes.
+    pub(super) has_gateway: bool,
+    pub(super) broker: Result<Broker, BrokerProblem>,
+}
+
+#[derive(Debug)]
+pub(super) enum BrokerProblem {
+    UnknownAddress,
+    Failed(String),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Node {
+    /// Its role and its address.
+    pub(super) name: String,
+    pub(super) info: NodeInfo,
+    pub(super) readiness: Readiness,
+    pub(super) metrics: String,
+    pub(super) clock: Option<ClockOffset>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Readiness {
+    pub(super) reasons: Vec<String>,
+    pub(super) warnings: Vec<String>,
+    pub(super) catching_up: Vec<String>,
+}
+
+/// How far a clock is ahead of ours, in milliseconds. The time of the request makes it a range.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ClockOffset {
+    pub(super) at_least: i64,
+    pub(super) at_most: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Broker {
+    pub(super) streams: Vec<Stream>,
+    pub(super) consumers: Vec<ConsumerInfo>,
+    pub(super) placement: Option<Placement>,
+    pub(super) clock: Option<ClockOffset>,
+}
+
+#[derive(Debug)]
+pub(super) struct Stream {
+    pub(super) kind: PlatformStream,
+    pub(super) state: StreamState,
+}
+
+#[derive(Debug)]
+pub(super) enum StreamState {
+    Missing,
+    Unavailable(String),
+    Found(Box<StreamInfo>, Cluster),
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Cluster {
+    /// The followers.
+    pub(super) replicas: Vec<Replica>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Replica {
+    pub(super) name: String,
+    pub(super) current: bool,
+    pub(super) offline: bool,
+    pub(super) lag: u64,
+    /// Nanoseconds since the leader has heard from it.
+    pub(super) active: u64,
+}
+
+fn now() -> Wall {
+    Clock::default().now().wall
+}
+
+/// The offset of a clock that showed `time` at some moment between `asked_at` and now.
+fn offset(asked_at: Wall, time: &str) -> Option<ClockOffset> {
+    let ahead_of = |ours: Wall| Wall::of_rfc3339(time)?.as_ms().checked_signed_diff(ours.as_ms());
+    Some(ClockOffset { at_least: ahead_of(now())?, at_most: ahead_of(asked_at)? })
+}
+
+/// Asks a node for its description, its readiness and its metrics.
+async fn examine_node(at: &NodeArguments) -> Result<Node, RequestError> {
+    let asked_at = now();
+    let info = NodeInfo::of(at).await?;
+    let clock = info.host.as_ref().and_then(|host| offset(asked_at, &host.time));
+    let ready = request::exchange(at, reqwest::Method::GET, &["ready"], |request| request).await?;
+    let readiness = Readiness::deserialize(ready.body).map_err(RequestError::Unreadable)?;
+
+    let role = match &Vec::from_iter(&info.nodes)[..] {
+        [] if info.starting => "node",
+        [] => "gateway",
+        [(kind, store)] => store.folder.as_ref().unwrap_or(kind),
+        _ => "dev",
+    };
+    let name = format!("{role} at {}", at.node);
+
+    let mut metrics = Vec::new();
+
+    // The checks read only the metrics of nodes with a store.
+    if !info.nodes.is_empty() {
+        let mut body = request::download(at, &["metrics"]).await?;
+        while let Some(chunk) = body.chunk().await? {
+            metrics.extend(chunk);
+        }
+    }
+    Ok(Node { name, info, readiness, metrics: String::from_utf8_lossy(&metrics).into_owned(), clock })
+}
+
+impl Facts {
+    /// Whether the process of a node has answered already, at another address.
+    fn has_process_of(&self, node: &Node) -> bool {
+        let Some(host) = &node.info.host else { return false };
+        self.nodes
+            .iter()
+            .filter_map(|other| other.info.host.as_ref())
+            .any(|other| other.process == host.process)
+    }
+
+    /// Examines these nodes, and adds each one to `nodes` or to `silent`.
+    async fn ask(&mut self, nodes: Vec<NodeArguments>) -> Result<(), RequestError> {
+        let ask = async |at: NodeArguments| {
+            (tokio::time::timeout(NODE_WITHIN, examine_node(&at)).await, at.node.to_string())
+        };
+        let mut answers = stream::iter(nodes).map(ask).buffered(NODES_AT_ONCE);
+        while let Some((answer, address)) = answers.next().await {
+            // The outer error is the time limit, and the inner one is that of a request.
+            match answer {
+                Ok(Ok(node)) if self.has_process_of(&node) => {}
+                Ok(Ok(node)) => self.nodes.push(node),
+                // The arguments or the credentials are wrong, not the installation.
+                Ok(Err(error)) if matches!(error.exit_code(), exit::INVALID | exit::DENIED) => {
+                    return Err(error);
+                }
+                Ok(Err(RequestError::NoAnswer { source, .. })) => {
+                    self.silent.push((address, cloudlysis_io_nats::http::with_causes(&source)));
+                }
+                Ok(Err(error)) => self.silent.push((address, error.to_string())),
+                Err(_) => {
+                    self.silent.push((address, format!("no answer within {} s", NODE_WITHIN.as_secs())))
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn examine_broker(client: &JetStreamClient) -> Broker {
+    let mut broker = Broker::default();
+    for kind in PlatformStream::ALL {
+        let asked_at = now();
+        let state = match client.api::<Value>(&format!("STREAM.INFO.{kind}"), &Value::Null).await {
+            ApiAnswer::Ok(answer) => match StreamInfo::deserialize(&answer) {
+                Ok(info) => {
+                    broker.clock = broker.clock.or_else(|| offset(asked_at, &info.ts));
+                    StreamState::Found(
+                        Box::new(info),
+                        Cluster::deserialize(&answer["cluster"]).unwrap_or_default(),
+                    )
+                }
+                Err(error) => StreamState::Unavailable(error.to_string()),
+            },
+            ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => StreamState::Missing,
+            ApiAnswer::Error(error) => StreamState::Unavailable(error.description),
+            ApiAnswer::NoAnswer => StreamState::Unavailable("no answer".to_owned()),
+        };
+        broker.streams.push(Stream { kind, state });
+    }
+
+    // If a stream does not answer, that is the finding.
+    if broker.streams.iter().all(|stream| matches!(stream.state, StreamState::Found(..))) {
+        broker.consumers = installation::consumers(client).await.unwrap_or_default();
+        broker.placement = Bucket::new(client.clone()).read().await.ok();
+    }
+    broker
+}
+
+/// The addresses of the nodes to which the gateways among `nodes` forward requests.
+fn addresses_behind_gateways(nodes: &[Node]) -> BTreeSet<&str> {
+    let gateways = nodes.iter().filter(|node| node.info.settings["node"] == "gateway");
+    let lists =
+        gateways.flat_map(|node| ["aggregate", "projection", "runner"].map(|kind| node.info.setting(kind)));
+    lists.filter_map(Value::as_str).flat_map(|list| list.split(',')).map(str::trim).collect()
+}
+
+/// The address of the broker in the settings of a node with a store. One with a hidden password cannot be used.
+fn broker_address(nodes: &[Node]) -> Option<Address> {
+    nodes
+        .iter()
+        .filter(|node| !node.info.nodes.is_empty())
+        .filter_map(|node| node.info.setting("broker").as_str())
+        .find(|url| !url.contains(Address::HIDDEN))
+        .map(Address::from)
+}
+
+/// Examines the named nodes, then the nodes behind their gateways, and then the broker.
+pub(super) async fn collect(arguments: &DoctorArguments) -> Result<Facts, VerbError> {
+    let mut facts = Facts {
+        now: now(),
+        nodes: Vec::new(),
+        silent: Vec::new(),
+        has_gateway: false,
+        broker: Err(BrokerProblem::UnknownAddress),
+    };
+    let default = [Address::from(DEFAULT_NODE)];
+    let named = if arguments.nodes.nodes.is_empty() { &default[..] } else { &arguments.nodes.nodes };
+    facts.ask(named.iter().map(|node| arguments.nodes.at(node)).collect()).await?;
+
+    let mut behind = addresses_behind_gateways(&facts.nodes);
+    let has_gateway = !behind.is_empty();
+    behind.retain(|address| named.iter().all(|node| node.as_str() != *address));
+
+    // The token goes only to nodes that the user has named.
+    let behind =
+        behind.into_iter().map(|address| arguments.nodes.at(&address.into()).without_token()).collect();
+    facts.has_gateway = has_gateway;
+    facts.ask(behind).await?;
+
+    if let Some(address) = arguments.broker.clone().or_else(|| broker_address(&facts.nodes)) {
+        facts.broker = match installation::connect(&address, &arguments.access).await {
+            Ok(client) => Ok(examine_broker(&client).await),
+            Err(error) => Err(BrokerProblem::Failed(error.to_string())),
+        };
+    }
+    Ok(facts)
+}

@@ -1,0 +1,190 @@
+//! Starts a gateway, alone (`cloudlysis serve gateway`) or beside other nodes, and connects a runner to one.
+
+use super::{VerbError, print};
+use crate::cli::NodeFlags;
+use cloudlysis_backends::upstream::{Bearer, Pool, PoolOptions, Upstream};
+use cloudlysis_core::manifest::App;
+use cloudlysis_gateway::gateway::{AuditStream, Gateway, Upstreams, console, routes};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_process::host::Host;
+use cloudlysis_process::probes::{self, Probes};
+use cloudlysis_process::server::{self, ListenerAccess};
+use cloudlysis_process::settings::{Key, Settings};
+use cloudlysis_process::shutdown::{ShutdownSource, Signals};
+use cloudlysis_process::telemetry;
+use cloudlysis_process::tls::{self, ServerTls};
+use cloudlysis_process::token::{Guard, Token};
+use cloudlysis_process::watched::Watched;
+use cloudlysis_serve::starting::{Endpoint, Starting};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+const REPORT_WARNING_EVERY: Duration = Duration::from_secs(60);
+
+/// The listener of a gateway that does not serve yet.
+pub(super) struct GatewayListener {
+    listener: TcpListener,
+    pub(super) address: SocketAddr,
+    tls: Option<ServerTls>,
+    access: ListenerAccess,
+}
+
+impl GatewayListener {
+    /// Binds the address in the settings. `admin` is the guard of a process that must serve operators.
+    pub(super) async fn bind(settings: &Settings, admin: Option<Guard>) -> Result<Self, VerbError> {
+        let is_open = settings.is_on(Key::AllowUnauthenticated);
+
+        // Access rules authenticate every caller, also operators, so the listener needs no other protection.
+        let access = if settings.enforces_access() {
+            ListenerAccess { unauthenticated: None, admin: None }
+        } else {
+            ListenerAccess { unauthenticated: Some(is_open), admin }
+        };
+
+        let (listener, address) = super::serve::bind(settings, &access).await?;
+        warn_if_open(settings);
+        Ok(Self { listener, address, tls: tls::server(settings)?, access })
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("{}://{}", tls::scheme(self.tls.as_ref()), self.address)
+    }
+
+    /// Serves the console, and answers other requests with 503, until the first result is dropped.
+    pub(super) fn answer_while_starting(self, settings: &Settings) -> Result<(Starting, Self), VerbError> {
+        let routes = console::router(settings);
+        let endpoint = Endpoint { address: self.address, access: &self.access, tls: self.tls.clone() };
+        let (starting, listener) = Starting::serve(self.listener, endpoint, routes, "the node is starting")?;
+        Ok((starting, Self { listener, ..self }))
+    }
+
+    pub(super) fn serve(
+        self,
+        gateway: &Arc<Gateway>,
+        probes: &Probes,
+        settings: &Settings,
+        stop: watch::Receiver<bool>,
+    ) -> JoinHandle<()> {
+        let router = routes::router(gateway, probes, settings);
+        server::serve(self.listener, self.tls, self.access.check_origin(self.address, router), stop)
+    }
+}
+
+/// Warns if callers can do more than access rules would allow. In the mode `report`, the warning is repeated.
+fn warn_if_open(settings: &Settings) {
+    match (settings.file(Key::AccessFile), settings.is_on(Key::AllowUnauthenticated)) {
+        (Some(_), _) if !settings.enforces_access() => drop(tokio::spawn(async {
+            loop {
+                tracing::warn!(
+                    "access rules only report: requests that they deny are carried out (--access-mode report)"
+                );
+                tokio::time::sleep(REPORT_WARNING_EVERY).await;
+            }
+        })),
+        (Some(_), true) => {
+            tracing::warn!("--allow-unauthenticated has no effect, because access rules are enforced")
+        }
+        (None, true) => tracing::warn!(
+            "callers are not authenticated, and can use every tenant: define roles, start with --access FILE --access-mode \
+             report, then enforce the rules (docs/operations/access.md)"
+        ),
+        (_, false) => {}
+    }
+}
+
+pub(super) fn audit_stream(settings: &Settings, broker: JetStreamClient) -> AuditStream {
+    let bytes_max = settings.number(Key::AuditStreamMib) << 20;
+    AuditStream::start(broker, bytes_max, settings.number(Key::Replicas))
+}
+
+fn pool(settings: &Settings, bearer: Option<Bearer>) -> Result<Arc<Pool>, VerbError> {
+    let connections_max = settings.count(Key::UpstreamConnectionsMax);
+    let idle_max = settings.time(Key::UpstreamIdleMs);
+    Ok(Pool::new(PoolOptions { connections_max, idle_max, tls: tls::client(settings)?, bearer }))
+}
+
+/// The gateway to which a runner sends its commands.
+pub(super) fn of_runner(settings: &Settings) -> Result<Upstream, VerbError> {
+    let bearer = match settings.file(Key::GatewayKeyFile) {
+        Some(file) => {
+            let file = file.to_owned();
+            let key = Watched::start("key for the gateway", vec![file.clone()], move |_| Token::read(&file))?;
+            Some(Bearer::File(key))
+        }
+        None => None,
+    };
+
+    let pool = pool(settings, bearer)?;
+    Ok(Upstream::remote("gateway".to_owned(), settings.text(Key::Gateway), &pool)?)
+}
+
+/// The nodes to which a gateway forwards requests.
+fn upstreams(settings: &Settings, token: Option<Token>) -> Result<Upstreams, VerbError> {
+    let pool = pool(settings, token.map(Bearer::Fixed))?;
+    let nodes = |key: Key| -> Result<Vec<Upstream>, _> {
+        let urls = settings.list(key).enumerate();
+        urls.map(|(at, url)| Upstream::remote(format!("{}[{at}]", key.name()), url, &pool)).collect()
+    };
+
+    let aggregate = Upstream::remote("aggregate".to_owned(), settings.text(Key::Aggregate), &pool)?;
+    Ok(Upstreams { aggregate, projections: nodes(Key::Projection)?, runners: nodes(Key::Runner)? })
+}
+
+/// `cloudlysis serve gateway`: runs a gateway until a signal.
+pub(super) async fn serve(settings: &Settings, app: &Arc<App>, flags: &NodeFlags) -> Result<(), VerbError> {
+    let metrics = telemetry::metrics(crate::cli::COMMIT)?;
+    let token = settings.admin_token()?;
+    let listener = GatewayListener::bind(settings, None).await?;
+
+    let upstreams = upstreams(settings, token.clone())?;
+    let stream = if settings.is_on(Key::AuditStream) {
+        let connection = super::serve::connect(settings).await?;
+        Some(audit_stream(settings, JetStreamClient::new(connection)))
+    } else {
+        None
+    };
+    let current = Arc::clone(app);
+    let gateway = Gateway::start(
+        settings,
+        Guard::new(token.as_ref()),
+        upstreams,
+        Arc::new(move || Arc::clone(&current)),
+        stream,
+    )?;
+
+    let (drain, draining) = watch::channel(false);
+    let info = super::info::of(
+        app,
+        &[],
+        &flags.application.time_zones,
+        settings.to_json(),
+        Host::new(settings, None),
+    );
+    let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info })
+        .start_sampling("gateway");
+    let probes = gateway.add_findings(probes);
+
+    let mut signals = Signals::listen().map_err(|source| VerbError::System { what: "signals", source })?;
+    let (stop, stopping) = watch::channel(false);
+    let url = listener.url();
+    let server = listener.serve(&gateway, &probes, settings, stopping);
+    print(&format!("cloudlysis {} gateway   {url}", env!("CARGO_PKG_VERSION")));
+
+    let signal = signals.requested().await;
+    drain.send_replace(true);
+
+    // `/ready` now fails, but the gateway still serves: load balancers need time to react.
+    if signal == ShutdownSource::Supervisor {
+        tokio::time::sleep(settings.time(Key::ShutdownDelayMs)).await;
+    }
+
+    stop.send_replace(true);
+    // Requests in flight may finish. No request of a client has a longer deadline than this.
+    drop(tokio::time::timeout(settings.time(Key::CommandDeadlineMs), server).await);
+    gateway.finish().await;
+    Ok(())
+}

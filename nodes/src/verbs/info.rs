@@ -1,0 +1,30 @@
+//! The answer of `/info`: what a process runs at the time of the request.
+
+use cloudlysis_core::manifest::App;
+use cloudlysis_process::host::Host;
+use cloudlysis_process::probes::Info;
+use cloudlysis_process::time_zones::TimeZones;
+use cloudlysis_serve::node::Node;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Returns a function that builds the body of `/info`.
+pub(super) fn of(app: &App, nodes: &[Node], time_zones: &TimeZones, settings: Value, host: Host) -> Info {
+    let time_zones = time_zones.to_json();
+    let application = app.name.clone();
+    let nodes: BTreeMap<&str, Info> = nodes.iter().map(|node| (node.name, Arc::clone(&node.info))).collect();
+    Arc::new(move || {
+        let nodes: BTreeMap<&str, Value> = nodes.iter().map(|(name, info)| (*name, info())).collect();
+        json!({
+            "name": "cloudlysis",
+            "version": env!("CARGO_PKG_VERSION"),
+            "commit": crate::cli::COMMIT,
+            "host": host.report(),
+            "application": application,
+            "nodes": nodes,
+            "time_zones": time_zones,
+            "settings": settings,
+        })
+    })
+}

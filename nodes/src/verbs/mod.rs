@@ -1,0 +1,412 @@
+//! The verbs of the program `cloudlysis`, their errors and exit codes.
+
+mod access;
+mod aggregate;
+mod answer;
+mod audit;
+mod backup;
+mod bench;
+mod bench_saga;
+mod command;
+mod completions;
+mod dev;
+mod dlq;
+mod doctor;
+mod effect;
+mod embedded;
+mod erase;
+mod event;
+mod gateway;
+mod graph;
+mod health;
+mod info;
+mod installation;
+mod new;
+mod node_verbs;
+mod openapi;
+mod output;
+mod query;
+mod redrive;
+mod request;
+mod saga;
+mod saga_history;
+mod schedule;
+mod schema;
+mod serve;
+mod services;
+mod simulate;
+mod tenant;
+mod test;
+mod validate;
+mod view;
+
+use crate::cli::{AccessVerb, Cli, Serve, Verb};
+use cloudlysis_backends::upstream::UpstreamError;
+use cloudlysis_bench::broker::BenchError;
+use cloudlysis_bench::saga::SagaBenchError;
+use cloudlysis_core::operator::ReasonError;
+use cloudlysis_core::wire::id::{IdError, TenantId};
+use cloudlysis_io_nats::connect::ConnectError;
+use cloudlysis_io_nats::erasure::ErasureError;
+use cloudlysis_io_nats::http::SetupError;
+use cloudlysis_io_nats::placement::BucketError;
+use cloudlysis_io_nats::store::OpenError;
+use cloudlysis_io_nats::streams::StreamsError;
+use cloudlysis_nats_server::server::StartError;
+use cloudlysis_process::application::ApplicationError;
+use cloudlysis_process::server::ListenError;
+use cloudlysis_process::settings::SettingsError;
+use cloudlysis_process::token::TokenError;
+use cloudlysis_serve::ServeError;
+use futures_util::future::LocalBoxFuture;
+use new::NewError;
+use output::{print, print_error, progress};
+use request::RequestError;
+use simulate::SimulateError;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use thiserror::Error;
+
+/// The exit codes of failures. `cli::reference` describes them for users.
+mod exit {
+    pub(super) const FAILED: u8 = 1;
+    /// An invalid argument, setting or file.
+    pub(super) const INVALID: u8 = 2;
+    pub(super) const NOT_FOUND: u8 = 3;
+    pub(super) const CONFLICT: u8 = 4;
+    pub(super) const DENIED: u8 = 5;
+    /// Also if the outcome is unknown. The verb can be tried again.
+    pub(super) const UNAVAILABLE: u8 = 6;
+}
+
+/// Why a verb failed. The kind of error determines the exit code.
+#[derive(Debug, Error)]
+pub enum VerbError {
+    #[error("{0}")]
+    Application(#[from] ApplicationError),
+    /// The manifests or the tests of an application are invalid.
+    #[error("{0}")]
+    Tests(ApplicationError),
+    #[error("{failed} of {of} test{} failed", if *.of == 1 { "" } else { "s" })]
+    TestsFailed {
+        failed: usize,
+        /// Number of tests that ran.
+        of: usize,
+    },
+    #[error("--filter: no file and no name of a test contains this text")]
+    NoTestSelected,
+    /// A file with results cannot be written.
+    #[error("{}: {source}", file.display())]
+    Report { file: PathBuf, source: std::io::Error },
+    #[error("{0}")]
+    New(#[from] NewError),
+    #[error("{0}")]
+    Simulate(#[from] SimulateError),
+    #[error("{0}")]
+    Connect(#[from] ConnectError),
+    #[error("{0}")]
+    Streams(#[from] StreamsError),
+    /// The embedded broker cannot start.
+    #[error("{0}")]
+    Broker(#[from] StartError),
+    #[error("{0}")]
+    Store(#[from] OpenError),
+    /// The data directory contains the store of a runner in another mode.
+    #[error(
+        "{} contains the data of a runner in another mode: start the runner in that mode, because its mode cannot be \
+         changed", store.display()
+    )]
+    AnotherMode { store: PathBuf },
+    #[error("{0}")]
+    Serve(#[from] ServeError),
+    #[error("{0}")]
+    Listen(#[from] ListenError),
+    #[error("{0}")]
+    Http(#[from] SetupError),
+    #[error("{0}")]
+    Settings(#[from] SettingsError),
+    #[error("{0}")]
+    Token(#[from] TokenError),
+    #[error("{0}")]
+    Upstream(#[from] UpstreamError),
+    #[error("{0}")]
+    Tls(#[from] cloudlysis_process::tls::TlsFileError),
+    /// An argument names something that cannot be used.
+    #[error("{0}")]
+    Argument(String),
+    #[error("{0}")]
+    Backup(#[from] backup::BackupError),
+    #[error("{0}")]
+    Unhealthy(String),
+    #[error("the state does not contain all events: {problem}")]
+    IncompleteState { problem: String },
+    /// `doctor` has printed the problems.
+    #[error("problems were found")]
+    Reported,
+    /// `access check` has printed why.
+    #[error("denied")]
+    Denied,
+    /// A service for development cannot start.
+    #[error("service `{name}`: {detail}")]
+    Service { name: String, detail: String },
+    /// The operating system returned an error.
+    #[error("{what}: {source}")]
+    System {
+        /// What the program tried to use.
+        what: &'static str,
+        source: std::io::Error,
+    },
+    #[error("{0}")]
+    Bench(#[from] BenchError),
+    #[error("{0}")]
+    SagaBench(#[from] SagaBenchError),
+    #[error("metrics: {0}")]
+    Metrics(#[from] metrics_exporter_prometheus::BuildError),
+    /// A partition or the embedded broker has stopped.
+    #[error("{0}")]
+    Halted(String),
+    /// Some dead letters were replayed and failed again.
+    #[error("{keys} key(s) are still blocked, because a message failed again: `dlq ls` shows the cause")]
+    FailedAgain { keys: u64 },
+    /// `dlq purge` without `--yes` only lists the dead letters.
+    #[error(
+        "nothing was discarded: add --yes to discard; it cannot be undone. Refused steps of a compensation \
+         (`compensation_refused`, `cannot be undone`) then count as done by hand"
+    )]
+    NotConfirmed,
+    /// The stream contains events that are not in the manifests.
+    #[error(
+        "the stream contains {kinds} event type(s) that are not in the manifests: declare them, or add `renamed_from`"
+    )]
+    UnknownEvents {
+        /// Number of event types.
+        kinds: usize,
+    },
+    #[error("{0}")]
+    Placement(#[from] BucketError),
+    #[error("`{tenant}`: {error}")]
+    InvalidTenant { tenant: String, error: IdError },
+    #[error("{0}")]
+    Erasure(#[from] ErasureError),
+    #[error("tenant `{tenant}` was erased: its id cannot be used again")]
+    TenantErased { tenant: String },
+    /// No stream contains a message of the tenant.
+    #[error(
+        "nothing was erased, because no stream contains a message of `{tenant}`: check the id, or add --unknown to erase the \
+         tenant anyway; its id cannot be used afterwards"
+    )]
+    UnknownTenant { tenant: TenantId },
+    #[error("--reason: {0}")]
+    Reason(#[from] ReasonError),
+    /// Some nodes have not removed all data of a tenant yet.
+    #[error(
+        "{nodes} node(s) have not finished: they continue by themselves, or at their next start; repeat the command to see \
+         their progress"
+    )]
+    Unfinished { nodes: usize },
+    #[error("{0}")]
+    Request(#[from] RequestError),
+    /// The application refused a command, or the aggregate has another version than expected.
+    #[error("refused: {code}: {detail}")]
+    Refused { code: String, detail: String },
+    /// The file in `--payload` cannot be read.
+    #[error("--payload {name}: {source}")]
+    PayloadFile { name: String, source: std::io::Error },
+    #[error("the answer cannot be read: {0}; the node and the command line may have different versions")]
+    Answer(serde_json::Error),
+}
+
+impl VerbError {
+    const fn exit_code(&self) -> u8 {
+        match self {
+            Self::Application(_)
+            | Self::Http(_)
+            | Self::System { .. }
+            | Self::Metrics(_)
+            | Self::Bench(_)
+            | Self::SagaBench(_)
+            | Self::Service { .. }
+            | Self::FailedAgain { .. }
+            | Self::UnknownEvents { .. }
+            | Self::TestsFailed { .. }
+            | Self::Report { .. }
+            | Self::Broker(StartError::Recovery(_) | StartError::System(_))
+            | Self::Answer(_)
+            | Self::Unhealthy(_)
+            | Self::IncompleteState { .. }
+            | Self::Reported
+            | Self::Halted(_) => exit::FAILED,
+            Self::Denied => exit::DENIED,
+            Self::Upstream(_)
+            | Self::Tls(_)
+            | Self::Argument(_)
+            | Self::Tests(_)
+            | Self::NoTestSelected
+            | Self::NotConfirmed
+            | Self::Settings(_)
+            | Self::Token(_)
+            | Self::Listen(
+                ListenError::Unauthenticated(_) | ListenError::OpenBroker(_) | ListenError::NoToken(_),
+            )
+            | Self::Broker(StartError::Tls(_)) => exit::INVALID,
+            Self::Store(_)
+            | Self::AnotherMode { .. }
+            | Self::Listen(ListenError::Bind { .. })
+            | Self::Broker(StartError::Bind { .. } | StartError::Store(_)) => exit::CONFLICT,
+            Self::Connect(error) => match error {
+                ConnectError::Address { .. }
+                | ConnectError::Credentials { .. }
+                | ConnectError::Tls { .. }
+                | ConnectError::ConflictingCredentials { .. } => exit::INVALID,
+                ConnectError::Unauthorised { .. } => exit::DENIED,
+                ConnectError::Unreachable { .. } => exit::UNAVAILABLE,
+            },
+            Self::Serve(error) => match error {
+                ServeError::Store(_) | ServeError::AnotherApplication { .. } => exit::CONFLICT,
+                ServeError::Http(_)
+                | ServeError::Secret { .. }
+                | ServeError::Unclean { .. }
+                | ServeError::Halted(_)
+                | ServeError::System { .. } => exit::FAILED,
+            },
+            Self::Backup(error) => error.exit_code(),
+            Self::Simulate(error) => error.exit_code(),
+            Self::New(error) => error.exit_code(),
+            Self::Request(error) => error.exit_code(),
+            Self::UnknownTenant { .. } => exit::NOT_FOUND,
+            Self::InvalidTenant { .. } | Self::Reason(_) | Self::PayloadFile { .. } => exit::INVALID,
+            Self::TenantErased { .. } | Self::Refused { .. } => exit::CONFLICT,
+            Self::Unfinished { .. } => exit::UNAVAILABLE,
+            Self::Erasure(error) => match error {
+                ErasureError::NoAnswer => exit::UNAVAILABLE,
+                ErasureError::StillPublished(_) | ErasureError::TooMany => exit::CONFLICT,
+                ErasureError::Refused { .. } | ErasureError::Full | ErasureError::Unreadable { .. } => {
+                    exit::FAILED
+                }
+            },
+            Self::Placement(error) => match error {
+                BucketError::Missing => exit::NOT_FOUND,
+                BucketError::Elsewhere { .. } | BucketError::Placement(_) => exit::CONFLICT,
+                BucketError::NoAnswer => exit::UNAVAILABLE,
+                BucketError::Refused(_) | BucketError::Full => exit::FAILED,
+            },
+            Self::Streams(error) => match error {
+                StreamsError::NoAnswer(_) => exit::UNAVAILABLE,
+                StreamsError::Missing(_) => exit::NOT_FOUND,
+                StreamsError::Mismatch(_)
+                | StreamsError::Gone(_)
+                | StreamsError::AnotherApplication { .. }
+                | StreamsError::Refused { .. } => exit::CONFLICT,
+            },
+        }
+    }
+}
+
+/// Runs a verb, prints its error, and returns the exit code.
+pub async fn run(cli: Cli) -> ExitCode {
+    let spans = cloudlysis_process::telemetry::start(cli.log_format, service_name(&cli.verb).as_deref());
+    let result = dispatch(cli.verb).await;
+    spans.end().await;
+
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            let is_already_printed = matches!(error, VerbError::Denied | VerbError::Reported);
+            if !is_already_printed {
+                print_error(&error);
+            }
+            ExitCode::from(error.exit_code())
+        }
+    }
+}
+
+async fn dispatch(verb: Verb) -> Result<(), VerbError> {
+    match verb {
+        Verb::New(arguments) => new::run(&arguments).map_err(VerbError::from),
+        Verb::Dev(arguments) => boxed(|| dev::run(arguments)).await,
+        Verb::Validate(arguments) => boxed(|| validate::run(&arguments)).await,
+        Verb::Test(arguments) => boxed(|| test::run(&arguments)).await,
+        Verb::Simulate(arguments) => simulate::run(&arguments).map_err(VerbError::from),
+        Verb::Openapi(arguments) => openapi::run(&arguments),
+        Verb::Graph(arguments) => graph::run(&arguments),
+        Verb::Schema(arguments) => {
+            schema::run(&arguments);
+            Ok(())
+        }
+        Verb::Access(AccessVerb::Check(arguments)) => access::check(&arguments),
+        Verb::Key(verb) => access::key(verb),
+        Verb::Serve(node) => boxed(|| serve::run(*node)).await,
+        Verb::Command(arguments) => boxed(|| command::run(arguments)).await,
+        Verb::Query(arguments) => boxed(|| query::run(arguments)).await,
+        Verb::Event(verb) => boxed(|| event::run(verb)).await,
+        Verb::Saga(verb) => boxed(|| saga::run(verb)).await,
+        Verb::Schedule(verb) => boxed(|| schedule::run(verb)).await,
+        Verb::Effect(verb) => boxed(|| effect::run(verb)).await,
+        Verb::View(verb) => boxed(|| view::run(verb)).await,
+        Verb::Aggregate(verb) => boxed(|| aggregate::run(verb)).await,
+        Verb::Tenant(verb) => boxed(|| tenant::run(verb)).await,
+        Verb::Dlq(verb) => boxed(|| dlq::run(verb)).await,
+        Verb::Node(verb) => boxed(|| node_verbs::run(verb)).await,
+        Verb::Audit(verb) => boxed(|| audit::run(verb)).await,
+        Verb::Doctor(arguments) => boxed(|| doctor::run(arguments)).await,
+        Verb::Health(arguments) => boxed(|| health::run(&arguments)).await,
+        Verb::Backup(arguments) => boxed(|| backup::run(arguments)).await,
+        Verb::Restore(arguments) => boxed(|| backup::restore::run(arguments)).await,
+        Verb::Man { to } => completions::man_pages(&to),
+        Verb::Bench(verb) => boxed(|| bench::run(verb)).await,
+        Verb::Completions(arguments) => completions::run(&arguments),
+    }
+}
+
+/// Creates the future of a verb on the heap. Otherwise [`dispatch`] would contain the code and the state of all
+/// verbs.
+#[inline(never)]
+fn boxed<'f, F>(start: impl FnOnce() -> F) -> LocalBoxFuture<'f, Result<(), VerbError>>
+where
+    F: Future<Output = Result<(), VerbError>> + 'f,
+{
+    Box::pin(start())
+}
+
+/// The service name in trace spans; `None` for verbs without spans.
+fn service_name(verb: &Verb) -> Option<String> {
+    let node = match verb {
+        Verb::Dev(_) => "dev",
+        Verb::Serve(serve) => match **serve {
+            Serve::Aggregate(_) => "aggregate",
+            Serve::Projection(_) => "projection",
+            Serve::Runner(_) => "runner",
+            Serve::Gateway(_) => "gateway",
+            Serve::Broker(_) => return None,
+        },
+        Verb::Validate(_)
+        | Verb::Access(_)
+        | Verb::Key(_)
+        | Verb::Command(_)
+        | Verb::Query(_)
+        | Verb::Event(_)
+        | Verb::Test(_)
+        | Verb::Simulate(_)
+        | Verb::Openapi(_)
+        | Verb::New(_)
+        | Verb::Graph(_)
+        | Verb::Schema(_)
+        | Verb::Saga(_)
+        | Verb::Schedule(_)
+        | Verb::Effect(_)
+        | Verb::Aggregate(_)
+        | Verb::View(_)
+        | Verb::Tenant(_)
+        | Verb::Dlq(_)
+        | Verb::Node(_)
+        | Verb::Audit(_)
+        | Verb::Doctor(_)
+        | Verb::Health(_)
+        | Verb::Backup(_)
+        | Verb::Restore(_)
+        | Verb::Man { .. }
+        | Verb::Bench(_)
+        | Verb::Completions(_) => return None,
+    };
+    Some(format!("cloudlysis-{node}"))
+}

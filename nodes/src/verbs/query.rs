@@ -1,0 +1,251 @@
+//! `cloudlysis query`: reads the rows of a view through the gateway.
+//!
+//! The fields of the rows are the columns of the table. They can change from page to page: then a new header is printed.
+
+use super::output::cell;
+use super::request::{Response, exchange};
+use super::{VerbError, print, progress};
+use crate::cli::{NodeArguments, QueryArguments};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// The number of rows in a page with `--all`: the largest page that a node returns.
+const PAGE_WITH_ALL: u32 = 1_000;
+/// How long the request for a further page is repeated.
+const REPEAT_WITHIN: Duration = Duration::from_secs(30);
+/// The maximum width of a column. Longer values are printed completely, and move the next columns.
+const WIDTH_MAX: usize = 40;
+
+pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
+    let QueryArguments {
+        node,
+        view,
+        id,
+        filter,
+        sort,
+        fields,
+        at_least,
+        count,
+        explain,
+        limit,
+        mut after,
+        all,
+    } = arguments;
+
+    let default_limit = if all { Some(PAGE_WITH_ALL) } else { None };
+    let limit = limit.or(default_limit).map(|limit| limit.to_string());
+    let switch = |is_on: bool| is_on.then(|| "true".to_owned());
+    let parameters = [
+        ("filter", filter),
+        ("sort", sort),
+        ("fields", fields),
+        ("at_least", at_least),
+        ("limit", limit),
+        ("count", switch(count)),
+        ("explain", switch(explain)),
+    ];
+    let parameters: BTreeMap<_, _> =
+        parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+
+    if let Some(id) = id {
+        return print_one_row(&node, &view, &id, &parameters).await;
+    }
+
+    let mut table = Table::default();
+    loop {
+        let query = parameters.clone().into_iter().chain(after.map(|after| ("after", after))).collect();
+        let page = get(&node, &["v1", "query", &view], &query).await?.body;
+        if let Some(plan) = page.get("explain") {
+            print_plan(plan);
+        }
+        if count {
+            print_count(&page, node.json);
+            return Ok(());
+        }
+
+        let rows = page["rows"].as_array().map(Vec::as_slice).unwrap_or_default();
+        if node.json {
+            rows.iter().for_each(|row| print(&row.to_string()));
+        } else {
+            table.print(rows);
+        }
+
+        let Some(next) = page["next"].as_str() else { return Ok(()) };
+        // A long search can end a page before it has found a row.
+        if !all && !rows.is_empty() {
+            progress(&format!("there are more rows: use --after {} or --all", cell(next)));
+            return Ok(());
+        }
+        after = Some(next.to_owned());
+    }
+}
+
+fn print_plan(plan: &Value) {
+    let index = plan["index"].as_str().unwrap_or("none");
+    let examined =
+        plan["examined"].as_u64().map(|rows| format!("; rows examined: {rows}")).unwrap_or_default();
+    progress(&format!("index: {index}{examined}"));
+}
+
+fn print_count(page: &Value, is_json: bool) {
+    let count = &page["count"];
+    let is_exact = page["count_exact"] == true;
+    if is_json {
+        print(&json!({ "count": count, "count_exact": is_exact }).to_string());
+    } else {
+        print(&format!("{}{count}", if is_exact { "" } else { "at least " }));
+    }
+}
+
+/// Sends a query. The request for a further page is repeated if the gateway asks for that.
+async fn get(
+    node: &NodeArguments,
+    path: &[&str],
+    query: &BTreeMap<&str, String>,
+) -> Result<Response, VerbError> {
+    let started = Instant::now();
+    loop {
+        let answer = if query.contains_key("filter") {
+            // A filter can be too long for a URL.
+            exchange(node, Method::POST, path, |request| request.body(json!(query).to_string())).await?
+        } else {
+            exchange(node, Method::GET, path, |request| request.query(query)).await?
+        };
+        if answer.status.is_success() {
+            return Ok(answer);
+        }
+
+        // A refusal after the first page would leave the user with a part of the rows.
+        let is_further_page = query.contains_key("after");
+        match answer.body["retry_after_ms"].as_u64().map(Duration::from_millis) {
+            Some(pause) if is_further_page && started.elapsed() + pause < REPEAT_WITHIN => {
+                tokio::time::sleep(pause).await;
+            }
+            Some(_) | None => return Err(answer.refusal().into()),
+        }
+    }
+}
+
+/// Prints one row, with the version of its aggregate, if the gateway knows it.
+async fn print_one_row(
+    node: &NodeArguments,
+    view: &str,
+    id: &str,
+    query: &BTreeMap<&str, String>,
+) -> Result<(), VerbError> {
+    let Response { version, mut body, .. } = get(node, &["v1", "query", view, id], query).await?;
+    if let (Some(version), Some(fields)) = (version, body.as_object_mut()) {
+        fields.insert("version".to_owned(), json!(version));
+    }
+    if node.json {
+        print(&body.to_string());
+    } else {
+        Table::default().print(std::slice::from_ref(&body));
+    }
+    Ok(())
+}
+
+/// A column, in the order of the table.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Column {
+    Id,
+    /// The version of the aggregate with the same id.
+    Version,
+    /// The whole row, if it is not an object.
+    Row,
+    /// A field of the row, with its name as it is printed.
+    Field(String),
+}
+
+impl Column {
+    fn title(&self) -> &str {
+        match self {
+            Self::Id => "ID",
+            Self::Version => "VERSION",
+            Self::Row => "ROW",
+            Self::Field(name) => name,
+        }
+    }
+}
+
+/// A table whose columns depend on its rows.
+#[derive(Default)]
+struct Table {
+    /// The columns with their widths.
+    columns: Vec<(Column, usize)>,
+}
+
+impl Table {
+    fn print(&mut self, rows: &[Value]) {
+        self.lines(rows).iter().for_each(|line| print(line));
+    }
+
+    /// The lines for a page of rows. They begin with a header if the columns are not the same as before.
+    fn lines(&mut self, rows: &[Value]) -> Vec<String> {
+        let rows: Vec<BTreeMap<Column, String>> = rows.iter().map(cells).collect();
+        let columns: BTreeSet<&Column> = rows.iter().flat_map(BTreeMap::keys).collect();
+
+        let mut lines = Vec::new();
+        let has_same_columns = self.columns.iter().map(|(column, _)| column).eq(columns.iter().copied());
+        if !rows.is_empty() && !has_same_columns {
+            let width = |column: &Column| {
+                let cells = rows.iter().filter_map(|row| row.get(column)).map(String::as_str);
+                let widths = cells.chain([column.title()]).map(|text| text.chars().count());
+                widths.max().unwrap_or_default().min(WIDTH_MAX)
+            };
+            self.columns = columns.into_iter().map(|column| (column.clone(), width(column))).collect();
+            lines.push(self.line(Column::title));
+        }
+
+        lines.extend(rows.iter().map(|row| self.line(|column| row.get(column).map_or("", String::as_str))));
+        lines
+    }
+
+    fn line<'t>(&'t self, text: impl Fn(&'t Column) -> &'t str) -> String {
+        let cells = self.columns.iter().map(|(column, width)| format!("{:<width$}", text(column)));
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    }
+}
+
+/// The cells of a row.
+fn cells(row: &Value) -> BTreeMap<Column, String> {
+    let mut cells = BTreeMap::from([(Column::Id, text(&row["id"]))]);
+    if let Some(version) = row.get("version") {
+        cells.insert(Column::Version, text(version));
+    }
+    match row["row"].as_object() {
+        Some(fields) => {
+            let fields = fields.iter().map(|(name, value)| (cell(name).into_owned(), text(value)));
+            cells.extend(fields.map(|(name, value)| (Column::Field(name), value)));
+        }
+        None => drop(cells.insert(Column::Row, text(&row["row"]))),
+    }
+    cells
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), |text| cell(text).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fields_of_the_rows_are_the_columns() {
+        let mut table = Table::default();
+        let row = |id: &str, row| json!({ "id": id, "seq": 1, "row": row });
+        let first = [
+            row("o-1", json!({ "status": "shipped", "cents": 900 })),
+            row("o-2", json!({ "status": "on its way", "items": [1] })),
+        ];
+        assert_eq!(
+            table.lines(&first),
+            ["ID   cents  items  status", "o-1  900           shipped", "o-2         [1]    \"on its way\"",]
+        );
+        assert_eq!(table.lines(&first[..0]), [""; 0], "an empty page");
+        assert_eq!(table.lines(&[row("o-3", json!(7))]), ["ID   ROW", "o-3  7"], "other columns");
+    }
+}

@@ -1,0 +1,117 @@
+//! One request to a node, and its response.
+
+use super::{DEADLINE, RequestError, client, token, url};
+use crate::cli::NodeArguments;
+use cloudlysis_process::loopback::is_loopback_host;
+use reqwest::header::ETAG;
+use reqwest::{Method, RequestBuilder, StatusCode};
+use serde::Deserialize;
+use serde_json::Value;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A node copies up to 64 GiB before it begins to answer.
+const PREPARED_WITHIN: Duration = Duration::from_secs(1_800);
+
+/// The response of a node, also if it refused the request.
+#[derive(Debug)]
+pub(in crate::verbs) struct Response {
+    pub(in crate::verbs) status: StatusCode,
+    /// The version of the aggregate, from the header `ETag`.
+    pub(in crate::verbs) version: Option<u64>,
+    pub(in crate::verbs) body: Value,
+}
+
+/// The printed fields of a refusal. A proxy may have sent it, without these fields.
+#[derive(Default, Deserialize)]
+struct Refusal {
+    code: Option<String>,
+    detail: Option<String>,
+}
+
+impl Response {
+    /// The error that the node has returned.
+    pub(in crate::verbs) fn refusal(&self) -> RequestError {
+        let Refusal { code, detail } = Refusal::deserialize(&self.body).unwrap_or_default();
+        RequestError::Refused {
+            status: self.status.as_u16(),
+            code: code.unwrap_or_else(|| self.status.to_string()),
+            detail: detail.unwrap_or_else(|| "the node gave no reason".to_owned()),
+        }
+    }
+}
+
+/// Prepares a request with the tenant, the target and the token of the options.
+fn request(node: &NodeArguments, method: Method, path: &[&str]) -> Result<RequestBuilder, RequestError> {
+    let url =
+        url(node.node.as_str(), path).ok_or_else(|| RequestError::Address { url: node.node.clone() })?;
+    // A request to this machine, with its token, must not go through a proxy.
+    let client = client(node, url.host_str().is_some_and(is_loopback_host))?;
+
+    let mut request = client.request(method, url);
+    if let Some(tenant) = &node.tenant {
+        // Tables print the default tenant as `_`.
+        request = request.header("x-tenant-id", if tenant == "_" { "" } else { tenant });
+    }
+    if let Some(target) = &node.target {
+        request = request.header("x-node", target);
+    }
+    if let Some(token) = token(node)? {
+        request = request.bearer_auth(token.as_str());
+    }
+    Ok(request)
+}
+
+/// Returns a function that converts an error of reqwest. It removes the URL, which that error would print in full.
+fn no_answer(node: &NodeArguments) -> impl Fn(reqwest::Error) -> RequestError {
+    |source| RequestError::NoAnswer { url: node.node.clone(), source: source.without_url() }
+}
+
+/// Reads a whole response. A body that is not JSON becomes `null`.
+async fn read(node: &NodeArguments, response: reqwest::Response) -> Result<Response, RequestError> {
+    let tag = response.headers().get(ETAG).and_then(|tag| tag.to_str().ok());
+    let version = tag.and_then(|tag| tag.trim_matches('"').parse().ok());
+    let status = response.status();
+    let body = response.bytes().await.map_err(no_answer(node))?;
+    Ok(Response { status, version, body: serde_json::from_slice(&body).unwrap_or(Value::Null) })
+}
+
+/// Sends a request to a node. `with` can add a query, a body and headers. Only a missing response is an error.
+pub(in crate::verbs) async fn exchange(
+    node: &NodeArguments,
+    method: Method,
+    path: &[&str],
+    with: impl FnOnce(RequestBuilder) -> RequestBuilder,
+) -> Result<Response, RequestError> {
+    let request = with(request(node, method, path)?.timeout(DEADLINE));
+    read(node, request.send().await.map_err(no_answer(node))?).await
+}
+
+/// A body that is not JSON, and can be large.
+pub(in crate::verbs) struct Download<'n> {
+    node: &'n NodeArguments,
+    response: reqwest::Response,
+}
+
+impl Download<'_> {
+    /// `None` at the end. It is an error if the body is incomplete.
+    pub(in crate::verbs) async fn chunk(&mut self) -> Result<Option<bytes::Bytes>, RequestError> {
+        let chunk = timeout(DEADLINE, self.response.chunk()).await.map_err(|_| RequestError::Stalled)?;
+        chunk.map_err(no_answer(self.node))
+    }
+}
+
+pub(in crate::verbs) async fn download<'n>(
+    node: &'n NodeArguments,
+    path: &[&str],
+) -> Result<Download<'n>, RequestError> {
+    let sent = timeout(PREPARED_WITHIN, request(node, Method::GET, path)?.send())
+        .await
+        .map_err(|_| RequestError::Stalled)?;
+    let response = sent.map_err(no_answer(node))?;
+    if response.status().is_success() {
+        Ok(Download { node, response })
+    } else {
+        Err(read(node, response).await?.refusal())
+    }
+}

@@ -1,0 +1,84 @@
+//! `cloudlysis tenant`: lists and places tenants, in the bucket that the nodes watch.
+
+use super::output::Table;
+use super::{VerbError, erase, print};
+use crate::cli::{PlacementBroker, Tenant};
+use cloudlysis_core::placement::{Placement, read_tenant};
+use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::erasure;
+use cloudlysis_io_nats::placement::{Bucket, BucketError, tenants_with_events};
+use serde_json::json;
+
+pub(super) async fn run(command: Tenant) -> Result<(), VerbError> {
+    match command {
+        Tenant::Ls { at } => list(&at).await,
+        Tenant::Place { at, tenants, existing, partition, replicas } => {
+            let (broker, mut bucket) = open(&at).await?;
+            let tenants = tenants_to_place(broker, tenants, existing).await?;
+
+            // This fails before any tenant is placed, if one of them cannot be.
+            bucket.has_room_for(&tenants, partition).await?;
+
+            for tenant in tenants {
+                let changed = bucket.place(&tenant, partition, replicas).await?;
+                let unchanged = if changed { "" } else { " (unchanged)" };
+                print(&if at.json {
+                    json!({ "tenant_id": tenant, "partition": partition, "changed": changed }).to_string()
+                } else {
+                    format!("{} is in partition {partition}{unchanged}", tenant.token())
+                });
+            }
+            Ok(())
+        }
+        Tenant::Erase(arguments) => erase::run(arguments).await,
+    }
+}
+
+async fn list(at: &PlacementBroker) -> Result<(), VerbError> {
+    let (_, mut bucket) = open(at).await?;
+    let placement = match bucket.read().await {
+        Ok(placement) => placement,
+        Err(BucketError::Missing) => Placement::default(),
+        Err(error) => return Err(error.into()),
+    };
+
+    if at.json {
+        let tenants: serde_json::Map<_, _> =
+            placement.iter().map(|(tenant, partition)| (tenant.token(), json!(partition))).collect();
+        print(&json!({ "tenants": tenants }).to_string());
+    } else {
+        let mut table = Table::new(format!("{:<24} PARTITION", "TENANT"));
+        for (tenant, partition) in placement.iter() {
+            table.row(&format!("{:<24} {partition}", tenant.token()));
+        }
+    }
+    Ok(())
+}
+
+/// The named tenants, and with `existing` all that have events. It is an error if one of them was erased.
+async fn tenants_to_place(
+    broker: JetStreamClient,
+    names: Vec<String>,
+    existing: bool,
+) -> Result<Vec<TenantId>, VerbError> {
+    let mut tenants = Vec::new();
+    for tenant in names {
+        tenants.push(read_tenant(&tenant).map_err(|error| VerbError::InvalidTenant { tenant, error })?);
+    }
+    if existing {
+        tenants.extend(tenants_with_events(&broker).await?);
+    }
+
+    let erased = erasure::Bucket::new(broker).read().await?.erased;
+    if let Some(tenant) = tenants.iter().find(|tenant| erased.has(tenant)) {
+        return Err(VerbError::TenantErased { tenant: tenant.token() });
+    }
+    Ok(tenants)
+}
+
+/// Connects to the broker. Also returns the bucket with the placement.
+pub(super) async fn open(at: &PlacementBroker) -> Result<(JetStreamClient, Bucket), VerbError> {
+    let broker = super::installation::connect(&at.broker, &at.access).await?;
+    Ok((broker.clone(), Bucket::new(broker)))
+}

@@ -1,0 +1,177 @@
+//! `cloudlysis validate`: checks the manifests of an application, and whether they declare all events of the stream.
+
+use super::{VerbError, print, progress};
+use crate::cli::ValidateArguments;
+use cloudlysis_backends::aggregate::unknown::{self, Example, Read, UnknownEventTypes};
+use cloudlysis_core::access::grants::Grants;
+use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::id::Name;
+use cloudlysis_gateway::authentication::read_grants;
+use cloudlysis_io_nats::address::Address;
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_process::application::{self, ApplicationError, Diagnostics};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How often the progress of a search is printed.
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+/// An application without errors.
+struct ValidApplication {
+    app: Arc<App>,
+    warnings: Diagnostics,
+    grants: Option<Grants>,
+}
+
+/// The unknown event types in the stream, and how much of it was read.
+type SearchResult = (UnknownEventTypes, Read);
+
+pub(super) async fn run(arguments: &ValidateArguments) -> Result<(), VerbError> {
+    let valid = match load(arguments) {
+        Ok(valid) => valid,
+        Err(error) => {
+            if arguments.json {
+                print(&json_of_error(&error).to_string());
+            }
+            return Err(error.into());
+        }
+    };
+
+    let searched = match &arguments.broker {
+        Some(url) => Some(search(&valid.app, url, arguments).await?),
+        None => None,
+    };
+    let unknown_kinds = searched.as_ref().map_or(0, |(unknown, _)| unknown.iter().len());
+
+    if arguments.json {
+        print(&json_report(&valid, searched.as_ref(), unknown_kinds == 0).to_string());
+    } else {
+        print_report(&valid, searched.as_ref());
+    }
+    if unknown_kinds > 0 { Err(VerbError::UnknownEvents { kinds: unknown_kinds }) } else { Ok(()) }
+}
+
+fn load(arguments: &ValidateArguments) -> Result<ValidApplication, ApplicationError> {
+    let (app, warnings) =
+        application::check(&arguments.application.app_dir, &arguments.application.overrides())?;
+    let grants = arguments.grants.as_ref().map(|path| read_grants(path, Some(&app.roles))).transpose()?;
+
+    // With `--strict`, warnings are errors.
+    if arguments.strict && !warnings.is_empty() {
+        return Err(ApplicationError::Diagnostics(warnings));
+    }
+    Ok(ValidApplication { app: Arc::new(app), warnings, grants })
+}
+
+fn json_of_error(error: &ApplicationError) -> Value {
+    json!({ "ok": false, "faults": error.to_json(), "warnings": [], "secrets": [], "without_role": [] })
+}
+
+fn json_report(valid: &ValidApplication, searched: Option<&SearchResult>, ok: bool) -> Value {
+    let secrets: Vec<Value> = secrets(&valid.app).into_iter().map(json_of_secret).collect();
+    let mut report =
+        json!({ "ok": ok, "faults": [], "warnings": valid.warnings.to_json(), "secrets": secrets });
+    report["without_role"] = valid.app.without_role().into();
+
+    if let Some((unknown, Read { places, of })) = searched {
+        report["unknown_events"] = unknown.iter().map(unknown_event).collect();
+        report["stream"] = json!({ "read": places, "of": of });
+    }
+    report
+}
+
+fn print_report(valid: &ValidApplication, searched: Option<&SearchResult>) {
+    let ValidApplication { app, warnings, grants } = valid;
+    if !warnings.is_empty() {
+        print(&warnings.to_string());
+    }
+    print(&format!("ok: {} ({})", app.name, contents(app)));
+
+    if let Some(grants) = grants {
+        super::access::print_unusable_grants(grants);
+    }
+    for action in app.without_role() {
+        print(&format!("  no role allows the {action}"));
+    }
+    for RequiredSecret { effect, header, secret } in secrets(app) {
+        print(&format!("  effect {effect}, header {header}: secret {secret}"));
+    }
+
+    if let Some((unknown, Read { places, of })) = searched {
+        let note = if places < of { "; --messages-max limits the number" } else { "" };
+        print(&format!("checked {places} of {of} sequences in the stream of events{note}"));
+        if unknown.iter().len() > 0 {
+            print(&format!("events that are not in the manifests:\n{unknown}"));
+        }
+    }
+}
+
+/// Searches the stream for events that are not in the manifests.
+async fn search(
+    app: &Arc<App>,
+    url: &Address,
+    arguments: &ValidateArguments,
+) -> Result<SearchResult, VerbError> {
+    let connection = Connection::open(&Options {
+        url: url.clone(),
+        access: arguments.access.access(),
+        name: "cloudlysis-validate".to_owned(),
+        fail_fast: true,
+        seed: u64::from(std::process::id()),
+    })
+    .await?;
+
+    let mut printed = Instant::now();
+    let print_progress = |Read { places, of }| {
+        if printed.elapsed() >= PROGRESS_EVERY {
+            printed = Instant::now();
+            progress(&format!("checked {places} of {of} sequences in the stream of events"));
+        }
+    };
+    Ok(unknown::search(&JetStreamClient::new(connection), app, arguments.messages_max, print_progress)
+        .await?)
+}
+
+fn unknown_event((kind, event, Example { tenant, id, seq }): (&Name, &Name, &Example)) -> Value {
+    json!({ "aggregate": kind, "event": event, "tenant_id": tenant, "id": id, "stream_seq": seq })
+}
+
+/// A secret that must exist when the runner starts.
+struct RequiredSecret<'a> {
+    effect: &'a str,
+    header: &'a str,
+    secret: &'a str,
+}
+
+fn secrets(app: &App) -> Vec<RequiredSecret<'_>> {
+    let mut secrets = Vec::new();
+    for (effect, definition) in &app.effects {
+        for header in definition.secret_headers() {
+            secrets.extend(header.secrets().map(|secret| RequiredSecret {
+                effect: effect.as_str(),
+                header: &header.name,
+                secret: secret.as_str(),
+            }));
+        }
+    }
+    secrets
+}
+
+fn json_of_secret(RequiredSecret { effect, header, secret }: RequiredSecret<'_>) -> Value {
+    json!({ "effect": effect, "header": header, "secret": secret })
+}
+
+/// The number of manifests of each kind, as text.
+pub(super) fn contents(app: &App) -> String {
+    let count = |count: usize, kind: &str| format!("{count} {kind}{}", if count == 1 { "" } else { "s" });
+    [
+        count(app.aggregates.len(), "aggregate"),
+        count(app.projections.len(), "projection"),
+        count(app.sagas.len(), "saga"),
+        count(app.schedules.len(), "schedule"),
+        count(app.effects.len(), "effect"),
+    ]
+    .join(" · ")
+}

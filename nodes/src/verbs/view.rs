@@ -1,0 +1,128 @@
+//! `cloudlysis view`: shows and changes the versions of views through `/admin` of a running node.
+
+use super::answer::Answer;
+use super::output::{Table, cell, tenant};
+use super::request::call;
+use super::{VerbError, print};
+use crate::cli::{NodeArguments, View, ViewChange, ViewSwitch};
+use cloudlysis_backends::admin::messages::views::{
+    ChangedVersion, DiffQuery, OperationBody, ShownVersion, Versions,
+};
+use cloudlysis_backends::admin::verbs::Operation;
+use cloudlysis_core::projection::diff::Diff;
+use serde_json::json;
+
+pub(super) async fn run(command: View) -> Result<(), VerbError> {
+    match command {
+        View::Ls { node } => list(&node).await,
+        View::Diff { node, view, sample } => {
+            let diff: Answer<Diff> =
+                call(&node, Operation::ViewDiff, &[&view], &DiffQuery { sample }).await?;
+            Ok(diff.print(&node, |diff| describe(&diff))?)
+        }
+        View::Rebuild { change, from_seq, no_promote } => {
+            let body = OperationBody { from_seq, no_promote, ..OperationBody::default() };
+            operate(change, Operation::ViewRebuild, body, "is being built; `view ls` shows the progress")
+                .await
+        }
+        View::Promote(ViewSwitch { change, force }) => {
+            let body = OperationBody { force, ..OperationBody::default() };
+            operate(change, Operation::ViewPromote, body, "answers queries").await
+        }
+        View::Rollback(ViewSwitch { change, force }) => {
+            let body = OperationBody { force, ..OperationBody::default() };
+            operate(change, Operation::ViewRollback, body, "answers queries again").await
+        }
+        View::Drop { change, number } => {
+            let body = OperationBody { version: Some(number), ..OperationBody::default() };
+            operate(change, Operation::ViewDrop, body, "is dropped").await
+        }
+    }
+}
+
+/// Changes a view. `result` says what has then happened to the version.
+async fn operate(
+    change: ViewChange,
+    operation: Operation,
+    body: OperationBody,
+    result: &str,
+) -> Result<(), VerbError> {
+    let ViewChange { node, view, reason } = change;
+    let body = OperationBody { reason, ..body };
+    let changed: Answer<ChangedVersion> = call(&node, operation, &[&view], &body).await?;
+    Ok(changed.print(&node, |ChangedVersion { version }| format!("version {version} of {view} {result}"))?)
+}
+
+async fn list(node: &NodeArguments) -> Result<(), VerbError> {
+    let Versions { versions } = call(node, Operation::ViewList, &[], &()).await?.read()?;
+    let width = versions.iter().map(|version| version.view.as_str().len()).fold("VIEW".len(), usize::max);
+    let mut table = Table::new(format!(
+        "{:width$}  VERSION  STATE     DEFINITION  LAG EVENTS  LAG SECONDS  BLOCKED  NOTE",
+        "VIEW"
+    ));
+
+    for version in &versions {
+        if node.json {
+            print(&json!(version).to_string());
+        } else {
+            table.row(row(version, width).trim_end());
+        }
+    }
+    Ok(())
+}
+
+/// `width` is that of the first column.
+fn row(shown: &ShownVersion, width: usize) -> String {
+    let ShownVersion { view, version, state, definition, blocked, .. } = shown;
+    let lag_text = |lag: Option<u64>| lag.map_or_else(|| "?".to_owned(), |lag| lag.to_string());
+    let view = view.as_str();
+    let events = lag_text(shown.lag_messages);
+    let seconds = lag_text(shown.lag_ms.map(|ms| ms / 1_000));
+    let note = notes(shown).join("; ");
+    format!(
+        "{view:width$}  {version:<7}  {state:8}  {definition:10.8}  {events:10}  {seconds:11}  {blocked:<7}  {note}"
+    )
+}
+
+fn notes(version: &ShownVersion) -> Vec<String> {
+    let mut notes = Vec::new();
+    match version.percent {
+        Some(percent) if version.state == "building" => notes.push(format!("{percent} %")),
+        Some(_) | None => notes.extend(version.note.clone()),
+    }
+    if let Some(ms) = version.remaining_ms {
+        notes.push(format!("about {} s left", ms.div_ceil(1_000)));
+    }
+    if !version.bound {
+        notes.push("no consumer is bound".to_owned());
+    }
+    if version.from_seq > 1 {
+        notes.push(format!("from sequence {}", version.from_seq));
+    }
+    notes
+}
+
+fn describe(diff: &Diff) -> String {
+    let Diff { from, to, same, changed, added, removed, skipped, complete, fields, examples } = diff;
+    let mut lines = vec![format!(
+        "version {from} to {to}: {changed} changed, {added} added, {removed} removed, {same} the same"
+    )];
+    if *skipped > 0 {
+        lines.push(format!("{skipped} not compared, because one version lacks their last events"));
+    }
+    if !complete {
+        lines.push("only the first rows were compared: use --sample for more".to_owned());
+    }
+    lines.extend(fields.iter().map(|(field, rows)| format!("field {}: {rows} changed", cell(field))));
+
+    for example in examples {
+        lines.push(format!("\n{} {}", tenant(&example.tenant_id), cell(example.id.as_str())));
+        for (sign, row) in [('-', &example.from), ('+', &example.to)] {
+            if let Some(row) = row {
+                // At most 1,000 characters of a row are shown.
+                lines.push(format!("{sign} {:.1000}", row.to_string()));
+            }
+        }
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,16 @@
+//! Tests of the source tree. They read it as text, so they compile in seconds, and run even if nothing else compiles.
+
+mod crates;
+mod cycles;
+mod files;
+mod links;
+mod packages;
+mod registries;
+mod tokens;
+mod tree;
+
+/// Fails with all problems at once, one in each line.
+#[track_caller]
+fn assert_none(problems: &[String]) {
+    assert!(problems.is_empty(), "\n{}\n", problems.join("\n"));
+}

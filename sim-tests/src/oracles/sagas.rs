@@ -1,0 +1,222 @@
+//! Checks each change to the row of a saga instance.
+
+use super::removed_rows::Forgotten;
+use super::rows::{broken, unreadable};
+use super::{Turn, Violation};
+use crate::app::{next_edition, shop};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::{Instance, Status, Work, WorkState, keys};
+use cloudlysis_core::schedule::Timer;
+use cloudlysis_core::wire::id::CommandId;
+use cloudlysis_core::{Halt, ReadTxn, Table};
+use cloudlysis_io_sim::store::Change;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+/// The compensations of all sagas, in the order in which they must be requested, each after the step that it undoes.
+const COMPENSATIONS: [(&str, &str); 3] =
+    [("charge", "refund"), ("reserve", "release"), ("withdraw", "give_back")];
+
+/// Checks INV-SAGA-1, INV-SAGA-2, INV-SAGA-3, INV-SAGA-6 and INV-SAGA-7 in the rows of instances.
+pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, forgotten: &Forgotten) -> Result<(), Violation> {
+    let decode = |row: &Option<Vec<u8>>| row.as_deref().map(Instance::decode).transpose();
+    let before = decode(&change.before).map_err(|halt| unreadable(&halt))?;
+    let after = decode(&change.after).map_err(|halt| unreadable(&halt))?;
+    // A restarted instance is checked like a new one.
+    let is_restarted = matches!((&before, &after), (Some(before), Some(after)) if is_restart(before, after));
+    let before = if is_restarted { None } else { before };
+
+    if let Some(before) = &before
+        && before.status.is_final()
+    {
+        return check_finished(turn, change, before, after.as_ref(), forgotten);
+    }
+    let Some(after) = after else {
+        return Err(broken(invariants::SAGA_2, turn, change, "an instance vanishes"));
+    };
+
+    if let Some(before) = &before {
+        check_paused(turn, change, before, &after)?;
+    }
+    check_edition(turn, change, before.as_ref(), &after)?;
+    if after.status.is_final() {
+        check_leftovers(turn, change)?;
+    }
+    check_names(turn, change, before.as_ref(), &after)?;
+    check_repeats(turn, change, &after)?;
+    check_compensations(turn, change, before.as_ref(), &after)
+}
+
+fn is_restart(before: &Instance, after: &Instance) -> bool {
+    before.status.is_final() && after.restarts == before.restarts + 1 && after.began_with == before.began_with
+}
+
+/// Checks INV-SAGA-2: after the end of an instance, only the results of its last work items may still be recorded.
+fn check_finished(
+    turn: &Turn<'_>,
+    change: &Change,
+    before: &Instance,
+    after: Option<&Instance>,
+    forgotten: &Forgotten,
+) -> Result<(), Violation> {
+    let is_allowed = match after {
+        None => forgotten.is_expired(change),
+        Some(after) => {
+            let has_same_works =
+                after.works.iter().map(|work| &work.id).eq(before.works.iter().map(|work| &work.id));
+            after.status == before.status && after.state == before.state && has_same_works
+        }
+    };
+    if is_allowed {
+        return Ok(());
+    }
+
+    let detail = format!("finished as {:?}, and changes to {after:?}", before.status);
+    Err(broken(invariants::SAGA_2, turn, change, &detail))
+}
+
+/// Checks INV-SAGA-6: an instance does not change while it is paused.
+fn check_paused(
+    turn: &Turn<'_>,
+    change: &Change,
+    before: &Instance,
+    after: &Instance,
+) -> Result<(), Violation> {
+    let stays_paused = before.paused.is_some() && after.paused.is_some();
+    let is_unchanged = before.status == after.status
+        && before.state == after.state
+        && before.works == after.works
+        && before.timers == after.timers;
+    if !stays_paused || is_unchanged {
+        return Ok(());
+    }
+
+    let detail = format!("is paused, and goes from {before:?} to {after:?}");
+    Err(broken(invariants::SAGA_6, turn, change, &detail))
+}
+
+/// Checks INV-SAGA-1. Our sagas never request a step twice. Only an operator can repeat a refused compensation.
+fn check_repeats(turn: &Turn<'_>, change: &Change, after: &Instance) -> Result<(), Violation> {
+    let counts =
+        |work: &&Work| !work.compensates || matches!(work.state, WorkState::InFlight | WorkState::Done);
+    let mut seen = BTreeSet::new();
+    if after.works.iter().filter(counts).all(|work| seen.insert((&work.name, work.compensates))) {
+        return Ok(());
+    }
+
+    let detail = format!("the same work is asked for twice: {:?}", after.works);
+    Err(broken(invariants::SAGA_1, turn, change, &detail))
+}
+
+/// Checks INV-SAGA-3: compensations begin when no step is in flight, are in the right order, and undo all that was done.
+fn check_compensations(
+    turn: &Turn<'_>,
+    change: &Change,
+    before: Option<&Instance>,
+    after: &Instance,
+) -> Result<(), Violation> {
+    let violated = |detail: String| Err(broken(invariants::SAGA_3, turn, change, &detail));
+
+    let old_works = before.map_or(0, |before| before.works.len());
+    let compensates_now = after.works.iter().skip(old_works).any(|work| work.compensates);
+    let in_flight = after.works.iter().find(|work| work.state == WorkState::InFlight && !work.compensates);
+    if compensates_now && let Some(work) = in_flight {
+        return violated(format!("undoes while {} is in flight", work.name));
+    }
+
+    // A compensation that was refused and then repeated is listed twice.
+    let is_compensation = |work: &&Work| work.compensates && work.state != WorkState::NotDone;
+    let compensations: Vec<&str> =
+        after.works.iter().filter(is_compensation).map(|work| work.name.as_str()).collect();
+    let in_order =
+        COMPENSATIONS.into_iter().map(|(_, name)| name).filter(|name| compensations.contains(name));
+    if !in_order.eq(compensations.iter().copied()) {
+        return violated(format!("undoes in the order {compensations:?}"));
+    }
+
+    if after.status == Status::Compensated {
+        for (step, compensation) in COMPENSATIONS {
+            let is_done =
+                after.works.iter().any(|work| work.name.as_str() == step && work.state == WorkState::Done);
+            if is_done && !compensations.contains(&compensation) {
+                return violated(format!("{step} was done and not undone"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks INV-SAGA-13: the id of new work is derived from its step.
+fn check_names(
+    turn: &Turn<'_>,
+    change: &Change,
+    before: Option<&Instance>,
+    after: &Instance,
+) -> Result<(), Violation> {
+    let Some((tenant, saga, correlation)) = keys::parse_saga(&change.key) else { return Ok(()) };
+    let is_old = |id: &CommandId| before.is_some_and(|before| before.works.iter().any(|work| work.id == *id));
+
+    for work in after.works.iter().filter(|work| !is_old(&work.id)) {
+        if !after.has_asked_for((&tenant, &saga, &correlation), &work.id) {
+            return Err(broken(
+                invariants::SAGA_13,
+                turn,
+                change,
+                &format!("{work:?} is not named by its step"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks INV-SAGA-8: the edition in an instance's state belongs to the definition that the instance uses.
+fn check_edition(
+    turn: &Turn<'_>,
+    change: &Change,
+    before: Option<&Instance>,
+    after: &Instance,
+) -> Result<(), Violation> {
+    let edition = &after.state["edition"];
+
+    // A migrated instance keeps its old edition until it writes a new one, so only a change is checked.
+    if before.is_some_and(|before| before.state["edition"] == *edition) {
+        return Ok(());
+    }
+
+    let editions = [(shop(), 1), (next_edition(), 2)];
+    let used = editions.iter().find(|(app, _)| app.sagas.values().any(|saga| saga.hash == after.definition));
+    match used {
+        Some((_, expected)) if edition.is_null() || edition == expected => Ok(()),
+        Some(_) | None => {
+            let detail = format!("reacts by {}, and notes edition {edition}", after.definition);
+            Err(broken(invariants::SAGA_8, turn, change, &detail))
+        }
+    }
+}
+
+/// Checks INV-SAGA-7: a finished instance has no timers and no stored messages.
+fn check_leftovers(turn: &Turn<'_>, change: &Change) -> Result<(), Violation> {
+    let mut leftover = None;
+    let timers = turn.rows.scan(Table::TimerDue, b"", &mut |_, row| {
+        if let Ok(Timer { tenant, saga, correlation, name, .. }) = serde_json::from_slice(row)
+            && keys::saga(&tenant, &saga, &correlation) == change.key
+        {
+            leftover = Some(format!("timer {name}"));
+        }
+        ControlFlow::Continue(())
+    });
+
+    let Some((tenant, saga, correlation)) = keys::parse_saga(&change.key) else { return Ok(()) };
+    let prefix = keys::saga_waiting_input_prefix(&tenant, &saga, &correlation);
+    let messages = turn.rows.scan(Table::SagaHeld, &prefix, &mut |key, _| {
+        if key.starts_with(&prefix) {
+            leftover = Some("something held".to_owned());
+        }
+        ControlFlow::Break(())
+    });
+
+    timers.and(messages).map_err(|error| unreadable(&Halt::Store(error)))?;
+    leftover.map_or(Ok(()), |leftover| {
+        Err(broken(invariants::SAGA_7, turn, change, &format!("finished, and {leftover} is left")))
+    })
+}
