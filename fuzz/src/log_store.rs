@@ -4,7 +4,7 @@
 //! After a repair that an operator has allowed, rows can also be missing: the dropped records may have replaced or moved
 //! rows whose segment is removed already.
 //!
-//! An input consists of steps of four bytes: see [`Step::parse`]. All writes are made first, then the store is closed and
+//! An input consists of steps of four bytes: see `Step::parse`. All writes are made first, then the store is closed and
 //! its files are damaged.
 //!
 //! Not covered: checkpoints. The records before a checkpoint are verified only after the store has opened.

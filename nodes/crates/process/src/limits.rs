@@ -4,7 +4,7 @@
 //! The last eighth of the requests in flight is reserved for tenants that have few. A request is refused at once;
 //! nothing is queued.
 //!
-//! Limit: [`BUCKETS_MAX`] tenants that were active in the last seconds. Further ones share a bucket.
+//! Limit: `BUCKETS_MAX` tenants that were active in the last seconds. Further ones share a bucket.
 
 use crate::problem::Problem;
 use crate::settings::{Key, Settings};

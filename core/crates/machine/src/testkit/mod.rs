@@ -2,7 +2,7 @@
 //!
 //! - [`Harness`] runs one machine with a store that can fail and a clock that only the test moves. After every turn it
 //!   recovers a second machine from the store, which must have the same state (INV-DRV-2).
-//! - [`explore`] visits every state that a few actions can reach.
+//! - [`explore()`] visits every state that a few actions can reach.
 //! - [`test_mutations`] injects the faults of a machine one by one; the mutation test of each must fail.
 
 pub mod explore;
@@ -141,7 +141,7 @@ impl<M: Machine<Config: Clone>> Harness<M> {
     }
 }
 
-/// What distinguishes two worlds for [`explore`]: marks, counters and buffers are left out.
+/// What distinguishes two worlds for [`explore()`]: marks, counters and buffers are left out.
 impl<M: Machine + Debug> Debug for Harness<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Harness")

@@ -5,7 +5,7 @@
 //! meta         indexes:view:VERSION                               →  the indexes of a version, with their stages
 //! ```
 //!
-//! Limit: the fields share [`FIELD_BYTES`] equally. Long texts that are equal within their share have a fixed but arbitrary
+//! Limit: the fields share `FIELD_BYTES` equally. Long texts that are equal within their share have a fixed but arbitrary
 //! order. Filters are exact for all lengths.
 
 use super::field::{RowRef, SortField};

@@ -25,7 +25,7 @@ use thiserror::Error;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Position {
     pub seq: u64,
-    /// See [`Checkpoint::stream_hash`].
+    /// See [`Checkpoint::stream_hash`](cloudlysis_consumer::consumer::Checkpoint::stream_hash).
     pub stream: u32,
     pub aggregate: Option<(Name, EntityId)>,
 }

@@ -7,7 +7,7 @@
 //! Some deliveries are never acknowledged, for example when the node drains. When the consumer is positioned again, their
 //! spans end without an outcome.
 //!
-//! Limit: [`UNSETTLED_MAX`] spans. When it is reached, all of them end.
+//! Limit: `UNSETTLED_MAX` spans. When it is reached, all of them end.
 
 use super::traces;
 use cloudlysis_core::consumer::{Delivery, Output};
