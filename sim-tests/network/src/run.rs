@@ -64,7 +64,7 @@ fn prepare_process() {
     cloudlysis_io_nats::install_tls_provider();
     let _ = telemetry::start(LogFormat::Text, None);
     // The recorder calibrates its clock in a busy loop, so it needs real time.
-    telemetry::metrics().expect("no other recorder");
+    telemetry::metrics("unknown").expect("no other recorder");
 }
 
 /// Translates the address of a process to that of its simulated host.

@@ -21,7 +21,7 @@
 //! - INV-SCH-3: no timer fires before its time by the wall clock.
 //! - INV-SCH-4: at most `fired_max` timers fire in one step. The others follow at once.
 //!
-//! Not here: what a timer means to its saga, [recurring] schedules, and how many timers a saga may set.
+//! Not here: what a timer means to its saga, [recurring](crate::recurring) schedules, and how many timers a saga may set.
 
 pub mod keys;
 pub mod registry;
