@@ -4,7 +4,7 @@
 /// [`InjectedFault`](crate::InjectedFault)s. Each list is a module with a constant for each entry, and `ALL`.
 ///
 /// ```
-/// crate::register! {
+/// cloudlysis_machine::register! {
 ///     marks: Mark {
 ///         DOOR_JAMMED = "door_jammed", "the door did not open at the first attempt";
 ///     }
