@@ -66,8 +66,8 @@ pub use cloudlysis_consumer::{consumer, dead_letters, fairness, placement};
 pub use cloudlysis_delivery::{effect, outbox, retention};
 pub use cloudlysis_machine::{
     Broken, Checks, Cx, Driver, Fence, Halt, InjectedFault, InjectedFaults, Invariant, Machine, Mark,
-    MarkCounts, Mono, Now, Outcome, ReadTxn, Released, Store, StoreError, Table, Tick, Token, Tokens, Txn,
-    Wall, Write, WriteBatch, invariant, ns_of_rfc3339,
+    MarkCounts, Mono, Now, Outcome, ReadTxn, Released, STACK_BYTES, Store, StoreError, Table, Tick, Token,
+    Tokens, Txn, Wall, Write, WriteBatch, invariant, ns_of_rfc3339,
 };
 pub use cloudlysis_machine::{
     backoff, calendar, cx, drain, driver, faults, halt, invariants, marks, operator, outcome, store, time,

@@ -25,6 +25,7 @@
 //! | [`nats_effects`] | effects that are not HTTP calls |
 //! | [`secrets`] | secrets of effects reach their service and nothing else |
 //! | [`manifests`], [`ids`], [`foreign_data`] | bad input: manifests, ids and payloads, streams and data directories |
+//! | [`deep_expressions`] | the limit on the levels of an expression |
 //! | [`application_tests`] | `cloudlysis test` |
 //! | [`simulate`] | `cloudlysis simulate`, also with histories from a running node |
 //! | [`preconditions`] | conditional commands and idempotency keys |
@@ -68,6 +69,7 @@ mod console;
 mod crashes;
 mod credentials;
 mod dead_letters;
+mod deep_expressions;
 mod doctor;
 mod documentation;
 mod drain;

@@ -45,3 +45,7 @@ pub use marks::{Mark, MarkCounts};
 pub use outcome::{Outcome, Token, Tokens};
 pub use store::{ReadTxn, Store, Table, Txn, Write, WriteBatch};
 pub use time::{Mono, Now, Wall, ns_of_rfc3339};
+
+/// The size of the stack of each thread that runs a machine or reads manifests. Expressions are evaluated by recursion, and
+/// the deepest one needs more than the usual 2 MiB. Only the part that is used takes memory.
+pub const STACK_BYTES: usize = 32 << 20;

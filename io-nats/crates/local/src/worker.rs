@@ -28,7 +28,8 @@ impl<T: Send + 'static> Worker<T> {
         // The thread comes first. If it were refused later, the runtime would be dropped in async code, which panics.
         let (sender, receiver) = std::sync::mpsc::channel::<tokio::runtime::Runtime>();
         let run = move || Some(receiver.recv().ok()?.block_on(work()));
-        let thread = std::thread::Builder::new().name(name).spawn(run)?;
+        let builder = std::thread::Builder::new().name(name).stack_size(cloudlysis_machine::STACK_BYTES);
+        let thread = builder.spawn(run)?;
         sender.send(runtime.build()?).ok();
         Ok(Self(thread))
     }

@@ -27,6 +27,7 @@ mod suite;
 mod test_case;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod world;
 
 pub use coverage::{Coverage, MissedCase};

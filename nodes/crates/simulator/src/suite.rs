@@ -5,6 +5,7 @@ use crate::run::{self, StepFailure};
 use crate::simulation::{self, SavedScenario, Simulation};
 use crate::sources::{Invalid, Sources};
 use crate::test_case::{self, Test};
+use crate::threads;
 use crate::world::{Stuck, World};
 use crate::{compare, panics};
 use cloudlysis_core::Wall;
@@ -162,7 +163,7 @@ impl Suite {
 
         thread::scope(|scope| {
             for _ in 0..workers {
-                scope.spawn(|| {
+                threads::spawn(scope, || {
                     let mut worlds = Worlds { app: &self.app, latest: None };
                     loop {
                         let at = next.fetch_add(1, Ordering::Relaxed);

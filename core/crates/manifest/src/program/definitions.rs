@@ -19,8 +19,8 @@ use std::sync::Arc;
 /// The maximum number of nodes in an expression.
 pub(super) const NODES_MAX: usize = 20_000;
 /// The most levels of an expression with its definitions. The evaluator recurses, and the parser limits only brackets, not
-/// chains such as `a + b + c`.
-const DEPTH_MAX: usize = 250;
+/// chains such as `a + b + c`. [`STACK_BYTES`](cloudlysis_machine::STACK_BYTES) is enough for it.
+const DEPTH_MAX: usize = 1_000;
 
 /// The definitions that the expressions of a file can use.
 #[derive(Clone, PartialEq, Debug, Default)]

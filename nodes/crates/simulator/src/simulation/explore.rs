@@ -7,6 +7,7 @@ use super::story::{Story, Violation};
 use super::world::World;
 use super::{Simulation, saved, shrink};
 use crate::coverage::Coverage;
+use crate::threads;
 use cloudlysis_core::manifest::{App, ScheduleTarget, WorkKind};
 use cloudlysis_core::saga::history::SagaHistory;
 use cloudlysis_core::wire::id::Name;
@@ -146,7 +147,7 @@ impl Simulation {
             for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
                 // A world cannot be shared between threads.
                 let start = start.clone();
-                scope.spawn(move || work(start));
+                threads::spawn(scope, move || work(start));
             }
         });
 
