@@ -63,9 +63,16 @@ async fn kill_repeatedly(dir: &Path, kills: u64) -> Ledger {
         let context = context(server.port()).await;
         let (stream, consumer) = create_consumer(&context).await;
 
+        // The time counts from the first complete round, so that a slow machine also has something to lose.
+        publish_and_ack(&context, &consumer, &mut ledger).await;
+
         let duration = Duration::from_millis(RUN_MAX_MS / 4 + run * 37 % (RUN_MAX_MS * 3 / 4));
         let deadline = tokio::time::Instant::now() + duration;
-        let mut workload = Box::pin(publish_and_ack(&context, &consumer, &mut ledger));
+        let mut workload = Box::pin(async {
+            loop {
+                publish_and_ack(&context, &consumer, &mut ledger).await;
+            }
+        });
         tokio::time::timeout_at(deadline, &mut workload).await.ok();
         drop(workload);
         drop(stream);
@@ -102,22 +109,20 @@ async fn create_consumer(context: &Context) -> (Stream, Consumer<PullConfig>) {
     (stream, consumer)
 }
 
-/// Publishes in groups, and pulls and acks messages, until the future is dropped.
+/// Publishes a group of messages, then pulls and acks half as many.
 async fn publish_and_ack(context: &Context, consumer: &Consumer<PullConfig>, ledger: &mut Ledger) {
-    loop {
-        let first = ledger.sent;
-        ledger.sent += IN_FLIGHT as u64;
-        let publishes = (first..ledger.sent).map(|number| async move {
-            let payload = format!("message {number}");
-            let ack = context.publish(format!("load.{}", number % 7), payload.clone().into()).await;
-            Some((ack.ok()?.await.ok()?.sequence, payload))
-        });
-        let mut publishes = futures_util::stream::iter(publishes).buffer_unordered(IN_FLIGHT);
-        while let Some(acknowledged) = publishes.next().await {
-            ledger.published.extend(acknowledged);
-        }
-        pull_and_ack(consumer, IN_FLIGHT / 2, ledger).await;
+    let first = ledger.sent;
+    ledger.sent += IN_FLIGHT as u64;
+    let publishes = (first..ledger.sent).map(|number| async move {
+        let payload = format!("message {number}");
+        let ack = context.publish(format!("load.{}", number % 7), payload.clone().into()).await;
+        Some((ack.ok()?.await.ok()?.sequence, payload))
+    });
+    let mut publishes = futures_util::stream::iter(publishes).buffer_unordered(IN_FLIGHT);
+    while let Some(acknowledged) = publishes.next().await {
+        ledger.published.extend(acknowledged);
     }
+    pull_and_ack(consumer, IN_FLIGHT / 2, ledger).await;
 }
 
 /// Pulls messages, and waits for the confirmation of each ack. Returns the number of messages.
