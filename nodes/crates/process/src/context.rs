@@ -123,7 +123,8 @@ fn is_valid_request_id(id: &str) -> bool {
 
 /// A trace that is not sampled. `trace_id` has 32 digits; the last 16 serve as the id of the parent span.
 fn new_trace(trace_id: &str) -> Option<TraceParent> {
-    let (version, flags) = ("00", "00");
+    let version = "00";
+    let flags = "00";
     TraceParent::parse(&[version, trace_id, &trace_id[16..], flags].join("-")).ok()
 }
 

@@ -28,6 +28,7 @@ pub fn deferred(tenant: &TenantId, name: &Name, at: u64) -> Vec<u8> {
 pub fn parse_deferred(key: &[u8]) -> Option<(TenantId, Name, u64)> {
     let (rest, position) = key.split_last_chunk::<8>()?;
     let mut parts = std::str::from_utf8(rest.strip_suffix(b":")?).ok()?.strip_prefix("deferred:")?.split(':');
-    let (tenant, name) = (TenantId::from_token(parts.next()?)?, Name::from_token(parts.next()?)?);
+    let tenant = TenantId::from_token(parts.next()?)?;
+    let name = Name::from_token(parts.next()?)?;
     parts.next().is_none().then_some((tenant, name, u64::from_be_bytes(*position)))
 }

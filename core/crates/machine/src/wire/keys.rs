@@ -55,7 +55,8 @@ pub fn tenant_token(key: &[u8], space: &str) -> Option<String> {
 pub fn parse_named(prefix: &str, key: &[u8]) -> Option<(TenantId, Name, EntityId)> {
     let mut parts = std::str::from_utf8(key).ok()?.strip_prefix(prefix)?.split(':');
     let tenant = TenantId::from_token(parts.next()?)?;
-    let (name, id) = (Name::from_token(parts.next()?)?, EntityId::from_token(parts.next()?)?);
+    let name = Name::from_token(parts.next()?)?;
+    let id = EntityId::from_token(parts.next()?)?;
     parts.next().is_none().then_some((tenant, name, id))
 }
 

@@ -21,7 +21,8 @@ impl Comparison {
     fn holds(self, left: &[u8], right: &[u8]) -> Option<bool> {
         let order = left.cmp(right);
         // Every value can be compared with null. The key of a list or an object does not have its content.
-        let (left_type, right_type) = (left[0], right[0]);
+        let left_type = left[0];
+        let right_type = right[0];
         let is_comparable = left_type != MISSING
             && (right_type == left_type || right_type == NULL)
             && right_type != COLLECTION;

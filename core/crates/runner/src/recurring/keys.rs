@@ -17,6 +17,7 @@ pub fn recurring(schedule: &Name, tenant: &TenantId) -> Vec<u8> {
 #[must_use]
 pub fn parse_recurring(key: &[u8]) -> Option<(Name, TenantId)> {
     let mut parts = std::str::from_utf8(key).ok()?.strip_prefix("schedule:")?.split(':');
-    let (schedule, tenant) = (Name::from_token(parts.next()?)?, TenantId::from_token(parts.next()?)?);
+    let schedule = Name::from_token(parts.next()?)?;
+    let tenant = TenantId::from_token(parts.next()?)?;
     parts.next().is_none().then_some((schedule, tenant))
 }

@@ -181,7 +181,8 @@ fn record_at(bytes: &[u8], position: Position) -> Option<&[u8]> {
     let record = rest.get(..usize::try_from(length).ok()?).filter(|record| record.len() >= HEADER_BYTES)?;
     let number = |at: usize| u64::from_be_bytes(record[at..at + 8].try_into().expect("eight bytes"));
     let crc = u32::from_be_bytes(record[4..8].try_into().expect("four bytes"));
-    let (epoch, record_number) = (number(8), number(16));
+    let epoch = number(8);
+    let record_number = number(16);
     let is_expected = crc == crc_of(record) && epoch == position.epoch && record_number == position.number;
     is_expected.then_some(record)
 }

@@ -159,7 +159,8 @@ fn zone_of(function: &str, name: &str) -> Result<TimeZone, ExecutionError> {
             None => (1, name.strip_prefix('+').unwrap_or(name)),
         };
         let (hours, minutes) = rest.split_once(':')?;
-        let (hours, minutes): (i32, i32) = (hours.parse().ok()?, minutes.parse().ok()?);
+        let hours: i32 = hours.parse().ok()?;
+        let minutes: i32 = minutes.parse().ok()?;
         if !(0..=23).contains(&hours) || !(0..=59).contains(&minutes) {
             return None;
         }
