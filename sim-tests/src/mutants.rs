@@ -219,6 +219,7 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(faults::AGGREGATE_TRUST_SEQUENCE, Scenario::Disaster, 300, &[invariants::DIV_1]),
     mutant(faults::AGGREGATE_NEVER_AUDIT, Scenario::Disaster, 300, &[invariants::DIV_1]),
     mutant(faults::AGGREGATE_RETRY_UNREAD, Scenario::Owners, 300, &[invariants::AGG_3]),
+    mutant(faults::AGGREGATE_REPEAT_IS_NEW, Scenario::Owners, 300, &[invariants::AGG_10]),
     mutant(faults::AGGREGATE_QUEUE_UNLIMITED, Scenario::Calm, 300, &[invariants::AGG_4]),
     mutant(faults::AGGREGATE_SKIP_UPCAST, Scenario::Calm, 300, &[invariants::AGG_9]),
     mutant(faults::PROJECTION_STALE_ROW, Scenario::Calm, 100, &[invariants::PRJ_2]),

@@ -57,6 +57,8 @@ pub struct Answers {
     answered: BTreeSet<String>,
     /// Commands that were answered as accepted.
     accepted: BTreeSet<String>,
+    /// By command: the requests that were sent before its events were stored, less the answers that were no duplicate.
+    may_be_new: BTreeMap<String, u64>,
 }
 
 fn aggregate_of(command: &Command) -> AggregateKey {
@@ -83,6 +85,7 @@ impl Answers {
             heard: BTreeMap::new(),
             answered: BTreeSet::new(),
             accepted: BTreeSet::new(),
+            may_be_new: BTreeMap::new(),
         }
     }
 
@@ -96,8 +99,18 @@ impl Answers {
         // A command that was "not done" may be stored from now on, but it must not be stored already.
         let stored = timeline.is_some_and(|timeline| timeline.commands.contains_key(&command.command_id));
         if self.not_done.remove(&name) && stored {
-            self.done_anyway.insert(name);
+            self.done_anyway.insert(name.clone());
         }
+
+        *self.may_be_new.entry(name).or_default() += u64::from(!stored);
+    }
+
+    /// Checks INV-AGG-10: only a request that was sent before the events were stored can be answered as new.
+    fn check_new(&mut self, command: &Command) -> Result<(), Violation> {
+        let requests = self.may_be_new.entry(name_of(command)).or_default();
+        let detail = "a repeated request is not answered as a duplicate";
+        *requests = requests.checked_sub(1).ok_or_else(|| broken(invariants::AGG_10, command, detail))?;
+        Ok(())
     }
 
     /// Checks INV-AGG-2: the answer of an aggregate node agrees with the log, and with earlier answers.
@@ -132,6 +145,9 @@ impl Answers {
                 if let Some(refusal) = self.refused.get(&name) {
                     let detail = format!("accepted at {seq} after it was refused: {refusal:?}");
                     return Err(broken(invariants::AGG_2, command, &detail));
+                }
+                if matches!(reply, Reply::Accepted { duplicate: false, .. }) {
+                    self.check_new(command)?;
                 }
                 self.answered.insert(name);
                 Ok(())

@@ -91,7 +91,6 @@ impl Aggregate {
             after_seq: self.checkpoint.seq,
         };
 
-        // From now on, a row with this command id is the result of our own append, and not a duplicate.
         current.appended = true;
         current.stage = Stage::Appending { token, next: Box::new(next), refusal, sent, expected_last_seq };
         cx.emit(Output::Append { token, subject: subject(key), headers, payload: Bytes::from(payload) });
@@ -163,7 +162,7 @@ impl Aggregate {
             }
             Outcome::Unknown => {
                 cx.mark(marks::AGGREGATE_UNKNOWN);
-                self.record_unanswered(&key, expected_last_seq);
+                self.record_unanswered(&key, sent, expected_last_seq);
                 self.retry_later(now, &key, cx);
             }
         }
@@ -184,9 +183,10 @@ impl Aggregate {
     }
 
     /// Records that an append has no answer.
-    pub(super) fn record_unanswered(&mut self, key: &AggregateKey, expected_last_seq: u64) {
+    pub(super) fn record_unanswered(&mut self, key: &AggregateKey, sent: SentAppend, expected_last_seq: u64) {
         if let Some(current) = self.queues.current_mut(key) {
             current.unanswered = current.unanswered.max(Some(expected_last_seq));
+            current.unanswered_messages.push(sent.fingerprint);
         }
     }
 

@@ -92,6 +92,8 @@ impl Aggregate {
             attempts: 0,
             conflicts: 0,
             appended: false,
+            unanswered_messages: Vec::new(),
+            found_own: false,
             unanswered: None,
             is_final_load: false,
             has_read_tail: false,
@@ -201,9 +203,10 @@ impl Aggregate {
     ) -> Result<Option<Reply>, Halt> {
         let command = &current.pending.command;
         let command_id = &command.command_id;
-        let appended = current.appended;
+        let is_own = current.found_own
+            || (current.appended && self.config.faults.has(faults::AGGREGATE_REPEAT_IS_NEW));
 
-        let ignores_rows = appended && self.config.faults.has(faults::AGGREGATE_CONFLICT_IS_FOREIGN);
+        let ignores_rows = current.appended && self.config.faults.has(faults::AGGREGATE_CONFLICT_IS_FOREIGN);
         let accepted = CommandRow::read(key, command_id, cx.txn())?;
         if let Some(CommandRow { seq, version, fingerprint }) = accepted
             && !ignores_rows
@@ -211,9 +214,9 @@ impl Aggregate {
             if is_reused_id(command, fingerprint) {
                 return Ok(Some(reused_id_reply(command_id)));
             }
-            cx.mark(if appended { marks::AGGREGATE_FOUND_OWN } else { marks::AGGREGATE_DUPLICATE });
+            cx.mark(if is_own { marks::AGGREGATE_FOUND_OWN } else { marks::AGGREGATE_DUPLICATE });
             let command_id = command_id.clone();
-            return Ok(Some(Reply::Accepted { command_id, seq, version, duplicate: !appended }));
+            return Ok(Some(Reply::Accepted { command_id, seq, version, duplicate: !is_own }));
         }
 
         let refused = match RecordedRefusal::read(key, command_id, cx.txn())? {
@@ -224,7 +227,7 @@ impl Aggregate {
         if is_reused_id(command, fingerprint) {
             return Ok(Some(reused_id_reply(command_id)));
         }
-        cx.mark(if appended { marks::AGGREGATE_FOUND_OWN } else { marks::AGGREGATE_SAME_REFUSAL });
+        cx.mark(if is_own { marks::AGGREGATE_FOUND_OWN } else { marks::AGGREGATE_SAME_REFUSAL });
         Ok(Some(Reply::Refused(refusal)))
     }
 

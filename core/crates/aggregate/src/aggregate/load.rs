@@ -221,6 +221,7 @@ impl Aggregate {
                 let command_key = keys::command(&key.tenant, &key.kind, &key.id, &command_id);
                 cx.put(Table::Command, &command_key, &row.encode());
             }
+            self.recognise_own_append(key, &command_id, message);
             applied_commands.insert(command_id);
         }
 
@@ -233,6 +234,16 @@ impl Aggregate {
             }
         }
         Ok(Ok(()))
+    }
+
+    /// Records whether a loaded message is an unanswered append of the current command (INV-AGG-10).
+    fn recognise_own_append(&mut self, key: &AggregateKey, command_id: &CommandId, message: &StoredEvents) {
+        if let Some(current) = self.queues.current_mut(key)
+            && current.pending.command.command_id == *command_id
+        {
+            let fingerprint = MessageFingerprint::of(&subject(key), &message.payload, None);
+            current.found_own |= current.unanswered_messages.contains(&fingerprint);
+        }
     }
 
     /// Loads the tail again after a pause, or ends the attempts.
@@ -267,8 +278,8 @@ impl Aggregate {
                 }
                 Some(stage @ (Stage::Loading { token, .. } | Stage::Appending { token, .. })) => {
                     self.attempts.finish(token);
-                    if let Stage::Appending { expected_last_seq, .. } = stage {
-                        self.record_unanswered(&key, expected_last_seq);
+                    if let Stage::Appending { sent, expected_last_seq, .. } = stage {
+                        self.record_unanswered(&key, sent, expected_last_seq);
                     }
                     self.retry_later(now, &key, cx);
                 }

@@ -49,6 +49,7 @@
 //! - INV-AGG-7: a refusal is decided only on a state read from the stream after the command arrived.
 //! - INV-AGG-8: the stream still contains the last event seen and everything before it, or the node stops.
 //! - INV-AGG-9: a payload that was stored in an earlier form is converted by `upcast` before it is applied.
+//! - INV-AGG-10: a request whose events were stored by another request is answered as a duplicate, at every node.
 //!
 //! Not here: who may send a command, and what it means. Which command starts next: `scheduler`.
 
@@ -309,6 +310,10 @@ struct CurrentCommand {
     conflicts: u32,
     /// Whether an append of this command was sent and may be stored.
     appended: bool,
+    /// The messages of all appends without an answer. Only these can be in the event log without our knowledge.
+    unanswered_messages: Vec<MessageFingerprint>,
+    /// Whether a load found one of them. Any other message with this command id is that of another request.
+    found_own: bool,
     /// The sequence that an append without an answer expected. The append may still be stored, now or later, until the
     /// aggregate has a message after this sequence.
     unanswered: Option<u64>,

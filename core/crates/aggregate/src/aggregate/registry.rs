@@ -11,6 +11,7 @@ cloudlysis_machine::register! {
         AGG_7 = "INV-AGG-7", "a refusal is decided only on a state read from the stream after the command arrived";
         AGG_8 = "INV-AGG-8", "the stream still contains the last event seen and everything before it, or the node stops";
         AGG_9 = "INV-AGG-9", "a payload that was stored in an earlier form is converted by `upcast` before it is applied";
+        AGG_10 = "INV-AGG-10", "a request whose events were stored by another request is answered as a duplicate, at every node";
     }
 
     faults: InjectedFault {
@@ -28,13 +29,14 @@ cloudlysis_machine::register! {
         AGGREGATE_RETRY_UNREAD = "AggregateRetryUnread", "after a conflict, a command is decided again without reading the stream";
         AGGREGATE_QUEUE_UNLIMITED = "AggregateQueueUnlimited", "the queue of one aggregate has no limit";
         AGGREGATE_SKIP_UPCAST = "AggregateSkipUpcast", "an old payload is applied without its `upcast`";
+        AGGREGATE_REPEAT_IS_NEW = "AggregateRepeatIsNew", "after an append, the events of an earlier request with the same command id count as our own";
     }
 
     marks: Mark {
         AGGREGATE_DEFERRED = "aggregate_deferred", "a command waited because its tenant had used up its time slice";
         AGGREGATE_DUPLICATE = "aggregate_duplicate", "a command id that was already answered got the same answer";
         AGGREGATE_CONFLICT = "aggregate_conflict", "another writer appended first: the command was decided again";
-        AGGREGATE_FOUND_OWN = "aggregate_found_own", "after a conflict or an append without an answer, our own events were found in the stream";
+        AGGREGATE_FOUND_OWN = "aggregate_found_own", "after an append without an answer, our own events were found in the stream";
         AGGREGATE_UNKNOWN = "aggregate_unknown", "an append had no answer";
         AGGREGATE_GAVE_UP = "aggregate_gave_up", "the attempts for a command ran out and its outcome stayed unknown";
         AGGREGATE_BUSY = "aggregate_busy", "a command was refused because a queue was full";

@@ -9,6 +9,7 @@ mod preconditions;
 mod properties;
 mod readiness;
 mod recorded;
+mod repeated;
 mod script;
 
 use super::{
@@ -49,6 +50,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::AGGREGATE_SNAPSHOT_OFF_BY_ONE, script::the_stored_state_is_the_fold_of_the_stream),
     (faults::AGGREGATE_RETRY_UNREAD, script::a_command_is_decided_again_after_a_conflict),
     (faults::AGGREGATE_QUEUE_UNLIMITED, script::queues_are_limited),
+    (faults::AGGREGATE_REPEAT_IS_NEW, repeated::a_repeated_command_is_a_duplicate_at_a_new_node),
     (faults::AGGREGATE_SKIP_UPCAST, definitions::old_payloads_are_converted_before_they_are_applied),
 ];
 

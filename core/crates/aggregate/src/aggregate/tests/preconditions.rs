@@ -149,7 +149,7 @@ fn rows_and_messages_without_fingerprints_are_accepted() {
         stored.headers.iter().filter(|(name, _)| *name != COMMAND_FINGERPRINT).collect::<Headers>();
     log.messages.insert(1, (stored_subject, stored));
     let mut second_node = harness(&mut log);
-    assert_eq!(submit(&mut second_node, &mut log, 2, add("tea", "c-1", 4)), ["2: accepted 1 v1"]);
+    assert_eq!(submit(&mut second_node, &mut log, 2, add("tea", "c-1", 4)), ["2: accepted 1 v1 again"]);
 
     let Command { tenant, aggregate, id, command_id, .. } = &command;
     let key = (Table::Command, keys::command(tenant, aggregate, id, command_id));

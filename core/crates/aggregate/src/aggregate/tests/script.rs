@@ -298,7 +298,7 @@ pub(super) fn a_command_that_may_be_stored_is_answered_unknown() {
         // The first attempt is still in flight when the second is refused.
         assert_eq!(words(&harness.turn([refused(&second, error)])), ["1: unknown"]);
         log.perform(&first);
-        assert_eq!(submit(&mut harness, &mut log, 2, add("tea", "c-1", 3)), ["2: accepted 1 v1"]);
+        assert_eq!(submit(&mut harness, &mut log, 2, add("tea", "c-1", 3)), ["2: accepted 1 v1 again"]);
     }
 }
 
