@@ -222,14 +222,13 @@ fn unexpected_refusals_and_dead_letters_fail_a_test() {
 
 #[test]
 fn an_event_that_its_aggregate_cannot_apply_fails_a_test() {
-    for test in ["{ test: t, event: parcel.broken, id: p }", "{ test: t, command: parcel.break, id: p }"] {
+    for (test, expected) in [
+        ("{ test: t, event: parcel.broken, id: p }", "the aggregate cannot be read any more: "),
+        ("{ test: t, command: parcel.break, id: p }", "program_failed: "),
+    ] {
         let found = outcome(&format!("- {test}"));
         assert_eq!(found.len(), 1);
-        assert!(
-            found[0].contains("the aggregate cannot be read any more: ")
-                && found[0].contains("event `broken`: "),
-            "{found:?}"
-        );
+        assert!(found[0].contains(expected) && found[0].contains("event `broken`: "), "{found:?}");
     }
     let tests = "
 - test: an aggregate without commands has no state, but its events are read

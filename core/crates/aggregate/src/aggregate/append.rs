@@ -1,7 +1,7 @@
 //! Appending: all events of a command, or its refusal, become one message. It expects the sequence on which the command
 //! was decided.
 
-use super::command::invalid;
+use super::command::{invalid, program_failed};
 use super::load::subject;
 use super::record::{CommandRow, EvolveError, Record, RecordedRefusal};
 use super::registry::{faults, invariants, marks};
@@ -70,7 +70,8 @@ impl Aggregate {
         let mut next = record;
         for event in &message.events {
             if let Err(error) = next.evolve(definition, (&message, event), &self.config) {
-                self.on_inapplicable_event(now, key, expected_last_seq, &error, cx);
+                let failure = event_failed(definition, command, event, &error);
+                self.on_inapplicable_event(now, key, expected_last_seq, failure, cx);
                 return;
             }
         }
@@ -96,14 +97,13 @@ impl Aggregate {
         cx.emit(Output::Append { token, subject: subject(key), headers, payload: Bytes::from(payload) });
     }
 
-    /// The manifest makes events that it cannot apply. This is no refusal of the command (INV-AGG-5): the manifest must
-    /// be corrected first.
+    /// The program of a new event failed. Only this command fails: nothing is stored, and the aggregate stays readable.
     fn on_inapplicable_event(
         &mut self,
         now: Now,
         key: &AggregateKey,
         last_seq: u64,
-        error: &EvolveError,
+        failure: Refusal,
         cx: &mut Cx<'_, Input, Output>,
     ) {
         if self.queues.current(key).is_some_and(|current| !current.has_read_tail) {
@@ -112,10 +112,7 @@ impl Aggregate {
             return;
         }
 
-        cx.mark(marks::AGGREGATE_UNREADABLE);
-        let detail =
-            format!("aggregate `{}` cannot apply a new event, so nothing was stored: {error}", key.kind);
-        self.finish_not_stored(key, Reply::Unreadable { detail }, cx);
+        self.finish_not_stored(key, Reply::Invalid(failure), cx);
     }
 
     /// Handles the broker's answer to an append.
@@ -278,6 +275,17 @@ impl Aggregate {
             .map_or(0, |record| record.last_read_seq());
         self.load(now, key, last_seq + 1, cx);
     }
+}
+
+/// The error for a command whose new event cannot be applied.
+fn event_failed(definition: &AggregateDef, command: &Command, event: &Event, error: &EvolveError) -> Refusal {
+    // The fields of an event are those of the caller only if the command passed its payload on.
+    let program = if event.payload == command.payload {
+        definition.events.get(&event.kind)
+    } else {
+        definition.commands.get(&command.name)
+    };
+    program_failed(command, program, &error.to_string())
 }
 
 /// The message for the events of a command. `version` is that of its first event.

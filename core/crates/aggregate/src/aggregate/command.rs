@@ -17,7 +17,8 @@ use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::id::CommandId;
 use cloudlysis_manifest::manifest::AggregateDef;
 use cloudlysis_manifest::program::Gas;
-use cloudlysis_manifest::program::contract::{self, Decision, Refusal};
+use cloudlysis_manifest::program::contract::{self, Decision, PROGRAM_FAILED, Refusal};
+use cloudlysis_manifest::program::dag::DagProgram;
 use std::sync::Arc;
 
 impl Aggregate {
@@ -249,8 +250,7 @@ impl Aggregate {
         }
 
         let input = command.program_input(now.wall);
-        let failed =
-            |detail: String| refusal("program_failed", &format!("command `{}`: {detail}", command.name));
+        let failed = |detail: String| program_failed(command, Some(program), &detail);
         let decision = contract::decide(program, &record.state, &input, &mut Gas::new(self.config.gas_max))
             .map_err(|error| failed(error.to_string()))?;
 
@@ -313,6 +313,13 @@ impl Aggregate {
 
 fn refusal(code: &str, message: &str) -> Refusal {
     Refusal::new(code, message)
+}
+
+/// The error for a command if `program` failed on its payload.
+pub(super) fn program_failed(command: &Command, program: Option<&DagProgram>, detail: &str) -> Refusal {
+    let message = format!("command `{}`: {detail}", command.name);
+    let errors = program.map(|program| program.payload_errors(&command.payload)).unwrap_or_default();
+    Refusal { errors, ..Refusal::new(PROGRAM_FAILED, message) }
 }
 
 fn reused_id_reply(command_id: &CommandId) -> Reply {

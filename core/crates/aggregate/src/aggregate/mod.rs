@@ -137,7 +137,7 @@ pub enum Reply {
     },
     /// The command was refused. The same id always gets this answer.
     Refused(Refusal),
-    /// The aggregate type or command does not exist, or the command's program failed.
+    /// The aggregate type or command does not exist, or the program of the command or of a new event failed.
     Invalid(Refusal),
     /// The precondition does not hold. Nothing was done, and the id can be used again.
     PreconditionFailed {
@@ -148,8 +148,7 @@ pub enum Reply {
     Busy { reason: &'static str },
     /// It may have been done. Retry under the same id.
     Unknown,
-    /// The aggregate's event log cannot be read, or its manifest makes events that it cannot apply. An operator must look
-    /// at it.
+    /// The aggregate's event log cannot be read. An operator must look at it.
     Unreadable {
         /// What is wrong.
         detail: String,

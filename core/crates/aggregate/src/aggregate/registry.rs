@@ -42,7 +42,7 @@ cloudlysis_machine::register! {
         AGGREGATE_BUSY = "aggregate_busy", "a command was refused because a queue was full";
         AGGREGATE_VERIFIED = "aggregate_verified", "a refusal was decided again on the state read from the stream";
         AGGREGATE_STALE = "aggregate_stale", "the answer to an earlier attempt was ignored";
-        AGGREGATE_UNREADABLE = "aggregate_unreadable", "an aggregate could not read its history, or not apply a new event: its commands wait until that is fixed";
+        AGGREGATE_UNREADABLE = "aggregate_unreadable", "an aggregate could not read its history: its commands wait until that is fixed";
         AGGREGATE_GAP_ACCEPTED = "aggregate_gap_accepted", "a history with missing events was read, because an operator had accepted them";
         AGGREGATE_DOUBTED = "aggregate_doubted", "the stream contradicted what was seen of it: the node checked it again";
         AGGREGATE_SAME_REFUSAL = "aggregate_same_refusal", "a refused command id got the same refusal again";

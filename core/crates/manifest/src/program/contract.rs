@@ -26,6 +26,9 @@ pub const TIMER_MS_MAX: u64 = 10 * 366 * 24 * 3_600_000;
 /// The largest state or view row, in bytes of JSON.
 pub const STATE_BYTES_MAX: usize = 256 << 10;
 
+/// The code of the answer to a command whose program failed. Its message may contain values of the state.
+pub const PROGRAM_FAILED: &str = "program_failed";
+
 /// The maximum number of items in a section.
 pub(super) fn items_max(section: &str) -> Option<usize> {
     match section {
@@ -91,7 +94,7 @@ pub struct Refusal {
     pub code: String,
     /// A text, for people.
     pub message: String,
-    /// The wrong fields, if the payload does not match its schema.
+    /// The wrong fields, if the payload does not match its schema or a program failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<FieldError>,
 }

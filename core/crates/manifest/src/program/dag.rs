@@ -26,6 +26,8 @@ use super::coverage::Coverage;
 use super::expr::{DECIMALS, Expr, Parsed, context};
 use super::functions::time::use_zones;
 use super::gas::Gas;
+use super::payload::FieldError;
+use super::payload_reads::PayloadReads;
 use super::reader::{Fields, Reader};
 use super::template::{Template, compile_expression, is_identifier, parse_expression};
 use super::value::to_cel;
@@ -100,12 +102,13 @@ pub struct DagProgram {
     cases: Vec<Case>,
     zones: Zones,
     coverage: Coverage,
+    payload_reads: PayloadReads,
 }
 
 /// Prints only the size: the debug output of every machine contains its programs, and they can be read in the manifests.
 impl fmt::Debug for DagProgram {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { steps, cases, zones: _, coverage: _ } = self;
+        let Self { steps, cases, zones: _, coverage: _, payload_reads: _ } = self;
         write!(f, "DagProgram({} steps, {} cases)", steps.len(), cases.len())
     }
 }
@@ -113,6 +116,7 @@ impl fmt::Debug for DagProgram {
 impl DagProgram {
     /// Compiles a program. Errors are added to the reader.
     pub fn compile(node: &Node, contract: Contract, reader: &mut Reader<'_>) -> Self {
+        reader.payload_reads = PayloadReads::default();
         let (steps, cases) = Self::steps_and_cases(node, contract, reader);
         if cases.len() > CASES_MAX {
             reader.error(node.span, format!("{} cases; at most {CASES_MAX} are allowed", cases.len()), None);
@@ -124,7 +128,14 @@ impl DagProgram {
             .into_iter()
             .map(|case| compile_case(case, is_whole_program, contract, &steps, reader))
             .collect();
-        Self { steps, cases, zones: reader.zones().clone(), coverage: Coverage::default() }
+        let payload_reads = std::mem::take(&mut reader.payload_reads);
+        Self { steps, cases, zones: reader.zones().clone(), coverage: Coverage::default(), payload_reads }
+    }
+
+    /// The fields of a payload that may have made the program fail.
+    #[must_use]
+    pub fn payload_errors(&self, payload: &Value) -> Vec<FieldError> {
+        self.payload_reads.errors(payload)
     }
 
     /// Compiles the steps and finds the cases, in each of the three forms of a program.

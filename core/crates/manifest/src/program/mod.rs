@@ -29,6 +29,7 @@ mod missing_equals;
 pub mod native;
 mod operations;
 pub mod payload;
+mod payload_reads;
 pub mod reader;
 pub mod registry;
 mod shape;

@@ -1,6 +1,7 @@
 //! Reads typed values from a YAML tree. All errors are collected; reading does not stop at the first one.
 
 use crate::program::fields::{FieldRead, KnownFields};
+use crate::program::payload_reads::PayloadReads;
 use crate::program::{Definitions, ExprError, Natives};
 use crate::source::diagnostic::Diagnostic;
 use crate::source::suggest::{closest, proposal};
@@ -27,6 +28,8 @@ pub struct Reader<'f> {
     payloads: Arc<BTreeMap<(String, String), KnownFields>>,
     /// The schemas in files, by path.
     schema_files: Arc<BTreeMap<String, Value>>,
+    /// What the expressions of the current program read of a payload.
+    pub(super) payload_reads: PayloadReads,
 }
 
 impl<'f> Reader<'f> {
@@ -42,6 +45,7 @@ impl<'f> Reader<'f> {
             variables: BTreeMap::new(),
             payloads: Arc::default(),
             schema_files: Arc::default(),
+            payload_reads: PayloadReads::default(),
         }
     }
 
@@ -120,10 +124,12 @@ impl<'f> Reader<'f> {
         self.payloads.get(&(aggregate.to_owned(), event.to_owned())).cloned().unwrap_or_default()
     }
 
-    /// Adds a warning for each field that does not exist. The expression starts `skipped` bytes after the beginning of the
-    /// node's text.
+    /// Records the fields that an expression reads, and adds a warning for each one that does not exist. The expression
+    /// starts `skipped` bytes after the beginning of the node's text.
     pub(crate) fn check_reads(&mut self, node: &Node, skipped: usize, reads: &[FieldRead]) {
         for FieldRead { path, at, len } in reads {
+            self.payload_reads.add(path);
+
             let fields = path.first().and_then(|variable| self.variables.get(variable.as_str()));
             if let Some((message, help)) = fields.and_then(|fields| fields.missing(path)) {
                 let start = (node.span.start + node.text_offset + skipped + at).min(node.span.end);

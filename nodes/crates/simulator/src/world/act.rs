@@ -28,7 +28,7 @@ pub(crate) type Answer = Result<(), Refusal>;
 pub(crate) enum NotDone {
     #[error("{0}")]
     Stuck(#[from] Stuck),
-    /// The events of an aggregate cannot be read, or the aggregate makes an event that it cannot apply.
+    /// The events of an aggregate cannot be read.
     #[error("the aggregate cannot be read any more: {detail}")]
     Unreadable { detail: String },
     #[error("the command has no answer: {reason}")]

@@ -3,6 +3,7 @@
 mod definitions;
 mod erasing;
 mod exhaustive;
+mod failures;
 mod gap;
 mod loading;
 mod preconditions;
@@ -80,6 +81,7 @@ aggregate: odd
 initial_state: { n: 0 }
 commands:
   fail: { events: [{ type: counted, payload: { n: = command.payload.missing } }] }
+  pass: { events: [{ type: counted, payload: = command.payload }] }
   spoil: { events: [{ type: spoiled }] }
   swell: { events: [{ type: counted, payload: { n: 1, much: = command.payload.much } }] }
   count: { events: [{ type: counted, payload: { n: 1 } }, { type: counted, payload: { n: 2 } }] }

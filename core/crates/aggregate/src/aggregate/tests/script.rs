@@ -435,22 +435,6 @@ fn failing_programs_are_answered_and_store_nothing() {
 }
 
 #[test]
-fn a_new_event_that_cannot_be_applied_is_no_refusal() {
-    let odd = |id: &str| command("odd", "o", "spoil", id, json!({}));
-    let mut log = EventLog::new(Style::Single);
-    let mut harness = harness(&mut log);
-    let saga = Command { record_refusal: true, ..odd("w-1") };
-    for (request, command) in [(1, odd("c-1")), (2, saga.clone()), (3, saga)] {
-        let reply_text = submit(&mut harness, &mut log, request, command).concat();
-        let detail =
-            "unreadable aggregate `odd` cannot apply a new event, so nothing was stored: event `spoiled`: ";
-        assert!(reply_text.starts_with(&format!("{request}: {detail}")), "INV-AGG-5: {reply_text}");
-    }
-    assert_eq!((log.last_seq, harness.machine().commands()), (0, 0));
-    assert_eq!(harness.mark_count(marks::AGGREGATE_UNREADABLE), 3);
-}
-
-#[test]
 fn a_command_is_found_by_its_id_after_a_failed_commit() {
     for landed in [Committed::Yes, Committed::No] {
         let mut log = EventLog::new(Style::Forgetful);
