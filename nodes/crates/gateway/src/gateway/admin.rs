@@ -6,6 +6,7 @@
 use super::admission::{Ids, Incoming, Nodes, Permit};
 use super::input::{self, IDEMPOTENCY_KEY, bad_request};
 use super::partitions::FAN_OUT_MAX;
+use super::redact;
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
@@ -212,7 +213,12 @@ pub(super) async fn forward(
     let message = operate_request(&request, permit.tenant.as_ref(), body.into());
     let retry = if message.changes { Retry::IfNotSent } else { Retry::Idempotent };
     let answer = node.call("/node.admin.v1.NodeAdmin/Operate", &message, retry, permit.call).await;
-    http_response(answer.map_err(|status| no_answer(&status))?)
+    let mut answer: OperateResponse = answer.map_err(|status| no_answer(&status))?;
+
+    if redact::lists_causes(right) && !permit.allows(AdminVerb::DlqShow) {
+        answer.body = redact::causes_in_json(answer.body);
+    }
+    http_response(answer)
 }
 
 /// The path, and the query parameters that name the object. Other parameters could contain anything.

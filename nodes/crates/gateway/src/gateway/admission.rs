@@ -530,6 +530,17 @@ impl Permit<'_> {
         self.tenant.as_ref().expect("these actions have a tenant")
     }
 
+    /// Whether the caller of an operator verb may also use `verb`, for the same tenant.
+    pub(super) fn allows(&self, verb: AdminVerb) -> bool {
+        match &self.incoming.identity {
+            Identity::Anonymous => true,
+            Identity::Unknown(_) => false,
+            Identity::Known(rights) => {
+                decide(&self.app().roles, rights, self.tenant.as_ref(), &Action::Admin(verb)).is_ok()
+            }
+        }
+    }
+
     /// Whether the row rules apply, or only report.
     pub(super) fn is_enforced(&self) -> bool {
         self.incoming.is_enforced()

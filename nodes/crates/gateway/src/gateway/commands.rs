@@ -13,7 +13,7 @@
 
 use super::admission::{Ids, Incoming};
 use super::input::{self, bad_request};
-use super::{precondition, response};
+use super::{precondition, redact, response};
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -118,10 +118,20 @@ pub(super) async fn forward(
 
     // The context is in the message, so the call needs none.
     let call = Call { context: None, ..permit.call };
-    let answer = permit.nodes().aggregate.submit(message, call).await;
+    let mut answer = permit.nodes().aggregate.submit(message, call).await;
     if answer.as_ref().is_err_and(was_not_sent) {
         let busy = wire::Busy { reason: "aggregate_unreachable".to_owned() };
         return Ok(Ok(SubmitResponse { outcome: Some(Outcome::Busy(busy)) }));
+    }
+
+    // A runner needs the error for its dead letter.
+    let request_id = incoming.request.id.as_str();
+    if !is_from_runner
+        && let Ok(SubmitResponse { outcome: Some(outcome) }) = &mut answer
+        && let Some(reason) = redact::command(outcome, request_id)
+    {
+        let tenant_id = permit.one_tenant().as_str();
+        tracing::warn!(request_id, tenant_id, reason = reason.as_str(), "a command failed");
     }
     Ok(answer)
 }

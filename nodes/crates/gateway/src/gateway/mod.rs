@@ -11,6 +11,7 @@
 //! | `admission` | the checks of every request. A handler reaches the nodes only with the `Permit` for an action |
 //! | `commands`, `signals`, `queries`, `admin`, `nodes`, `description` | the handlers |
 //! | `console` | the files of the web console |
+//! | `redact` | removes error texts that may contain hidden values |
 //! | `partitions`, `replicas` | find the runner or the projection node that has a tenant |
 //! | `audit`, `readiness` | the audit log; probes of the nodes |
 //!
@@ -31,6 +32,7 @@ mod precondition;
 mod queries;
 mod query_arguments;
 mod readiness;
+mod redact;
 mod replicas;
 mod response;
 pub mod routes;

@@ -8,6 +8,7 @@ use crate::gateway::admin;
 use crate::gateway::admission::Ids;
 use crate::gateway::input::bad_request;
 use crate::gateway::partitions::problem_code;
+use crate::gateway::redact;
 use axum::Router;
 use axum::routing::post;
 use bytes::{Buf, BufMut, Bytes};
@@ -181,6 +182,10 @@ impl Method {
         match node.call_encoded(self.path, &message, retry, permit.call).await {
             // An error with a code is the node's answer, and is passed on. Any other means that the call has failed.
             Err(status) if problem_code(&status).is_none() => Err(admin::no_answer(&status).into()),
+            Ok(answer) if redact::lists_causes(self.right) && !permit.allows(AdminVerb::DlqShow) => {
+                let redacted = redact::causes_in_message(self.path, answer);
+                redacted.map(Response::new).map_err(|error| Status::internal(error.to_string()))
+            }
             answer => answer.map(Response::new),
         }
     }
