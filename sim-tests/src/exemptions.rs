@@ -81,6 +81,13 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "a_rewritten_end_of_the_stream_stops_the_node",
     },
     Exemption {
+        invariant: invariants::AGG_11,
+        reason: "No saga of a world sends a command whose program fails. The test catches \
+                 `AggregateFailureIsRefusal`.",
+        file: "core/crates/aggregate/src/aggregate/tests/failures.rs",
+        test: "a_failed_command_of_a_saga_is_no_refusal",
+    },
+    Exemption {
         invariant: invariants::ERS_1,
         reason: "No world erases a tenant: the steps of an erasure at the broker are asynchronous code of \
                  the adapter, which worlds do not run.",
@@ -118,6 +125,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::OUTBOX_LOOKS_AT_LAST,
     // A lane must be released while earlier entries of its tenant are only on disk. That is too rare.
     faults::OUTBOX_RELEASE_MOVES_CURSOR,
+    // See INV-AGG-11 above.
+    faults::AGGREGATE_FAILURE_IS_REFUSAL,
     // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.
     faults::RESTORE_TRUSTS_BACKUP,
     faults::SAGA_SIGNAL_ID_SHARED,

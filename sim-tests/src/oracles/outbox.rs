@@ -4,7 +4,7 @@ use super::rows::{broken, unreadable};
 use super::{Context, Turn, Violation};
 use cloudlysis_core::Halt;
 use cloudlysis_core::dead_letters::{DeadLetter, DeadLetterKey, DeadLetters};
-use cloudlysis_core::outbox::{Body, Destination, Entry, Row, keys};
+use cloudlysis_core::outbox::{Body, COMMAND_FAILED, Destination, Entry, Row, keys};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_sim::store::Change;
@@ -44,7 +44,9 @@ pub(super) fn check_outbox(turn: &Turn<'_>, change: &Change, context: &Context<'
     let dead_letters = dead_letters_of_lane(turn, &entry).map_err(|halt| unreadable(&halt))?;
     if let Some(dead_letter) = dead_letters.get(&position_of(change)) {
         // Only the first dead letter was tried. The entries behind it have no cause.
-        let tried_ms = dead_letter.cause.as_ref().map(|_| dead_letter.parked_at.ms_since(enqueued_at));
+        // A command that failed is not retried.
+        let retried = dead_letter.cause.as_ref().filter(|cause| cause.kind != COMMAND_FAILED);
+        let tried_ms = retried.map(|_| dead_letter.parked_at.ms_since(enqueued_at));
         return match tried_ms.filter(|tried_ms| *tried_ms < retry_ms_max) {
             None => Ok(()),
             Some(tried_ms) => {

@@ -167,7 +167,12 @@ impl Aggregate {
     }
 
     /// This attempt was definitely not stored. The caller gets `reply` only if no earlier attempt may be stored.
-    fn finish_not_stored(&mut self, key: &AggregateKey, reply: Reply, cx: &mut Cx<'_, Input, Output>) {
+    pub(super) fn finish_not_stored(
+        &mut self,
+        key: &AggregateKey,
+        reply: Reply,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
         self.finish(key, if self.may_be_stored(key) { Reply::Unknown } else { reply }, cx);
     }
 

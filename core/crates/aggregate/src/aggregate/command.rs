@@ -21,6 +21,9 @@ use cloudlysis_manifest::program::contract::{self, Decision, PROGRAM_FAILED, Ref
 use cloudlysis_manifest::program::dag::DagProgram;
 use std::sync::Arc;
 
+/// The code of the answer to a command of an erased tenant.
+pub(super) const ERASED_CODE: &str = "tenant_erased";
+
 impl Aggregate {
     /// Queues a command, or rejects it at once. With `gap_reason`, it is an operator's request to accept missing events.
     pub(super) fn on_commanded(
@@ -65,7 +68,7 @@ impl Aggregate {
             return Some(invalid("unknown_command", message));
         }
         if self.config.erased.has(&command.tenant) {
-            return Some(invalid("tenant_erased", TENANT_ERASED.to_owned()));
+            return Some(invalid(ERASED_CODE, TENANT_ERASED.to_owned()));
         }
         self.not_ready().map(|reason| Reply::Busy { reason })
     }
@@ -179,7 +182,7 @@ impl Aggregate {
             Ok(Decision::Refused(_)) | Err(_) if !may_refuse => {
                 self.load(now, key, record.last_seq + 1, cx);
             }
-            Ok(Decision::Refused(refusal)) | Err(refusal) if records_refusal => {
+            Ok(Decision::Refused(refusal)) if records_refusal => {
                 let recorded =
                     NewEvents { events: vec![RecordedRefusal::event(&refusal)], refusal: Some(refusal) };
                 self.append(now, key, definition, record, recorded, cx);
@@ -190,7 +193,8 @@ impl Aggregate {
                 }
                 self.refuse(key, refusal, cx)?;
             }
-            Err(refusal) => self.finish(key, Reply::Invalid(refusal), cx),
+            // A failure is not recorded, so that the same id can succeed after a correction (INV-AGG-11).
+            Err(failure) => self.finish_not_stored(key, Reply::Invalid(failure), cx),
         }
         Ok(())
     }

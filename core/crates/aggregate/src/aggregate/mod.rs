@@ -50,6 +50,7 @@
 //! - INV-AGG-8: the stream still contains the last event seen and everything before it, or the node stops.
 //! - INV-AGG-9: a payload that was stored in an earlier form is converted by `upcast` before it is applied.
 //! - INV-AGG-10: a request whose events were stored by another request is answered as a duplicate, at every node.
+//! - INV-AGG-11: a failed program or an invalid command is no refusal: it is not recorded, and no saga reacts to it.
 //!
 //! Not here: who may send a command, and what it means. Which command starts next: `scheduler`.
 

@@ -12,6 +12,7 @@ cloudlysis_machine::register! {
         AGG_8 = "INV-AGG-8", "the stream still contains the last event seen and everything before it, or the node stops";
         AGG_9 = "INV-AGG-9", "a payload that was stored in an earlier form is converted by `upcast` before it is applied";
         AGG_10 = "INV-AGG-10", "a request whose events were stored by another request is answered as a duplicate, at every node";
+        AGG_11 = "INV-AGG-11", "a failed program or an invalid command is no refusal: it is not recorded, and no saga reacts to it";
     }
 
     faults: InjectedFault {
@@ -30,6 +31,7 @@ cloudlysis_machine::register! {
         AGGREGATE_QUEUE_UNLIMITED = "AggregateQueueUnlimited", "the queue of one aggregate has no limit";
         AGGREGATE_SKIP_UPCAST = "AggregateSkipUpcast", "an old payload is applied without its `upcast`";
         AGGREGATE_REPEAT_IS_NEW = "AggregateRepeatIsNew", "after an append, the events of an earlier request with the same command id count as our own";
+        AGGREGATE_FAILURE_IS_REFUSAL = "AggregateFailureIsRefusal", "a saga is told that a command was refused, although its program failed";
     }
 
     marks: Mark {

@@ -1,6 +1,7 @@
 //! The answer to a command, as the outbox of a saga understands it.
 
 use super::Reply;
+use super::command::ERASED_CODE;
 use super::registry::faults;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::outcome::Outcome;
@@ -8,11 +9,17 @@ use cloudlysis_manifest::program::contract::{CommandAccepted, CommandRefused, Re
 
 impl Reply {
     /// Converts the answer for the outbox. If the aggregate cannot be read, nothing is known about the command: the
-    /// entry is retried, and in the end becomes a dead letter (INV-AGG-5).
+    /// entry is retried, and in the end becomes a dead letter (INV-AGG-5). An invalid command becomes one at once (INV-AGG-11).
     #[must_use]
     pub fn outcome(self, faults: InjectedFaults) -> Outcome<CommandAccepted, CommandRefused> {
         match self {
             Self::Accepted { seq, version, .. } => Outcome::Done(CommandAccepted { seq, version }),
+            // No correction helps an erased tenant, and a dead letter would keep its data.
+            Self::Invalid(failure)
+                if failure.code != ERASED_CODE && !faults.has(faults::AGGREGATE_FAILURE_IS_REFUSAL) =>
+            {
+                Outcome::Refused(CommandRefused::Failed(failure))
+            }
             Self::Refused(refusal) | Self::Invalid(refusal) => {
                 Outcome::Refused(CommandRefused::Refusal(refusal))
             }

@@ -1,4 +1,4 @@
-//! Giving up: an entry that was retried for too long becomes a dead letter, and so do all later entries of its lane.
+//! Giving up: an entry that failed or was retried for too long becomes a dead letter, with all later entries of its lane.
 //!
 //! ```text
 //! Backoff ─ retried for too long ─► GivenUp ─ take_given_up ─► the owner stores a dead letter, row removed, lane blocked
@@ -9,9 +9,9 @@
 //! unblock_lane: the dead letters are gone; the later entries ───────────────────► Waiting
 //! ```
 //!
-//! An entry is given up only after an attempt without a definite answer, and only after [`ATTEMPTS_MIN`] attempts since
-//! the last restart: after a long downtime even an old entry has its attempts. While the relay is on hold, nothing is
-//! given up.
+//! A command that failed is given up at once, because only a correction helps. Any other entry is given up only after an
+//! attempt without a definite answer, and only after [`ATTEMPTS_MIN`] attempts since the last restart: after a long
+//! downtime even an old entry has its attempts. While the relay is on hold, nothing is given up.
 //!
 //! An entry keeps its position, and so its message id, when it becomes a dead letter and is released. If an earlier
 //! publish did reach the stream, the relay finds that message there.
@@ -21,30 +21,49 @@
 use super::entry::{Entry, Row};
 use super::registry::{faults, invariants};
 use super::{Outbox, Output, State, keys};
+use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
 use cloudlysis_machine::store::Table;
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::time::{Now, Wall};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Attempts since the last restart before an entry is given up, however old it is.
 const ATTEMPTS_MIN: u32 = 3;
 
+/// The kind of [`Cause`] of a command that failed.
+pub const COMMAND_FAILED: &str = "command_failed";
+
 /// How an attempt failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Failure {
     /// There was no answer: it may have been carried out.
     NoAnswer,
     /// It was refused for now: it was not carried out, and a retry may succeed.
     NotNow,
+    /// The command failed with this error: it was not carried out, and a retry would fail again.
+    Command(String),
+}
+
+impl Failure {
+    /// The cause of the dead letter, if this was the last attempt of an entry.
+    fn cause(&self, enqueued_at: Wall) -> Cause {
+        let result = match self {
+            Self::NoAnswer => "had no answer",
+            Self::NotNow => "was refused temporarily",
+            Self::Command(error) => return Cause { kind: COMMAND_FAILED.into(), detail: error.clone() },
+        };
+        let detail = format!("no definite answer since {}: the last attempt {result}", enqueued_at.rfc3339());
+        Cause { kind: "given_up".into(), detail }
+    }
 }
 
 /// Why an entry is given up.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Reason {
-    /// It was retried for too long; this is how the last attempt failed.
+    /// This is how its last attempt failed.
     Tried(Failure),
     /// Earlier entries of its lane are dead letters.
     Behind,
@@ -58,7 +77,7 @@ pub struct GivenUp {
     pub lane: Arc<str>,
     pub entry: Entry,
     /// Why, for operators; absent when it is only behind others of its lane.
-    pub why: Option<String>,
+    pub cause: Option<Cause>,
 }
 
 impl Outbox {
@@ -87,15 +106,8 @@ impl Outbox {
         let Row { entry, enqueued_at } = self.tracked_row(position, cx)?;
         let Some(tracked) = self.tracked.get(&position) else { return Ok(None) };
 
-        let why = match tracked.state {
-            State::GivenUp(Reason::Tried(failure)) => {
-                let since = enqueued_at.rfc3339();
-                let result = match failure {
-                    Failure::NoAnswer => "had no answer",
-                    Failure::NotNow => "was refused temporarily",
-                };
-                Some(format!("no definite answer since {since}: the last attempt {result}"))
-            }
+        let cause = match &tracked.state {
+            State::GivenUp(Reason::Tried(failure)) => Some(failure.cause(enqueued_at)),
             State::GivenUp(Reason::Behind)
             | State::Waiting
             | State::InFlight { .. }
@@ -109,7 +121,7 @@ impl Outbox {
         }
         self.remove(position, cx);
         self.fill(cx.txn())?;
-        Ok(Some(GivenUp { position, lane, entry, why }))
+        Ok(Some(GivenUp { position, lane, entry, cause }))
     }
 
     /// Takes back all dead letters of a lane, in order.
@@ -180,13 +192,14 @@ impl Outbox {
         }
     }
 
-    /// After a failed attempt: gives the entry up if it was retried for long enough. Returns whether it did.
+    /// After a failed attempt: gives the entry up if more retries are of no use. Returns whether it did.
     pub(super) fn give_up_if_due(&mut self, now: Now, position: u64, failure: Failure) -> bool {
         let Some(tracked) = self.tracked.get_mut(&position) else { return false };
         let retried_for_ms = now.wall.ms_since(tracked.enqueued_at);
         let is_early = retried_for_ms < self.config.limits.retry_ms_max
             && !self.config.faults.has(faults::OUTBOX_GIVES_UP_AT_ONCE);
-        if self.on_hold || tracked.attempt < ATTEMPTS_MIN || is_early {
+        let can_succeed = !matches!(failure, Failure::Command(_));
+        if self.on_hold || (can_succeed && (tracked.attempt < ATTEMPTS_MIN || is_early)) {
             return false;
         }
         tracked.state = State::GivenUp(Reason::Tried(failure));

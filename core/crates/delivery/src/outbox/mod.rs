@@ -8,7 +8,7 @@
 //!                                                          │     └ other message ─► Refused
 //!                                                          └ no message, Unknown ─► Backoff
 //!
-//! tried for too long ─► GivenUp ─► the owner stores a dead letter, row removed      (given_up.rs)
+//! Failed, or tried for too long ─► GivenUp ─► the owner stores a dead letter, row removed      (given_up.rs)
 //! ```
 //!
 //! The owner of the relay is the runner. An entry is a row; its position is its identity.
@@ -40,7 +40,7 @@
 //! - INV-OUT-7: a tenant that has entries has one in memory, and waits for at most one entry of every other tenant.
 //! - INV-OUT-8: while an entry of a lane is a dead letter, no entry of the lane is sent; all of them become dead
 //!   letters, in order.
-//! - INV-OUT-9: an entry is given up only after it was retried for the configured time.
+//! - INV-OUT-9: an entry is given up only if its command failed, or after it was retried for the configured time.
 //!
 //! Limit: at most `tracked_max` entries are in memory, plus one of every tenant that has any, plus the lanes that an
 //! operator released. The only entry of a tenant in memory may be in backoff: while other tenants fill the memory, the
@@ -60,7 +60,7 @@ pub(crate) mod tests;
 
 pub use cloudlysis_manifest::program::contract::{CommandAccepted, CommandRefused};
 pub use entry::{Body, Destination, Entry, Origin, Row, Target, WorkRef, lane_of_instance};
-pub use given_up::GivenUp;
+pub use given_up::{COMMAND_FAILED, GivenUp};
 
 use cloudlysis_consumer::consumer::MessageFingerprint;
 use cloudlysis_machine::attempts::Attempts;

@@ -10,7 +10,7 @@ cloudlysis_machine::register! {
         OUT_6 = "INV-OUT-6", "after a conflict, the message on the subject is read before anything is decided";
         OUT_7 = "INV-OUT-7", "a tenant that has entries has one in memory, and waits for at most one entry of every other tenant";
         OUT_8 = "INV-OUT-8", "while an entry of a lane is a dead letter, no entry of the lane is sent; all of them become dead letters, in order";
-        OUT_9 = "INV-OUT-9", "an entry is given up only after it was retried for the configured time";
+        OUT_9 = "INV-OUT-9", "an entry is given up only if its command failed, or after it was retried for the configured time";
     }
 
     faults: InjectedFault {
@@ -44,7 +44,7 @@ cloudlysis_machine::register! {
         OUTBOX_FOREIGN = "outbox_foreign", "after a conflict, the message on the subject was not ours";
         OUTBOX_WINDOW_FULL = "outbox_window_full", "the outbox had too many entries in memory: a new one waited on disk";
         OUTBOX_LANE_BLOCKED = "outbox_lane_blocked", "an entry waited for an earlier one of its lane";
-        OUTBOX_GAVE_UP = "outbox_gave_up", "an entry was retried for too long and became a dead letter";
+        OUTBOX_GAVE_UP = "outbox_gave_up", "an entry failed or was retried for too long, and became a dead letter";
         OUTBOX_LET_GO = "outbox_let_go", "an entry that had been given up was sent again because an operator replayed it";
         OUTBOX_HELD = "outbox_held", "an answer arrived before the streams were verified: the entry was kept";
     }

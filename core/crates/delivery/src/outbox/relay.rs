@@ -90,8 +90,9 @@ impl Outbox {
     ) -> Result<Option<Settlement>, Halt> {
         self.leave_flight(position);
         let Row { entry, enqueued_at } = self.tracked_row(position, cx)?;
-        let failure = match answer {
+        let failure = match &answer {
             Answer::NotDone => Failure::NotNow,
+            Answer::Failed(Refusal { code, message, .. }) => Failure::Command(format!("{code}: {message}")),
             Answer::End(_) | Answer::Unknown | Answer::Conflict | Answer::Looked(_) => Failure::NoAnswer,
         };
 
@@ -118,6 +119,7 @@ impl Outbox {
                 cx.mark(marks::OUTBOX_RETRY_BUSY);
                 None
             }
+            Answer::Failed(_) => None,
             Answer::Conflict if self.config.faults.has(faults::OUTBOX_CONFLICT_IS_OWN) => {
                 Some(End::Published { seq: 0 })
             }
@@ -403,6 +405,8 @@ enum Answer {
     End(End),
     /// It was refused for now.
     NotDone,
+    /// The command failed: the application has an error.
+    Failed(Refusal),
     Unknown,
     /// The subject already has a message.
     Conflict,
@@ -416,6 +420,7 @@ impl Answer {
             Outcome::Done(accepted) => Self::End(End::Accepted(accepted)),
             Outcome::Refused(CommandRefused::Refusal(refusal)) => Self::End(End::Refused(refusal)),
             Outcome::Refused(CommandRefused::Busy) => Self::NotDone,
+            Outcome::Refused(CommandRefused::Failed(failure)) => Self::Failed(failure),
             Outcome::Unknown => Self::Unknown,
         }
     }

@@ -484,6 +484,8 @@ pub struct CommandAccepted {
 pub enum CommandRefused {
     /// A refusal by the aggregate, or by the platform in its place. It is final.
     Refusal(Refusal),
+    /// The application has an error, so nothing was decided. The command can be sent again after a correction.
+    Failed(Refusal),
     /// The command can be sent again later.
     Busy,
 }

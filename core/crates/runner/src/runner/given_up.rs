@@ -5,21 +5,23 @@
 //!                                                                             └─ discard ─► the later entries are sent
 //! ```
 //!
-//! The saga is not told, for the work may have been carried out. The instance waits for its work item until an operator
-//! replays or discards the dead letter ([`discarded`](super::discarded)).
+//! The saga is not told: the work may have been carried out, or its command failed, which is no refusal. The instance waits
+//! for its work item until an operator replays or discards the dead letter ([`discarded`](super::discarded)).
 //!
 //! Limit: when there is no capacity for dead letters, the entries stay in the outbox.
 
 use super::{Input, Output, Runner};
 use cloudlysis_consumer::dead_letters::release::NextMessage;
-use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, NewDeadLetter, Subject};
+use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, KeyBlocked, NewDeadLetter, Subject};
 use cloudlysis_delivery::outbox::registry::{faults, invariants, marks};
+use cloudlysis_delivery::outbox::{Body, COMMAND_FAILED, Entry};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::headers::Headers;
+use serde_json::Value;
 
 /// The source of these dead letters.
 const OUTBOX: &str = "outbox";
@@ -57,8 +59,12 @@ impl Runner {
             payload: &payload,
             definition: None,
         };
-        let cause = given_up.why.map(|detail| Cause { kind: "given_up".into(), detail });
-        self.dead_letters.add(now, &DeadLetterKey::lane(&given_up.lane), &dead_letter, cause, cx)?;
+        let key = DeadLetterKey::lane(&given_up.lane);
+        let failure = given_up.cause.clone().filter(|cause| cause.kind == COMMAND_FAILED);
+        self.dead_letters.add(now, &key, &dead_letter, given_up.cause, cx)?;
+        if let Some(cause) = failure {
+            cx.emit(Output::KeyBlocked(Box::new(KeyBlocked { key, cause, position: None })));
+        }
 
         if remaining > 1 {
             cx.then(Input::GivenUp { remaining: remaining - 1 });
@@ -102,6 +108,31 @@ impl Runner {
         );
         Ok(())
     }
+}
+
+/// Whether a new body for a dead letter of a lane changes only the payload of a command that failed.
+pub(super) fn corrects_failed_command(
+    key: &DeadLetterKey,
+    position: u64,
+    body: &[u8],
+    txn: &dyn ReadTxn,
+) -> Result<bool, Halt> {
+    let Some(stored) = DeadLetters::messages(txn, key, position, 1)?.pop() else { return Ok(false) };
+    let has_failed =
+        stored.position == position && stored.cause.is_some_and(|cause| cause.kind == COMMAND_FAILED);
+
+    // A replay reads the body as an entry, and a discard as any JSON.
+    let is_json = serde_json::from_slice::<Value>(body).is_ok();
+    let edited = serde_json::from_slice(body).ok().and_then(without_command_payload);
+    let original = serde_json::from_value(stored.payload).ok().and_then(without_command_payload);
+    Ok(has_failed && is_json && edited.is_some() && edited == original)
+}
+
+/// `None` if the entry is no command.
+fn without_command_payload(mut entry: Entry) -> Option<Entry> {
+    let Body::Command(command) = &mut entry.body else { return None };
+    command.payload = Value::Null;
+    Some(entry)
 }
 
 fn corrupt(key: &DeadLetterKey, error: &serde_json::Error) -> Halt {

@@ -12,6 +12,7 @@
 //! A message of a stream was acknowledged when it was stored, so there is nothing to acknowledge now. Everything that
 //! one message causes is staged before the next message, and all of it is committed together with the removed rows.
 
+use super::given_up::corrects_failed_command;
 use super::route::RawMessage;
 use super::{Input, Output, Runner, Source};
 use crate::saga::registry::invariants;
@@ -22,7 +23,7 @@ use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, Subject};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::{Broken, Halt};
 use cloudlysis_machine::operator::{Reason, Refusal};
-use cloudlysis_machine::store::Table;
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Now, Wall};
 
 impl Runner {
@@ -33,8 +34,8 @@ impl Runner {
         operation: &Operation,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<Result<DeadLetterResult, Refusal>, Halt> {
-        if let Verb::Edit { key, payload, .. } = &operation.verb
-            && let Some(detail) = why_not_editable(key, payload)
+        if let Verb::Edit { key, position, payload, .. } = &operation.verb
+            && let Some(detail) = why_not_editable(key, *position, payload, cx.txn())?
         {
             return Ok(Err(Refusal::Conflict { detail }));
         }
@@ -240,16 +241,21 @@ fn read(key: &DeadLetterKey, payload: &[u8]) -> Result<Incoming, Cause> {
 }
 
 /// Why a dead letter of this key cannot be given this payload, if so.
-fn why_not_editable(key: &DeadLetterKey, payload: &[u8]) -> Option<String> {
-    match key.subject() {
-        Some(Subject::Instance { .. }) => {
-            let cause = read(key, payload).err()?;
-            Some(format!("payload: {}; `dlq show` shows the current payload", cause.detail))
-        }
-        Some(Subject::Lane { .. }) => Some(
-            "the original message may already have been sent, and its id must not be used for another message"
+fn why_not_editable(
+    key: &DeadLetterKey,
+    position: u64,
+    payload: &[u8],
+    txn: &dyn ReadTxn,
+) -> Result<Option<String>, Halt> {
+    Ok(match key.subject() {
+        Some(Subject::Instance { .. }) => read(key, payload)
+            .err()
+            .map(|cause| format!("payload: {}; `dlq show` shows the current payload", cause.detail)),
+        Some(Subject::Lane { .. }) if !corrects_failed_command(key, position, payload, txn)? => Some(
+            "the original message may already have been sent, and its id must not be used for another message; only \
+             `body.command.payload` of a command that failed can be changed"
                 .to_owned(),
         ),
-        Some(Subject::Source { .. } | Subject::Events { .. }) | None => None,
-    }
+        Some(Subject::Lane { .. } | Subject::Source { .. } | Subject::Events { .. }) | None => None,
+    })
 }

@@ -1,7 +1,9 @@
 //! Tests of commands whose programs fail.
 
 use super::script::{answer_to, only};
-use super::{Command, EventLog, Output, Reply, Style, command, commanded, harness};
+use super::{Command, EventLog, Outcome, Output, Reply, Style, command, commanded, harness};
+use cloudlysis_machine::testkit::injected_faults;
+use cloudlysis_manifest::program::contract::{CommandRefused, Refusal};
 use serde_json::{Value, json};
 
 fn odd(name: &str, payload: Value) -> Command {
@@ -37,4 +39,18 @@ fn a_failed_program_names_the_fields_of_the_payload_that_it_reads() {
         assert_eq!(failure.code, "program_failed");
         assert_eq!(errors.concat(), expected, "{name}");
     }
+}
+
+#[test]
+pub(super) fn a_failed_command_of_a_saga_is_no_refusal() {
+    let of_saga = |name| reply_to(Command { record_refusal: true, ..odd(name, json!({})) });
+    let invalid = |code: &str| Reply::Invalid(Refusal::new(code, ""));
+
+    for reply in [of_saga("fail"), of_saga("spoil"), invalid("invalid_payload"), invalid("unknown_command")] {
+        let outcome = reply.outcome(injected_faults());
+        assert!(matches!(outcome, Outcome::Refused(CommandRefused::Failed(_))), "INV-AGG-11: {outcome:?}");
+    }
+
+    let erased = invalid("tenant_erased").outcome(injected_faults());
+    assert!(matches!(erased, Outcome::Refused(CommandRefused::Refusal(_))), "{erased:?}");
 }

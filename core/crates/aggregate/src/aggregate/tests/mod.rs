@@ -51,6 +51,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::AGGREGATE_SNAPSHOT_OFF_BY_ONE, script::the_stored_state_is_the_fold_of_the_stream),
     (faults::AGGREGATE_RETRY_UNREAD, script::a_command_is_decided_again_after_a_conflict),
     (faults::AGGREGATE_QUEUE_UNLIMITED, script::queues_are_limited),
+    (faults::AGGREGATE_FAILURE_IS_REFUSAL, failures::a_failed_command_of_a_saga_is_no_refusal),
     (faults::AGGREGATE_REPEAT_IS_NEW, repeated::a_repeated_command_is_a_duplicate_at_a_new_node),
     (faults::AGGREGATE_SKIP_UPCAST, definitions::old_payloads_are_converted_before_they_are_applied),
 ];

@@ -3,8 +3,9 @@
 use super::redrive::reason;
 use super::{OUTBOX_LIMITS, Status, World};
 use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Verb};
-use cloudlysis_consumer::dead_letters::{BlockedKey, DeadLetterKey};
+use cloudlysis_consumer::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters};
 use cloudlysis_machine::operator::Refusal;
+use serde_json::{Value, json};
 
 impl World {
     /// A checkout whose first command has no answer, until the outbox gives it up.
@@ -14,6 +15,17 @@ impl World {
         world.place_order("acme", "o-1");
         world.run();
         world.wait_until_given_up();
+        world
+    }
+
+    /// A checkout whose first command fails.
+    fn with_failed_command() -> Self {
+        let mut world = Self::bound();
+        world.services.commands_fail = true;
+        world.place_order("acme", "o-1");
+        world.run();
+        // The next tick stores the dead letter.
+        world.run();
         world
     }
 
@@ -85,4 +97,43 @@ fn skipping_or_discarding_unblocks_the_lane() {
         assert_eq!((world.blocked_keys(), world.harness.machine().outbox().depth()), (vec![], 0));
         assert_eq!(world.status("acme", "o-1"), Some(Status::Running), "it goes on when it is cancelled");
     }
+}
+
+#[test]
+fn a_failed_command_is_a_dead_letter_at_once_and_a_replay_continues_the_saga() {
+    let mut world = World::with_failed_command();
+    let (_, BlockedKey { cause, .. }) = world.only_blocked_key();
+    assert_eq!((cause.kind.as_str(), cause.detail.as_str()), ("command_failed", "program_failed: a bug"));
+    assert_eq!(world.status("acme", "o-1"), Some(Status::Running), "INV-AGG-11");
+    assert_eq!(world.dead_letters.len(), 1, "it is logged");
+
+    world.services.commands_fail = false;
+    world.replay_all();
+    world.run();
+    assert_eq!(world.status("acme", "o-1"), Some(Status::Completed));
+}
+
+#[test]
+fn only_the_payload_of_a_failed_command_can_be_edited() {
+    let mut world = World::with_failed_command();
+    let (key, _) = world.only_blocked_key();
+    let messages = DeadLetters::messages(&world.harness.store, &key, 0, 1).expect("reads");
+    let edit = |body: &Value| Verb::Edit {
+        key: key.clone(),
+        position: messages[0].position,
+        payload: body.to_string().into_bytes(),
+        reason: reason(),
+    };
+
+    let mut body = messages[0].payload.clone();
+    body["body"]["command"]["id"] = json!("another");
+    let refused = world.operate_dead_letters(edit(&body));
+    assert!(matches!(refused, Err(Refusal::Conflict { .. })), "{refused:?}");
+
+    let mut body = messages[0].payload.clone();
+    body["body"]["command"]["payload"]["corrected"] = json!(true);
+    world.operate_dead_letters(edit(&body)).expect("edits");
+    world.replay_all();
+    world.run();
+    assert!(world.services.log.contains(&"acme/o-1 reserve".to_owned()), "{:?}", world.services.log);
 }

@@ -179,6 +179,8 @@ struct Services {
     requested: Vec<String>,
     /// Aggregates ignore commands and do not answer.
     aggregates_are_down: bool,
+    /// The programs of commands fail, unless the payload has the field `corrected`.
+    commands_fail: bool,
     /// Services ignore calls and do not answer.
     services_are_down: bool,
     /// Services refuse every refund.
@@ -201,6 +203,9 @@ impl Services {
     fn submit(&mut self, command: &Command) -> Outcome<CommandAccepted, CommandRefused> {
         if self.aggregates_are_down {
             return Outcome::Unknown;
+        }
+        if self.commands_fail && command.payload.get("corrected").is_none() {
+            return Outcome::Refused(CommandRefused::Failed(Refusal::new("program_failed", "a bug")));
         }
         let order = command.payload["order"].as_str().unwrap_or(command.id.as_str());
         let request = format!("{}/{order} {}", command.tenant, command.name);

@@ -300,10 +300,6 @@ impl World<'_> {
         let is_accepted = match reply {
             Reply::Unreadable { detail } => return fails(detail),
             Reply::Invalid(refusal) => return fails(&refusal.message),
-            // For a saga, these errors are recorded as refusals.
-            Reply::Refused(refusal) if refusal.code == "program_failed" || !refusal.errors.is_empty() => {
-                return fails(&refusal.message);
-            }
             Reply::Refused(refusal) => {
                 let is_first_refusal = self.commands.refused.insert(key(command));
                 if is_first_refusal {
