@@ -232,6 +232,7 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
     let (sender, receiver) = mpsc::channel(INPUTS_MAX);
     let tenants_over_share = cloudlysis_backends::aggregate::share::follow(
         common.broker.clone(),
+        store.snapshots(),
         common.settings.number(Key::TenantSharePercent),
     );
     let (adapter, commands) = cloudlysis_backends::aggregate::node(

@@ -4,6 +4,7 @@
 
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_machine::wire::keys::compose;
+use std::ops::Range;
 
 pub use cloudlysis_machine::wire::keys::{parse_position, position};
 
@@ -11,6 +12,13 @@ pub use cloudlysis_machine::wire::keys::{parse_position, position};
 #[must_use]
 pub fn aggregate(tenant: &TenantId, kind: &Name, id: &EntityId) -> Vec<u8> {
     compose("aggregate", &[tenant.as_str(), kind.as_str(), id.as_str()])
+}
+
+/// The keys of all aggregates of a tenant. They all begin with the start of the range.
+#[must_use]
+pub fn aggregates_of(tenant: &TenantId) -> Range<Vec<u8>> {
+    let followed_by = |byte: u8| [compose("aggregate", &[tenant.as_str()]), vec![byte]].concat();
+    followed_by(b':')..followed_by(b':' + 1)
 }
 
 /// The answer to a command of an aggregate.
