@@ -30,6 +30,30 @@ pub struct Description {
     pub state: Value,
 }
 
+impl Description {
+    #[must_use]
+    pub fn last_seq(&self) -> u64 {
+        self.state["last_seq"].as_u64().unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn metadata(&self, key: &str) -> Option<&str> {
+        self.config["metadata"][key].as_str()
+    }
+
+    /// Sets an entry of the metadata, or removes it.
+    pub fn set_metadata(&mut self, key: &str, value: Option<String>) {
+        let mut metadata = self.config["metadata"].as_object().cloned().unwrap_or_default();
+        match value {
+            Some(value) => metadata.insert(key.to_owned(), value.into()),
+            None => metadata.remove(key),
+        };
+        if let Some(config) = self.config.as_object_mut() {
+            config.insert("metadata".to_owned(), metadata.into());
+        }
+    }
+}
+
 #[derive(Debug, Error)]
 pub enum ArchiveError {
     #[error("the broker has refused: {0}")]
@@ -38,6 +62,10 @@ pub enum ArchiveError {
         "the broker does not answer; check that it runs, and that this user has the permissions of `operator`"
     )]
     NoAnswer,
+    #[error(
+        "not all of its replicas have copied it; check that all NATS servers run, and repeat the command"
+    )]
+    NotReplicated,
     #[error("{0}")]
     File(#[from] io::Error),
 }
@@ -59,6 +87,26 @@ pub async fn describe(broker: &JetStreamClient, stream: &str) -> Result<Option<D
         ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
         other @ (ApiAnswer::Ok(_) | ApiAnswer::Error(_) | ApiAnswer::NoAnswer) => answer(other).map(Some),
     }
+}
+
+/// Gives a stream the configuration in `description`.
+///
+/// # Errors
+/// If the broker refuses or does not answer.
+pub async fn update(
+    broker: &JetStreamClient,
+    stream: &str,
+    description: &Description,
+) -> Result<(), ArchiveError> {
+    answer(broker.api::<Value>(&format!("STREAM.UPDATE.{stream}"), &description.config).await).map(drop)
+}
+
+/// Deletes a stream with all its messages.
+///
+/// # Errors
+/// If the broker refuses or does not answer.
+pub async fn delete(broker: &JetStreamClient, stream: &str) -> Result<(), ArchiveError> {
+    answer(broker.api::<Value>(&format!("STREAM.DELETE.{stream}"), &Value::Null).await).map(drop)
 }
 
 /// Writes the archive of a stream. It has at least the messages that were stored before this call.

@@ -8,6 +8,7 @@
 //! | [`client`] | publishing and the JetStream API; every answer is mapped to what it proves |
 //! | [`streams`] | streams are created at bootstrap and always validated |
 //! | [`archive`] | saves and restores whole streams |
+//! | [`replicas`] | waits until all replicas have a restored stream |
 //! | [`consumer`] | the requests of a consumer: inspecting, positioning, pulling, acknowledging |
 //! | [`store`] | LMDB through heed: one environment per partition, durable commits |
 //! | [`clock`] | the wall clock and a monotonic clock |
@@ -32,6 +33,7 @@ pub mod consumer;
 pub mod erasure;
 pub mod http;
 pub mod placement;
+pub mod replicas;
 pub mod secrets;
 pub mod servers;
 pub mod service;

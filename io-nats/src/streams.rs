@@ -10,7 +10,8 @@ use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::jetstream::{ApiError, StreamConfig, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{
-    APPLICATION_METADATA, INCARNATION_METADATA, Mismatch, PlatformStream, StreamCapacity, validate,
+    APPLICATION_METADATA, INCARNATION_METADATA, Mismatch, PlatformStream, RESTORING_METADATA, StreamCapacity,
+    validate,
 };
 use serde_json::Value;
 use std::fmt::Write;
@@ -34,6 +35,9 @@ pub enum StreamsError {
          docs/operations/recovery.md: the data directory of a runner must be kept"
     )]
     Gone(PlatformStream),
+    /// The stream may lack messages of its backup.
+    #[error("the restore of stream {0} has not finished; wait for `cloudlysis restore`, or repeat it")]
+    Restoring(PlatformStream),
     /// A stream is missing, and bootstrap was not requested.
     #[error("stream {0} does not exist; create it with --bootstrap")]
     Missing(PlatformStream),
@@ -97,6 +101,9 @@ pub async fn ensure(
         loop {
             let policy = stream.policy(room);
             if let Some(info) = describe(broker, stream).await? {
+                if info.config.metadata.contains_key(RESTORING_METADATA) {
+                    return Err(StreamsError::Restoring(stream));
+                }
                 if !has_name(stream, &info, application)? {
                     unnamed.push(stream);
                 }

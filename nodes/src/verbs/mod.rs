@@ -295,6 +295,7 @@ impl VerbError {
                 StreamsError::Missing(_) => exit::NOT_FOUND,
                 StreamsError::Mismatch(_)
                 | StreamsError::Gone(_)
+                | StreamsError::Restoring(_)
                 | StreamsError::AnotherApplication { .. }
                 | StreamsError::Refused { .. } => exit::CONFLICT,
             },

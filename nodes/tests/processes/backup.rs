@@ -1,6 +1,9 @@
 //! `cloudlysis backup` and `restore`: everything is lost after a backup that was made with orders in flight.
 
 use crate::world::{Fleet, Node, SHOP, World, cloudlysis};
+use cloudlysis_core::wire::stream::RESTORING_METADATA;
+use cloudlysis_io_nats::archive::{self, Description};
+use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
 use futures_util::{StreamExt, stream};
@@ -189,4 +192,52 @@ pub(crate) async fn a_restore_after_ten_thousand_sagas_charges_nobody_twice(worl
 
 pub(crate) async fn a_restore_of_separate_runners_charges_nobody_twice(world: World) {
     lose_everything_and_restore(world, 30, &["saga", "effect"]).await;
+}
+
+/// Ships an order, makes a backup of the streams, and replaces the broker. Returns the folder of the backup.
+async fn lose_the_streams(world: &mut World) -> String {
+    let node = world.dev("data").await;
+    let shop = node.shop();
+    shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
+    shop.accepted(&Command::place("acme", "o-1")).await;
+    shop.order_becomes("acme", "o-1", "shipped").await;
+
+    let folder = world.data("backup").display().to_string();
+    expect(world, &["backup", "--to", &folder, "--partial", "--broker", &world.broker_url()], 0, "saved")
+        .await;
+    drop(node);
+    world.replace_broker().await;
+    folder
+}
+
+/// Starts a node with an empty data directory, and expects that it exits with this error.
+async fn expect_refusal(world: &World, verb: &[&str], error: &str) {
+    let data = world.data("empty").display().to_string();
+    let arguments =
+        world.with_addresses(&[verb, &[SHOP, "--data", &data, "--listen", "127.0.0.1:0"]].concat());
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    expect(world, &arguments, 4, error).await;
+}
+
+pub(crate) async fn an_interrupted_restore_stops_nodes_and_can_be_repeated(mut world: World) {
+    let folder = lose_the_streams(&mut world).await;
+    let name = "AGGREGATE_EVENTS";
+    let listing = std::fs::read(world.data("backup/backup.json")).expect("a file");
+    let listing: serde_json::Value = serde_json::from_slice(&listing).expect("JSON");
+    let saved =
+        listing["streams"].as_array().and_then(|all| all.iter().find(|stream| stream["name"] == name));
+    let mut saved: Description =
+        serde_json::from_value(saved.expect("listed").clone()).expect("a description");
+
+    // This restore ends before it removes its mark.
+    let broker = world.broker().await;
+    let file = std::fs::File::open(world.data("backup/streams").join(name)).expect("an archive");
+    saved.set_metadata(RESTORING_METADATA, Some(Clock::default().now().wall.rfc3339()));
+    archive::restore(&broker, name, &saved, file).await.expect("restored");
+    expect_refusal(&world, &["serve", "aggregate"], "has not finished").await;
+
+    expect(&world, &["restore", "--from", &folder, "--broker", &world.broker_url()], 0, "begins again").await;
+    let restored = archive::describe(&broker, name).await.expect("an answer").expect("a stream");
+    assert!(restored.last_seq() >= saved.last_seq(), "{restored:?}");
+    assert_eq!(restored.metadata(RESTORING_METADATA), None);
 }

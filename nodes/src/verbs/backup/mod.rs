@@ -6,6 +6,7 @@
 
 mod folder;
 pub(super) mod restore;
+mod streams;
 
 use super::installation::{self, NodeInfo};
 use super::request::{self, RequestError};
@@ -77,7 +78,9 @@ impl BackupError {
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
             Self::Node { source, .. } => source.exit_code(),
-            Self::Stream { source: ArchiveError::NoAnswer, .. } => exit::UNAVAILABLE,
+            Self::Stream { source: ArchiveError::NoAnswer | ArchiveError::NotReplicated, .. } => {
+                exit::UNAVAILABLE
+            }
             Self::File { .. } | Self::Stream { .. } | Self::Store { .. } => exit::FAILED,
             Self::Damaged { .. } | Self::Unsuitable { .. } | Self::RunnersMissing(_) | Self::NoRunner => {
                 exit::INVALID

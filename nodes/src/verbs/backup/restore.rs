@@ -1,17 +1,14 @@
 //! `cloudlysis restore`: creates streams and stores from a backup.
 //!
 //! It checks all files and all targets before it changes anything, and it replaces nothing. A store gets its name only when it
-//! is complete. A stream that has all messages of the backup is kept, so the verb can be repeated after a failure.
+//! is complete. A complete stream is kept, and an unfinished one is restored again, so the verb can be repeated after a failure.
 
-use super::folder::{self, Contents, Folder, STORES, STREAMS, SavedStore, SavedStream};
-use super::{BackupError, report, stream_error};
+use super::folder::{self, Contents, Folder, STORES, STREAMS, SavedStore};
+use super::{BackupError, report};
 use crate::cli::RestoreArguments;
 use crate::verbs::{VerbError, installation, progress};
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::runner::restore::convert_row;
-use cloudlysis_core::wire::stream::INCARNATION_METADATA;
-use cloudlysis_io_nats::archive::{self, Description};
-use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_serve::node_store;
 use std::fs::{self, File};
@@ -25,22 +22,6 @@ fn selected<'c>(contents: &'c Contents, names: &[String]) -> Result<Vec<&'c Save
         return Err(BackupError::NoStore { store: store.clone(), all: all.join(", ") });
     }
     Ok(contents.stores.iter().filter(|store| names.is_empty() || names.contains(&store.file.name)).collect())
-}
-
-/// Whether the stream is there already. It is an error if another stream has its name.
-async fn is_present(broker: &JetStreamClient, saved: &SavedStream) -> Result<bool, BackupError> {
-    let name = &saved.file.name;
-    let Some(found) = archive::describe(broker, name).await.map_err(stream_error(name))? else {
-        return Ok(false);
-    };
-
-    let identity = |stream: &Description| stream.config["metadata"][INCARNATION_METADATA].clone();
-    let end = |stream: &Description| stream.state["last_seq"].as_u64();
-    if identity(&found) == identity(&saved.description) && end(&found) >= end(&saved.description) {
-        Ok(true)
-    } else {
-        Err(BackupError::StreamExists(name.clone()))
-    }
 }
 
 /// Builds a store under a temporary name, and renames it when it is complete.
@@ -109,7 +90,7 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
 
     if let Some(address) = broker {
         let broker = installation::connect(&address, &access).await?;
-        restore_streams(&broker, streams, archives, replicas, json).await?;
+        super::streams::restore(&broker, streams, archives, replicas, json).await?;
     }
     match data {
         Some(data) => restore_stores(&stores, copies, &data, &contents.application, json),
@@ -125,39 +106,6 @@ fn check_targets(data: &Path, stores: &[&SavedStore]) -> Result<(), BackupError>
         if target.exists() && !is_empty {
             return Err(BackupError::StoreExists(target));
         }
-    }
-    Ok(())
-}
-
-async fn restore_streams(
-    broker: &JetStreamClient,
-    streams: &[SavedStream],
-    archives: Vec<File>,
-    replicas: Option<u8>,
-    json: bool,
-) -> Result<(), BackupError> {
-    // All streams are checked before the first one is restored.
-    let mut present = Vec::new();
-    for stream in streams {
-        present.push(is_present(broker, stream).await?);
-    }
-
-    for ((stream, file), is_present) in streams.iter().zip(archives).zip(present) {
-        let name = &stream.file.name;
-        if is_present {
-            if replicas.is_some() {
-                progress(&format!("warning: --replicas does not change the existing stream {name}"));
-            }
-            report(json, "kept", STREAMS, &stream.file);
-            continue;
-        }
-
-        let mut description = stream.description.clone();
-        if let (Some(replicas), Some(config)) = (replicas, description.config.as_object_mut()) {
-            config.insert("num_replicas".to_owned(), replicas.into());
-        }
-        archive::restore(broker, name, &description, file).await.map_err(stream_error(name))?;
-        report(json, "restored", STREAMS, &stream.file);
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use cloudlysis_core::Wall;
 use cloudlysis_core::placement::Placement;
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::{
-    APPLICATION_METADATA, OWNER_METADATA, PlatformStream, StreamCapacity, validate,
+    APPLICATION_METADATA, OWNER_METADATA, PlatformStream, RESTORING_METADATA, StreamCapacity, validate,
 };
 use cloudlysis_process::host::{Disk, Expiry};
 use cloudlysis_process::telemetry::exposition;
@@ -208,6 +208,15 @@ fn stream_configuration(
                 "Correct it with `nats stream edit`; no node starts until then.",
             );
         }
+    }
+
+    if info.config.metadata.contains_key(RESTORING_METADATA) {
+        out.add(
+            Error,
+            subject,
+            "its restore has not finished",
+            "Wait for `cloudlysis restore`, or repeat it.",
+        );
     }
 
     let Some(owner) = info.config.metadata.get(APPLICATION_METADATA) else { return };

@@ -15,6 +15,8 @@ use thiserror::Error;
 pub const INCARNATION_METADATA: &str = "cloudlysis.incarnation";
 /// Metadata key of the application whose messages a stream holds.
 pub const APPLICATION_METADATA: &str = "cloudlysis.application";
+/// Metadata key of the time at which a restore of a stream began. It is removed when the restore is complete.
+pub const RESTORING_METADATA: &str = "cloudlysis.restoring";
 /// Metadata key of the store for which a durable consumer reads.
 pub const OWNER_METADATA: &str = "cloudlysis.owner";
 /// Metadata key of the tenants whose messages a checkpointed consumer applies.

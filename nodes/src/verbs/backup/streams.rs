@@ -1,0 +1,167 @@
+//! Restores the streams of a backup, so that an interrupted restore can be repeated.
+//!
+//! ```text
+//! create, marked as unfinished ─► send the archive ─► wait for the replicas ─► remove the mark
+//! ```
+//!
+//! No node starts with a marked stream. So it has only messages of the backup, and the next restore may delete it.
+
+use super::folder::{STREAMS, SavedStream};
+use super::{BackupError, report, stream_error};
+use crate::verbs::progress;
+use cloudlysis_core::ns_of_rfc3339;
+use cloudlysis_core::wire::stream::{INCARNATION_METADATA, RESTORING_METADATA};
+use cloudlysis_io_nats::archive::{self, ArchiveError, Description};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::replicas;
+use std::fs::File;
+use std::time::{Duration, Instant};
+
+/// After an interrupted restore, a cluster does not answer about the stream for several seconds.
+const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// What the broker has under the name of a stream.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Target {
+    Missing,
+    /// What an interrupted restore has left.
+    Unfinished,
+    /// It has all messages of the backup.
+    Complete,
+    /// Another stream, or one with messages that may exist nowhere else.
+    Other,
+}
+
+impl Target {
+    fn of(found: &Description, saved: &Description) -> Self {
+        if found.metadata(INCARNATION_METADATA) != saved.metadata(INCARNATION_METADATA) {
+            return Self::Other;
+        }
+
+        if let Some(began) = found.metadata(RESTORING_METADATA) {
+            // Nodes of earlier releases do not know the mark, and may have added messages.
+            let last_stored = found.state["last_ts"].as_str().and_then(ns_of_rfc3339);
+            let has_new_messages = found.last_seq() > 0 && last_stored > ns_of_rfc3339(began);
+            return if has_new_messages { Self::Other } else { Self::Unfinished };
+        }
+
+        match found.last_seq() {
+            end if end >= saved.last_seq() => Self::Complete,
+            // A cluster empties the stream of an interrupted restore. Other programs set no mark.
+            0 => Self::Unfinished,
+            _ => Self::Other,
+        }
+    }
+}
+
+async fn examine(broker: &JetStreamClient, saved: &SavedStream) -> Result<Target, ArchiveError> {
+    let began = Instant::now();
+    loop {
+        match archive::describe(broker, &saved.file.name).await {
+            Ok(Some(found)) => return Ok(Target::of(&found, &saved.description)),
+            Ok(None) => return Ok(Target::Missing),
+            Err(ArchiveError::NoAnswer) if began.elapsed() < ANSWER_WITHIN => {
+                tokio::time::sleep(ASK_EVERY).await
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+pub(super) async fn restore(
+    broker: &JetStreamClient,
+    streams: &[SavedStream],
+    archives: Vec<File>,
+    replicas: Option<u8>,
+    json: bool,
+) -> Result<(), BackupError> {
+    // All streams are checked before the first one is restored.
+    let mut targets = Vec::new();
+    for stream in streams {
+        let name = &stream.file.name;
+        let target = examine(broker, stream).await.map_err(stream_error(name))?;
+        if target == Target::Other {
+            return Err(BackupError::StreamExists(name.clone()));
+        }
+        targets.push(target);
+    }
+
+    for ((stream, file), target) in streams.iter().zip(archives).zip(targets) {
+        let name = &stream.file.name;
+        if target == Target::Complete {
+            if replicas.is_some() {
+                progress(&format!("warning: --replicas does not change the existing stream {name}"));
+            }
+            report(json, "kept", STREAMS, &stream.file);
+            continue;
+        }
+
+        if target == Target::Unfinished {
+            progress(&format!("the last restore of {name} was interrupted; it begins again"));
+            archive::delete(broker, name).await.map_err(stream_error(name))?;
+        }
+        create(broker, stream, file, replicas).await.map_err(stream_error(name))?;
+        report(json, "restored", STREAMS, &stream.file);
+    }
+    Ok(())
+}
+
+async fn create(
+    broker: &JetStreamClient,
+    saved: &SavedStream,
+    file: File,
+    replica_count: Option<u8>,
+) -> Result<(), ArchiveError> {
+    let name = &saved.file.name;
+    let mut description = saved.description.clone();
+    if let (Some(count), Some(config)) = (replica_count, description.config.as_object_mut()) {
+        config.insert("num_replicas".to_owned(), count.into());
+    }
+    let began = Clock::default().now().wall.rfc3339();
+    description.set_metadata(RESTORING_METADATA, Some(began));
+
+    archive::restore(broker, name, &description, file).await?;
+    replicas::wait(broker, name).await?;
+
+    let mut restored = archive::describe(broker, name).await?.ok_or(ArchiveError::NoAnswer)?;
+    restored.set_metadata(RESTORING_METADATA, None);
+    archive::update(broker, name, &restored).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    const BEFORE: &str = "2027-01-01T00:00:00Z";
+    const BEGAN: &str = "2027-01-02T00:00:00.000Z";
+    const AFTER: &str = "2027-01-03T00:00:00Z";
+
+    fn stream(id: &str, last_seq: u64, last_ts: &str, mark: Option<&str>) -> Description {
+        let state = json!({ "last_seq": last_seq, "last_ts": last_ts });
+        let mut description = Description { config: json!({}), state };
+        description.set_metadata(INCARNATION_METADATA, Some(id.to_owned()));
+        description.set_metadata(RESTORING_METADATA, mark.map(str::to_owned));
+        description
+    }
+
+    #[test]
+    fn only_a_stream_without_messages_of_its_own_is_replaced() {
+        let saved = stream("a", 10, BEFORE, None);
+        for (found, target) in [
+            (stream("a", 0, "0001-01-01T00:00:00Z", Some(BEGAN)), Target::Unfinished),
+            (stream("a", 4, BEFORE, Some(BEGAN)), Target::Unfinished),
+            (stream("a", 10, BEFORE, Some(BEGAN)), Target::Unfinished),
+            (stream("a", 0, "0001-01-01T00:00:00Z", None), Target::Unfinished),
+            (stream("a", 10, BEFORE, None), Target::Complete),
+            (stream("a", 12, AFTER, None), Target::Complete),
+            (stream("a", 4, BEFORE, None), Target::Other),
+            (stream("a", 12, AFTER, Some(BEGAN)), Target::Other),
+            (stream("b", 0, BEFORE, Some(BEGAN)), Target::Other),
+        ] {
+            assert_eq!(Target::of(&found, &saved), target, "{found:?}");
+        }
+    }
+}
