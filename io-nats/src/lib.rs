@@ -9,6 +9,7 @@
 //! | [`streams`] | streams are created at bootstrap and always validated |
 //! | [`archive`] | saves and restores whole streams |
 //! | [`replicas`] | waits until all replicas have a restored stream |
+//! | [`restored`] | keeps a runner with an empty store away from restored streams |
 //! | [`consumer`] | the requests of a consumer: inspecting, positioning, pulling, acknowledging |
 //! | [`store`] | LMDB through heed: one environment per partition, durable commits |
 //! | [`clock`] | the wall clock and a monotonic clock |
@@ -34,6 +35,7 @@ pub mod erasure;
 pub mod http;
 pub mod placement;
 pub mod replicas;
+pub mod restored;
 pub mod secrets;
 pub mod servers;
 pub mod service;

@@ -38,6 +38,13 @@ pub enum StreamsError {
     /// The stream may lack messages of its backup.
     #[error("the restore of stream {0} has not finished; wait for `cloudlysis restore`, or repeat it")]
     Restoring(PlatformStream),
+    /// A runner with an empty store would carry out the effects of restored messages again.
+    #[error(
+        "stream {0} was restored from a backup, but the data directory of this runner is empty, so it would call the \
+         services for all old sagas again; check --data, or delete the empty folder of the runner and restore it with \
+         `cloudlysis restore --data`; if no backup has it, start once with --adopt: see docs/operations/recovery.md"
+    )]
+    RunnerNotRestored(PlatformStream),
     /// A stream is missing, and bootstrap was not requested.
     #[error("stream {0} does not exist; create it with --bootstrap")]
     Missing(PlatformStream),
@@ -137,7 +144,7 @@ pub async fn ensure(
 }
 
 /// `None` if the stream does not exist.
-async fn describe(
+pub(crate) async fn describe(
     broker: &JetStreamClient,
     stream: PlatformStream,
 ) -> Result<Option<StreamInfo>, StreamsError> {

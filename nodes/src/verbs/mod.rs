@@ -296,6 +296,7 @@ impl VerbError {
                 StreamsError::Mismatch(_)
                 | StreamsError::Gone(_)
                 | StreamsError::Restoring(_)
+                | StreamsError::RunnerNotRestored(_)
                 | StreamsError::AnotherApplication { .. }
                 | StreamsError::Refused { .. } => exit::CONFLICT,
             },

@@ -10,6 +10,7 @@ use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_io_nats::restored;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::streams::{self, Application, IfMissing, StreamsError};
@@ -234,8 +235,30 @@ async fn prepare(
         }
         NodeKind::Aggregate | NodeKind::Gateway => PartitionTenants::all(),
     };
+    if settings.node() == NodeKind::Runner && !has_checkpoints && !settings.is_on(Key::Adopt) {
+        check_empty_runner(&broker, app, &placed).await?;
+    }
+
     let erased = erasure::find(&broker).await;
     Ok((broker, placed, erased))
+}
+
+/// Waits until the broker says whether the runner may begin with an empty store.
+async fn check_empty_runner(
+    broker: &JetStreamClient,
+    app: &App,
+    placed: &PartitionTenants,
+) -> Result<(), StreamsError> {
+    let tenants = placed.tenants().borrow().clone();
+    loop {
+        match restored::check_empty_runner(broker, app, &tenants).await {
+            Err(StreamsError::NoAnswer(stream)) => {
+                tracing::info!(%stream, "waiting for the broker");
+                tokio::time::sleep(STREAMS_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
 }
 
 /// Waits for the broker, creates missing streams if that is allowed, and checks the existing ones.

@@ -241,3 +241,22 @@ pub(crate) async fn an_interrupted_restore_stops_nodes_and_can_be_repeated(mut w
     assert!(restored.last_seq() >= saved.last_seq(), "{restored:?}");
     assert_eq!(restored.metadata(RESTORING_METADATA), None);
 }
+
+pub(crate) async fn an_empty_runner_refuses_restored_messages_of_its_tenants(mut world: World) {
+    let folder = lose_the_streams(&mut world).await;
+    expect(&world, &["restore", "--from", &folder, "--broker", &world.broker_url()], 0, "restored").await;
+
+    let error = "the data directory of this runner is empty";
+    // No runner of this test needs an answer of its gateway.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let gateway = format!("http://{}", silent.local_addr().expect("an address"));
+    let runner = ["serve", "runner", "--gateway", &gateway];
+    expect_refusal(&world, &["dev"], error).await;
+    expect_refusal(&world, &runner, error).await;
+    expect_refusal(&world, &[&runner[..], &["--placement", "acme=0,globex=1"]].concat(), error).await;
+
+    // These start: a partition whose tenants are new, and a runner that adopts.
+    let of_globex = [&runner[2..], &["--placement", "acme=0,globex=1", "--partition", "1"]].concat();
+    drop(world.serve("runner", "new", &of_globex).await);
+    drop(world.serve("runner", "adopted", &[&runner[2..], &["--adopt"]].concat()).await);
+}

@@ -16,6 +16,7 @@ macro_rules! tests_with_broker {
 tests_with_broker!(
     backup::a_restore_of_separate_runners_charges_nobody_twice,
     backup::an_interrupted_restore_stops_nodes_and_can_be_repeated,
+    backup::an_empty_runner_refuses_restored_messages_of_its_tenants,
     console::a_timeline_has_the_attempts_and_the_operators_of_an_instance,
     console::a_gateway_lists_its_nodes_and_shows_current_aggregates,
     #[ignore = "needs openssl"]

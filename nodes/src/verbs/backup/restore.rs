@@ -94,7 +94,10 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
     }
     match data {
         Some(data) => restore_stores(&stores, copies, &data, &contents.application, json),
-        None => Ok(()),
+        None => {
+            progress("restore the store of each runner too, with --data: a runner does not start without it");
+            Ok(())
+        }
     }
 }
 

@@ -5,12 +5,13 @@
 //! ```
 //!
 //! No node starts with a marked stream. So it has only messages of the backup, and the next restore may delete it.
+//! A finished stream keeps its last restored sequence, for [`cloudlysis_io_nats::restored`].
 
 use super::folder::{STREAMS, SavedStream};
 use super::{BackupError, report, stream_error};
 use crate::verbs::progress;
 use cloudlysis_core::ns_of_rfc3339;
-use cloudlysis_core::wire::stream::{INCARNATION_METADATA, RESTORING_METADATA};
+use cloudlysis_core::wire::stream::{INCARNATION_METADATA, RESTORED_METADATA, RESTORING_METADATA};
 use cloudlysis_io_nats::archive::{self, ArchiveError, Description};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
@@ -126,6 +127,8 @@ async fn create(
     replicas::wait(broker, name).await?;
 
     let mut restored = archive::describe(broker, name).await?.ok_or(ArchiveError::NoAnswer)?;
+    let last_seq = restored.last_seq();
+    restored.set_metadata(RESTORED_METADATA, Some(last_seq.to_string()));
     restored.set_metadata(RESTORING_METADATA, None);
     archive::update(broker, name, &restored).await
 }

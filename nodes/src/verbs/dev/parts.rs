@@ -10,12 +10,14 @@ use cloudlysis_backends::aggregate::Commands;
 use cloudlysis_backends::projection::Queries;
 use cloudlysis_backends::upstream::{Local, Upstream};
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::stream::StreamCapacity;
 use cloudlysis_gateway::gateway::Upstreams;
 use cloudlysis_io_nats::access::Access;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_io_nats::restored;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::streams::{self, Application, IfMissing};
 use cloudlysis_nats_server::server::Running;
@@ -45,6 +47,10 @@ impl Stores {
         let runner = node_store::open(data, "runner", app)?;
         let has_checkpoints = [&aggregate, &projection, &runner].into_iter().any(node_store::has_checkpoints);
         Ok(Self { aggregate, projection, runner, has_checkpoints })
+    }
+
+    pub(super) fn is_runner_empty(&self) -> bool {
+        !node_store::has_checkpoints(&self.runner)
     }
 }
 
@@ -127,6 +133,11 @@ impl Broker {
         streams::ensure(&self.client, Application::of(app), capacity, IfMissing::Create, |_| has_checkpoints)
             .await?;
         Ok(())
+    }
+
+    /// Checks that the runner may begin with an empty store.
+    pub(super) async fn check_empty_runner(&self, app: &App) -> Result<(), VerbError> {
+        Ok(restored::check_empty_runner(&self.client, app, &Tenants::All).await?)
     }
 
     pub(super) async fn stop(self) -> Result<(), VerbError> {

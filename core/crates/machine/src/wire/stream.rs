@@ -17,6 +17,8 @@ pub const INCARNATION_METADATA: &str = "cloudlysis.incarnation";
 pub const APPLICATION_METADATA: &str = "cloudlysis.application";
 /// Metadata key of the time at which a restore of a stream began. It is removed when the restore is complete.
 pub const RESTORING_METADATA: &str = "cloudlysis.restoring";
+/// Metadata key of the last sequence of a stream that came from a backup.
+pub const RESTORED_METADATA: &str = "cloudlysis.restored";
 /// Metadata key of the store for which a durable consumer reads.
 pub const OWNER_METADATA: &str = "cloudlysis.owner";
 /// Metadata key of the tenants whose messages a checkpointed consumer applies.
