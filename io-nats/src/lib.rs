@@ -7,6 +7,7 @@
 //! | [`connect`] | one connection to NATS, its reconnect policy and its state |
 //! | [`client`] | publishing and the JetStream API; every answer is mapped to what it proves |
 //! | [`streams`] | streams are created at bootstrap and always validated |
+//! | [`links`] | finds another installation that receives our messages over a leaf link |
 //! | [`archive`] | saves and restores whole streams |
 //! | [`replicas`] | waits until all replicas have a restored stream |
 //! | [`restored`] | keeps a runner with an empty store away from restored streams |
@@ -33,6 +34,7 @@ mod connect_error;
 pub mod consumer;
 pub mod erasure;
 pub mod http;
+pub mod links;
 pub mod placement;
 pub mod replicas;
 pub mod restored;

@@ -29,6 +29,12 @@ pub enum StreamsError {
          app.yaml"
     )]
     AnotherApplication { stream: PlatformStream, owner: String, application: Name },
+    /// The stream of another installation receives our messages too.
+    #[error(
+        "two streams named {0} receive the messages of this node, so two installations would carry out each other's \
+         work; use separate NATS accounts, or add `tenant.>` to `deny_imports` and `deny_exports` of the leaf link"
+    )]
+    Joined(PlatformStream),
     /// A stream is missing, but the store has state that came from it.
     #[error(
         "stream {0} is gone, but this data directory was built from it; restore the stream, or follow \

@@ -295,6 +295,7 @@ impl VerbError {
                 StreamsError::Missing(_) => exit::NOT_FOUND,
                 StreamsError::Mismatch(_)
                 | StreamsError::Gone(_)
+                | StreamsError::Joined(_)
                 | StreamsError::Restoring(_)
                 | StreamsError::RunnerNotRestored(_)
                 | StreamsError::AnotherApplication { .. }

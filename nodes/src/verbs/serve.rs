@@ -8,8 +8,10 @@ use cloudlysis_backends::admin;
 use cloudlysis_backends::admin::reload::Read;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_io_nats::links;
 use cloudlysis_io_nats::restored;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::HeedStore;
@@ -228,6 +230,7 @@ async fn prepare(
 ) -> Result<(JetStreamClient, PartitionTenants, Erased), VerbError> {
     let broker = JetStreamClient::new(connection.clone());
     ensure_streams(connection, &broker, app, settings, has_checkpoints).await?;
+    links::check(&broker, streams_written_by(settings.node())).await?;
 
     let placed = match settings.node() {
         NodeKind::Projection | NodeKind::Runner => {
@@ -241,6 +244,15 @@ async fn prepare(
 
     let erased = erasure::find(&broker).await;
     Ok((broker, placed, erased))
+}
+
+/// The streams to which a node may publish.
+const fn streams_written_by(node: NodeKind) -> &'static [PlatformStream] {
+    match node {
+        NodeKind::Aggregate => &[PlatformStream::AggregateEvents],
+        NodeKind::Runner => &[PlatformStream::WorkflowCommands, PlatformStream::WorkflowEvents],
+        NodeKind::Projection | NodeKind::Gateway => &[],
+    }
 }
 
 /// Waits until the broker says whether the runner may begin with an empty store.

@@ -4,8 +4,10 @@ use crate::world::{Node, SHOP, World, cloudlysis};
 use cloudlysis_core::wire::jetstream::{Discard, StreamConfig, StreamInfo};
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::links;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
+use futures_util::StreamExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -139,4 +141,39 @@ pub(crate) async fn a_second_data_directory_takes_over_consumers_only_on_request
         Ok(200),
         "the first node is not disturbed"
     );
+}
+
+/// Answers the probes for a stream like the stream `name` behind a leaf link.
+async fn answer_probes(world: &World, stream: PlatformStream, name: &str) {
+    let client = async_nats::connect(world.broker_url()).await.expect("the broker is there");
+    let mut probes = client.subscribe(links::subject(stream)).await.expect("subscribed");
+    // The server handles the request after the subscription.
+    client.request("$JS.API.INFO", "".into()).await.expect("an answer");
+
+    let refusal =
+        serde_json::json!({ "error": { "code": 400, "err_code": 10_060 }, "stream": name }).to_string();
+    tokio::spawn(async move {
+        while let Some(probe) = probes.next().await {
+            let reply = probe.reply.expect("a reply subject");
+            client.publish(reply, refusal.clone().into()).await.expect("sent");
+        }
+    });
+}
+
+pub(crate) async fn a_second_installation_that_receives_our_messages_is_found(world: World) {
+    let stream = PlatformStream::AggregateEvents;
+    answer_probes(&world, stream, "ARCHIVE").await;
+    let node = world.dev("data").await;
+    let state =
+        ask::<StreamInfo>(&world.broker().await, &format!("STREAM.INFO.{stream}"), &Value::Null).await.state;
+    assert_eq!(state.last_seq, 0, "a probe is not stored");
+
+    answer_probes(&world, stream, stream.name()).await;
+    let doctor = ["doctor", "--node", &node.url(), "--broker", &world.broker_url()];
+    let (code, output) = crate::backup::run(&world, &doctor).await;
+    assert!(code != 0 && output.contains("another installation receives the messages"), "{output}");
+
+    stop(node).await;
+    let (code, log) = run_dev(&world, "data").await;
+    assert!(code == Some(4) && log.contains("two streams named AGGREGATE_EVENTS"), "{log}");
 }

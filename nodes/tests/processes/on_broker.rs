@@ -55,6 +55,7 @@ tests_with_broker!(
     foreign_data::a_data_directory_refuses_a_new_stream_with_an_old_name,
     foreign_data::a_data_directory_is_locked_by_its_process,
     foreign_data::a_second_data_directory_takes_over_consumers_only_on_request,
+    foreign_data::a_second_installation_that_receives_our_messages_is_found,
     preconditions::a_command_is_carried_out_only_for_the_expected_version,
     preconditions::an_idempotency_key_names_one_command_across_restarts,
     views::queries_go_on_while_versions_change_and_replicas_are_killed,

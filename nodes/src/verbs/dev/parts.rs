@@ -11,12 +11,13 @@ use cloudlysis_backends::projection::Queries;
 use cloudlysis_backends::upstream::{Local, Upstream};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::placement::Tenants;
-use cloudlysis_core::wire::stream::StreamCapacity;
+use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
 use cloudlysis_gateway::gateway::Upstreams;
 use cloudlysis_io_nats::access::Access;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_io_nats::links;
 use cloudlysis_io_nats::restored;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::streams::{self, Application, IfMissing};
@@ -132,6 +133,11 @@ impl Broker {
         let capacity = StreamCapacity::DEVELOPMENT;
         streams::ensure(&self.client, Application::of(app), capacity, IfMissing::Create, |_| has_checkpoints)
             .await?;
+
+        // The embedded broker has no leaf links.
+        if self.embedded.is_none() {
+            links::check(&self.client, &PlatformStream::ALL).await?;
+        }
         Ok(())
     }
 

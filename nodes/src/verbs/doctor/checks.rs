@@ -9,6 +9,7 @@ use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::{
     APPLICATION_METADATA, OWNER_METADATA, PlatformStream, RESTORING_METADATA, StreamCapacity, validate,
 };
+use cloudlysis_io_nats::links::Receivers;
 use cloudlysis_process::host::{Disk, Expiry};
 use cloudlysis_process::telemetry::exposition;
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,9 +81,10 @@ impl Findings {
 type Check = fn(&Facts, &mut Findings);
 
 pub(super) fn all(facts: &Facts) -> Vec<Finding> {
-    let checks: [(&str, Check); 12] = [
+    let checks: [(&str, Check); 13] = [
         ("copies", copies),
         ("broker", broker),
+        ("links", links),
         ("streams", streams),
         ("disk", disks),
         ("certificates", certificates),
@@ -148,6 +150,21 @@ fn broker(facts: &Facts, out: &mut Findings) {
         Err(BrokerProblem::Failed(error)) => {
             out.add(Error, "broker", error, "Start the NATS server, or correct --broker.")
         }
+    }
+}
+
+/// Finds another installation that receives the messages of this one.
+fn links(facts: &Facts, out: &mut Findings) {
+    let Ok(broker) = &facts.broker else { return };
+    let has = |wanted: Receivers| broker.receivers.contains(&wanted);
+
+    if has(Receivers::Several) {
+        let problem = "another installation receives the messages of this one, and carries out its work too";
+        let advice = "Use separate NATS accounts, or add `tenant.>` to `deny_imports` and `deny_exports` of the leaf link.";
+        out.add(Error, "broker", problem, advice);
+    } else if has(Receivers::Unknown) {
+        let advice = "Allow this NATS user to publish to `tenant._.*.link_probe`.";
+        out.add(Warning, "broker", "links to other installations were not examined", advice);
     }
 }
 

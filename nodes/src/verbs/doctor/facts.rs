@@ -11,7 +11,9 @@ use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::links::{self, Receivers};
 use cloudlysis_io_nats::placement::Bucket;
+use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use serde_json::Value;
@@ -19,6 +21,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const NODE_WITHIN: Duration = Duration::from_secs(5);
+/// How long the answer of another installation may take.
+const LINK_WITHIN: Duration = Duration::from_secs(1);
 const NODES_AT_ONCE: usize = 32;
 
 #[derive(Debug)]
@@ -68,6 +72,8 @@ pub(super) struct Broker {
     pub(super) streams: Vec<Stream>,
     pub(super) consumers: Vec<ConsumerInfo>,
     pub(super) placement: Option<Placement>,
+    /// The result of the probe of each stream.
+    pub(super) receivers: Vec<Receivers>,
     pub(super) clock: Option<ClockOffset>,
 }
 
@@ -204,6 +210,9 @@ async fn examine_broker(client: &JetStreamClient) -> Broker {
     if broker.streams.iter().all(|stream| matches!(stream.state, StreamState::Found(..))) {
         broker.consumers = installation::consumers(client).await.unwrap_or_default();
         broker.placement = Bucket::new(client.clone()).read().await.ok();
+
+        let probes = PlatformStream::ALL.map(|kind| links::probe(client, kind, LINK_WITHIN));
+        broker.receivers = join_all(probes).await;
     }
     broker
 }
