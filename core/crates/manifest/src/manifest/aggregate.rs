@@ -25,11 +25,11 @@ use crate::program::dag::DagProgram;
 use crate::program::fields::KnownFields;
 use crate::program::payload::PayloadSchema;
 use crate::program::reader::{Fields, Reader};
-use crate::program::shared_definitions;
+use crate::program::shared_definitions::{self, UsedDefinitions};
 use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::wire::envelope::COMMAND_REFUSED;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// A part of every [`fold`](AggregateDef::fold). Increase it when programs give different results for the same manifest.
@@ -85,15 +85,15 @@ impl AggregateDef {
             check_initial_size(node, reader);
         }
 
-        let Events { programs: events, renamed, upcasts } = read_events(events_node, &payloads, reader);
+        let Events { programs: events, renamed, upcasts, definitions } =
+            read_events(events_node, node, &payloads, reader);
         let commands = read_commands(commands_node, &events, &schemas, reader);
         if let Some(node) = schemas_node {
             schemas.check(node, &commands, &events, reader);
         }
 
         let initial_state = initial?.to_json();
-        let events_json = events_node?.to_json().to_string();
-        let fold = derive_hex(&["fold", FOLD_REVISION, &initial_state.to_string(), &events_json]);
+        let fold = fold_hash(&initial_state, events_node?, &definitions);
         Some(Self { name: name?, initial_state, commands, events, renamed, upcasts, fold, schemas, payloads })
     }
 
@@ -104,21 +104,38 @@ impl AggregateDef {
     }
 }
 
-/// The section `events`. The fields are those of [`AggregateDef`].
+/// The hash of everything that decides which state the events lead to.
+fn fold_hash(initial_state: &Value, events: &Node, definitions: &UsedDefinitions) -> String {
+    let initial_state = initial_state.to_string();
+    let events = events.to_json().to_string();
+
+    // Without definitions this part is left out, as in hashes that are already stored.
+    let definitions = (!definitions.is_empty()).then(|| json!(definitions).to_string());
+
+    let mut parts = vec!["fold", FOLD_REVISION, initial_state.as_str(), events.as_str()];
+    parts.extend(definitions.as_deref());
+    derive_hex(&parts)
+}
+
+/// The section `events`. The first three fields are those of [`AggregateDef`].
 struct Events {
     programs: BTreeMap<Name, DagProgram>,
     renamed: BTreeMap<Name, Name>,
     upcasts: BTreeMap<Name, Upcast>,
+    /// The constants and functions that the programs and the upcasts use.
+    definitions: UsedDefinitions,
 }
 
 fn read_events(
     section: Option<&Node>,
+    manifest: &Node,
     payloads: &BTreeMap<String, KnownFields>,
     reader: &mut Reader<'_>,
 ) -> Events {
     let mut programs = BTreeMap::new();
     let mut former = Vec::new();
     let mut upcasts = BTreeMap::new();
+    let mut definitions = UsedDefinitions::new();
     for (key, program) in section.map(|node| reader.entries(node)).unwrap_or_default() {
         let Some(name) = reader.key_name(key) else { continue };
         if name.as_str() == COMMAND_REFUSED {
@@ -130,15 +147,19 @@ fn read_events(
         let mut program = renamed::split(key, program, &mut former, reader);
         // An upcast reads payloads in an earlier form, whose fields are unknown.
         reader.set_fields("event", known_fields::event());
-        upcasts.extend(Upcast::split(&mut program, reader).map(|upcast| (name.clone(), upcast)));
+        if let Some(upcast) = Upcast::split(&mut program, manifest, reader) {
+            definitions.extend(upcast.definitions().clone());
+            upcasts.insert(name.clone(), upcast);
+        }
 
         let payload = payloads.get(name.as_str()).cloned().unwrap_or_default();
         reader.set_fields("event", known_fields::event().with("payload", payload));
         programs.insert(name, DagProgram::compile(&program, EVOLVE, reader));
+        definitions.extend(shared_definitions::take_used(manifest, reader));
     }
 
     let renamed = renamed::check(&former, &programs.keys().map(Name::as_str).collect(), reader);
-    Events { programs, renamed, upcasts }
+    Events { programs, renamed, upcasts, definitions }
 }
 
 fn read_commands(

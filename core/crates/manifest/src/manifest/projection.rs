@@ -142,7 +142,7 @@ impl ProjectionDef {
         if !renamed.is_empty() {
             let manifest_hash = std::mem::take(&mut self.hash);
             let mut parts = vec!["renamed", manifest_hash.as_str()];
-            parts.extend(renamed);
+            parts.extend(renamed.iter().map(String::as_str));
             self.hash = derive_hex(&parts);
         }
         self.names = names_of_view;

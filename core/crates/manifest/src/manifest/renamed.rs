@@ -18,32 +18,56 @@ use super::aggregate::AggregateDef;
 use crate::program::contract::{self, UPCAST};
 use crate::program::dag::DagProgram;
 use crate::program::reader::Reader;
+use crate::program::shared_definitions::{self, UsedDefinitions};
 use crate::program::{Gas, ProgramError};
 use crate::source::yaml::{Key, Node, Span, Yaml};
 use cloudlysis_machine::wire::envelope::COMMAND_REFUSED;
 use cloudlysis_machine::wire::id::Name;
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const RENAMED_FROM: &str = "renamed_from";
 const UPCAST_FIELD: &str = "upcast";
 
-/// The program that converts the payloads of an event, and its text.
+/// The program that converts the payloads of an event, and its source.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Upcast {
     program: DagProgram,
-    text: String,
+    source: UpcastSource,
+}
+
+/// Everything that decides what an upcast does. As JSON, it has the fields of a manifest.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct UpcastSource {
+    upcast: Value,
+    define: UsedDefinitions,
 }
 
 impl Upcast {
     /// Removes the conversion of payloads from the program of an event.
-    pub(super) fn split(program: &mut Node, reader: &mut Reader<'_>) -> Option<Self> {
+    pub(super) fn split(program: &mut Node, manifest: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let Yaml::Map(fields) = &mut program.value else { return None };
         let at = fields.iter().position(|(field, _)| field.text == UPCAST_FIELD)?;
         let (_, upcast) = fields.remove(at);
         let program = DagProgram::compile(&upcast, UPCAST, reader);
-        Some(Self { program, text: upcast.to_json().to_string() })
+        let define = shared_definitions::take_used(manifest, reader);
+        Some(Self { program, source: UpcastSource { upcast: upcast.to_json(), define } })
+    }
+
+    /// The constants and functions that it uses.
+    pub(super) const fn definitions(&self) -> &UsedDefinitions {
+        &self.source.define
+    }
+
+    /// Its part of the hash of a view. Without definitions it is only the program, as in hashes that are already stored.
+    fn hashed_text(&self) -> String {
+        if self.source.define.is_empty() {
+            self.source.upcast.to_string()
+        } else {
+            json!(self.source).to_string()
+        }
     }
 
     /// Converts the payload in the input of a program.
@@ -168,12 +192,12 @@ impl EventNames {
 
     /// The former names and the conversions of those events for which `uses` returns true, in order. They are part of the
     /// hash of a definition.
-    pub(super) fn former(&self, uses: impl Fn(&Name, &Name) -> bool) -> Vec<&str> {
+    pub(super) fn former(&self, uses: impl Fn(&Name, &Name) -> bool) -> Vec<String> {
         let events = self.current.iter().filter(|((kind, _), current)| uses(kind, current));
         let names =
             events.flat_map(|((kind, former), current)| [kind.as_str(), former.as_str(), current.as_str()]);
         let upcasts = self.upcasts.iter().filter(|((kind, event), _)| uses(kind, event));
-        names.chain(upcasts.map(|(_, upcast)| upcast.text.as_str())).collect()
+        names.map(str::to_owned).chain(upcasts.map(|(_, upcast)| upcast.hashed_text())).collect()
     }
 
     /// The name of a stored event in a definition; `knows` says whether the definition contains a name. Returns `None` if

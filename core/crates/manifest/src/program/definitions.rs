@@ -13,7 +13,7 @@ use super::expr::{Expr, ExprError, Parsed};
 use super::functions::macros::substitute;
 use cel::common::ast::{ComprehensionExpr, EntryExpr, Expr as Node, IdedExpr};
 use cloudlysis_machine::calendar::Zones;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The maximum number of nodes in an expression.
@@ -32,6 +32,8 @@ struct Definition {
     parameters: Option<Vec<String>>,
     body: IdedExpr,
     has_decimals: bool,
+    /// The names of the definitions that it uses, directly or through others.
+    uses: BTreeSet<String>,
 }
 
 /// Prints only the parameters: the syntax tree is long, and can be read in the manifests.
@@ -53,9 +55,9 @@ impl Definitions {
         source: &str,
     ) -> Result<(), ExprError> {
         let known: Vec<&str> = parameters.iter().flatten().map(String::as_str).collect();
-        let Parsed { mut ast, has_decimals, .. } = Parsed::read(source, &known, self)?;
+        let Parsed { mut ast, has_decimals, uses, .. } = Parsed::read(source, &known, self)?;
         rename_loop_variables(&mut ast, name);
-        let definition = Definition { parameters, body: ast, has_decimals };
+        let definition = Definition { parameters, body: ast, has_decimals, uses };
         Arc::make_mut(&mut self.0).insert(name.to_owned(), definition);
         Ok(())
     }
@@ -66,7 +68,7 @@ impl Definitions {
     /// When the expression of the constant can never succeed.
     pub fn check_constant(&self, name: &str, zones: &Zones) -> Result<(), ProgramError> {
         match self.0.get(name) {
-            Some(Definition { parameters: None, body, has_decimals }) => {
+            Some(Definition { parameters: None, body, has_decimals, .. }) => {
                 Expr::check_constant(body.clone(), *has_decimals, zones)
             }
             Some(Definition { parameters: Some(_), .. }) | None => Ok(()),
@@ -86,6 +88,18 @@ impl Definitions {
     /// The names of all definitions.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
+    }
+
+    /// These names, and those of all definitions that they use.
+    pub(super) fn with_dependencies<'n>(&self, names: impl Iterator<Item = &'n String>) -> BTreeSet<String> {
+        let mut all = BTreeSet::new();
+        for name in names {
+            all.insert(name.clone());
+            if let Some(definition) = self.0.get(name) {
+                all.extend(definition.uses.iter().cloned());
+            }
+        }
+        all
     }
 
     /// Inserts the definitions that an expression uses. Returns whether one of them calculates with exact decimals.

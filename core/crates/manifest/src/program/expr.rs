@@ -15,6 +15,7 @@ use cel::common::value::CowVal;
 use cel::{Context, Env, ExecutionError, Value as CelValue};
 use cloudlysis_machine::calendar::Zones;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
@@ -115,6 +116,8 @@ pub(super) struct Parsed {
     variables: Vec<String>,
     /// The fields that it reads without asking for them before.
     pub(super) reads: Vec<FieldRead>,
+    /// The names of the definitions that it uses, directly or through others.
+    pub(super) uses: BTreeSet<String>,
 }
 
 impl Parsed {
@@ -154,12 +157,13 @@ impl Parsed {
             ExprError { message: error.message, at, len, help: error.help }
         })?;
 
-        let Walk { mut has_decimals, mut variables, mut constants, reads, tested, .. } = walk;
+        let Walk { mut has_decimals, mut variables, mut constants, calls, reads, tested, .. } = walk;
         for names in [&mut variables, &mut constants] {
             names.sort_unstable();
             names.dedup();
         }
         has_decimals |= definitions.insert(&mut ast, &constants).map_err(whole)?;
+        let uses = definitions.with_dependencies(constants.iter().chain(&calls));
 
         // A field for which the expression asks with `has` may be missing, so it gets no warning.
         let untested = reads.into_iter().filter(|(path, _)| !tested.contains(path));
@@ -167,7 +171,7 @@ impl Parsed {
             let (at, len) = position(node);
             FieldRead { path, at, len }
         });
-        Ok(Self { ast, has_decimals, variables, reads: reads.collect() })
+        Ok(Self { ast, has_decimals, variables, reads: reads.collect(), uses })
     }
 }
 
@@ -185,7 +189,7 @@ impl Expr {
 
     /// Prepares an expression for the evaluator. `gets_decimals`: its variables may be exact decimals.
     pub(super) fn prepare(parsed: Parsed, gets_decimals: bool) -> Self {
-        let Parsed { mut ast, has_decimals, variables, reads: _ } = parsed;
+        let Parsed { mut ast, has_decimals, variables, reads: _, uses: _ } = parsed;
         let has_decimals = has_decimals || gets_decimals;
         let cost = syntax::prepare(&mut ast, has_decimals);
         Self { simple: syntax::Simple::of(&ast).map(Box::new), ast, cost, has_decimals, variables }
@@ -197,7 +201,8 @@ impl Expr {
         has_decimals: bool,
         zones: &Zones,
     ) -> Result<(), ProgramError> {
-        let parsed = Parsed { ast, has_decimals, variables: Vec::new(), reads: Vec::new() };
+        let parsed =
+            Parsed { ast, has_decimals, variables: Vec::new(), reads: Vec::new(), uses: BTreeSet::new() };
         let constant = Self::prepare(parsed, false);
         let scope = context();
         use_zones(zones);
@@ -329,6 +334,8 @@ struct Walk<'k> {
     variables: Vec<String>,
     /// The constants of the application that the expression uses.
     constants: Vec<String>,
+    /// The functions of the application that it calls.
+    calls: Vec<String>,
     /// The variables of the loops around the current node.
     bound: Vec<String>,
     /// The paths that it reads, with their nodes.
@@ -345,6 +352,7 @@ impl<'k> Walk<'k> {
             has_decimals: false,
             variables: Vec::new(),
             constants: Vec::new(),
+            calls: Vec::new(),
             bound: Vec::new(),
             reads: Vec::new(),
             tested: Vec::new(),
@@ -437,6 +445,8 @@ impl<'k> Walk<'k> {
         if call.target.is_none()
             && let Some(expected) = self.definitions.parameters(name)
         {
+            self.calls.push(name.to_owned());
+
             let actual = call.args.len();
             let message = wrong_count(name, &expected.to_string(), actual);
             return if actual == expected { Ok(()) } else { Err((message, None)) };

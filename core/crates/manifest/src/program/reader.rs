@@ -22,6 +22,8 @@ pub struct Reader<'f> {
     is_stored: bool,
     keys: BTreeSet<String>,
     definitions: Definitions,
+    /// The names of the definitions that compiled expressions have used.
+    used_definitions: BTreeSet<String>,
     /// What is known of the fields of variables, for warnings.
     variables: BTreeMap<&'static str, KnownFields>,
     /// What is known of the payloads of events, by aggregate and event type.
@@ -42,6 +44,7 @@ impl<'f> Reader<'f> {
             is_stored: false,
             keys: BTreeSet::new(),
             definitions: Definitions::default(),
+            used_definitions: BTreeSet::new(),
             variables: BTreeMap::new(),
             payloads: Arc::default(),
             schema_files: Arc::default(),
@@ -98,6 +101,16 @@ impl<'f> Reader<'f> {
 
     pub(crate) const fn definitions(&self) -> &Definitions {
         &self.definitions
+    }
+
+    /// Records that a compiled expression uses these definitions.
+    pub(crate) fn add_used_definitions(&mut self, names: &BTreeSet<String>) {
+        self.used_definitions.extend(names.iter().cloned());
+    }
+
+    /// The names of the definitions that expressions have used since the last call.
+    pub(crate) fn take_used_definitions(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.used_definitions)
     }
 
     /// Sets what is known of the fields of a variable, for the expressions that are read from now on.

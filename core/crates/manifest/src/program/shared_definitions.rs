@@ -13,6 +13,7 @@ use super::reader::{Fields, Reader};
 use crate::program::Definitions;
 use crate::source::diagnostic::Diagnostic;
 use crate::source::yaml::{Key, Node, Span, Yaml};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The file in the application's folder.
@@ -20,6 +21,9 @@ pub(crate) const FILE: &str = "definitions.yaml";
 const DEFINE: &str = "define";
 /// The variables that programs read. A definition cannot have such a name.
 const VARIABLES: [&str; 5] = ["command", "event", "occurrence", "state", "view"];
+
+/// Entries of `define`, as they are written.
+pub(crate) type UsedDefinitions = BTreeMap<String, Value>;
 
 /// The entries of the file, by the names of the definitions.
 #[derive(Clone, Debug, Default)]
@@ -149,6 +153,18 @@ impl SharedDefinitions {
 /// Makes the definitions of a stored manifest available to its expressions.
 pub(crate) fn use_stored(manifest: &Node, reader: &mut Reader<'_>) {
     SharedDefinitions::default().add_to(&mut manifest.clone(), reader);
+}
+
+/// The definitions of a manifest that its expressions have used since the last call. They belong to the hash of whatever
+/// these expressions compute.
+pub(crate) fn take_used(manifest: &Node, reader: &mut Reader<'_>) -> UsedDefinitions {
+    let names = reader.take_used_definitions();
+    let Some(Yaml::Map(entries)) = manifest.field(DEFINE).map(|define| &define.value) else {
+        return UsedDefinitions::new();
+    };
+
+    let used = entries.iter().filter(|(key, _)| names.contains(signature(&key.text).0));
+    used.map(|(key, value)| (key.text.clone(), value.to_json())).collect()
 }
 
 /// Accepts the field with the definitions of a manifest. They were read before.

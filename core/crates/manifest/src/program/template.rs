@@ -240,6 +240,7 @@ fn parse(
     match Parsed::read(source, known, reader.definitions()) {
         Ok(parsed) => {
             reader.check_reads(node, skipped, &parsed.reads);
+            reader.add_used_definitions(&parsed.uses);
             Some(parsed)
         }
         Err(error) => {

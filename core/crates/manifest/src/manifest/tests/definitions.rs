@@ -4,6 +4,7 @@ use super::super::{App, Diagnostic, SourceFile};
 use super::file;
 use crate::program::Gas;
 use crate::program::contract::{self, Decision};
+use cloudlysis_machine::wire::id::derive_hex;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -99,6 +100,43 @@ fn a_definition_changes_only_the_manifests_that_use_it() {
     let changed = DEFINITIONS.replace("0.21", "0.19");
     assert_eq!(hash(DEFINITIONS, VIEW), hash(&changed, VIEW));
     assert_ne!(hash(DEFINITIONS, &uses_vat), hash(&changed, &uses_vat));
+}
+
+/// The hashes of the aggregate and of the view, with this program for the event.
+fn hashes(definitions: &str, booked: &str) -> (String, String) {
+    let room = ROOM.replace("{ set: { booked: = state.booked + 1 } }", booked);
+    let app = load(definitions, &room, VIEW).expect("valid");
+    let aggregate = app.aggregates.values().next().expect("an aggregate");
+    let view = app.projections.values().next().expect("a view");
+    (aggregate.fold.clone(), view.hash.clone())
+}
+
+#[test]
+fn hashes_cover_exactly_the_definitions_that_events_and_upcasts_use() {
+    let changed = DEFINITIONS.replace("0.21", "0.19");
+    for (booked, expected) in [
+        ("{ set: { booked: = state.booked + nights_max } }", (false, false)),
+        ("{ set: { booked: vat, vat: \"= 'vat'\" } }", (false, false)),
+        ("{ set: { booked: = vat } }", (true, false)),
+        ("{ steps: { price: with_vat(1) }, set: { booked: = price } }", (true, false)),
+        ("{ upcast: [{ payload: { price: = nights_max } }], set: { booked: = vat } }", (true, false)),
+        ("{ upcast: [{ payload: { price: = with_vat(1) } }] }", (true, true)),
+    ] {
+        let before = hashes(DEFINITIONS, booked);
+        let after = hashes(&changed, booked);
+        assert_eq!((before.0 != after.0, before.1 != after.1), expected, "{booked}");
+    }
+}
+
+#[test]
+fn stored_hashes_stay_valid_if_events_and_upcasts_use_no_definitions() {
+    let upcast = r#"[{"payload":{"price":1}}]"#;
+    let events = format!(r#"{{"booked":{{"upcast":{upcast}}}}}"#);
+    let (_, plain_view) = hashes(DEFINITIONS, "{}");
+
+    let (fold, view) = hashes(DEFINITIONS, "{ upcast: [{ payload: { price: 1 } }] }");
+    assert_eq!(fold, derive_hex(&["fold", "1", r#"{"booked":0}"#, &events]));
+    assert_eq!(view, derive_hex(&["renamed", &plain_view, upcast]));
 }
 
 #[test]
