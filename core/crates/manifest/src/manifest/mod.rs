@@ -56,7 +56,7 @@ pub use native::{Native, SagaProgram};
 pub use occurrence::{FilledTarget, FiredBy};
 pub use projection::{ProjectionDef, ProjectionSource};
 pub use provider::{BuiltinRequest, EffectRequest, HttpRequest, NatsRequest};
-pub use renamed::{EventNames, Upcast};
+pub use renamed::{EventNames, StoredEventNames, Upcast};
 pub use saga::SagaDef;
 pub use schedule::{CatchUp, Overlap, ROWS_MAX, ScheduleDef, ScheduleTarget};
 pub use schemas::PayloadSchemas;

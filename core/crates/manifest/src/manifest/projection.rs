@@ -11,7 +11,7 @@
 //! ```
 
 use super::known_fields;
-use super::renamed::EventNames;
+use super::renamed::{EventNames, StoredEventNames};
 use crate::program::contract::PROJECT;
 use crate::program::dag::{Contract, DagProgram, Expression};
 use crate::program::fields::KnownFields;
@@ -152,9 +152,10 @@ impl ProjectionDef {
         *all_names = names.clone();
     }
 
-    /// Compiles the stored manifest of an earlier version. It reads events as the application defines them today.
-    pub fn earlier(&self, manifest: &Value, hash: &str) -> Option<Self> {
-        let Environment(zones, names) = &self.environment;
+    /// Compiles the stored manifest of an earlier version. It keeps the upcasts in `names`. Earlier releases did not
+    /// store these; then it gets those of today.
+    pub fn earlier(&self, manifest: &Value, names: Option<&StoredEventNames>, hash: &str) -> Option<Self> {
+        let Environment(zones, today) = &self.environment;
         let node = Node::of_json(manifest);
         let mut errors = Vec::new();
         let mut reader = Reader::new("", &mut errors).for_stored_definition().with_zones(zones);
@@ -164,7 +165,14 @@ impl ProjectionDef {
         if errors.iter().any(|error| !error.is_warning) {
             return None;
         }
-        Some(Self { hash: hash.to_owned(), names: names.clone(), ..definition })
+
+        let uses = |kind: &Name, event: &Name| definition.on.contains_key(&(kind.clone(), event.clone()));
+        let own_names = match names {
+            Some(stored) => EventNames::of_stored(stored, zones)?,
+            None => today.only(uses),
+        };
+        let names = own_names.with_later_names(today, uses);
+        Some(Self { hash: hash.to_owned(), names, ..definition })
     }
 
     /// Finds the program for a stored event. Returns it with the name that the event has in this definition.

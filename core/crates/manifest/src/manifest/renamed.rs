@@ -12,7 +12,8 @@
 //! ```
 //!
 //! Aggregates, projections and sagas read an event with a former name like one with the current name. A saga instance that
-//! started with an earlier manifest uses the name of that time, and also receives events with the new name.
+//! started with an earlier manifest uses the name of that time, and also receives events with the new name. So does an
+//! earlier version of a view, which keeps the upcasts with which it was built ([`StoredEventNames`]).
 
 use super::aggregate::AggregateDef;
 use crate::program::contract::{self, UPCAST};
@@ -21,6 +22,7 @@ use crate::program::reader::Reader;
 use crate::program::shared_definitions::{self, UsedDefinitions};
 use crate::program::{Gas, ProgramError};
 use crate::source::yaml::{Key, Node, Span, Yaml};
+use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::envelope::COMMAND_REFUSED;
 use cloudlysis_machine::wire::id::Name;
 use serde::{Deserialize, Serialize};
@@ -54,6 +56,17 @@ impl Upcast {
         let program = DagProgram::compile(&upcast, UPCAST, reader);
         let define = shared_definitions::take_used(manifest, reader);
         Some(Self { program, source: UpcastSource { upcast: upcast.to_json(), define } })
+    }
+
+    /// Compiles a stored upcast. `None` if it is not valid.
+    fn of_stored(source: &UpcastSource, zones: &Zones) -> Option<Self> {
+        let node = Node::of_json(&json!(source));
+        let mut errors = Vec::new();
+        let mut reader = Reader::new("", &mut errors).for_stored_definition().with_zones(zones);
+        shared_definitions::use_stored(&node, &mut reader);
+
+        let program = DagProgram::compile(node.field(UPCAST_FIELD)?, UPCAST, &mut reader);
+        errors.iter().all(|error| error.is_warning).then(|| Self { program, source: source.clone() })
     }
 
     /// The constants and functions that it uses.
@@ -146,6 +159,13 @@ pub struct EventNames {
     upcasts: Arc<BTreeMap<(Name, Name), Upcast>>,
 }
 
+/// [`EventNames`] as they are stored with a version of a view.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoredEventNames {
+    current: Vec<((Name, Name), Name)>,
+    upcasts: Vec<((Name, Name), UpcastSource)>,
+}
+
 impl EventNames {
     pub(super) fn of<'a>(aggregates: impl Iterator<Item = (&'a Name, &'a AggregateDef)>) -> Self {
         let mut current = BTreeMap::new();
@@ -157,6 +177,40 @@ impl EventNames {
             upcasts.extend(converted.map(|(event, upcast)| ((kind.clone(), event.clone()), upcast.clone())));
         }
         Self { current: Arc::new(current), upcasts: Arc::new(upcasts) }
+    }
+
+    /// The form in which they are stored.
+    #[must_use]
+    pub fn stored(&self) -> StoredEventNames {
+        StoredEventNames {
+            current: self.current.iter().map(|(key, name)| (key.clone(), name.clone())).collect(),
+            upcasts: self.upcasts.iter().map(|(key, upcast)| (key.clone(), upcast.source.clone())).collect(),
+        }
+    }
+
+    /// The inverse of [`stored`](Self::stored). `None` if an upcast is not valid.
+    pub(super) fn of_stored(stored: &StoredEventNames, zones: &Zones) -> Option<Self> {
+        let mut upcasts = BTreeMap::new();
+        for (key, source) in &stored.upcasts {
+            upcasts.insert(key.clone(), Upcast::of_stored(source, zones)?);
+        }
+        Some(Self { current: Arc::new(stored.current.iter().cloned().collect()), upcasts: Arc::new(upcasts) })
+    }
+
+    /// Lets an earlier definition receive its events under the names that they have got since. `uses` says whether it
+    /// contains an event.
+    pub(super) fn with_later_names(mut self, today: &Self, uses: impl Fn(&Name, &Name) -> bool) -> Self {
+        let own_names = Arc::make_mut(&mut self.current);
+        for ((kind, own), current) in today.current.iter().filter(|((kind, former), _)| uses(kind, former)) {
+            let same_event =
+                today.current.iter().filter(|((other, _), name)| other == kind && *name == current);
+            for name in same_event.map(|((_, former), _)| former).chain([current]) {
+                if !uses(kind, name) {
+                    own_names.entry((kind.clone(), name.clone())).or_insert_with(|| own.clone());
+                }
+            }
+        }
+        self
     }
 
     /// Converts the payload in the input of a program, if it is stored in an earlier form.

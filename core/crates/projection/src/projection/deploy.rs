@@ -8,6 +8,9 @@
 //! | another one | a new candidate |
 //! | missing | all versions are dropped |
 //!
+//! Each version keeps the upcasts with which it was built (INV-PRJ-2). It belongs to a manifest only if it has the same hash
+//! and has read events in the same way.
+//!
 //! A recovery cannot write. It decides in memory, and the first step saves the result.
 //!
 //! Earlier releases stored no catalog and no manifest. Their view becomes a version if its hash is that of the manifest.
@@ -16,6 +19,7 @@
 use super::catalog::{Catalog, Role, VersionRecord};
 use super::expiry::Expiry;
 use super::indexes::Indexes;
+use super::registry::faults;
 use super::version::{LastEvent, Version};
 use super::version_state::stored_names;
 use super::{Projection, ProjectionCx, ViewState};
@@ -25,10 +29,10 @@ use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::id::{Name, derive_hex};
 use cloudlysis_machine::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_machine::wire::subject::Filter;
-use cloudlysis_manifest::manifest::ProjectionDef;
+use cloudlysis_manifest::manifest::{ProjectionDef, StoredEventNames};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -83,20 +87,40 @@ impl Projection {
         }))
     }
 
+    /// How a version reads events. Earlier releases did not store that.
+    fn stored_event_names(&self, name: &Name, txn: &dyn ReadTxn) -> Result<Option<StoredEventNames>, Halt> {
+        if self.config.faults.has(faults::PROJECTION_FORGETS_UPCASTS) {
+            return Ok(None);
+        }
+        json::read_meta(txn, &ViewMeta::EventNames.of(name))
+    }
+
     /// Reads the catalog of a view, and starts those of its versions that can be continued.
     fn recover_view(&mut self, manifest: &Arc<ProjectionDef>, txn: &dyn ReadTxn) -> Result<(), Halt> {
         let mut catalog = Catalog::read(txn, &manifest.name)?
             .unwrap_or_else(|| Catalog { fields: manifest.row.clone(), ..Catalog::default() });
         catalog.fields = catalog.fields.or(manifest.row.clone());
 
-        for record in std::mem::take(&mut catalog.versions) {
+        for mut record in std::mem::take(&mut catalog.versions) {
+            let names = self.stored_event_names(&record.name, txn)?;
+            let mut state = self.usable_state(&record.name, &record.hash, txn)?;
+
+            // The hash does not show that a version has followed a renaming, or which event an upcast belongs to.
+            // Under another hash, such a version continues as an earlier one, and `deploy` builds a new one.
+            let reads_differently = names.as_ref().is_some_and(|names| *names != manifest.names.stored());
+            if record.hash == manifest.hash && reads_differently {
+                record.hash = derive_hex(&["other events", &record.hash]);
+                state = state.map(|state| state.with_hash(record.hash.clone()));
+                catalog.deployed.clear();
+            }
+
             let definition = if record.hash == manifest.hash {
                 Some(Arc::clone(manifest))
             } else {
                 json::read_meta(txn, &ViewMeta::Manifest.of(&record.name))?
-                    .and_then(|stored| manifest.earlier(&stored, &record.hash).map(Arc::new))
+                    .and_then(|stored| manifest.earlier(&stored, names.as_ref(), &record.hash).map(Arc::new))
             };
-            match definition.zip(self.usable_state(&record.name, &record.hash, txn)?) {
+            match definition.zip(state) {
                 Some((definition, state)) if record.consumer == self.consumer_of(&record.name) => {
                     self.start(&record, definition, state, txn)?;
                     catalog.versions.push(record);
@@ -288,6 +312,11 @@ impl Projection {
                 Table::Meta,
                 &ViewMeta::Manifest.of(&version.name),
                 &json::encode(&version.definition.manifest),
+            );
+            cx.put(
+                Table::Meta,
+                &ViewMeta::EventNames.of(&version.name),
+                &json::encode(&version.definition.names.stored()),
             );
             version.save_state(cx);
             version.indexes.save(cx);

@@ -22,6 +22,8 @@ pub enum ViewMeta {
     DeferredUntil,
     /// Version → its manifest.
     Manifest,
+    /// Version → the names and the upcasts with which it reads events.
+    EventNames,
     /// Version → its indexes.
     Indexes,
     /// Version → the checkpoint for which its indexes are right.
@@ -37,6 +39,7 @@ impl ViewMeta {
             Self::State => b"definition:view:",
             Self::DeferredUntil => b"late:view:",
             Self::Manifest => b"manifest:view:",
+            Self::EventNames => b"events:view:",
             Self::Indexes => b"indexes:view:",
             Self::IndexedUntil => b"indexed:view:",
         }

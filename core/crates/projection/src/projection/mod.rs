@@ -21,7 +21,8 @@
 //! | `checkpoint`, `parked`, `parked_key` | of the consumers and the dead letters |
 //!
 //! - INV-PRJ-1: a view's row and the checkpoint past its event are stored in one commit.
-//! - INV-PRJ-2: a view equals the fold of the stream up to its checkpoint, without deferred events.
+//! - INV-PRJ-2: each version of a view equals the fold of the stream up to its checkpoint, under its own definition and
+//!   upcasts, without deferred events.
 //! - INV-PRJ-3: per source, the versions applied or dropped are contiguous. A gap is noticed and blocks the source
 //!   until an operator accepts it (`gap`). Only operators drop events, and this is recorded ([`Source`]).
 //!

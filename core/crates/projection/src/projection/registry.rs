@@ -3,7 +3,7 @@
 cloudlysis_machine::register! {
     invariants: Invariant {
         PRJ_1 = "INV-PRJ-1", "a view's row and the checkpoint past its event are stored in one commit";
-        PRJ_2 = "INV-PRJ-2", "a view equals the fold of the stream up to its checkpoint, without deferred events";
+        PRJ_2 = "INV-PRJ-2", "each version of a view equals the fold of the stream up to its checkpoint, under its own definition and upcasts, without deferred events";
         PRJ_3 = "INV-PRJ-3", "per source, the versions applied or dropped are contiguous, and only operators drop events";
         PRJ_4 = "INV-PRJ-4", "a view is complete only when one definition made all its rows, from the first event on";
         PRJ_5 = "INV-PRJ-5", "an index that queries use has exactly one entry for each row";
@@ -22,6 +22,7 @@ cloudlysis_machine::register! {
         PROJECTION_REACHES_DEAD_LETTER = "ProjectionReachesDeadLetter", "a position counts as reached although its event is a dead letter";
         PROJECTION_FORGET_DROPPED = "ProjectionForgetDropped", "a dropped event is not recorded";
         PROJECTION_ROW_WITHOUT_CHECKPOINT = "ProjectionRowWithoutCheckpoint", "a view's row is committed without the checkpoint past its event";
+        PROJECTION_FORGETS_UPCASTS = "ProjectionForgetsUpcasts", "an earlier version of a view applies the upcasts of the current manifests";
         DEAD_LETTER_NOT_STORED = "DeadLetterNotStored", "a view's checkpoint passes a failed message that is not stored as a dead letter";
     }
 

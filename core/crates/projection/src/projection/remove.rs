@@ -84,6 +84,7 @@ impl Projection {
                     for kind in [
                         ViewMeta::DeferredUntil,
                         ViewMeta::Manifest,
+                        ViewMeta::EventNames,
                         ViewMeta::Indexes,
                         ViewMeta::IndexedUntil,
                     ] {

@@ -45,6 +45,15 @@ enum Unfinished {
 }
 
 impl ViewState {
+    /// The same state under another hash.
+    pub(super) fn with_hash(self, hash: String) -> Self {
+        match self {
+            Self::Complete { .. } => Self::Complete { hash },
+            Self::Building { until, .. } => Self::Building { hash, until },
+            Self::Clearing => Self::Clearing,
+        }
+    }
+
     /// Reads the state of a view; `None` if it was never built.
     ///
     /// # Errors

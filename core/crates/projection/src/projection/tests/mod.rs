@@ -6,6 +6,7 @@ mod properties;
 mod queries;
 mod redrive;
 mod script;
+mod upcasts;
 mod versions;
 
 use super::{Config, Input, Output, Projection, Timer, ViewRow};
@@ -39,6 +40,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::PROJECTION_KEEPS_OLD_ENTRY, queries::an_index_is_added_without_a_replay),
     (faults::PROJECTION_FORGET_DROPPED, redrive::a_dropped_event_is_recorded_and_later_events_are_applied),
     (faults::PROJECTION_ROW_WITHOUT_CHECKPOINT, script::a_row_and_its_checkpoint_are_one_commit),
+    (faults::PROJECTION_FORGETS_UPCASTS, upcasts::an_upcast_that_is_taken_back_leaves_no_trace),
     (faults::DEAD_LETTER_NOT_STORED, script::a_dead_letter_and_the_checkpoint_are_one_commit),
 ];
 
