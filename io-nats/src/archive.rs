@@ -11,6 +11,7 @@ use crate::client::{ApiAnswer, JetStreamClient};
 use async_nats::{Request, StatusCode};
 use bytes::Bytes;
 use cloudlysis_core::wire::jetstream::{ApiError, err_code};
+use cloudlysis_core::wire::restores::{self, RESTORES_METADATA};
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -51,6 +52,14 @@ impl Description {
         if let Some(config) = self.config.as_object_mut() {
             config.insert("metadata".to_owned(), metadata.into());
         }
+    }
+
+    /// Adds a restore to the history of the stream, so that nodes recognise the sequences that are used a second time.
+    pub fn record_restore(&mut self) {
+        let id = uuid::Uuid::now_v7().simple().to_string();
+        let earlier = self.metadata(RESTORES_METADATA).unwrap_or_default();
+        let history = restores::record(earlier, self.last_seq(), &id);
+        self.set_metadata(RESTORES_METADATA, Some(history));
     }
 }
 

@@ -127,6 +127,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::OUTBOX_RELEASE_MOVES_CURSOR,
     // See INV-AGG-11 above.
     faults::AGGREGATE_FAILURE_IS_REFUSAL,
+    // No world runs `restore`, which records in the stream where its backup ends.
+    faults::PROJECTION_IGNORES_RESTORE,
     // The editions of the views have the same upcasts.
     faults::PROJECTION_FORGETS_UPCASTS,
     // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.

@@ -105,6 +105,8 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     stream::iter(0..finished).for_each_concurrent(64, sell_gift_card).await;
     until_reaches(&runners[0], "cloudlysis_sagas_finished_total", finished).await;
 
+    let kept_position = shop.accepted(&Command::add_stock("acme", "kept", 1)).await.body["position"].take();
+
     // These orders are in flight during the backup, and are charged after it.
     world.services.pause();
     place(&shop, 0..20).await;
@@ -119,6 +121,7 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     world.services.resume();
     until_reaches(&runners[0], "cloudlysis_sagas_finished_total", finished + 100).await;
     until_reaches(&runners[runners.len() - 1], "cloudlysis_effects_open", 0).await;
+    let lost_position = shop.accepted(&Command::add_stock("acme", "lost", 1)).await.body["position"].take();
     drop((fleet, runners));
 
     world.replace_broker().await;
@@ -176,6 +179,13 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     .await;
     place(&shop, 1_000_000..1_000_001).await;
     shop.order_becomes("acme", "o-1000000", "shipped").await;
+
+    let query = async |position: &serde_json::Value| {
+        let arguments = json!({ "at_least": position, "wait_ms": 20_000 }).to_string();
+        shop.post_as("acme", "/v1/query/order_summary", arguments).await.expect("an answer")
+    };
+    assert!(query(&kept_position).await.body["rows"].is_array());
+    assert_eq!(query(&lost_position).await.problem(), "other_stream", "INV-PRJ-7");
 
     let mut done = BTreeMap::new();
     for operation in world.services.operations().await {

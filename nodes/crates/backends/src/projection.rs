@@ -9,6 +9,7 @@ mod changes;
 pub mod errors;
 pub mod lag;
 mod live;
+mod lookup;
 mod queries;
 mod row_rules;
 mod waiting;

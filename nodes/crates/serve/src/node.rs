@@ -333,6 +333,7 @@ pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node
         erasures.erased(),
         running.status.clone(),
         shared,
+        common.broker.clone(),
     );
     let services = NodeServices {
         router: server::grpc(Routes::new(QueryServiceServer::new(queries.clone()))),

@@ -11,7 +11,9 @@ use super::folder::{STREAMS, SavedStream};
 use super::{BackupError, report, stream_error};
 use crate::verbs::progress;
 use cloudlysis_core::ns_of_rfc3339;
-use cloudlysis_core::wire::stream::{INCARNATION_METADATA, RESTORED_METADATA, RESTORING_METADATA};
+use cloudlysis_core::wire::stream::{
+    INCARNATION_METADATA, PlatformStream, RESTORED_METADATA, RESTORING_METADATA,
+};
 use cloudlysis_io_nats::archive::{self, ArchiveError, Description};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
@@ -119,6 +121,10 @@ async fn create(
     let mut description = saved.description.clone();
     if let (Some(count), Some(config)) = (replica_count, description.config.as_object_mut()) {
         config.insert("num_replicas".to_owned(), count.into());
+    }
+    // Clients keep positions only in this stream.
+    if name == PlatformStream::AggregateEvents.name() {
+        description.record_restore();
     }
     let began = Clock::default().now().wall.rfc3339();
     description.set_metadata(RESTORING_METADATA, Some(began));

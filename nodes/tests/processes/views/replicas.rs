@@ -30,6 +30,13 @@ pub(crate) async fn a_replica_that_cannot_apply_events_reports_its_lag_and_is_le
         "view_blocked"
     );
     assert_eq!(query("stock_level", json!({ "at_least": "1.00000000" })).await.problem(), "other_stream");
+
+    // No event of the stock lies before the position of the other view, so there is nothing to wait for.
+    let as_of =
+        query("order_summary", json!({ "at_least": position, "wait_ms": 20_000 })).await.body["as_of"].take();
+    let idle = query("stock_level", json!({ "at_least": as_of, "wait_ms": 0 })).await;
+    assert_eq!(idle.body["rows"], json!([]), "{}", idle.body);
+
     shop.accepted(&Command::place("acme", "o-2")).await;
     let metric = async |name: &str, holds: fn(f64) -> bool| {
         eventually(name, async || {

@@ -17,6 +17,7 @@
 use super::StreamFacts;
 use cloudlysis_machine::halt::{Fence, Halt};
 use cloudlysis_machine::store::Table;
+use cloudlysis_machine::wire::restores::{self, without_history};
 use cloudlysis_machine::wire::stream::{PlatformStream, have_same_id};
 use sha2::{Digest, Sha256};
 
@@ -102,14 +103,27 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// A short name for the stream. A stream that was restored from a backup keeps it.
+    /// A short name for the stream in its current period (see [`restores`]).
     #[must_use]
     pub fn stream_hash(&self) -> u32 {
-        let incarnation = self.incarnation.as_deref().unwrap_or_default();
+        let current = restores::periods(self.incarnation.as_deref().unwrap_or_default()).last();
+        self.hash_in_period(current.map_or("", |period| period.id))
+    }
+
+    /// Whether a sequence that was given out under this [`stream_hash`](Self::stream_hash) means the same in this stream.
+    #[must_use]
+    pub fn shares_sequence(&self, stream_hash: u32, seq: u64) -> bool {
+        restores::periods(self.incarnation.as_deref().unwrap_or_default())
+            .any(|period| seq <= period.last_seq && self.hash_in_period(period.id) == stream_hash)
+    }
+
+    fn hash_in_period(&self, period: &str) -> u32 {
+        let incarnation = without_history(self.incarnation.as_deref().unwrap_or_default());
 
         // An incarnation is `CREATED|ID`. A restore changes the creation time, so the id is used if there is one.
         let id = incarnation.split_once('|').map(|(_, id)| id).filter(|id| !id.is_empty());
-        Sha256::digest(id.unwrap_or(incarnation)).first_chunk().copied().map_or(0, u32::from_be_bytes)
+        let digest = Sha256::new().chain_update(id.unwrap_or(&*incarnation)).chain_update(period).finalize();
+        digest.first_chunk().copied().map_or(0, u32::from_be_bytes)
     }
 
     /// Advances to a message.
@@ -139,7 +153,8 @@ impl Checkpoint {
     /// time. It is recognised by the last applied message, so that message must be known.
     pub fn may_continue_on(&self, found: &str) -> bool {
         let Some(expected) = &self.incarnation else { return true };
-        expected == found || (have_same_id(expected, found) && (self.seq == 0 || self.applied.is_some()))
+        without_history(expected) == without_history(found)
+            || (have_same_id(expected, found) && (self.seq == 0 || self.applied.is_some()))
     }
 
     pub fn encode(&self) -> Vec<u8> {

@@ -16,6 +16,7 @@ pub mod jetstream;
 pub mod keys;
 pub mod precondition;
 pub mod registry;
+pub mod restores;
 pub mod stream;
 pub mod subject;
 pub mod token;

@@ -6,6 +6,7 @@
 
 use super::envelope::MESSAGE_BYTES_MAX;
 use super::id::{Name, ReplicaName};
+use super::restores::{RESTORES_METADATA, without_history};
 use super::subject::Filter;
 use crate::wire::jetstream::{Discard, Retention, Storage, StreamConfig, StreamInfo};
 use std::fmt;
@@ -267,11 +268,15 @@ fn transforms_subjects(policy: &StreamConfig, actual: &StreamConfig) -> bool {
 }
 
 /// The incarnation of a stream: its creation time, and the id that we gave it. A stream that is deleted and created again
-/// has a new id. A stream that was restored from a backup has the same id, but may have another creation time.
+/// has a new id. A stream that was restored from a backup has the same id, but may have another creation time. It also
+/// has the history of its [`restores`](super::restores).
 #[must_use]
 pub fn incarnation(info: &StreamInfo) -> String {
     let id = info.config.metadata.get(INCARNATION_METADATA).map_or("", String::as_str);
-    format!("{}|{id}", info.created)
+    match info.config.metadata.get(RESTORES_METADATA) {
+        Some(history) => format!("{}~{history}|{id}", info.created),
+        None => format!("{}|{id}", info.created),
+    }
 }
 
 /// Whether two incarnations have the same id. Then one of the streams may be a backup of the other; the messages in it
@@ -279,7 +284,7 @@ pub fn incarnation(info: &StreamInfo) -> String {
 #[must_use]
 pub fn have_same_id(one: &str, other: &str) -> bool {
     let id = |text| str::split_once(text, '|').map(|(_, id)| id).filter(|id| !id.is_empty());
-    one == other || (id(one).is_some() && id(one) == id(other))
+    without_history(one) == without_history(other) || (id(one).is_some() && id(one) == id(other))
 }
 
 /// The purpose of a durable consumer.

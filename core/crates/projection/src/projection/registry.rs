@@ -20,6 +20,7 @@ cloudlysis_machine::register! {
         PROJECTION_KEEPS_OLD_ENTRY = "ProjectionKeepsOldEntry", "a changed row keeps its old entry in an index";
         PROJECTION_PROMOTES_BEHIND = "ProjectionPromotesBehind", "a version is promoted although it is behind the one that answers queries";
         PROJECTION_REACHES_DEAD_LETTER = "ProjectionReachesDeadLetter", "a position counts as reached although its event is a dead letter";
+        PROJECTION_IGNORES_RESTORE = "ProjectionIgnoresRestore", "a position that a restore has lost is taken for a later event with its sequence";
         PROJECTION_FORGET_DROPPED = "ProjectionForgetDropped", "a dropped event is not recorded";
         PROJECTION_ROW_WITHOUT_CHECKPOINT = "ProjectionRowWithoutCheckpoint", "a view's row is committed without the checkpoint past its event";
         PROJECTION_FORGETS_UPCASTS = "ProjectionForgetsUpcasts", "an earlier version of a view applies the upcasts of the current manifests";

@@ -4,7 +4,7 @@
 //! some types, and because its checkpoint passes dead letters.
 //!
 //! - INV-PRJ-7: a view has reached the position of a command only if it has applied the events, does not read their aggregate
-//!   type, or an operator has dropped them.
+//!   type, or an operator has dropped them. It never reaches a position that a restore has lost.
 
 use super::View;
 use crate::projection;
@@ -67,6 +67,7 @@ pub enum PositionStatus {
     NotYet,
     /// The events, or earlier ones of their aggregate, are dead letters.
     Blocked,
+    /// The position is of another stream, or the stream was restored from a backup that ends before it.
     OtherStream,
 }
 
@@ -105,8 +106,8 @@ impl View {
     /// # Errors
     /// When the store cannot be read.
     pub fn has_reached(&self, txn: &dyn ReadTxn, position: &Position) -> Result<PositionStatus, Halt> {
-        let as_of = self.as_of(txn)?;
-        if as_of.stream != position.stream {
+        let needed_seq = if self.faults.has(faults::PROJECTION_IGNORES_RESTORE) { 0 } else { position.seq };
+        if !self.version.checkpoint(txn)?.shares_sequence(position.stream, needed_seq) {
             return Ok(PositionStatus::OtherStream);
         }
         if let Some((kind, id)) = position.aggregate.clone() {
@@ -122,6 +123,6 @@ impl View {
                 return Ok(PositionStatus::Blocked);
             }
         }
-        Ok(if as_of.seq >= position.seq { PositionStatus::Yes } else { PositionStatus::NotYet })
+        Ok(if self.as_of(txn)?.seq >= position.seq { PositionStatus::Yes } else { PositionStatus::NotYet })
     }
 }

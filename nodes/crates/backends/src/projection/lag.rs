@@ -50,7 +50,7 @@ impl Lag {
     }
 }
 
-fn ok<T>(answer: ApiAnswer<T>) -> Option<T> {
+pub(super) fn ok<T>(answer: ApiAnswer<T>) -> Option<T> {
     if let ApiAnswer::Ok(value) = answer { Some(value) } else { None }
 }
 

@@ -2,6 +2,7 @@
 
 use super::Shared;
 use super::errors::{DECLINED, INCOMPLETE, invalid, of_query, unreadable};
+use super::lookup::Lookups;
 use super::row_rules::{CompiledRules, Cursors};
 use super::waiting::Freshness;
 use cloudlysis_core::ReadTxn;
@@ -13,6 +14,7 @@ use cloudlysis_core::query::{
     self, COUNT_MAX, LIMIT_DEFAULT, LIMIT_MAX, Page, Query, QueryError, Search, View,
 };
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_process::context::log_call;
 use cloudlysis_process::limits::Limits;
 use cloudlysis_process::status;
@@ -47,6 +49,7 @@ pub(super) struct Service {
     pub(super) status: watch::Receiver<status::Status>,
     pub(super) shared: Arc<Shared>,
     pub(super) waiting: Limits,
+    pub(super) lookups: Lookups,
     rules: CompiledRules,
     cursors: Cursors,
     pages: Arc<Semaphore>,
@@ -189,6 +192,7 @@ impl Queries {
         erased: watch::Receiver<Erased>,
         status: watch::Receiver<status::Status>,
         shared: Arc<Shared>,
+        broker: JetStreamClient,
     ) -> Self {
         let pages = Arc::new(Semaphore::new(PAGES_AT_ONCE_MAX));
         let live_pages = Arc::new(Semaphore::new(LIVE_PAGES_AT_ONCE_MAX));
@@ -199,6 +203,7 @@ impl Queries {
             status,
             shared,
             waiting: Limits::new(0, 0, WAITING_MAX),
+            lookups: Lookups::new(broker),
             rules: CompiledRules::default(),
             cursors: Cursors::new(),
             pages,

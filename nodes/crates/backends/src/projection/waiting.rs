@@ -26,6 +26,15 @@ pub fn wait_time(at_least: &str, wait_ms: Option<u32>) -> Duration {
     Duration::from_millis(wait_ms.unwrap_or(WAIT_MS_DEFAULT).min(WAIT_MS_MAX).into())
 }
 
+/// Where a position comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// An answer from another replica of the same view.
+    SameView,
+    /// A command, or an answer from any view.
+    Client,
+}
+
 /// How recent the rows must be that a query reads.
 #[derive(Clone, Copy)]
 pub(super) struct Freshness<'r> {
@@ -80,7 +89,7 @@ impl Service {
         let position: Position = freshness.at_least.parse().map_err(|error| invalid("at_least", error))?;
         let time = wait_time(freshness.at_least, freshness.wait_ms);
         let view = &request.view;
-        match Box::pin(self.wait_for_position(request, &position, time)).await? {
+        match Box::pin(self.wait_for_position(request, &position, Origin::Client, time)).await? {
             PositionStatus::Yes => Ok(false),
             PositionStatus::NotYet | PositionStatus::Blocked if freshness.stale_ok => Ok(true),
             PositionStatus::NotYet => {
@@ -96,7 +105,8 @@ impl Service {
                  dead letter"
             ))),
             PositionStatus::OtherStream => Err(OTHER_STREAM.status(
-                "at_least: the position is of another installation, or the event stream was replaced",
+                "at_least: the position is of another installation, or its events were lost when the stream was restored or \
+                 replaced",
             )),
         }
     }
@@ -107,8 +117,8 @@ impl Service {
         let mut is_fresh = self.is_fresh(request)?;
         if is_fresh && let Ok(seen) = routing.seen.parse() {
             let time = if routing.has_alternative { Duration::ZERO } else { CATCH_UP_WITHIN };
-            is_fresh =
-                Box::pin(self.wait_for_position(request, &seen, time)).await? != PositionStatus::NotYet;
+            is_fresh = Box::pin(self.wait_for_position(request, &seen, Origin::SameView, time)).await?
+                != PositionStatus::NotYet;
         }
 
         if routing.has_alternative && !is_fresh {
@@ -131,22 +141,50 @@ impl Service {
         })
     }
 
+    /// Whether the view has made sure that it reads the stream which the broker has now.
+    fn is_bound(&self, request: &ParsedQuery) -> Result<bool, Status> {
+        self.read(request, |_, view| Ok(self.shared.status(&view.version.name).is_bound))
+    }
+
+    /// The first sequence that the view may lack. `known` is the previous result, or zero. The broker is asked again only
+    /// when the view has reached that.
+    async fn first_missing(&self, request: &ParsedQuery, known: u64) -> Result<u64, Status> {
+        let (view, as_of) = self.read(request, |txn, view| Ok((view.clone(), view.as_of(txn)?)))?;
+        if as_of.seq < known || !self.is_bound(request)? {
+            return Ok(known);
+        }
+        Ok(self.lookups.next_event(&view, as_of.seq).await.unwrap_or(known))
+    }
+
     /// Waits until the view has reached a position, at most for `time`.
     async fn wait_for_position(
         &self,
         request: &ParsedQuery,
         position: &Position,
+        origin: Origin,
         time: Duration,
     ) -> Result<PositionStatus, Status> {
         let started = Instant::now();
         let mut turns = self.shared.turns.subscribe();
         let mut slot = None;
+        let may_be_of_other_view = origin == Origin::Client && position.aggregate.is_none();
+        let mut first_missing = 0;
         loop {
             let reached = self.has_reached(request, position)?;
-            if reached != PositionStatus::NotYet
-                || started.elapsed() >= time
-                || self.status.borrow().drained.is_some()
-            {
+            if reached == PositionStatus::NotYet && may_be_of_other_view {
+                first_missing = Box::pin(self.first_missing(request, first_missing)).await?;
+                if first_missing > position.seq {
+                    return Ok(PositionStatus::Yes);
+                }
+            }
+
+            let may_change = match reached {
+                PositionStatus::NotYet => true,
+                // A view learns of a restore only when it binds to the stream.
+                PositionStatus::OtherStream => !self.is_bound(request)?,
+                PositionStatus::Yes | PositionStatus::Blocked => false,
+            };
+            if !may_change || started.elapsed() >= time || self.status.borrow().drained.is_some() {
                 return Ok(reached);
             }
 

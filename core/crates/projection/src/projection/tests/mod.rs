@@ -37,6 +37,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::PROJECTION_REACHES_DEAD_LETTER,
         queries::for_each_changes_all_rows_or_none_and_a_position_shows_whether_it_did,
     ),
+    (faults::PROJECTION_IGNORES_RESTORE, queries::a_position_survives_a_restore_only_if_the_backup_has_it),
     (faults::PROJECTION_KEEPS_OLD_ENTRY, queries::an_index_is_added_without_a_replay),
     (faults::PROJECTION_FORGET_DROPPED, redrive::a_dropped_event_is_recorded_and_later_events_are_applied),
     (faults::PROJECTION_ROW_WITHOUT_CHECKPOINT, script::a_row_and_its_checkpoint_are_one_commit),

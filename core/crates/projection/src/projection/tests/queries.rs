@@ -146,6 +146,35 @@ pub(super) fn for_each_changes_all_rows_or_none_and_a_position_shows_whether_it_
     }
 }
 
+#[test]
+pub(super) fn a_position_survives_a_restore_only_if_the_backup_has_it() {
+    let with_three_events = |history: &str| {
+        let mut node = Node::new(view("", "{ view: 1 }"));
+        let incarnation = if history.is_empty() { "2026|a".to_owned() } else { format!("2027~{history}|a") };
+        node.change_stream(|stream| stream.incarnation.clone_from(&incarnation));
+        for id in ["a", "b", "c"] {
+            node.add(id, json!({}));
+        }
+        node.settle();
+        node
+    };
+
+    // The stream was restored twice: from a backup with one event, and then from one with two.
+    let restored = with_three_events("@1 x@2 y");
+    let restored_view = restored.view().expect("it answers");
+
+    for (history, last_kept) in [("", 1), ("@1 x", 2), ("@1 x@2 y", 3), ("@1 z", 0)] {
+        let origin = with_three_events(history);
+        let as_of = origin.view().expect("it answers").as_of(&origin.harness.store).expect("reads");
+        for seq in 1..=3_u64 {
+            let reached =
+                restored_view.has_reached(&restored.harness.store, &Position { seq, ..as_of.clone() });
+            let expected = if seq <= last_kept { PositionStatus::Yes } else { PositionStatus::OtherStream };
+            assert_eq!(reached, Ok(expected), "INV-PRJ-7: {seq} of `{history}`");
+        }
+    }
+}
+
 /// In ascending order. The model compares their positions. The last two are equal as far as an index keeps the order.
 static VALUES: LazyLock<Vec<Value>> = LazyLock::new(|| {
     let numbers =
