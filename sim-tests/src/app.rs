@@ -15,6 +15,9 @@ const CHECKOUT: &str = "sagas/checkout.yaml";
 const SUMMARY: &str = "projections/order_summary.yaml";
 const OPEN_ORDERS: &str = "projections/open_orders.yaml";
 const STOCK: &str = "aggregates/stock.yaml";
+/// The aggregate that gets an upcast in the edition of the views.
+const ORDER: &str = "aggregates/order.yaml";
+const VIEWS_EDITION: u8 = 3;
 
 /// Manifests of the simulator. They are added to those of the shop, or replace them.
 const ADDED: [&str; 12] = [
@@ -34,6 +37,8 @@ const ADDED: [&str; 12] = [
 
 static SHOP: LazyLock<Arc<App>> = LazyLock::new(|| Arc::new(load(&shop_folder(), &ADDED, 1)));
 static NEXT_EDITION: LazyLock<Arc<App>> = LazyLock::new(|| Arc::new(load(&shop_folder(), &ADDED, 2)));
+static NEXT_VIEWS: LazyLock<Arc<App>> =
+    LazyLock::new(|| Arc::new(load(&shop_folder(), &ADDED, VIEWS_EDITION)));
 
 /// The folder of the shop's manifests.
 #[must_use]
@@ -52,6 +57,13 @@ pub fn shop() -> Arc<App> {
 #[must_use]
 pub fn next_edition() -> Arc<App> {
     Arc::clone(&NEXT_EDITION)
+}
+
+/// What a deployment gives to the projection node: the changes of [`next_edition`], and an upcast with a constant. It changes
+/// a field that only views read, so the rows of a version show whose upcasts it has applied.
+#[must_use]
+pub fn next_views() -> Arc<App> {
+    Arc::clone(&NEXT_VIEWS)
 }
 
 /// The state of an aggregate for the fold with this hash, computed from the state in the first edition; `None` if no edition
@@ -115,6 +127,14 @@ fn upgrade(file: &mut SourceFile, edition: u8) {
         let placed = "        status: placed\n";
         assert!(file.text.contains(placed), "the view has changed");
         file.text = file.text.replacen(placed, &format!("{placed}        edition: {edition}\n"), 1);
+    }
+
+    if file.path == ORDER && edition == VIEWS_EDITION {
+        let shipped = "  order_shipped:\n";
+        let upcast = "    upcast: [{ payload: { parcel: '= [carrier, event.payload.parcel]' } }]\n";
+        assert!(file.text.contains(shipped), "the order has changed");
+        file.text = file.text.replacen(shipped, &format!("{shipped}{upcast}"), 1);
+        file.text.push_str("define: { carrier: post }\n");
     }
 
     if file.path == STOCK {

@@ -129,8 +129,6 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::AGGREGATE_FAILURE_IS_REFUSAL,
     // No world runs `restore`, which records in the stream where its backup ends.
     faults::PROJECTION_IGNORES_RESTORE,
-    // The editions of the views have the same upcasts.
-    faults::PROJECTION_FORGETS_UPCASTS,
     // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.
     faults::RESTORE_TRUSTS_BACKUP,
     faults::SAGA_SIGNAL_ID_SHARED,

@@ -226,6 +226,7 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(faults::PROJECTION_SKIP_DEDUPE, Scenario::Operators, 100, &[invariants::PRJ_2]),
     mutant(faults::PROJECTION_FORGET_TENANT, Scenario::Calm, 100, &[invariants::TEN_1]),
     mutant(faults::PROJECTION_CLEARS_HALF, Scenario::Crashes, 500, &[invariants::PRJ_2, invariants::PRJ_4]),
+    mutant(faults::PROJECTION_FORGETS_UPCASTS, Scenario::Crashes, 500, &[invariants::PRJ_2]),
     mutant(faults::PROJECTION_SHOWN_TOO_SOON, Scenario::Operators, 300, &[invariants::PRJ_4]),
     mutant(faults::PROJECTION_KEEPS_OLD_ENTRY, Scenario::Calm, 100, &[invariants::PRJ_5]),
     mutant(faults::PROJECTION_PROMOTES_BEHIND, Scenario::Operators, 500, &[invariants::PRJ_6]),

@@ -1,8 +1,9 @@
 //! Checks views: every row is compared with the result of the log up to the view's checkpoint.
 //!
-//! The rows are computed with the definition that the store names for them. If it changes, the computation starts again from
-//! the first event. Rows of a view that is being removed are not checked. When a view becomes complete, all its rows are
-//! checked (INV-PRJ-4).
+//! The rows are computed with the definition that the store names for them, and with the upcasts of its edition. If it changes,
+//! the computation starts again from the first event. So after any deployments, rollbacks and crashes, each version must equal
+//! a fresh fold (INV-PRJ-2). Rows of a view that is being removed are not checked. When a view becomes complete, all its rows
+//! are checked (INV-PRJ-4).
 
 mod commits;
 mod queries;
@@ -12,7 +13,7 @@ pub use commits::Views;
 use super::postponed::deferred_for;
 use super::progress::Progress;
 use super::{Turn, Violation};
-use crate::app::{next_edition, shop};
+use crate::app::{next_views, shop};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::manifest::ProjectionDef;
 use cloudlysis_core::program::contract::{self, RowChange};
@@ -135,12 +136,15 @@ impl Fold {
             return Ok(false);
         }
 
-        let editions = [shop(), next_edition()];
+        let editions = [shop(), next_views()];
         let definition = editions
             .iter()
             .flat_map(|app| app.projections.values())
             .find(|definition| definition.hash == hash);
-        *self = Self::new(self.name.clone(), definition.cloned());
+        let Some(definition) = definition else {
+            return Err(broken(invariants::PRJ_4, self, &format!("no edition has its definition {hash}")));
+        };
+        *self = Self::new(self.name.clone(), Some(Arc::clone(definition)));
         Ok(true)
     }
 
@@ -373,6 +377,11 @@ impl Fold {
             });
 
             let mut gas = Gas::new(GAS_MAX_DEFAULT);
+            let Ok(event) = definition.names.upcast(&trigger.0, &trigger.1, event, &mut gas) else {
+                self.restore(rows_before);
+                self.sources.insert(subject, source_before);
+                return Ok(false);
+            };
             let Ok(id) = source.view_id.run(&[("event", &event)], &mut gas) else { return Ok(false) };
             let Some(id) = id.as_str().and_then(|id| EntityId::parse(id).ok()) else { continue };
             let key = keys::view(&decoded.tenant, &self.name, &id);

@@ -2,7 +2,7 @@
 
 use super::shell::Shell;
 use super::{Nodes, World};
-use crate::app::{next_edition, shop};
+use crate::app::{next_views, shop};
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::{DEAD_LETTERS_MAX, Plan};
@@ -22,7 +22,7 @@ const REMOVED_AT_ONCE_MAX: usize = 3;
 /// The views of both editions, so that the number of a consumer does not depend on the deployed edition.
 fn views() -> Views {
     let names: BTreeSet<Name> =
-        shop().projections.keys().chain(next_edition().projections.keys()).cloned().collect();
+        shop().projections.keys().chain(next_views().projections.keys()).cloned().collect();
     names.into_iter().collect()
 }
 
@@ -64,7 +64,7 @@ impl Shell for Projection {
     }
 
     fn apply_deployment(config: &mut Config, random: &mut Rng) {
-        let app = if random.one_in(2) { shop() } else { next_edition() };
+        let app = if random.one_in(2) { shop() } else { next_views() };
         config.definitions.clone_from(&app.projections);
     }
 

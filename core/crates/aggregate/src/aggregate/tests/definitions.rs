@@ -9,7 +9,9 @@ use crate::aggregate::{Aggregate, keys, known_events};
 use crate::shop::shop_with;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::wire::envelope::Command;
+use proptest::prelude::*;
 use serde_json::{Value, json};
+use std::sync::LazyLock;
 
 const ACCOUNT: &str = "
 aggregate: account
@@ -155,4 +157,38 @@ pub(super) fn old_payloads_are_converted_before_they_are_applied() {
     let mut harness = deployed(&old_node, converting, &mut log);
     submit(&mut harness, &mut log, 4, account_command("withdraw", "c-4", 1));
     assert_eq!(state(&harness), json!({ "balance": 599 }), "INV-AGG-9");
+}
+
+/// Nodes that differ only in two constants, each with what it makes of a deposit of one cent.
+static EDITIONS: LazyLock<[(Config, u64); 3]> = LazyLock::new(|| {
+    let manifest = ACCOUNT
+        .replace(
+            "deposited: {",
+            "deposited: { upcast: [{ payload: { cents: = scaled(event.payload.cents) } }],",
+        )
+        .replace("+ event.payload.cents", "+ event.payload.cents + bonus");
+
+    [(1_u64, 0_u64), (10, 0), (1, 5)].map(|(factor, bonus)| {
+        let constants = format!("factor: {factor}\nbonus: {bonus}\nscaled(amount): amount * factor\n");
+        let files =
+            [("aggregates/account.yaml", manifest.as_str()), ("definitions.yaml", constants.as_str())];
+        (Config { definitions: shop_with(&files).aggregates, ..config() }, factor + bonus)
+    })
+});
+
+proptest! {
+    #[test]
+    fn the_state_equals_a_fresh_fold_after_any_deployments(editions in prop::collection::vec(0..3_usize, 1..6)) {
+        let mut log = EventLog::new(Style::Single);
+        let mut harness = Harness::<Aggregate>::new(EDITIONS[0].0.clone());
+
+        for (deposits, edition) in (1_u64..).zip(editions) {
+            let (config, per_deposit) = EDITIONS[edition].clone();
+            harness = deployed(&harness, config, &mut log);
+            submit(&mut harness, &mut log, deposits, account_command("deposit", &format!("c-{deposits}"), 1));
+
+            let expected = json!({ "balance": deposits * per_deposit });
+            prop_assert_eq!(state(&harness), expected, "INV-AGG-6");
+        }
+    }
 }

@@ -1,12 +1,15 @@
 //! Tests of views whose events change: upcasts, the constants that these use, and renamed events.
 
 use super::node::Node;
-use super::{Config, config};
+use super::{Config, config, name};
 use crate::projection::keys::ViewMeta;
+use crate::projection::operate::ViewVerb;
 use cloudlysis_machine::store::Table;
 use cloudlysis_manifest::manifest::{App, SourceFile};
+use proptest::prelude::*;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 const VIEW: &str = "
 projection: odd
@@ -102,4 +105,67 @@ fn versions_without_stored_upcasts_continue() {
     node.deploy(application(VIEW, PLAIN, 1));
     node.settle();
     assert_eq!((node.roles(), node.row("a")), ([2, 3, 0], json!({ "n": 7 })));
+}
+
+/// Applications, each with the factors by which it multiplies the numbers of `stock_added` and of `stock_moved`.
+static EDITIONS: LazyLock<[(Config, [i64; 2]); 4]> = LazyLock::new(|| {
+    [
+        (application(VIEW, PLAIN, 1), [1, 1]),
+        (application(VIEW, SCALES_ADDED, 10), [10, 1]),
+        (application(VIEW, SCALES_ADDED, 100), [100, 1]),
+        (application(VIEW, SCALES_MOVED, 10), [1, 10]),
+    ]
+});
+
+const VERBS: [ViewVerb; 3] = [
+    ViewVerb::Promote { force: false },
+    ViewVerb::Rollback { force: false },
+    ViewVerb::Rebuild { from_seq: 1, is_manual: false },
+];
+
+proptest! {
+    #[test]
+    fn a_serving_view_equals_a_fresh_fold_after_any_deployments_rollbacks_and_crashes(
+        steps in prop::collection::vec((0..8, 0..12_usize), 0..30),
+    ) {
+        let mut node = filled(EDITIONS[0].0.clone());
+        let mut deployed = 0_usize;
+        let mut edition_of_version = BTreeMap::from([(1_u32, deployed)]);
+        let mut added = 3_i64;
+        let mut moved = 0_i64;
+
+        for (step, choice) in steps {
+            match step {
+                0 | 1 => {
+                    deployed = choice % EDITIONS.len();
+                    node.deploy(EDITIONS[deployed].0.clone());
+                }
+                2 => node.harness.crash(),
+                3 => drop(node.ask(VERBS[choice % VERBS.len()])),
+                4 => {
+                    node.add("a", json!({ "n": 1 }));
+                    added += 1;
+                }
+                5 => {
+                    node.store("acme", "a", "stock_moved", json!({ "n": 1 }));
+                    moved += 1;
+                }
+                _ => node.settle(),
+            }
+            for version in node.roles() {
+                edition_of_version.entry(version).or_insert(deployed);
+            }
+
+            // Only a node at rest has applied all events.
+            if step < 6 {
+                continue;
+            }
+            let serving = node.view().expect("it answers").version;
+            let is_current = serving.hash == EDITIONS[deployed].0.definitions[&name("odd")].hash;
+            let edition = if is_current { deployed } else { edition_of_version[&serving.number] };
+            let [added_factor, moved_factor] = EDITIONS[edition].1;
+            let expected = json!({ "n": added * added_factor - moved * moved_factor });
+            prop_assert_eq!(node.row("a"), expected, "INV-PRJ-2");
+        }
+    }
 }
