@@ -17,6 +17,7 @@ tests:
       - { series: 'cloudlysis_commands_unreadable_total', values: 0x60 }
       - { series: 'cloudlysis_effects_parked', values: 0x60 }
       - { series: 'cloudlysis_effect_attempts_total{outcome="unknown"}', values: 2x60 }
+      - { series: 'cloudlysis_marks_total{mark="effect_unauthorized"}', values: 2x60 }
       - { series: 'cloudlysis_effects_queued', values: 5x60 }
       - { series: 'cloudlysis_effect_circuit_state', values: 0x57 2x2 }
       - { series: 'cloudlysis_effects_in_flight', values: 3x60 }
@@ -96,6 +97,11 @@ tests:
       - { series: 'cloudlysis_effect_attempts_total{outcome="unknown"}', values: 0+1x60 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="CloudlysisEffectsUnanswered", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_marks_total{mark="effect_unauthorized"}', values: 0+1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisEffectsUnauthorized", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
   - interval: 1m
     input_series:
       - { series: 'cloudlysis_effects_queued', values: 0+5x60 }

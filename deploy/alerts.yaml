@@ -88,6 +88,12 @@ groups:
         annotations:
           summary: "Calls of {{ $labels.effect }} had no answer. The service may have carried them out."
           dashboard: /d/cloudlysis?viewPanel=13
+      - alert: CloudlysisEffectsUnauthorized
+        expr: increase(cloudlysis_marks_total{mark="effect_unauthorized"}[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A service does not accept the credentials of an effect. The log of the runner names it."
+          dashboard: /d/cloudlysis?viewPanel=13
       - alert: CloudlysisEffectsWaitUnderLimits
         expr: cloudlysis_effects_queued > 0 and deriv(cloudlysis_effects_queued[15m]) > 0
         for: 15m

@@ -12,6 +12,9 @@ use std::io;
 /// node that reads the accepted gap. The core's tests have two nodes (`aggregate::tests::gap`).
 const NEEDS_TWO_NODES: Mark = marks::AGGREGATE_GAP_ACCEPTED;
 
+/// The services of a world check no credentials. The core's tests answer 401 and 407 (`effect::tests::circuit`).
+const NEEDS_CREDENTIALS: Mark = marks::EFFECT_UNAUTHORIZED;
+
 /// Worlds that together reached everything, each with its seed. They run first, to save time. When the machines change, worlds
 /// change too: then all worlds of the test run.
 const FIRST: [(u64, Scenario); 12] = [
@@ -31,7 +34,11 @@ const FIRST: [(u64, Scenario); 12] = [
 
 /// The marks that no world hit.
 fn missed(summary: &Summary) -> Vec<Mark> {
-    summary.missed_marks().into_iter().filter(|mark| *mark != NEEDS_TWO_NODES).collect()
+    summary
+        .missed_marks()
+        .into_iter()
+        .filter(|mark| ![NEEDS_TWO_NODES, NEEDS_CREDENTIALS].contains(mark))
+        .collect()
 }
 
 fn run(worlds: &[Job]) -> Summary {

@@ -6,7 +6,7 @@ use cloudlysis_core::aggregate::Reply;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::effect::{self, NotSent};
 use cloudlysis_core::faults::InjectedFaults;
-use cloudlysis_core::manifest::{App, BuiltinRequest, Delivery, EffectRequest};
+use cloudlysis_core::manifest::{App, BuiltinRequest, Delivery, EffectRequest, UNAUTHORIZED_STATUSES};
 use cloudlysis_core::outbox::{self, CommandAccepted, CommandRefused, Found, SubjectEnd, Target};
 use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::program::payload::FieldError;
@@ -310,7 +310,7 @@ async fn read_message<R>(
     }
 }
 
-/// Logs a call that got no response, or a server error.
+/// Logs a call that got no response, a server error, or whose credentials were not accepted.
 fn log_failed_call(
     result: &CallResult,
     tenant: &TenantId,
@@ -325,6 +325,11 @@ fn log_failed_call(
                 tracing::warn!(
                     tenant_id = %tenant, correlation_id, %effect, key, attempt, status = answer.status,
                     "a call was answered with an error"
+                );
+            } else if UNAUTHORIZED_STATUSES.contains(&answer.status) {
+                tracing::warn!(
+                    tenant_id = %tenant, correlation_id, %effect, key, attempt, status = answer.status,
+                    "the credentials of a call were not accepted: check the secrets of the effect"
                 );
             }
             return;

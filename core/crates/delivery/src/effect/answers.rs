@@ -24,7 +24,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::envelope::EffectOutcome;
-use cloudlysis_manifest::manifest::{Delivery, EffectDef, Meaning};
+use cloudlysis_manifest::manifest::{Delivery, EffectDef, Meaning, UNAUTHORIZED_STATUSES};
 use serde_json::{Value, json};
 
 /// The longest pause that a service may ask for, in milliseconds.
@@ -153,6 +153,11 @@ impl Effects {
                 Meaning::Succeeded | Meaning::Failed => self.on_upstream_answered(now, upstream),
                 Meaning::NotNow | Meaning::Unclear if retry_after_ms > 0 && OVERLOADED.contains(status) => {
                     self.on_pause_requested(now, upstream, token, retry_after_ms, cx);
+                }
+                // Other calls probably have the same credentials. They wait too, and so use no attempts.
+                Meaning::NotNow if UNAUTHORIZED_STATUSES.contains(status) => {
+                    cx.mark(marks::EFFECT_UNAUTHORIZED);
+                    self.on_upstream_failed(now, upstream, token, cx);
                 }
                 // The service is busy with this request only.
                 Meaning::NotNow if !OVERLOADED.contains(status) => self.on_upstream_answered(now, upstream),

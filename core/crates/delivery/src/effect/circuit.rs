@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A failure is a call without an answer, a call that could not be sent now, or an answer that says that the upstream is
-//! overloaded. Any other answer closes the circuit breaker, also the answer to a call that started before it opened. The
-//! failure of such a call changes nothing.
+//! overloaded or does not accept the credentials. Any other answer closes the circuit breaker, also the answer to a call
+//! that started before it opened. The failure of such a call changes nothing.
 //!
 //! An upstream may ask to wait. This opens the circuit breaker at once, for the requested time. Answers to earlier calls do
 //! not close it before that time is over.

@@ -43,6 +43,7 @@ cloudlysis_machine::register! {
         EFFECT_STALE = "effect_stale", "the answer to an earlier attempt was ignored";
         EFFECT_REFUSED_IN_DOUBT = "effect_refused_in_doubt", "an effect was refused after an attempt that may have been carried out";
         EFFECT_ASKED_TO_WAIT = "effect_asked_to_wait", "an upstream asked to wait before the next call";
+        EFFECT_UNAUTHORIZED = "effect_unauthorized", "a service did not accept the credentials of a call, and the effect waited for new ones";
         EFFECT_NEEDS_ATTENTION = "effect_parked", "an effect ran out of attempts, or may not be repeated, and needs manual action";
         EFFECT_RETRIED_BY_HAND = "effect_retried_by_hand", "an operator retried an effect that needed manual action";
         EFFECT_SETTLED_BY_HAND = "effect_settled_by_hand", "an operator settled an effect";

@@ -12,7 +12,7 @@
 //! retry: { backoff_ms: 100, backoff_ms_max: 10000 }   # and attempts_max (default: no limit), total_ms_max (23 hours)
 //! upstream: payments                       # default: host and port of the URL, or the subject, or the effect's name
 //! succeeded: [200, 201]                    # default: 200–299
-//! failed: [402]                            # default: 400–499 except 408, 409, 423, 425 and 429
+//! failed: [402]                            # default: 400–499 except 401, 407, 408, 409, 423, 425 and 429
 //! limits: { key: = command.tenant_id, in_flight_max: 4, per_second: 10 }   # default: none
 //! ```
 //!
@@ -20,6 +20,7 @@
 //! and none starts later than `total_ms_max` after the effect was requested. Then the effect needs manual action. By
 //! default, this happens before services forget the idempotency key. The statuses 409, 423, 425 and 429 also mean that this
 //! attempt did nothing: another request with the same key is still being processed, or there are too many requests.
+//! So do 401 and 407: the credentials were not accepted, which says nothing about the request.
 //!
 //! When an upstream does not answer, all its effects wait (`cloudlysis_delivery::effect`); `builtin` has no upstream.
 //! [`limits`](super::limits) apply to all calls, including retries. `${var:NAME}` is replaced by a variable of the
@@ -44,7 +45,10 @@ pub(super) const TOTAL_MS_MAX: u64 = 30 * 86_400_000;
 pub const KEY_RETENTION_MS: u64 = 23 * 3_600_000;
 
 /// Statuses that mean "not now": this attempt did nothing.
-pub const NOT_NOW_STATUSES: [u16; 4] = [409, 423, 425, 429];
+pub const NOT_NOW_STATUSES: [u16; 6] = [401, 407, 409, 423, 425, 429];
+
+/// Statuses with which a service or a proxy says that it does not accept the credentials of a call.
+pub const UNAUTHORIZED_STATUSES: [u16; 2] = [401, 407];
 
 /// Statuses besides 4xx that will not change with a retry: moved to another address, not implemented, HTTP version not
 /// supported.
@@ -281,11 +285,12 @@ mod tests {
     fn the_manifest_or_the_defaults_determine_the_meaning_of_a_status() {
         use Meaning::{Failed, NotNow, Succeeded, Unclear};
         assert_eq!(
-            meanings("", &[200, 299, 400, 401, 404, 422]),
+            meanings("", &[200, 299, 400, 403, 404, 422]),
             [Succeeded, Succeeded, Failed, Failed, Failed, Failed]
         );
         assert_eq!(meanings("", &[307, 308, 501, 505]), [Failed; 4]);
-        assert_eq!(meanings("", &[409, 423, 425, 429]), [NotNow; 4]);
+        assert_eq!(meanings("", &[401, 407, 409, 423, 425, 429]), [NotNow; 6]);
+        assert_eq!(meanings("failed: [401]", &[401, 407]), [Failed, NotNow]);
         assert_eq!(meanings("", &[302, 303, 408, 500, 503]), [Unclear; 5]);
         assert_eq!(meanings_of("POST", "", &[302, 303]), [Unclear, Succeeded], "see other: it is done");
         assert_eq!(meanings_of("POST", "succeeded: [200]", &[303]), [Unclear]);

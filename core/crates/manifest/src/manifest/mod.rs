@@ -49,7 +49,9 @@ pub use crate::program::shared_definitions::SharedDefinitions;
 pub use crate::source::{Diagnostic, SourceFile};
 pub use aggregate::AggregateDef;
 pub use app::{App, DevService};
-pub use effect::{Delivery, EffectDef, KEY_RETENTION_MS, Meaning, NOT_NOW_STATUSES, Retry};
+pub use effect::{
+    Delivery, EffectDef, KEY_RETENTION_MS, Meaning, NOT_NOW_STATUSES, Retry, UNAUTHORIZED_STATUSES,
+};
 pub use egress::Egress;
 pub use limits::{CallLimits, EffectLimits, Rate};
 pub use native::{Native, SagaProgram};

@@ -296,3 +296,27 @@ pub(super) fn closed_effects_behind_an_evicted_one_cause_no_further_reads() {
     assert_eq!(outcomes(&harness).len(), 4);
     assert_eq!(harness.deadline(), None);
 }
+
+#[test]
+fn an_effect_waits_while_its_credentials_are_not_accepted() {
+    for status in [401, 407] {
+        let mut harness = harness_with(LIMITS);
+        // An at-most-once effect may be repeated, because the service did nothing.
+        let call = only(harness.turn([received(super::receipt("w-1"))]));
+        harness.turn([answer(&call, status)]);
+        let retried = only(harness.advance(CIRCUIT.pause_ms));
+        harness.turn([answer(&retried, 200)]);
+
+        assert_eq!(outcomes(&harness), ["w-1 succeeded"]);
+        assert_eq!(ledger_row(&harness, "w-1").map(|row| row.ambiguous), Some(0));
+        assert_eq!(harness.mark_count(marks::EFFECT_UNAUTHORIZED), 1);
+    }
+}
+
+#[test]
+fn credentials_that_are_not_accepted_open_the_circuit_breaker() {
+    let mut harness = harness_with(Limits { in_flight_max: 3, ..LIMITS });
+    let calls = harness.turn(["w-1", "w-2", "w-3"].map(|id| received(charge(id))));
+    harness.turn(calls.iter().map(|call| answer(call, 401)));
+    assert_eq!((circuit_state(&harness, SHOP), outcomes(&harness).len()), (CircuitState::Open, 0));
+}

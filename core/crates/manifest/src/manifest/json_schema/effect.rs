@@ -56,7 +56,7 @@ pub(super) fn effect() -> Value {
             field("succeeded", "200–299", "which statuses mean done", statuses()),
             field(
                 "failed",
-                "400–499, except 408, 409, 423, 425, 429",
+                "400–499, except 401, 407, 408, 409, 423, 425, 429",
                 "which statuses mean refused. Others are tried again",
                 statuses(),
             ),
