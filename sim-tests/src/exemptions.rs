@@ -74,6 +74,12 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "a_restored_runner_repeats_no_call_without_an_operator",
     },
     Exemption {
+        invariant: invariants::EFF_12,
+        reason: "In a world, a commit takes no time. The test catches `EffectCountsCommit`.",
+        file: "core/crates/delivery/src/effect/tests/time.rs",
+        test: "a_slow_commit_does_not_use_up_the_time_of_an_attempt",
+    },
+    Exemption {
         invariant: invariants::AGG_8,
         reason: "A world breaks it only in a disaster, and there the oracle reports the more general INV- \
                  DIV-1. It catches `AggregateTrustSequence` and `AggregateNeverAudit` in this way.",
@@ -129,6 +135,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::AGGREGATE_FAILURE_IS_REFUSAL,
     // No world runs `restore`, which records in the stream where its backup ends.
     faults::PROJECTION_IGNORES_RESTORE,
+    // See INV-EFF-12 above.
+    faults::EFFECT_COUNTS_COMMIT,
     // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.
     faults::RESTORE_TRUSTS_BACKUP,
     faults::SAGA_SIGNAL_ID_SHARED,

@@ -41,6 +41,15 @@ impl<K: Clone + Ord> Attempts<K> {
         Some(key)
     }
 
+    /// Gives all attempts without an answer more time.
+    pub fn extend_by_ms(&mut self, ms: u64) {
+        for (key, give_up_at) in self.in_flight.values_mut() {
+            self.due.remove(&(*give_up_at, key.clone()));
+            *give_up_at = give_up_at.plus_ms(ms);
+            self.due.insert((*give_up_at, key.clone()));
+        }
+    }
+
     /// The number of attempts without an answer.
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()

@@ -58,6 +58,9 @@ pub trait Machine: Sized {
     /// The turn is committed and its outputs leave now. None of it can be rolled back any more.
     fn released(&mut self) {}
 
+    /// The node has just been blocked for this long, by a turn or by its store. It could receive nothing in that time.
+    fn was_blocked(&mut self, _ms: u64) {}
+
     /// How long the last step took, in nanoseconds of CPU time; at least one.
     fn step_took(&mut self, _ns: u64) {}
 

@@ -166,6 +166,11 @@ impl<M: Machine> Driver<M> {
         self.machine.deadline()
     }
 
+    /// Tells the machine for how long its node has just been blocked ([`Machine::was_blocked`]).
+    pub fn was_blocked(&mut self, ms: u64) {
+        self.machine.was_blocked(ms);
+    }
+
     /// Marks hit in this incarnation.
     #[must_use]
     pub const fn marks(&self) -> &MarkCounts {

@@ -456,7 +456,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
     /// Fills the backlog, and waits only if it is empty. Runs a checkpoint if a reader waits, or if the partition is idle.
     async fn receive(
         &mut self,
-        driver: &Driver<M>,
+        driver: &mut Driver<M>,
         store: &mut Writer<'_>,
         observed_at: Instant,
         inputs: &mut Vec<M::Input>,
@@ -464,7 +464,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
     ) -> Result<(), Ended> {
         let halted = |error: StoreError| Ended::Halted(error.into());
         if store.has_waiting_reader() {
-            metered::checkpoint(self.name, store).map_err(halted)?;
+            self.checkpoint_between_turns(driver, store).map_err(halted)?;
         }
 
         let wait_started = Instant::now();
@@ -478,9 +478,25 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
 
         let is_idle = backlog.len() == 0 && wait_started.elapsed() >= IDLE_MAX;
         if is_idle && store.has_journaled_turns() {
-            metered::checkpoint(self.name, store).map_err(halted)?;
+            self.checkpoint_between_turns(driver, store).map_err(halted)?;
         }
         Ok(())
+    }
+
+    fn checkpoint_between_turns(
+        &self,
+        driver: &mut Driver<M>,
+        store: &mut Writer<'_>,
+    ) -> Result<(), StoreError> {
+        let started = Instant::now();
+        metered::checkpoint(self.name, store)?;
+        Self::report_blocked(driver, started);
+        Ok(())
+    }
+
+    /// Tells the machine that no input could be received since this time.
+    fn report_blocked(driver: &mut Driver<M>, since: Instant) {
+        driver.was_blocked(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX));
     }
 
     /// Takes the next reload. Only one runs at a time; the next one waits in the channel.
@@ -510,6 +526,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         if self.sweeping.is_unfinished() {
             self.sweep(store)?;
         }
+        Self::report_blocked(driver, started);
         Ok(())
     }
 

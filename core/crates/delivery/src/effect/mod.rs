@@ -42,6 +42,7 @@
 //! - INV-EFF-9: a refusal after an attempt without an answer is not a definite refusal. The saga learns that the effect may
 //!   have been carried out, or an operator decides.
 //! - INV-EFF-10: if a service asks to wait, no attempt starts before that time is over.
+//! - INV-EFF-12: a slow commit does not use up the time of an attempt.
 //!
 //! If the store of a runner was lost, the effects that it may have called need attention, unless a stream contains their
 //! result (`doubt`).
@@ -376,6 +377,16 @@ impl Effects {
             .chain(self.throttles.deadline())
             .min()
             .map(|at| (at, Timer::Retry))
+    }
+
+    /// INV-EFF-12: calls in flight get back the time in which the runner was blocked. A call leaves only after its commit,
+    /// and no answer is read during a commit.
+    pub fn was_blocked(&mut self, ms: u64) {
+        // The slack covers short times. If they counted too, a busy runner would never give up a call.
+        let is_long = ms > self.config.limits.answer_slack_ms / 4;
+        if is_long && !self.config.faults.has(faults::EFFECT_COUNTS_COMMIT) {
+            self.attempts.extend_by_ms(ms);
+        }
     }
 
     /// Starts no calls until [`Effects::resume_calls`]: a call that was sent cannot be taken back.

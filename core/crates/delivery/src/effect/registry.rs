@@ -13,6 +13,7 @@ cloudlysis_machine::register! {
         EFF_9 = "INV-EFF-9", "a refusal after an attempt without an answer is not a definite refusal: the saga learns that the effect may have been carried out, or an operator decides";
         EFF_10 = "INV-EFF-10", "if a service asks to wait, no attempt starts before that time is over";
         EFF_11 = "INV-EFF-11", "after a restore, an effect that may have been called since the backup is called only if an operator says so";
+        EFF_12 = "INV-EFF-12", "a slow commit does not use up the time of an attempt";
     }
 
     faults: InjectedFault {
@@ -33,6 +34,7 @@ cloudlysis_machine::register! {
         EFFECT_IGNORE_THROTTLE = "EffectIgnoreThrottle", "a call starts although the maximum number of calls is in flight for its key";
         EFFECT_IGNORE_RATE = "EffectIgnoreRate", "a call starts although the maximum number of calls per second has started for its key";
         EFFECT_START_NOT_STORED = "EffectStartNotStored", "an attempt is released although its start is not stored";
+        EFFECT_COUNTS_COMMIT = "EffectCountsCommit", "the time of a slow commit counts towards the timeout of a call";
         RETENTION_FORGETS_EFFECT = "RetentionForgetsEffect", "a settled effect is not indexed, and is never removed";
     }
 

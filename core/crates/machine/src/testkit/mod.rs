@@ -121,6 +121,12 @@ impl<M: Machine<Config: Clone>> Harness<M> {
         self.move_to(self.now.mono.plus_ms(ms));
     }
 
+    /// Lets time pass in which the node is blocked, as by a slow commit of the last turn.
+    pub fn block_for(&mut self, ms: u64) {
+        self.advance_without_waking(ms);
+        self.driver.was_blocked(ms);
+    }
+
     fn move_to(&mut self, at: Mono) {
         let ms = at.ms_since(self.now.mono);
         self.now = Now { mono: at, wall: Wall::from_ms(self.now.wall.as_ms() + ms) };

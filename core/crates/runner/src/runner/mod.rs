@@ -315,6 +315,10 @@ impl Machine for Runner {
         self.fairness.took(ns);
     }
 
+    fn was_blocked(&mut self, ms: u64) {
+        self.effects.was_blocked(ms);
+    }
+
     fn released(&mut self) {
         self.fairness.next_turn();
     }

@@ -59,6 +59,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::EFFECT_IGNORE_THROTTLE, throttles::calls_in_flight_do_not_exceed_the_limit_of_their_key),
     (faults::EFFECT_IGNORE_RATE, throttles::calls_per_second_do_not_exceed_the_limit_of_their_key),
     (faults::EFFECT_IGNORE_TIME, time::an_effect_needs_attention_after_its_time_limit),
+    (faults::EFFECT_COUNTS_COMMIT, time::a_slow_commit_does_not_use_up_the_time_of_an_attempt),
     (faults::EFFECT_CURSOR_STAYS, circuit::closed_effects_behind_an_evicted_one_cause_no_further_reads),
     (faults::EFFECT_START_NOT_STORED, script::a_command_is_stored_called_and_settled_with_its_result),
 ];
@@ -183,6 +184,10 @@ impl Machine for TestRunner {
             }
             Input::Tick(Tick) => self.0.tick(now, cx),
         }
+    }
+
+    fn was_blocked(&mut self, ms: u64) {
+        self.0.was_blocked(ms);
     }
 
     fn deadline(&self) -> Option<(Mono, Timer)> {

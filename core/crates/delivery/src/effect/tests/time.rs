@@ -113,3 +113,20 @@ fn a_wall_clock_set_back_before_a_restart_restarts_the_time_limit_once() {
     assert!((TOTAL_MS - 200..TOTAL_MS).contains(&last_ms), "{last_ms}");
     assert_out_of_time(&harness);
 }
+
+#[test]
+pub(super) fn a_slow_commit_does_not_use_up_the_time_of_an_attempt() {
+    for blocked_ms in [LIMITS.answer_slack_ms, 60_000] {
+        let mut harness = harness();
+        let calls = harness.turn(["w-1", "w-2"].map(|id| received(super::receipt(id))));
+        harness.block_for(blocked_ms);
+
+        harness.advance(2_000 + LIMITS.answer_slack_ms - 1);
+        harness.turn([super::answer(&calls[0], 200)]);
+        assert_eq!(outcomes(&harness), ["w-1 succeeded"], "INV-EFF-12");
+
+        harness.advance(1);
+        assert!(matches!(phase(&harness, "w-2"), Phase::NeedsAttention { .. }), "its time still ends");
+        assert_nothing_open(&harness);
+    }
+}
