@@ -19,6 +19,7 @@
 //!
 //! This module does not read from disk: the caller passes the paths and texts of the files.
 
+mod address;
 mod aggregate;
 mod app;
 mod effect;

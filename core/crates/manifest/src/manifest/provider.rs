@@ -22,6 +22,7 @@
 //!
 //! Not here: the meaning of a status, and the list of allowed targets ([`Egress`](super::Egress)).
 
+use super::address;
 use super::egress::{self, Egress, NATS, TargetError};
 use super::secret::SecretHeader;
 use crate::program::dag::ValueTemplate;
@@ -260,14 +261,16 @@ impl Provider {
             Self::Http { method, url, message } => {
                 let Filled { headers, body } = message.fill(inputs, gas)?;
                 let secret_headers = Arc::clone(&message.secret_headers);
-                let url = line(url, "the URL", inputs, gas)?;
-                Ok(EffectRequest::Http(HttpRequest { method, url, headers, secret_headers, body }))
+                let text = line(url, "the URL", inputs, gas)?;
+                address::check_url(&text, &url.pieces(inputs, gas)?)?;
+                Ok(EffectRequest::Http(HttpRequest { method, url: text, headers, secret_headers, body }))
             }
             Self::Nats { subject, message } => {
                 let Filled { headers, body } = message.fill(inputs, gas)?;
                 let secret_headers = Arc::clone(&message.secret_headers);
-                let subject = line(subject, "the subject", inputs, gas)?;
-                Ok(EffectRequest::Nats(NatsRequest { subject, headers, secret_headers, body }))
+                let text = line(subject, "the subject", inputs, gas)?;
+                address::check_subject(&text, &subject.pieces(inputs, gas)?)?;
+                Ok(EffectRequest::Nats(NatsRequest { subject: text, headers, secret_headers, body }))
             }
             Self::Builtin { status, body, delay_ms } => {
                 let status = match status {

@@ -1,5 +1,6 @@
 //! Tests with manifests of an example shop: correct ones, and every kind of error.
 
+mod addresses;
 mod definitions;
 mod documented;
 mod json_schema;

@@ -23,7 +23,7 @@ pub use condition::{Condition, NamedValues};
 
 use super::contract::items_max;
 use super::coverage::Coverage;
-use super::expr::{DECIMALS, Expr, Parsed, context};
+use super::expr::{DECIMALS, Expr, Parsed, Piece, context};
 use super::functions::time::use_zones;
 use super::gas::Gas;
 use super::payload::FieldError;
@@ -284,6 +284,17 @@ impl ValueTemplate {
     pub fn run(&self, inputs: &[(&str, &Value)], gas: &mut Gas) -> Result<Value, ProgramError> {
         let scope = bind(inputs, &self.zones);
         self.template.fill(inputs, &scope, gas)
+    }
+
+    /// The pieces from which an expression builds its text; none if the template is not an expression.
+    pub(crate) fn pieces(
+        &self,
+        inputs: &[(&str, &Value)],
+        gas: &mut Gas,
+    ) -> Result<Vec<Piece>, ProgramError> {
+        let Template::Expr(expr) = &self.template else { return Ok(Vec::new()) };
+        let scope = bind(inputs, &self.zones);
+        expr.pieces(&scope, gas)
     }
 }
 

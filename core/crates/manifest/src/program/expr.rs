@@ -2,6 +2,10 @@
 //!
 //! [`syntax`](super::syntax) then prepares it for JSON values, [`operations`] and [`functions`] evaluate it.
 
+mod pieces;
+
+pub(crate) use pieces::Piece;
+
 use super::definitions::Definitions;
 use super::fields::FieldRead;
 use super::functions::time::use_zones;

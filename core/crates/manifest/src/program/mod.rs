@@ -39,6 +39,7 @@ mod template;
 mod value;
 
 pub use definitions::Definitions;
+pub(crate) use expr::Piece;
 pub use expr::{ExprError, SOURCE_BYTES_MAX};
 pub use gas::{GAS_MAX_DEFAULT, Gas};
 pub use native::Natives;

@@ -1,0 +1,85 @@
+//! No value moves a call to another path or subject.
+
+use super::request_of;
+
+/// The request or the error for a URL, in which `ID` stands for the value.
+fn http(url: &str, id: &str) -> String {
+    let url = url.replace("ID", "command.payload.order");
+    request_of(&format!("http: {{ method: DELETE, url: \"= {url}\" }}"), id)
+}
+
+fn nats(subject: &str, id: &str) -> String {
+    let subject = subject.replace("ID", "command.payload.order");
+    request_of(&format!("nats: {{ subject: \"= {subject}\" }}"), id)
+}
+
+fn assert_refused(result: &str) {
+    assert!(result.contains("would go to another address"), "{result}");
+}
+
+#[test]
+fn an_encoded_id_stays_in_its_segment_however_the_url_is_built() {
+    for url in [
+        "'http://h/orders/' + urlEncode(ID)",
+        "'http://h/orders/' + ID.urlEncode() + '/cancel?now=1'",
+        "'http://h/orders/%s'.format([urlEncode(ID)])",
+        "['http://h', 'orders', urlEncode(ID)].join('/')",
+        "'http://h/orders/' + [ID].map(s, urlEncode(s)).join('/')",
+        "'http://h' + (ID == 'all' ? '/all' : '/orders/' + urlEncode(ID))",
+    ] {
+        for id in ["", ".", ".."] {
+            assert_refused(&http(url, id));
+        }
+        assert!(http(url, "a/b.c").contains("http://h/orders/a%2Fb.c"), "{url}");
+    }
+}
+
+#[test]
+fn a_value_that_is_not_encoded_cannot_leave_its_segment() {
+    for id in ["a/b", "/b", "a\\b", "a?", "a#", " ", "\t", "%2e%2E", ".%2e", "..;a"] {
+        assert_refused(&http("'http://h/orders/' + ID + '/cancel'", id));
+    }
+    for path in ["/a?", "/a#", "?a", "/.."] {
+        assert_refused(&http("'http://h/v1' + ID + '/cancel'", path));
+    }
+    for host in ["h/other", "h?", "h#"] {
+        assert_refused(&http("'http://' + ID + '/orders'", host));
+    }
+}
+
+#[test]
+fn no_computed_url_has_a_dot_segment() {
+    for path in ["a/..", "a/../b", "a\\..\\b", "a/%2E./b", "a/.\t./b", "a/.. ", "./a", "a/..?b"] {
+        assert_refused(&http("ID", &format!("http://h/{path}")));
+    }
+}
+
+#[test]
+fn a_value_may_be_a_whole_url_its_base_its_rest_or_a_part_of_its_query() {
+    for (url, value, expected) in [
+        ("ID", "http://h/a//b/?c=/../", "http://h/a//b/?c=/../"),
+        ("ID + '/orders/'", "http://h/v1", "http://h/v1/orders/"),
+        ("'http://h/v1' + ID", "/a/b", "http://h/v1/a/b"),
+        ("'http://h/v1' + ID + '/cancel'", "/a/b", "http://h/v1/a/b/cancel"),
+        ("'http://h' + ID + '/cancel'", "/a/b", "http://h/a/b/cancel"),
+        ("'http://h/' + command.tenant_id + ID", "?a=b", "http://h/acme?a=b"),
+        ("'http://h/orders' + ID + '&c=d'", "?a=b", "http://h/orders?a=b&c=d"),
+        ("'http://h/' + ID.split('/').map(s, urlEncode(s)).join('/')", "a/b?", "http://h/a/b%3F"),
+        ("'http://h/orders?id=' + ID", "", "http://h/orders?id="),
+        ("'http://h/' + ID", "a/b?c", "http://h/a/b?c"),
+        ("string('http://h/' + ID + '/c')", "a/b", "http://h/a/b/c"),
+    ] {
+        let request = http(url, value);
+        assert!(request.contains(&format!("url: \"{expected}\"")), "{request}");
+    }
+}
+
+#[test]
+fn a_value_stays_in_its_token_of_a_subject() {
+    for id in ["", "a.b", ".", "*", ">", "a b"] {
+        assert_refused(&nats("'orders.' + ID + '.cancel'", id));
+    }
+    for subject in ["ID", "'' + ID", "ID + ''", "string('' + ID + '')"] {
+        assert!(nats(subject, "orders.a").contains("subject: \"orders.a\""), "{subject}");
+    }
+}

@@ -1,0 +1,153 @@
+//! Splits the text that an expression builds into what its author wrote, and the values that it inserts.
+//!
+//! It follows `+`, `?:`, `format` and `join` with a written list, and a `join` of segments or tokens. The result of anything
+//! else is one value. The pieces are for checks only: a number in `format` may have other digits than in the real text.
+
+use super::{Expr, describe};
+use crate::program::value::from_cel;
+use crate::program::{Gas, ProgramError, operations};
+use cel::common::ast::{Expr as Node, IdedExpr, LiteralValue, operators};
+use cel::{Context, Value as CelValue};
+use serde_json::Value;
+
+/// A piece of a computed text.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Piece {
+    /// It stands in the manifest, and is not empty.
+    Written(String),
+    /// It was computed.
+    Inserted(String),
+}
+
+impl Expr {
+    /// The pieces of the result, in order. The expression must be known to give a text.
+    pub(in crate::program) fn pieces(
+        &self,
+        scope: &Context<'_, '_>,
+        gas: &mut Gas,
+    ) -> Result<Vec<Piece>, ProgramError> {
+        let mut pieces = Vec::new();
+        split(&self.ast, scope, gas, &mut pieces)?;
+        Ok(pieces)
+    }
+}
+
+fn split(
+    node: &IdedExpr,
+    scope: &Context<'_, '_>,
+    gas: &mut Gas,
+    pieces: &mut Vec<Piece>,
+) -> Result<(), ProgramError> {
+    if let Some(text) = written_text(node) {
+        push_written(text, pieces);
+        return Ok(());
+    }
+
+    if let Node::Call(call) = &node.expr {
+        let operands: Vec<&IdedExpr> =
+            call.target.as_deref().into_iter().chain(&call.args).map(without_read).collect();
+        match (call.func_name.as_str(), operands.as_slice()) {
+            (operations::ADD, [left, right]) => {
+                split(left, scope, gas, pieces)?;
+                return split(right, scope, gas, pieces);
+            }
+            (operators::CONDITIONAL, [condition, then, otherwise]) => {
+                let holds = evaluate(condition, scope, gas)? == Value::Bool(true);
+                return split(if holds { then } else { otherwise }, scope, gas, pieces);
+            }
+            ("format", [pattern, list]) => {
+                if let (Some(pattern), Some(items)) = (written_text(pattern), written_list(list)) {
+                    return split_format(pattern, items, scope, gas, pieces);
+                }
+            }
+            ("@join", [list, rest @ ..]) => {
+                let separator = rest.first().copied().map_or(Some(""), written_text);
+                if let (Some(separator), Some(items)) = (separator, written_list(list)) {
+                    for (at, item) in items.iter().enumerate() {
+                        push_written(if at == 0 { "" } else { separator }, pieces);
+                        split(item, scope, gas, pieces)?;
+                    }
+                    return Ok(());
+                }
+
+                // At the beginning, the result is a base URL or a whole address.
+                if let Some(separator @ ("/" | ".")) = separator
+                    && !pieces.is_empty()
+                    && let Value::Array(items) = evaluate(list, scope, gas)?
+                    && !items.is_empty()
+                {
+                    for (at, item) in items.iter().enumerate() {
+                        push_written(if at == 0 { "" } else { separator }, pieces);
+                        push_inserted(item, pieces);
+                    }
+                    return Ok(());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    let value = evaluate(node, scope, gas)?;
+    push_inserted(&value, pieces);
+    Ok(())
+}
+
+/// Each clause of the pattern, such as `%s` or `%.2f`, inserts the next item.
+fn split_format(
+    pattern: &str,
+    items: &[IdedExpr],
+    scope: &Context<'_, '_>,
+    gas: &mut Gas,
+    pieces: &mut Vec<Piece>,
+) -> Result<(), ProgramError> {
+    let mut items = items.iter();
+    let mut rest = pattern;
+    while let Some((text, clause)) = rest.split_once('%') {
+        push_written(text, pieces);
+
+        let mut characters = clause.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit()).chars();
+        if characters.next() == Some('%') {
+            push_written("%", pieces);
+        } else if let Some(item) = items.next() {
+            split(item, scope, gas, pieces)?;
+        }
+        rest = characters.as_str();
+    }
+    push_written(rest, pieces);
+    Ok(())
+}
+
+fn push_written(text: &str, pieces: &mut Vec<Piece>) {
+    if !text.is_empty() {
+        pieces.push(Piece::Written(text.to_owned()));
+    }
+}
+
+fn push_inserted(value: &Value, pieces: &mut Vec<Piece>) {
+    pieces.push(Piece::Inserted(value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
+}
+
+fn written_text(node: &IdedExpr) -> Option<&str> {
+    let Node::Literal(LiteralValue::String(text)) = &node.expr else { return None };
+    Some(text.inner())
+}
+
+fn written_list(node: &IdedExpr) -> Option<&[IdedExpr]> {
+    let Node::List(list) = &node.expr else { return None };
+    list.optional_indices.is_empty().then_some(list.elements.as_slice())
+}
+
+/// An operand without the call around it that takes gas for reading it.
+fn without_read(node: &IdedExpr) -> &IdedExpr {
+    let Node::Call(call) = &node.expr else { return node };
+    match (call.func_name.as_str(), call.args.as_slice()) {
+        (operations::READ, [operand]) => operand,
+        _ => node,
+    }
+}
+
+fn evaluate(node: &IdedExpr, scope: &Context<'_, '_>, gas: &mut Gas) -> Result<Value, ProgramError> {
+    let result = gas.evaluate(|| CelValue::resolve_val(node, scope))?;
+    let value = result.map_err(|error| ProgramError::Evaluation { detail: describe(&error) })?;
+    from_cel(value.as_ref())
+}
