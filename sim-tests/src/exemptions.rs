@@ -80,6 +80,19 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "a_slow_commit_does_not_use_up_the_time_of_an_attempt",
     },
     Exemption {
+        invariant: invariants::EFF_13,
+        reason: "No effect of a world computes its upstream. The test catches `EffectShareCircuit`.",
+        file: "core/crates/delivery/src/effect/tests/upstreams.rs",
+        test: "a_broken_upstream_does_not_delay_calls_to_another",
+    },
+    Exemption {
+        invariant: invariants::EFF_14,
+        reason: "In a world, no request fails for ever at a healthy service. The test catches \
+                 `EffectProbeWithRetries`.",
+        file: "core/crates/delivery/src/effect/tests/upstreams.rs",
+        test: "calls_that_always_fail_do_not_delay_a_new_call",
+    },
+    Exemption {
         invariant: invariants::AGG_8,
         reason: "A world breaks it only in a disaster, and there the oracle reports the more general INV- \
                  DIV-1. It catches `AggregateTrustSequence` and `AggregateNeverAudit` in this way.",
@@ -135,7 +148,9 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::AGGREGATE_FAILURE_IS_REFUSAL,
     // No world runs `restore`, which records in the stream where its backup ends.
     faults::PROJECTION_IGNORES_RESTORE,
-    // See INV-EFF-12 above.
+    // See INV-EFF-12, INV-EFF-13 and INV-EFF-14 above.
+    faults::EFFECT_SHARE_CIRCUIT,
+    faults::EFFECT_PROBE_WITH_RETRIES,
     faults::EFFECT_COUNTS_COMMIT,
     // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.
     faults::RESTORE_TRUSTS_BACKUP,

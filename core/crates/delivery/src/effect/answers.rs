@@ -13,7 +13,8 @@
 //! 429 or 503, all other calls to the same upstream wait too. The longest accepted wait is one hour.
 
 use super::attempt::OUT_OF_TIME;
-use super::ledger::Phase;
+use super::circuit::Failure;
+use super::ledger::{LedgerRow, Phase};
 use super::open_effects::Entry;
 use super::registry::{faults, marks};
 use super::upstreams::UpstreamId;
@@ -32,6 +33,9 @@ const RETRY_AFTER_MS_MAX: u64 = 3_600_000;
 
 /// Statuses that are about the service as a whole, not about one request.
 const OVERLOADED: [u16; 2] = [429, 503];
+
+/// Statuses with which a proxy says that the service behind it does not answer.
+const UNREACHABLE: [u16; 2] = [502, 504];
 
 /// Reason for manual action: the effect was refused after an attempt without an answer.
 const REFUSED_IN_DOUBT: &str =
@@ -60,6 +64,21 @@ fn describe_failure(
     })
 }
 
+/// What an attempt says about calls that were not tried yet, if it has failed.
+fn failure_of(outcome: &Outcome<Answered, NotSent>, row: &LedgerRow) -> Failure {
+    if row.attempts > 1 {
+        return Failure::Repeated;
+    }
+    match outcome {
+        Outcome::Done(Answered { status, .. })
+            if !OVERLOADED.contains(status) && !UNREACHABLE.contains(status) =>
+        {
+            Failure::OfRequest
+        }
+        Outcome::Done(_) | Outcome::Refused(_) | Outcome::Unknown => Failure::OfUpstream,
+    }
+}
+
 impl Effects {
     /// Handles the end of a call, as in the table above. Returns the end of the effect, if it is settled now.
     pub(super) fn on_returned<I>(
@@ -83,7 +102,7 @@ impl Effects {
         entry.row.record_last(Some(now.wall), describe_failure(&outcome, why, &definition));
         let retry_after_ms = self.retry_after_ms(&outcome);
         if let Some(upstream) = upstream {
-            self.update_circuit(now, upstream, token, &outcome, &definition, cx);
+            self.update_circuit(now, &upstream, token, &outcome, &entry.row, cx);
         }
 
         Ok(match outcome {
@@ -141,31 +160,36 @@ impl Effects {
     fn update_circuit<I>(
         &mut self,
         now: Now,
-        upstream: UpstreamId,
+        upstream: &UpstreamId,
         token: Token,
         outcome: &Outcome<Answered, NotSent>,
-        definition: &EffectDef,
+        row: &LedgerRow,
         cx: &mut Cx<'_, I, Output>,
     ) {
+        let effect = &row.effect;
+        let Some(definition) = self.config.definitions.get(effect) else { return };
+        let failure = failure_of(outcome, row);
         let retry_after_ms = self.retry_after_ms(outcome);
         match outcome {
             Outcome::Done(Answered { status, .. }) => match definition.meaning(*status) {
                 Meaning::Succeeded | Meaning::Failed => self.on_upstream_answered(now, upstream),
                 Meaning::NotNow | Meaning::Unclear if retry_after_ms > 0 && OVERLOADED.contains(status) => {
-                    self.on_pause_requested(now, upstream, token, retry_after_ms, cx);
+                    self.on_pause_requested(now, upstream, effect, token, retry_after_ms, cx);
                 }
                 // Other calls probably have the same credentials. They wait too, and so use no attempts.
                 Meaning::NotNow if UNAUTHORIZED_STATUSES.contains(status) => {
                     cx.mark(marks::EFFECT_UNAUTHORIZED);
-                    self.on_upstream_failed(now, upstream, token, cx);
+                    self.on_upstream_failed(now, upstream, effect, token, failure, cx);
                 }
                 // The service is busy with this request only.
                 Meaning::NotNow if !OVERLOADED.contains(status) => self.on_upstream_answered(now, upstream),
-                Meaning::NotNow | Meaning::Unclear => self.on_upstream_failed(now, upstream, token, cx),
+                Meaning::NotNow | Meaning::Unclear => {
+                    self.on_upstream_failed(now, upstream, effect, token, failure, cx)
+                }
             },
             Outcome::Refused(NotSent { forbidden: true, .. }) => self.on_call_not_sent(upstream, token),
             Outcome::Refused(NotSent { forbidden: false, .. }) | Outcome::Unknown => {
-                self.on_upstream_failed(now, upstream, token, cx);
+                self.on_upstream_failed(now, upstream, effect, token, failure, cx);
             }
         }
     }

@@ -14,7 +14,7 @@ use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::{EffectCommand, EffectOutcome, EffectResult, PAYLOAD_BYTES_MAX};
-use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_machine::wire::id::{CommandId, TenantId};
 use cloudlysis_manifest::manifest::{Delivery, EffectDef, Retry};
 use cloudlysis_manifest::program::Gas;
 use serde_json::{Value, json};
@@ -56,14 +56,23 @@ impl Effects {
 
     /// The definition of a new effect, if it can start at once: no other effect is ready, it has no limits, and its upstream
     /// can be called.
-    pub(super) fn starts_at_once(&mut self, now: Now, effect: &Name) -> Option<Arc<EffectDef>> {
+    pub(super) fn starts_at_once(
+        &mut self,
+        now: Now,
+        position: u64,
+        entry: &Entry,
+    ) -> Option<Arc<EffectDef>> {
         if !self.ready.is_empty() || !self.can_call() {
             return None;
         }
-        let definition =
-            self.config.definitions.get(effect).filter(|definition| definition.limits.is_none())?.clone();
-        let upstream = self.upstream_of(effect);
-        upstream.is_none_or(|upstream| self.admits(now, upstream)).then_some(definition)
+        let definition = self.config.definitions.get(&entry.row.effect)?;
+        if definition.limits.is_some() {
+            return None;
+        }
+
+        let definition = Arc::clone(definition);
+        let upstream = self.assign_upstream(now, position, entry, &definition).ok()?;
+        upstream.is_none_or(|upstream| self.admits(now, &upstream, entry)).then_some(definition)
     }
 
     /// When the time limit of an effect ends. The wall clock is read only the first time; the result is kept in memory.
@@ -188,7 +197,7 @@ impl Effects {
                 State::InFlight { token, .. } => {
                     self.on_returned(now, token, Outcome::Unknown, None, cx)?;
                 }
-                State::AwaitingUpstream { .. } => {
+                State::AwaitingUpstream => {
                     self.leave_upstream(position);
                     if let Some(entry) = self.take_entry(position, cx.txn())? {
                         self.end_out_of_time(position, entry, OUT_OF_TIME, cx);
@@ -221,9 +230,16 @@ impl Effects {
                 continue;
             };
 
-            let upstream = self.upstream_of(&definition.name);
-            if let Some(upstream) = upstream
-                && !self.admits(now, upstream)
+            let upstream = match self.assign_upstream(now, position, &entry, &definition) {
+                Ok(upstream) => upstream,
+                Err(error) => {
+                    let reason = format!("its upstream cannot be computed: {error}");
+                    self.hand_to_operator(position, entry, &reason, cx);
+                    continue;
+                }
+            };
+            if let Some(upstream) = &upstream
+                && !self.admits(now, upstream, &entry)
             {
                 // If its throttle had selected it, the throttle can select another effect.
                 let throttle = self.deselect(position);
@@ -253,7 +269,7 @@ impl Effects {
             }
 
             // The effect was not called, and it may have been the probe of its upstream.
-            if let Some(upstream) = upstream {
+            if let Some(upstream) = &upstream {
                 self.choose_probe(upstream);
             }
         }
@@ -270,8 +286,9 @@ impl Effects {
         throttle: Option<ThrottleId>,
         cx: &mut Cx<'_, I, Output>,
     ) {
+        let upstream = self.upstream_at(position);
         self.start(now, position, entry, definition, throttle, cx);
-        if let Some(upstream) = self.upstream_of(&definition.name) {
+        if let Some(upstream) = &upstream {
             self.choose_probe(upstream);
         }
     }
@@ -317,12 +334,11 @@ impl Effects {
         }
 
         let give_up_at = now.mono.plus_ms(definition.timeout_ms + self.config.limits.answer_slack_ms);
-        let upstream = self.upstream_of(&definition.name);
         let Some(tracked) = self.tracked.get_mut(&position) else { return };
         let token = self.attempts.start(position, give_up_at);
-        tracked.state = State::InFlight { token, upstream, throttle };
-        if let Some(upstream) = upstream {
-            self.on_call_started(upstream, token, position, cx);
+        tracked.state = State::InFlight { token, throttle };
+        if let Some(upstream) = self.upstream_at(position) {
+            self.on_call_started(&upstream, token, position, cx);
         }
         if let Some(throttle) = throttle {
             self.throttles.on_started(now.mono, throttle);
@@ -365,16 +381,16 @@ impl Effects {
     pub(super) fn on_call_ended(&mut self, now: Now, position: u64) -> Option<UpstreamId> {
         let tracked = self.tracked.get_mut(&position)?;
         match tracked.state {
-            State::InFlight { token: _, upstream, throttle } => {
+            State::InFlight { token: _, throttle } => {
                 tracked.state = State::Ready;
                 if let Some(throttle) = throttle {
                     self.throttles.on_ended(throttle);
                     self.update_throttle(now.mono, throttle);
                 }
-                upstream
+                self.upstream_at(position)
             }
             State::Ready
-            | State::AwaitingUpstream { .. }
+            | State::AwaitingUpstream
             | State::Queued { .. }
             | State::Selected { .. }
             | State::Backoff { .. } => None,

@@ -111,9 +111,7 @@ impl Effects {
                     "{position:?} waits for its next attempt, but its row says {phase:?}"
                 );
             }
-            Some(
-                State::Ready | State::AwaitingUpstream { .. } | State::Queued { .. } | State::Selected { .. },
-            )
+            Some(State::Ready | State::AwaitingUpstream | State::Queued { .. } | State::Selected { .. })
             | None => {}
         }
         Ok(())

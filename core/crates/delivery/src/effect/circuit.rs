@@ -13,8 +13,11 @@
 //! An upstream may ask to wait. This opens the circuit breaker at once, for the requested time. Answers to earlier calls do
 //! not close it before that time is over.
 //!
-//! The pause doubles each time, from `pause_ms` to `pause_ms_max`. Nothing is stored, on purpose: after a restart all
-//! circuit breakers are closed.
+//! The pause doubles each time, from `pause_ms` to `pause_ms_max`. A few requests may fail for ever at a healthy upstream,
+//! so first attempts have a pause of their own. It begins again only when a first attempt fails, and doubles only if that
+//! [`Failure`] is one of the whole upstream.
+//!
+//! Nothing is stored, on purpose: after a restart all circuit breakers are closed.
 
 use cloudlysis_machine::outcome::Token;
 use cloudlysis_machine::time::Mono;
@@ -30,8 +33,27 @@ pub struct CircuitLimits {
     pub pause_ms_max: u64,
 }
 
-/// The state of a circuit breaker.
+impl CircuitLimits {
+    /// The length of the nth pause in a row, from 1.
+    fn nth_pause_ms(self, nth: u32) -> u64 {
+        // The exponent is limited, so that the shift cannot overflow.
+        self.pause_ms.saturating_mul(1 << (nth - 1).min(32)).min(self.pause_ms_max)
+    }
+}
+
+/// What a failed call says about calls that were not tried yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Failure {
+    /// Nothing: this request has failed before.
+    Repeated,
+    /// Little: the upstream answered a first attempt with an error that may be about this request only.
+    OfRequest,
+    /// They will probably fail too: a first attempt had no answer, or the upstream is unavailable.
+    OfUpstream,
+}
+
+/// The state of a circuit breaker, from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum CircuitState {
     /// All calls are allowed.
     Closed,
@@ -44,6 +66,10 @@ pub enum CircuitState {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Circuit {
     state: State,
+    /// The number of pauses in a row for first attempts.
+    first_attempt_pauses: u32,
+    /// From this time on, a first attempt may be the probe.
+    first_attempt_at: Mono,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,7 +94,7 @@ enum State {
 
 impl Circuit {
     pub(super) const fn new() -> Self {
-        Self { state: State::Closed { failures: 0 } }
+        Self { state: State::Closed { failures: 0 }, first_attempt_pauses: 0, first_attempt_at: Mono::ZERO }
     }
 
     pub(super) const fn state(&self) -> CircuitState {
@@ -87,23 +113,32 @@ impl Circuit {
         }
     }
 
-    /// When the pause is over, if there is one.
-    pub(super) const fn until(&self) -> Option<Mono> {
+    /// When the pause is over, if there is one: for a first attempt, or for a retry.
+    pub(super) fn until(&self, is_first_attempt: bool) -> Option<Mono> {
         match self.state {
+            State::Open { until, requested: false, .. } if is_first_attempt => {
+                Some(until.min(self.first_attempt_at))
+            }
             State::Open { until, .. } => Some(until),
             State::Closed { .. } | State::HalfOpen { .. } => None,
         }
     }
 
     /// Ends a pause that is over. Returns whether it did.
-    pub(super) fn wake(&mut self, now: Mono) -> bool {
+    pub(super) fn wake(&mut self, now: Mono, is_first_attempt: bool) -> bool {
+        let is_over = self.until(is_first_attempt).is_some_and(|until| until <= now);
         match self.state {
-            State::Open { last_before, pauses, until, requested: _ } if until <= now => {
+            State::Open { last_before, pauses, .. } if is_over => {
                 self.state = State::HalfOpen { last_before, pauses, probe: None };
                 true
             }
             State::Open { .. } | State::Closed { .. } | State::HalfOpen { .. } => false,
         }
+    }
+
+    /// Whether the probe is in flight.
+    pub(super) const fn is_probing(&self) -> bool {
+        matches!(self.state, State::HalfOpen { probe: Some(_), .. })
     }
 
     /// Whether a call may start.
@@ -131,12 +166,19 @@ impl Circuit {
             return false;
         }
         let before = self.state();
-        self.state = State::Closed { failures: 0 };
+        *self = Self::new();
         before != CircuitState::Closed
     }
 
     /// Records a failed call. Returns whether it opened the circuit breaker. `last` is the last call that started.
-    pub(super) fn on_failed(&mut self, now: Mono, token: Token, last: Token, limits: CircuitLimits) -> bool {
+    pub(super) fn on_failed(
+        &mut self,
+        now: Mono,
+        token: Token,
+        last: Token,
+        failure: Failure,
+        limits: CircuitLimits,
+    ) -> bool {
         let (last_before, pauses) = match &mut self.state {
             State::Closed { failures } => {
                 *failures += 1;
@@ -152,9 +194,14 @@ impl Circuit {
             State::Open { .. } | State::HalfOpen { .. } => return false,
         };
 
-        // The pause doubles each time. The exponent is limited, so that the shift cannot overflow.
-        let pause_ms = limits.pause_ms.saturating_mul(1 << (pauses - 1).min(32));
-        let until = now.plus_ms(pause_ms.min(limits.pause_ms_max));
+        let has_just_opened = pauses == 1;
+        if has_just_opened || failure != Failure::Repeated {
+            let earlier = if failure == Failure::OfUpstream { self.first_attempt_pauses } else { 0 };
+            self.first_attempt_pauses = earlier + 1;
+            self.first_attempt_at = now.plus_ms(limits.nth_pause_ms(self.first_attempt_pauses));
+        }
+
+        let until = now.plus_ms(limits.nth_pause_ms(pauses));
         self.state = State::Open { last_before, pauses, until, requested: false };
         true
     }

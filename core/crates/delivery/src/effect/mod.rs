@@ -43,6 +43,8 @@
 //!   have been carried out, or an operator decides.
 //! - INV-EFF-10: if a service asks to wait, no attempt starts before that time is over.
 //! - INV-EFF-12: a slow commit does not use up the time of an attempt.
+//! - INV-EFF-13: an upstream that fails does not delay the first attempt of an effect with another upstream.
+//! - INV-EFF-14: retries that fail do not delay a first attempt beyond the first pause of the circuit breaker.
 //!
 //! If the store of a runner was lost, the effects that it may have called need attention, unless a stream contains their
 //! result (`doubt`).
@@ -225,9 +227,9 @@ enum State {
     /// Waits for capacity to start a call.
     Ready,
     /// An attempt was released, and its answer has not arrived.
-    InFlight { token: Token, upstream: Option<UpstreamId>, throttle: Option<ThrottleId> },
+    InFlight { token: Token, throttle: Option<ThrottleId> },
     /// The circuit breaker of its upstream is open.
-    AwaitingUpstream { upstream: UpstreamId },
+    AwaitingUpstream,
     /// Waits in the queue of its throttle.
     Queued { throttle: ThrottleId, ticket: u64 },
     /// First in its throttle: it starts as soon as there is capacity for a call.
@@ -241,6 +243,8 @@ struct TrackedEffect {
     tenant: TenantId,
     command_id: CommandId,
     state: State,
+    /// The upstream of its current or next attempt. Set when it is about to start.
+    upstream: Option<UpstreamId>,
     /// When its time limit ends, if there is one. Set when the row is first needed.
     ends_at: Option<Mono>,
     /// Derived: its ledger row. Absent if the row is large, or while a step works on it.

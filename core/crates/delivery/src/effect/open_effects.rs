@@ -73,7 +73,7 @@ impl Effects {
 
         self.cursor = self.tail;
         self.track(position, entry.tenant.clone(), entry.command_id.clone());
-        match self.starts_at_once(now, &entry.row.effect) {
+        match self.starts_at_once(now, position, &entry) {
             Some(definition) => self.call(now, position, entry, &definition, None, cx),
             // The tick at the end of this turn starts it, in the same commit.
             None => {
@@ -86,7 +86,8 @@ impl Effects {
 
     pub(super) fn track(&mut self, position: u64, tenant: TenantId, command_id: CommandId) {
         let state = State::Ready;
-        self.tracked.insert(position, TrackedEffect { tenant, command_id, state, ends_at: None, row: None });
+        let tracked = TrackedEffect { tenant, command_id, state, upstream: None, ends_at: None, row: None };
+        self.tracked.insert(position, tracked);
     }
 
     /// Takes the row of an effect in memory for a step to work on. Reads the row if it is not cached.

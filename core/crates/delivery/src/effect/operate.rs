@@ -255,7 +255,7 @@ impl Effects {
                     table: Table::Effect,
                     detail: format!("`{}` is open but has no position", entry.command_id),
                 })?;
-                if !self.remove_from_queue(now, position, &row.effect) {
+                if !self.remove_from_queue(now, position) {
                     let timeout = "retry after its answer or its timeout";
                     return Ok(conflict(format!("a call of `{}` is in flight: {timeout}", row.effect)));
                 }
@@ -286,7 +286,7 @@ impl Effects {
     }
 
     /// Removes an open effect from the queue in which it waits. Returns false if a call is in flight.
-    fn remove_from_queue(&mut self, now: Now, position: u64, effect: &Name) -> bool {
+    fn remove_from_queue(&mut self, now: Now, position: u64) -> bool {
         let Some(tracked) = self.tracked.get(&position) else {
             // It is only on disk, and so in no queue.
             self.uncount_evicted(position);
@@ -298,7 +298,7 @@ impl Effects {
                 self.ready.remove(&position);
             }
             State::Backoff { until } => self.attempts.cancel_wake(position, until),
-            State::AwaitingUpstream { .. } => self.leave_upstream(position),
+            State::AwaitingUpstream => self.leave_upstream(position),
             State::Queued { throttle, .. } => {
                 self.leave_throttle_queue(position);
                 self.update_throttle(now.mono, throttle);
@@ -311,8 +311,8 @@ impl Effects {
         }
 
         // It may have been chosen as the probe of its upstream.
-        if let Some(upstream) = self.upstream_of(effect) {
-            self.choose_probe(upstream);
+        if let Some(upstream) = self.upstream_at(position) {
+            self.choose_probe(&upstream);
         }
         true
     }

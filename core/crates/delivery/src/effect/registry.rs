@@ -14,6 +14,8 @@ cloudlysis_machine::register! {
         EFF_10 = "INV-EFF-10", "if a service asks to wait, no attempt starts before that time is over";
         EFF_11 = "INV-EFF-11", "after a restore, an effect that may have been called since the backup is called only if an operator says so";
         EFF_12 = "INV-EFF-12", "a slow commit does not use up the time of an attempt";
+        EFF_13 = "INV-EFF-13", "an upstream that fails does not delay the first attempt of an effect with another upstream";
+        EFF_14 = "INV-EFF-14", "retries that fail do not delay a first attempt beyond the first pause of the circuit breaker";
     }
 
     faults: InjectedFault {
@@ -29,6 +31,8 @@ cloudlysis_machine::register! {
         EFFECT_PAUSE_IN_DOUBT = "EffectPauseInDoubt", "the row of an effect says that an attempt is in flight, although the effect waits for its next attempt";
         EFFECT_CURSOR_STAYS = "EffectCursorStays", "the runner keeps searching the disk for open effects although none are left";
         EFFECT_IGNORE_CIRCUIT = "EffectIgnoreCircuit", "an upstream is called although its circuit breaker is open";
+        EFFECT_SHARE_CIRCUIT = "EffectShareCircuit", "all computed upstreams of an effect share one circuit breaker";
+        EFFECT_PROBE_WITH_RETRIES = "EffectProbeWithRetries", "an effect that was never called waits for its upstream behind retries";
         EFFECT_IGNORE_TIME = "EffectIgnoreTime", "an effect is retried after its time limit";
         EFFECT_NEVER_HELD = "EffectNeverHeld", "effects are called before the streams are verified";
         EFFECT_IGNORE_THROTTLE = "EffectIgnoreThrottle", "a call starts although the maximum number of calls is in flight for its key";

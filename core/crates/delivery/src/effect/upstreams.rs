@@ -6,10 +6,17 @@
 //!
 //! A waiting effect does not count as a call in flight. The number of waiting effects in memory is limited. The others are
 //! evicted ([`evicted`](super::evicted)): they are read again when the circuit breaker allows calls and no effect in
-//! memory waits for it. So an upstream that does not answer never blocks effects of other upstreams. Probes are chosen in
-//! round robin, because an effect that never gets an answer says nothing about the others.
+//! memory waits for it. So an upstream that does not answer never blocks effects of other upstreams.
+//!
+//! An effect that always fails says nothing about the others. So the probe is the newest effect that was never called. If
+//! there is none, the others are chosen in round robin.
+//!
+//! A computed upstream gets its circuit breaker with its first failure, and loses it with its next answer.
+//!
+//! Limit: [`COMPUTED_MAX`] computed upstreams have a circuit breaker. Beyond that, the retries of an effect to all further
+//! upstreams share one. Their first attempts do not wait.
 
-use super::circuit::{Circuit, CircuitState};
+use super::circuit::{Circuit, CircuitState, Failure};
 use super::open_effects::Entry;
 use super::registry::{faults, invariants, marks};
 use super::{Effects, Output, State};
@@ -20,21 +27,31 @@ use cloudlysis_machine::outcome::Token;
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_manifest::manifest::EffectDef;
+use cloudlysis_manifest::program::{Gas, ProgramError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The index of an upstream in the list, which does not change while the process runs.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct UpstreamId(usize);
+/// The largest number of computed upstreams with a circuit breaker.
+pub(super) const COMPUTED_MAX: usize = 256;
+
+/// How long after its last failure an unused circuit breaker may make room for another, in milliseconds.
+const UNUSED_MS: u64 = 60_000;
+
+/// The name of an upstream.
+pub(super) type UpstreamId = Arc<str>;
 
 /// A service that several effects may call, and the effects that wait for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Upstream {
-    name: String,
+    /// The effect that computed its name; `None` if a manifest has the name.
+    computed_by: Option<Name>,
     circuit: Circuit,
+    failed_at: Mono,
     /// Effects in memory that wait for it.
     waiting: BTreeSet<u64>,
+    /// Those of them that were never called.
+    untried: BTreeSet<u64>,
     /// The position of the last effect that was a probe.
     last_probe: u64,
     /// Whether some of its effects were evicted.
@@ -42,70 +59,109 @@ struct Upstream {
 }
 
 impl Upstream {
+    const fn new(computed_by: Option<Name>) -> Self {
+        Self {
+            computed_by,
+            circuit: Circuit::new(),
+            failed_at: Mono::ZERO,
+            waiting: BTreeSet::new(),
+            untried: BTreeSet::new(),
+            last_probe: 0,
+            has_evicted: false,
+        }
+    }
+
     fn has_waiting(&self) -> bool {
         self.has_evicted || !self.waiting.is_empty()
     }
+
+    fn is_in_use(&self) -> bool {
+        self.has_waiting() || self.circuit.is_probing()
+    }
+
+    fn can_be_removed(&self, now: Mono) -> bool {
+        let is_paused = self.circuit.until(false).is_some_and(|until| until > now);
+        let is_unused = !self.is_in_use() && now.ms_since(self.failed_at) >= UNUSED_MS;
+        self.computed_by.is_some() && is_unused && !is_paused
+    }
 }
 
-/// The upstreams of all effect definitions.
+/// The upstreams that the manifests name, and the computed ones that have failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Upstreams {
-    list: Vec<Upstream>,
+    by_name: BTreeMap<UpstreamId, Upstream>,
+    /// The upstream of each effect. If it computes them, the one that its retries share when there are too many.
     by_effect: BTreeMap<Name, UpstreamId>,
+    /// The largest size of `by_name`.
+    capacity: usize,
     /// The number of waiting effects in memory, for all upstreams.
     waiting: usize,
 }
 
 impl Upstreams {
     pub(super) fn of(definitions: &BTreeMap<Name, Arc<EffectDef>>) -> Self {
-        let names: BTreeSet<&str> =
-            definitions.values().filter_map(|definition| definition.upstream.as_deref()).collect();
-        let by_effect = definitions.iter().filter_map(|(name, definition)| {
-            let upstream = definition.upstream.as_deref()?;
-
-            // The list is sorted by name, so the index of an upstream is the number of names before it.
-            Some((name.clone(), UpstreamId(names.range(..upstream).count())))
-        });
-        let by_effect = by_effect.collect();
-
-        let new = |name: &str| Upstream {
-            name: name.to_owned(),
-            circuit: Circuit::new(),
-            waiting: BTreeSet::new(),
-            last_probe: 0,
-            has_evicted: false,
-        };
-        Self { list: names.into_iter().map(new).collect(), by_effect, waiting: 0 }
+        let by_effect: BTreeMap<Name, UpstreamId> = definitions
+            .iter()
+            .filter_map(|(name, definition)| Some((name.clone(), UpstreamId::from(definition.upstream()?))))
+            .collect();
+        let by_name: BTreeMap<UpstreamId, Upstream> =
+            by_effect.values().map(|id| (Arc::clone(id), Upstream::new(None))).collect();
+        Self { capacity: by_name.len() + COMPUTED_MAX, by_name, by_effect, waiting: 0 }
     }
 
     pub(super) const fn waiting(&self) -> usize {
         self.waiting
     }
 
-    pub(super) fn circuits(&self) -> impl Iterator<Item = (&str, CircuitState)> {
-        self.list.iter().map(|upstream| (upstream.name.as_str(), upstream.circuit.state()))
-    }
-
     /// The end of the next pause, among the upstreams with waiting effects.
     pub(super) fn deadline(&self) -> Option<Mono> {
-        let waited_for = self.list.iter().filter(|upstream| upstream.has_waiting());
-        waited_for.filter_map(|upstream| upstream.circuit.until()).min()
+        let waited_for = self.by_name.values().filter(|upstream| upstream.has_waiting());
+        waited_for.filter_map(|upstream| upstream.circuit.until(!upstream.untried.is_empty())).min()
     }
 
     /// All evicted effects are read again.
     pub(super) fn begin_pass(&mut self) {
-        self.list.iter_mut().for_each(|upstream| upstream.has_evicted = false);
+        self.by_name.values_mut().for_each(|upstream| upstream.has_evicted = false);
     }
 
-    fn get(&mut self, id: UpstreamId) -> &mut Upstream {
-        &mut self.list[id.0]
+    /// Whether an upstream has a circuit breaker, or can get one. Removes unused ones if that is necessary.
+    fn make_room_for(&mut self, now: Mono, id: &UpstreamId) -> bool {
+        if self.by_name.contains_key(id) {
+            return true;
+        }
+        if self.by_name.len() >= self.capacity {
+            self.by_name.retain(|_, upstream| !upstream.can_be_removed(now));
+        }
+        self.by_name.len() < self.capacity
+    }
+
+    /// The circuit breaker that records a failure of this effect; `None` if there is no room for it.
+    fn failing(&mut self, now: Mono, id: &UpstreamId, effect: &Name) -> Option<&mut Circuit> {
+        if !self.make_room_for(now, id) {
+            return None;
+        }
+        let upstream =
+            self.by_name.entry(Arc::clone(id)).or_insert_with(|| Upstream::new(Some(effect.clone())));
+        upstream.failed_at = now;
+        Some(&mut upstream.circuit)
     }
 }
 
 impl Effects {
-    /// The states of all circuit breakers, by the name of the upstream.
+    /// The states of the circuit breakers, by the name of the upstream. Computed upstreams have no limit on their names, so
+    /// they appear under the name of their effect: with the worst state of those for which effects wait.
     pub fn circuits(&self) -> impl Iterator<Item = (&str, CircuitState)> {
-        self.upstreams.circuits()
+        let mut states: BTreeMap<&str, CircuitState> = BTreeMap::new();
+        for (id, upstream) in &self.upstreams.by_name {
+            let name: &str = match &upstream.computed_by {
+                None => id,
+                Some(effect) if upstream.is_in_use() => effect.as_str(),
+                Some(_) => continue,
+            };
+            let worst = states.entry(name).or_insert(CircuitState::Closed);
+            *worst = upstream.circuit.state().max(*worst);
+        }
+        states.into_iter()
     }
 
     /// Effects in memory whose circuit breaker is open.
@@ -116,33 +172,71 @@ impl Effects {
 
     /// Ends pauses that are over and chooses probes. If no effect waits, the pause ends with the next call.
     pub(super) fn wake_upstreams(&mut self, now: Now) {
-        for at in 0..self.upstreams.list.len() {
-            let upstream = &mut self.upstreams.list[at];
-            if upstream.has_waiting() && upstream.circuit.wake(now.mono) {
-                self.choose_probe(UpstreamId(at));
+        let mut woken = Vec::new();
+        for (id, upstream) in &mut self.upstreams.by_name {
+            if upstream.has_waiting() && upstream.circuit.wake(now.mono, !upstream.untried.is_empty()) {
+                woken.push(Arc::clone(id));
             }
+        }
+        for id in &woken {
+            self.choose_probe(id);
         }
     }
 
-    pub(super) fn upstream_of(&self, effect: &Name) -> Option<UpstreamId> {
-        self.upstreams.by_effect.get(effect).copied()
+    /// Determines the upstream of the next attempt of an effect in memory.
+    pub(super) fn assign_upstream(
+        &mut self,
+        now: Now,
+        position: u64,
+        entry: &Entry,
+        definition: &EffectDef,
+    ) -> Result<Option<UpstreamId>, ProgramError> {
+        let Some(mut id) = self.upstreams.by_effect.get(&definition.name).cloned() else { return Ok(None) };
+        if definition.computes_upstream() && !self.config.faults.has(faults::EFFECT_SHARE_CIRCUIT) {
+            let computed =
+                definition.computed_upstream(&entry.command(), &mut Gas::new(self.config.gas_max))?;
+            if let Some(computed) = computed.map(UpstreamId::from)
+                && (entry.row.attempts == 0 || self.upstreams.make_room_for(now.mono, &computed))
+            {
+                id = computed;
+            }
+        }
+
+        // It may have been chosen as the probe of the upstream that it leaves.
+        let tracked = self.tracked.get_mut(&position);
+        let earlier = tracked.and_then(|tracked| tracked.upstream.replace(Arc::clone(&id)));
+        if let Some(earlier) = earlier.filter(|earlier| *earlier != id) {
+            self.choose_probe(&earlier);
+        }
+        Ok(Some(id))
     }
 
-    /// Whether a call may start. This also ends a pause that is over.
-    pub(super) fn admits(&mut self, now: Now, upstream: UpstreamId) -> bool {
-        let circuit = &mut self.upstreams.get(upstream).circuit;
-        circuit.wake(now.mono);
-        circuit.admits() || self.config.faults.has(faults::EFFECT_IGNORE_CIRCUIT)
+    /// The upstream that was last assigned to an effect in memory.
+    pub(super) fn upstream_at(&self, position: u64) -> Option<UpstreamId> {
+        self.tracked.get(&position)?.upstream.clone()
+    }
+
+    /// Whether the next attempt of an effect may start. This also ends a pause that is over.
+    pub(super) fn admits(&mut self, now: Now, id: &UpstreamId, entry: &Entry) -> bool {
+        let is_untried = self.is_untried(entry);
+        let Some(upstream) = self.upstreams.by_name.get_mut(id) else { return true };
+        upstream.circuit.wake(now.mono, is_untried);
+        upstream.circuit.admits() || self.config.faults.has(faults::EFFECT_IGNORE_CIRCUIT)
+    }
+
+    /// INV-EFF-14: an effect that was never called does not wait behind retries.
+    fn is_untried(&self, entry: &Entry) -> bool {
+        entry.row.attempts == 0 && !self.config.faults.has(faults::EFFECT_PROBE_WITH_RETRIES)
     }
 
     pub(super) fn on_call_started<I>(
         &mut self,
-        upstream: UpstreamId,
+        id: &UpstreamId,
         token: Token,
         position: u64,
         cx: &mut Cx<'_, I, Output>,
     ) {
-        let upstream = self.upstreams.get(upstream);
+        let Some(upstream) = self.upstreams.by_name.get_mut(id) else { return };
         if upstream.circuit.on_started(token) {
             upstream.last_probe = position;
             cx.mark(marks::EFFECT_PROBED);
@@ -150,32 +244,39 @@ impl Effects {
     }
 
     /// Records an answer. If that closes the circuit breaker, all effects that wait for the upstream become ready.
-    pub(super) fn on_upstream_answered(&mut self, now: Now, upstream: UpstreamId) {
-        if !self.upstreams.get(upstream).circuit.on_answered(now.mono) {
-            return;
-        }
+    pub(super) fn on_upstream_answered(&mut self, now: Now, id: &UpstreamId) {
+        let Some(upstream) = self.upstreams.by_name.get_mut(id) else { return };
+        let has_closed = upstream.circuit.on_answered(now.mono);
+        let is_obsolete = upstream.computed_by.is_some() && upstream.circuit.state() == CircuitState::Closed;
 
-        let upstream = self.upstreams.get(upstream);
-        let positions = std::mem::take(&mut upstream.waiting);
-        if upstream.has_evicted {
-            self.begin_pass();
+        if has_closed {
+            let positions = std::mem::take(&mut upstream.waiting);
+            if upstream.has_evicted {
+                self.begin_pass();
+            }
+            for position in positions {
+                self.leave_upstream(position);
+                self.ready.insert(position);
+            }
         }
-        for position in positions {
-            self.leave_upstream(position);
-            self.ready.insert(position);
+        if is_obsolete {
+            self.upstreams.by_name.remove(id);
         }
     }
 
     pub(super) fn on_upstream_failed<I>(
         &mut self,
         now: Now,
-        upstream: UpstreamId,
+        id: &UpstreamId,
+        effect: &Name,
         token: Token,
+        failure: Failure,
         cx: &mut Cx<'_, I, Output>,
     ) {
         let last = self.attempts.last();
         let limits = self.config.limits.circuit;
-        if self.upstreams.get(upstream).circuit.on_failed(now.mono, token, last, limits) {
+        let Some(circuit) = self.upstreams.failing(now.mono, id, effect) else { return };
+        if circuit.on_failed(now.mono, token, last, failure, limits) {
             cx.mark(marks::EFFECT_CIRCUIT_OPENED);
         }
     }
@@ -184,32 +285,36 @@ impl Effects {
     pub(super) fn on_pause_requested<I>(
         &mut self,
         now: Now,
-        upstream: UpstreamId,
+        id: &UpstreamId,
+        effect: &Name,
         token: Token,
         retry_after_ms: u64,
         cx: &mut Cx<'_, I, Output>,
     ) {
         cx.mark(marks::EFFECT_ASKED_TO_WAIT);
         let last = self.attempts.last();
-        self.upstreams.get(upstream).circuit.on_pause_requested(now.mono, token, last, retry_after_ms);
+        if let Some(circuit) = self.upstreams.failing(now.mono, id, effect) {
+            circuit.on_pause_requested(now.mono, token, last, retry_after_ms);
+        }
     }
 
-    pub(super) fn on_call_not_sent(&mut self, upstream: UpstreamId, token: Token) {
-        self.upstreams.get(upstream).circuit.on_not_sent(token);
-        self.choose_probe(upstream);
+    pub(super) fn on_call_not_sent(&mut self, id: &UpstreamId, token: Token) {
+        if let Some(upstream) = self.upstreams.by_name.get_mut(id) {
+            upstream.circuit.on_not_sent(token);
+        }
+        self.choose_probe(id);
     }
 
-    /// If the upstream needs a probe, chooses the next waiting effect in round robin: an effect that never gets an answer
-    /// says nothing about the others.
-    pub(super) fn choose_probe(&mut self, upstream: UpstreamId) {
-        let upstream = self.upstreams.get(upstream);
+    /// If the upstream needs a probe, chooses the newest effect that was never called, or else the next one in round robin.
+    pub(super) fn choose_probe(&mut self, id: &UpstreamId) {
+        let Some(upstream) = self.upstreams.by_name.get(id) else { return };
         if !upstream.circuit.needs_probe() {
             return;
         }
 
         let after = (Bound::Excluded(upstream.last_probe), Bound::Unbounded);
         let next_in_turn = upstream.waiting.range(after).next().or_else(|| upstream.waiting.first());
-        if let Some(position) = next_in_turn.copied() {
+        if let Some(position) = upstream.untried.last().or(next_in_turn).copied() {
             self.leave_upstream(position);
             self.ready.insert(position);
         } else if upstream.has_evicted {
@@ -223,7 +328,7 @@ impl Effects {
         &mut self,
         now: Now,
         position: u64,
-        upstream: UpstreamId,
+        id: &UpstreamId,
         entry: &Entry,
         definition: &EffectDef,
         cx: &mut Cx<'_, I, Output>,
@@ -231,60 +336,71 @@ impl Effects {
         if self.waiting_capacity() == 0 {
             cx.mark(marks::EFFECT_FORGOTTEN);
             let needs_pass = self.evict(position);
-            self.upstreams.get(upstream).has_evicted |= needs_pass;
+            if let Some(upstream) = self.upstreams.by_name.get_mut(id) {
+                upstream.has_evicted |= needs_pass;
+            }
             return;
         }
 
         cx.mark(marks::EFFECT_HELD);
+        let is_untried = self.is_untried(entry);
         let ends_at = self.ends_at(now, position, &entry.row, definition.retry);
         let Some(tracked) = self.tracked.get_mut(&position) else { return };
-        tracked.state = State::AwaitingUpstream { upstream };
+        let Some(upstream) = self.upstreams.by_name.get_mut(id) else { return };
+        tracked.state = State::AwaitingUpstream;
         if let Some(at) = ends_at {
             self.attempts.wake_at(position, at);
         }
+        upstream.waiting.insert(position);
+        if is_untried {
+            upstream.untried.insert(position);
+        }
         self.upstreams.waiting += 1;
-        self.upstreams.get(upstream).waiting.insert(position);
     }
 
     /// The effect does not wait for its upstream any more. The caller puts it into another queue.
     pub(super) fn leave_upstream(&mut self, position: u64) {
         let Some(tracked) = self.tracked.get_mut(&position) else { return };
-        let State::AwaitingUpstream { upstream } = tracked.state else { return };
+        let (State::AwaitingUpstream, Some(id)) = (&tracked.state, &tracked.upstream) else { return };
+        if let Some(upstream) = self.upstreams.by_name.get_mut(id) {
+            upstream.waiting.remove(&position);
+            upstream.untried.remove(&position);
+        }
+        self.upstreams.waiting -= 1;
+
         tracked.state = State::Ready;
         if let Some(ends_at) = tracked.ends_at {
             self.attempts.cancel_wake(position, ends_at);
         }
-        self.upstreams.waiting -= 1;
-        self.upstreams.get(upstream).waiting.remove(&position);
+    }
+
+    /// The state of an effect, if it is in memory and has this upstream.
+    fn state_with(&self, position: u64, id: &UpstreamId) -> Option<&State> {
+        let tracked = self.tracked.get(&position)?;
+        (tracked.upstream.as_ref() == Some(id)).then_some(&tracked.state)
     }
 
     /// Checks INV-EFF-7, and that the waiting effects are counted and in the right state.
     pub(super) fn check_upstreams(&self) -> Result<(), Halt> {
         let mut waiting = 0;
-        for (at, upstream) in self.upstreams.list.iter().enumerate() {
+        for (id, upstream) in &self.upstreams.by_name {
             waiting += upstream.waiting.len();
-            for position in &upstream.waiting {
-                let state = self.tracked.get(position).map(|tracked| &tracked.state);
-                let agrees = matches!(state, Some(State::AwaitingUpstream { upstream }) if upstream.0 == at);
+            for position in upstream.waiting.union(&upstream.untried) {
+                let state = self.state_with(*position, id);
                 invariant!(
-                    agrees,
+                    state == Some(&State::AwaitingUpstream),
                     invariants::EFF_3,
-                    "{position} waits for {}, but its state is {state:?}",
-                    upstream.name
+                    "{position} waits for {id}, but its state is {state:?}"
                 );
             }
 
             let Some(last_before) = upstream.circuit.last_before() else { continue };
-            let started = self.attempts.started_after(last_before).filter(|position| {
-                let state = self.tracked.get(position).map(|tracked| &tracked.state);
-                matches!(state, Some(State::InFlight { upstream: Some(id), .. }) if id.0 == at)
-            });
-            let started = started.count();
+            let started = self.attempts.started_after(last_before);
+            let started = started.filter(|position| self.state_with(**position, id).is_some()).count();
             invariant!(
                 started <= 1,
                 invariants::EFF_7,
-                "{started} calls to {} started since its circuit breaker opened",
-                upstream.name
+                "{started} calls to {id} started since its circuit breaker opened"
             );
         }
 

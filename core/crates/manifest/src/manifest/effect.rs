@@ -10,7 +10,7 @@
 //! timeout_ms: 2000
 //! delivery: at_least_once                  # or at_most_once
 //! retry: { backoff_ms: 100, backoff_ms_max: 10000 }   # and attempts_max (default: no limit), total_ms_max (23 hours)
-//! upstream: payments                       # default: host and port of the URL, or the subject, or the effect's name
+//! upstream: payments                       # or an expression; default: host and port of the URL, or the subject
 //! succeeded: [200, 201]                    # default: 200–299
 //! failed: [402]                            # default: 400–499 except 401, 407, 408, 409, 423, 425 and 429
 //! limits: { key: = command.tenant_id, in_flight_max: 4, per_second: 10 }   # default: none
@@ -26,9 +26,10 @@
 //! [`limits`](super::limits) apply to all calls, including retries. `${var:NAME}` is replaced by a variable of the
 //! application.
 
-use super::limits::EffectLimits;
-use super::provider::{EffectRequest, Provider};
+use super::limits::{EffectLimits, KEY_BYTES_MAX, computed_key};
+use super::provider::{EffectRequest, INPUTS, Provider};
 use super::secret::SecretHeader;
+use crate::program::dag::Expression;
 use crate::program::reader::{Fields, Reader};
 use crate::program::{Gas, ProgramError, shared_definitions};
 use crate::source::yaml::Node;
@@ -89,12 +90,23 @@ pub enum Meaning {
     Unclear,
 }
 
+/// The service that an effect calls. Calls with the same upstream share a circuit breaker.
+#[derive(Clone, PartialEq, Debug)]
+enum Upstream {
+    /// No service is called.
+    Builtin,
+    /// The same for all calls.
+    Fixed(String),
+    /// The host and port of the computed URL, or the computed subject.
+    OfTarget,
+    Computed(Box<Expression>),
+}
+
 #[derive(Clone, PartialEq, Debug)]
 pub struct EffectDef {
     pub name: Name,
     provider: Provider,
-    /// The service, for the circuit breaker; `None` for `builtin`.
-    pub upstream: Option<String>,
+    upstream: Upstream,
     /// The timeout of one attempt, in milliseconds.
     pub timeout_ms: u64,
     pub delivery: Delivery,
@@ -124,7 +136,7 @@ impl EffectDef {
         let delivery = delivery.map_or(Some(Delivery::AtLeastOnce), |node| read_delivery(node, reader));
         let retry = read_retry(retry, reader);
         let limits = limits.map(|node| EffectLimits::read(node, reader));
-        let upstream = read_upstream(upstream, name.as_ref(), provider.as_ref(), reader);
+        let upstream = read_upstream(upstream, provider.as_ref(), reader);
         let succeeded = succeeded.map(|node| read_statuses(node, &[], reader));
         let failed = failed.map(|node| read_statuses(node, succeeded.as_deref().unwrap_or_default(), reader));
 
@@ -150,6 +162,36 @@ impl EffectDef {
     /// [`ProgramError`] when an expression fails or gives a value of the wrong type.
     pub fn request(&self, command: &Value, gas: &mut Gas) -> Result<EffectRequest, ProgramError> {
         self.provider.fill(command, gas)
+    }
+
+    /// The name of the upstream for operators: the name of the effect if it is computed, and `None` for `builtin`.
+    #[must_use]
+    pub fn upstream(&self) -> Option<&str> {
+        match &self.upstream {
+            Upstream::Builtin => None,
+            Upstream::Fixed(name) => Some(name.as_str()),
+            Upstream::OfTarget | Upstream::Computed(_) => Some(self.name.as_str()),
+        }
+    }
+
+    /// Whether calls of this effect can have different upstreams.
+    #[must_use]
+    pub const fn computes_upstream(&self) -> bool {
+        matches!(self.upstream, Upstream::OfTarget | Upstream::Computed(_))
+    }
+
+    /// The upstream of one call, at most 256 bytes. `None` if it is not computed, or if the target gives none.
+    ///
+    /// # Errors
+    /// [`ProgramError`] when the expression of `upstream` fails, or does not give a short text or a number.
+    pub fn computed_upstream(&self, command: &Value, gas: &mut Gas) -> Result<Option<String>, ProgramError> {
+        match &self.upstream {
+            Upstream::Builtin | Upstream::Fixed(_) => Ok(None),
+            Upstream::OfTarget => {
+                Ok(self.provider.upstream_for(command, gas).filter(|name| name.len() <= KEY_BYTES_MAX))
+            }
+            Upstream::Computed(expression) => computed_key(expression, command, gas).map(Some),
+        }
     }
 
     /// The target in the form that [`Egress`](super::Egress) uses; `None` if an expression computes it.
@@ -191,27 +233,30 @@ impl EffectDef {
     }
 }
 
-/// The upstream from the manifest, or the default of the provider. Returns `None` after an error, and `Some(None)` for
-/// `builtin`, which has no upstream.
+/// The upstream from the manifest, or the default of the provider. Returns `None` after an error.
 fn read_upstream(
     node: Option<&Node>,
-    effect: Option<&Name>,
     provider: Option<&Provider>,
     reader: &mut Reader<'_>,
-) -> Option<Option<String>> {
+) -> Option<Upstream> {
     let provider = provider?;
     match node {
-        Some(node) if provider.sends_request() => Some(Some(reader.name(node)?.to_string())),
-        Some(node) => {
-            reader.error(
-                node.span,
-                "`builtin` calls no service, so it cannot have an `upstream`".into(),
-                None,
-            );
+        Some(node) if !provider.sends_request() => {
+            let message = "`builtin` calls no service, so it cannot have an `upstream`".to_owned();
+            reader.error(node.span, message, None);
             None
         }
-        None if provider.sends_request() => Some(Some(provider.upstream().unwrap_or(effect?.to_string()))),
-        None => Some(None),
+        Some(node) => {
+            if reader.text(node)?.starts_with('=') {
+                Some(Upstream::Computed(Box::new(Expression::compile(node, &INPUTS, reader)?)))
+            } else {
+                Some(Upstream::Fixed(reader.name(node)?.to_string()))
+            }
+        }
+        None if provider.sends_request() => {
+            Some(provider.upstream().map_or(Upstream::OfTarget, Upstream::Fixed))
+        }
+        None => Some(Upstream::Builtin),
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) const IN_FLIGHT_MAX: u64 = 10_000;
 /// The largest allowed value of `per_second` and of `burst`.
 pub(super) const PER_SECOND_MAX: u64 = 10_000;
 
-const KEY_BYTES_MAX: usize = 256;
+pub(super) const KEY_BYTES_MAX: usize = 256;
 
 /// The limits of an effect, and the expression for the key.
 #[derive(Clone, PartialEq, Debug)]
@@ -97,22 +97,27 @@ impl EffectLimits {
     /// [`ProgramError`] when the expression fails, or when its result is not a text or a number of at most 256 bytes.
     pub fn key(&self, command: &Value, gas: &mut Gas) -> Result<String, ProgramError> {
         let Some(key) = &self.key else { return Ok(String::new()) };
-        let inputs: &Inputs<'_> = &[("command", command)];
-        let key = match key.run(inputs, gas)? {
-            Value::String(text) => text,
-            Value::Number(number) => {
-                exact::whole(&number).map_or_else(|| number.to_string(), |whole| whole.to_string())
-            }
-            other @ (Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_)) => {
-                let detail = format!("the result is {other}, but must be text or a number");
-                return Err(ProgramError::Output { detail });
-            }
-        };
+        computed_key(key, command, gas)
+    }
+}
 
-        if key.len() > KEY_BYTES_MAX {
-            let detail = format!("the result has {} bytes; at most {KEY_BYTES_MAX} are allowed", key.len());
+/// Evaluates an expression that must give a text or a number of at most [`KEY_BYTES_MAX`] bytes.
+pub(super) fn computed_key(key: &Expression, command: &Value, gas: &mut Gas) -> Result<String, ProgramError> {
+    let inputs: &Inputs<'_> = &[("command", command)];
+    let key = match key.run(inputs, gas)? {
+        Value::String(text) => text,
+        Value::Number(number) => {
+            exact::whole(&number).map_or_else(|| number.to_string(), |whole| whole.to_string())
+        }
+        other @ (Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_)) => {
+            let detail = format!("the result is {other}, but must be text or a number");
             return Err(ProgramError::Output { detail });
         }
-        Ok(key)
+    };
+
+    if key.len() > KEY_BYTES_MAX {
+        let detail = format!("the result has {} bytes; at most {KEY_BYTES_MAX} are allowed", key.len());
+        return Err(ProgramError::Output { detail });
     }
+    Ok(key)
 }

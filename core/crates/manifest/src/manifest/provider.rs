@@ -221,6 +221,18 @@ impl Provider {
         }
     }
 
+    /// The default upstream of one call. `None` if its target cannot be computed, or has no host.
+    pub(super) fn upstream_for(&self, command: &Value, gas: &mut Gas) -> Option<String> {
+        let inputs: &Inputs<'_> = &[("command", command)];
+        match self {
+            Self::Http { url, .. } => authority(&line(url, "the URL", inputs, gas).ok()?),
+            Self::Nats { subject, .. } => {
+                Some(format!("{NATS}{}", line(subject, "the subject", inputs, gas).ok()?))
+            }
+            Self::Builtin { .. } => None,
+        }
+    }
+
     /// The target in the form that [`Egress`](super::Egress) uses; `None` if an expression computes it.
     pub(super) fn target(&self) -> Option<String> {
         let known = |template: &'_ ValueTemplate| {

@@ -186,6 +186,7 @@ fn effects_of_one_host_or_subject_have_one_upstream() {
         ("nats: { subject: pay.card }".into(), Some("nats:pay.card")),
         ("nats: { subject: \"= 'pay.' + command.payload.card\" }".into(), Some("e")),
         ("nats: { subject: pay.card }\nupstream: bank".into(), Some("bank")),
+        ("nats: { subject: pay.card }\nupstream: = command.tenant_id".into(), Some("e")),
         ("builtin: {}".into(), None),
     ] {
         let mut files = shop_files();
@@ -196,7 +197,7 @@ fn effects_of_one_host_or_subject_have_one_upstream() {
         files.push(file("effects/e.yaml", &format!("effect: e\n{provider}\n")));
         let app = App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"));
         let effect = app.effects.iter().find(|(name, _)| name.as_str() == "e").expect("the effect").1;
-        assert_eq!(effect.upstream.as_deref(), upstream, "{provider}");
+        assert_eq!(effect.upstream(), upstream, "{provider}");
     }
 }
 

@@ -187,9 +187,9 @@ fn if_an_operator_settles_a_probe_the_next_effect_is_the_probe() {
     assert_eq!(harness.advance(100), [], "the probe waits for a place");
     assert_eq!(circuit_state(&harness, SHOP), CircuitState::HalfOpen);
     let verb = operate::settle(EffectOutcome::Failed, serde_json::json!({}));
-    assert_eq!(harness.turn([operate::operator_input("first", verb)]), []);
+    assert_eq!(harness.turn([operate::operator_input("w-1", verb)]), []);
     let next = only(harness.turn([answer(&busy[0], 200)]));
-    assert_eq!(key(&next), "acme:w-1");
+    assert_eq!(key(&next), "acme:first");
 }
 
 #[test]
@@ -263,13 +263,9 @@ fn an_answer_to_an_earlier_call_closes_the_circuit_breaker() {
 }
 
 #[test]
-fn an_effect_with_a_computed_url_has_its_own_upstream() {
+fn computed_upstreams_are_shown_under_the_name_of_their_effect() {
     let upstreams: Vec<String> = harness().machine().0.circuits().map(|(name, _)| name.to_owned()).collect();
-    assert_eq!(
-        upstreams,
-        [SHOP, "outside:80", "poke"],
-        "a URL that is worked out stands for its effect alone"
-    );
+    assert_eq!(upstreams, [SHOP, "outside:80", "poke"]);
 }
 
 #[test]

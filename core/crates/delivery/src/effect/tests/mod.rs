@@ -11,6 +11,7 @@ mod properties;
 mod script;
 mod throttles;
 mod time;
+mod upstreams;
 
 use super::operate::{CommandResult, Operation};
 use super::{
@@ -56,6 +57,8 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::EFFECT_IGNORE_RETRY_AFTER, asked::a_service_that_asks_to_wait_gets_no_calls),
     (faults::EFFECT_FORGET_LEDGER, script::a_duplicate_command_is_not_executed_again),
     (faults::EFFECT_IGNORE_CIRCUIT, circuit::an_upstream_that_fails_repeatedly_gets_no_calls),
+    (faults::EFFECT_SHARE_CIRCUIT, upstreams::a_broken_upstream_does_not_delay_calls_to_another),
+    (faults::EFFECT_PROBE_WITH_RETRIES, upstreams::calls_that_always_fail_do_not_delay_a_new_call),
     (faults::EFFECT_IGNORE_THROTTLE, throttles::calls_in_flight_do_not_exceed_the_limit_of_their_key),
     (faults::EFFECT_IGNORE_RATE, throttles::calls_per_second_do_not_exceed_the_limit_of_their_key),
     (faults::EFFECT_IGNORE_TIME, time::an_effect_needs_attention_after_its_time_limit),

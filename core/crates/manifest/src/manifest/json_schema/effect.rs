@@ -42,7 +42,9 @@ pub(super) fn effect() -> Value {
     let statuses = || list(whole(100, 599));
     let delivery =
         "`at_most_once`: after an attempt without an answer it is not repeated, and needs manual action";
-    let upstream = "effects with the same upstream wait together when it does not answer";
+    let upstream =
+        "a name or an expression. Calls with the same upstream wait together when it does not answer";
+    let name_or_expression = json!({ "anyOf": [name(), { "type": "string", "pattern": "^=" }] });
     let effect = object(
         "effect",
         vec![
@@ -60,7 +62,7 @@ pub(super) fn effect() -> Value {
                 "which statuses mean refused. Others are tried again",
                 statuses(),
             ),
-            field("upstream", "host and port, or subject", upstream, name()),
+            field("upstream", "host and port, or subject", upstream, name_or_expression),
             field("limits", "none", "limits for calls at once and in a second", limits()),
             define(),
         ],

@@ -1,0 +1,120 @@
+//! Computed upstreams, and the choice of probes: calls that fail do not delay calls that would succeed.
+
+use super::{
+    APP, CircuitLimits, Config, Harness, Input, LIMITS, Limits, Output, Phase, TestRunner, answer, command,
+    config, key, no_answer, only, phase, received,
+};
+use crate::effect::CircuitState;
+use crate::effect::upstreams::COMPUTED_MAX;
+use crate::shop::shop_with;
+use serde_json::json;
+
+const CIRCUIT: CircuitLimits = CircuitLimits { failures_max: 1, pause_ms: 1_000, pause_ms_max: 30_000 };
+
+const BY_HOST: &str = "http: { method: POST, url: \"= 'http://' + command.payload.to + '/hook'\" }";
+const BY_SUBJECT: &str = "nats: { subject: \"= 'hooks.' + command.payload.to\" }";
+const BY_EXPRESSION: &str = "http: { method: POST, url: http://outside }\nupstream: = command.payload.to";
+
+fn harness_with(provider: &str) -> Harness<TestRunner> {
+    let effect = format!("effect: hook\n{provider}\nretry: {{ backoff_ms: 100, backoff_ms_max: 100 }}\n");
+    let definitions = shop_with(&[("app.yaml", APP), ("effects/hook.yaml", effect.as_str())]).effects;
+    let limits = Limits { in_flight_max: 1_000, tracked_max: 1_000, circuit: CIRCUIT, ..LIMITS };
+    Harness::new(Config { definitions, limits, ..config() })
+}
+
+fn hook(to: &str, id: &str) -> Input {
+    let mut hook = command("hook", id);
+    hook.payload = json!({ "to": to });
+    received(hook)
+}
+
+fn shown_state(harness: &Harness<TestRunner>) -> Option<CircuitState> {
+    harness.machine().0.circuits().find(|(name, _)| *name == "hook").map(|(_, state)| state)
+}
+
+fn next_probe(harness: &mut Harness<TestRunner>) -> Output {
+    for _ in 0..10 {
+        let (at, _) = harness.deadline().expect("a pause");
+        if let Some(probe) = harness.advance(at.ms_since(harness.now.mono)).pop() {
+            return probe;
+        }
+    }
+    panic!("there is no probe");
+}
+
+#[test]
+pub(super) fn a_broken_upstream_does_not_delay_calls_to_another() {
+    for provider in [BY_HOST, BY_SUBJECT, BY_EXPRESSION] {
+        let mut harness = harness_with(provider);
+        let call = only(harness.turn([hook("broken", "w-1")]));
+        harness.turn([answer(&call, 500)]);
+
+        let calls = harness.turn([hook("broken", "w-2"), hook("healthy", "w-3")]);
+        assert_eq!(calls.iter().map(key).collect::<Vec<_>>(), ["acme:w-3"], "INV-EFF-13");
+        assert_eq!(harness.turn([answer(&calls[0], 200)]), [], "INV-EFF-7");
+        assert_eq!(shown_state(&harness), Some(CircuitState::Open));
+
+        let probe = next_probe(&mut harness);
+        assert_eq!(harness.turn([answer(&probe, 200)]).len(), 1);
+        assert_eq!(shown_state(&harness), Some(CircuitState::Closed));
+    }
+}
+
+#[test]
+pub(super) fn calls_that_always_fail_do_not_delay_a_new_call() {
+    for status in [500, 503] {
+        let mut harness = harness_with(BY_HOST);
+        let calls = harness.turn((0..3).map(|nth| hook("host", &format!("bad-{nth}"))));
+        harness.turn(calls.iter().map(|call| answer(call, status)));
+        for _ in 0..6 {
+            let probe = next_probe(&mut harness);
+            harness.turn([answer(&probe, status)]);
+        }
+
+        let calls = harness.turn([hook("host", "good")]);
+        assert_eq!(calls.len(), 1, "INV-EFF-14");
+        harness.turn([answer(&calls[0], 200)]);
+        assert_eq!(harness.machine().0.waiting_for_upstream(), 0, "the circuit breaker is closed");
+    }
+}
+
+#[test]
+fn the_pause_for_first_attempts_grows_only_if_the_whole_upstream_fails() {
+    for (status, pauses_ms) in [(500, [1_000, 1_000, 1_000]), (503, [1_000, 2_000, 4_000])] {
+        let mut harness = harness_with(BY_HOST);
+        let mut call = only(harness.turn([hook("host", "first")]));
+        for (nth, pause_ms) in pauses_ms.into_iter().enumerate() {
+            harness.turn([answer(&call, status)]);
+            harness.turn([hook("host", &format!("old-{nth}")), hook("host", &format!("new-{nth}"))]);
+            assert_eq!(harness.advance(pause_ms - 1), [], "{status}");
+            call = only(harness.advance(1));
+            assert_eq!(*key(&call), format!("acme:new-{nth}"));
+        }
+    }
+}
+
+#[test]
+fn beyond_the_limit_retries_share_a_circuit_breaker_and_first_attempts_do_not_wait() {
+    let mut harness = harness_with(BY_HOST);
+    let calls = harness.turn((0..COMPUTED_MAX + 2).map(|nth| hook(&format!("h{nth}"), &format!("w-{nth}"))));
+    harness.turn(calls.iter().map(no_answer));
+
+    // Only the last two have no circuit breaker of their own. Their retries open the shared one.
+    let retries = harness.advance(100);
+    assert_eq!(retries.len(), 2);
+    harness.turn(retries.iter().map(no_answer));
+    assert_eq!(harness.advance(100), []);
+    assert_eq!(harness.machine().0.waiting_for_upstream(), COMPUTED_MAX + 2);
+
+    assert_eq!(harness.turn([hook("healthy", "good")]).len(), 1, "INV-EFF-13");
+}
+
+#[test]
+fn an_effect_needs_attention_if_its_upstream_cannot_be_computed() {
+    let mut harness = harness_with(BY_EXPRESSION);
+    assert_eq!(harness.turn([received(command("hook", "w-1"))]), []);
+    let Phase::NeedsAttention { reason } = phase(&harness, "w-1") else {
+        panic!("it does not need attention")
+    };
+    assert!(reason.contains("its upstream cannot be computed"), "{reason}");
+}
