@@ -77,6 +77,9 @@ pub struct DoctorArguments {
     /// Address of the NATS server; by default, the one that the nodes use, if it needs no password.
     #[arg(long, value_name = "URL", env = "CLOUDLYSIS_BROKER", hide_env_values = true)]
     pub broker: Option<Address>,
+    /// Also check the rows in the stores of runners and projection nodes. It can take minutes.
+    #[arg(long)]
+    pub stores: bool,
     #[command(flatten)]
     pub access: BrokerAccess,
     /// Print JSON.

@@ -40,6 +40,8 @@ pub(crate) async fn doctor_finds_the_nodes_behind_a_gateway_and_their_problems(w
         .await;
     };
     finds(0, &["streams", "certificates"]).await;
+    let (_, output) = run(&world, &["doctor", "--stores", "--json", "--node", &gateway_url]).await;
+    assert!(output.contains(r#""findings""#) && !output.contains(r#""check":"stores""#), "{output}");
     assert_eq!(run(&world, &["health", "--ready", "--node", &runner_url]).await, (0, "ready\n".to_owned()));
 
     assert_eq!(runner.run_for_acme(&world, "node", &["drain"]).await.0, Some(0));

@@ -30,7 +30,8 @@ pub trait Machine: Sized {
     /// Most steps that one input may cause. Fan-out is limited where it is declared, so exceeding this limit is a bug.
     const CASCADE_STEPS_MAX: usize = 1024;
 
-    /// The only constructor: start-up and recovery are the same code.
+    /// The only constructor: start-up and recovery are the same code. It reads no rows of finished work. It may count the
+    /// rows of open work, but does not keep them in memory.
     ///
     /// # Errors
     /// When a table cannot be read or contains an impossible row.

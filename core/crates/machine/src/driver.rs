@@ -59,7 +59,7 @@ impl<O> Released<O> {
     }
 }
 
-/// How often the invariants are checked against the tables. A full check reads every row.
+/// How often the invariants are checked against the tables. A full check reads every row, so nodes never make one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Checks {
     /// For tests: the full check, and then that of [`ChangedRows`](Self::ChangedRows), which must pass too.
@@ -68,6 +68,8 @@ pub enum Checks {
     ChangedRows,
     /// For simulated worlds. A broken table stays broken, so it is found a few turns later, for a fraction of the cost.
     EveryTurns(NonZeroU64),
+    /// For simulations of applications: the full check at each recovery, and none after turns.
+    AtRecovery,
     /// For production: only the invariants inside the handlers are checked.
     InHandlersOnly,
 }
@@ -79,6 +81,14 @@ impl Checks {
         match self {
             Self::EveryTurn => true,
             Self::EveryTurns(turns) => turn.is_multiple_of(turns.get()),
+            Self::ChangedRows | Self::AtRecovery | Self::InHandlersOnly => false,
+        }
+    }
+
+    /// Whether the full check is made after a recovery.
+    const fn are_due_at_recovery(self) -> bool {
+        match self {
+            Self::EveryTurn | Self::EveryTurns(_) | Self::AtRecovery => true,
             Self::ChangedRows | Self::InHandlersOnly => false,
         }
     }
@@ -123,7 +133,12 @@ impl<M: Machine> Driver<M> {
         txn.apply(&writes)?;
 
         let machine = M::recover(config, incarnation, &txn)?;
-        machine.check(&txn)?;
+        if checks.are_due_at_recovery() {
+            machine.check(&txn)?;
+        } else {
+            // The time and the memory of a start must not grow with the tables. This checks only the recovered machine.
+            machine.check_changes(&txn, &ChangedRows::default())?;
+        }
         txn.commit()?;
 
         writes.clear();

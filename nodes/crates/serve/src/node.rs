@@ -341,8 +341,9 @@ pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node
     };
 
     let dead_letters = http::dead_letters("projection", DeadLetterReader { snapshots: snapshots.clone() });
+    let check = http::store_check("projection", snapshots.clone());
     let redrive = http::redrive("projection", Redrive { snapshots, operator });
-    let admin = Admin { http: dead_letters.merge(redrive).merge(views), runner: None };
+    let admin = Admin { http: dead_letters.merge(redrive).merge(views).merge(check), runner: None };
     let peer = Some(Peer { kind: "projection", current, partition: running.reloads.clone() });
     let node = assemble(&common.settings, running, services, admin, info);
     Ok((Node { peer, ..node }, queries))
@@ -430,6 +431,7 @@ pub fn runner_watched(
     let snapshots = store.snapshots();
     let info = runner_parts::info(common, &store, application.clone());
     let admin_runner = runner_parts::admin(common, &application, &snapshots, operator);
+    let check = http::store_check("runner", snapshots.clone());
 
     let erasures = Erasures::of(&store, &common.erased);
     let config = runner_parts::config(common, &store, application, erasures.erased());
@@ -453,7 +455,7 @@ pub fn runner_watched(
     });
     let services = runner_parts::services(common, admin_runner.sagas.clone(), erasures.erased());
     let admin_runner = admin::Runner { reloads: reloads.map(Reloader::new), ..admin_runner };
-    let admin = Admin { http: http::runner(admin_runner.clone()), runner: Some(admin_runner) };
+    let admin = Admin { http: http::runner(admin_runner.clone()).merge(check), runner: Some(admin_runner) };
     Ok(assemble(&common.settings, running, services, admin, info))
 }
 

@@ -46,6 +46,8 @@ pub(super) enum BrokerProblem {
 pub(super) struct Node {
     /// Its role and its address.
     pub(super) name: String,
+    /// How it was reached.
+    pub(super) at: Option<NodeArguments>,
     pub(super) info: NodeInfo,
     pub(super) readiness: Readiness,
     pub(super) metrics: String,
@@ -143,7 +145,14 @@ async fn examine_node(at: &NodeArguments) -> Result<Node, RequestError> {
             metrics.extend(chunk);
         }
     }
-    Ok(Node { name, info, readiness, metrics: String::from_utf8_lossy(&metrics).into_owned(), clock })
+    Ok(Node {
+        name,
+        at: Some(at.clone()),
+        info,
+        readiness,
+        metrics: String::from_utf8_lossy(&metrics).into_owned(),
+        clock,
+    })
 }
 
 impl Facts {

@@ -4,10 +4,12 @@
 //! named nodes ─► the nodes behind their gateways ─► the broker ─► facts ─► checks ─► findings
 //! ```
 //!
-//! It changes nothing. The token goes only to the named nodes; the others answer these requests without one.
+//! It changes nothing. The token goes only to the named nodes; the others answer without one, except for the check of
+//! their stores.
 
 mod checks;
 mod facts;
+mod stores;
 #[cfg(test)]
 mod tests;
 
@@ -37,7 +39,12 @@ struct Finding {
 
 pub(super) async fn run(arguments: DoctorArguments) -> Result<(), VerbError> {
     let facts = facts::collect(&arguments).await?;
-    let findings = checks::all(&facts);
+    let mut findings = checks::all(&facts);
+    if arguments.stores {
+        findings.extend(stores::check(&facts.nodes).await);
+        findings.sort_by_key(|finding| finding.severity);
+    }
+
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error).count();
     let nodes: Vec<&str> = facts.nodes.iter().map(|node| node.name.as_str()).collect();
 

@@ -77,14 +77,8 @@ impl Effects {
 
     /// Checks an entry of the index of open effects against its ledger row and its state in memory.
     fn check_open(&self, txn: &dyn ReadTxn, position: Option<u64>, key: &[u8]) -> Result<(), Halt> {
-        let ledger = txn.get(Table::Effect, key)?.map(LedgerRow::decode).transpose()?;
+        let ledger = check_is_open(txn, position, key)?;
         let phase = ledger.as_ref().map(|row| &row.phase);
-        let open = matches!(phase, Some(Phase::Open | Phase::Started { .. }));
-        invariant!(
-            open,
-            invariants::EFF_4,
-            "the index of open effects has {position:?}, but its row says {phase:?}"
-        );
 
         let tracked = position.and_then(|position| self.tracked.get(&position));
         let cached = tracked.and_then(|tracked| tracked.row.as_deref());
@@ -133,7 +127,11 @@ impl Effects {
     }
 }
 
-fn check_needs_attention(txn: &dyn ReadTxn, key: &[u8]) -> Result<(), Halt> {
+/// An effect in the index of those that need attention does need it.
+///
+/// # Errors
+/// When it does not, or its row cannot be read.
+pub fn check_needs_attention(txn: &dyn ReadTxn, key: &[u8]) -> Result<(), Halt> {
     let phase = txn.get(Table::Effect, key)?.map(LedgerRow::decode).transpose()?.map(|row| row.phase);
     let needs_attention = matches!(phase, Some(Phase::NeedsAttention { .. }));
     invariant!(
@@ -143,4 +141,24 @@ fn check_needs_attention(txn: &dyn ReadTxn, key: &[u8]) -> Result<(), Halt> {
         String::from_utf8_lossy(key)
     );
     Ok(())
+}
+
+/// An effect in the index of open effects is open. Returns its row.
+///
+/// # Errors
+/// When it is not, or its row cannot be read.
+pub fn check_is_open(
+    txn: &dyn ReadTxn,
+    position: Option<u64>,
+    key: &[u8],
+) -> Result<Option<LedgerRow>, Halt> {
+    let ledger = txn.get(Table::Effect, key)?.map(LedgerRow::decode).transpose()?;
+    let phase = ledger.as_ref().map(|row| &row.phase);
+    let open = matches!(phase, Some(Phase::Open | Phase::Started { .. }));
+    invariant!(
+        open,
+        invariants::EFF_4,
+        "the index of open effects has {position:?}, but its row says {phase:?}"
+    );
+    Ok(ledger)
 }

@@ -73,6 +73,7 @@ pub(crate) mod tests;
 mod throttles;
 mod upstreams;
 
+pub use check::{check_is_open, check_needs_attention};
 pub use circuit::{CircuitLimits, CircuitState};
 pub use doubt::LedgerAnswer;
 pub use doubt::restore_row;

@@ -133,6 +133,20 @@ pub fn list_newest(
     broken.map_or(Ok(page), Err)
 }
 
+/// Whether a call of this effect is in flight, or will follow. It reads only open effects.
+///
+/// # Errors
+/// When a row cannot be read.
+pub fn has_open(txn: &dyn ReadTxn, effect: &Name) -> Result<bool, Halt> {
+    let mut is_found = false;
+    try_scan(txn, Table::EffectOpen, b"", &mut |_, key| {
+        let row = txn.get(Table::Effect, key)?.unwrap_or_default();
+        is_found = LedgerRow::decode(row)?.effect == *effect;
+        Ok(if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(is_found)
+}
+
 /// Effects that need attention have an index, so no other rows are read.
 fn list_needing_attention(
     txn: &dyn ReadTxn,

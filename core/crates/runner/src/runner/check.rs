@@ -32,7 +32,7 @@ impl Runner {
             if instance.status.is_final() {
                 ended.insert((FinishedKind::Instance, key.to_vec()));
             }
-            self.check_instance(key, instance, txn)
+            Self::check_instance(key, instance, txn)
         })?;
         try_scan(txn, Table::Effect, b"", &mut |key, row| {
             if is_settled(row)? {
@@ -56,28 +56,20 @@ impl Runner {
         changed: &ChangedRows,
     ) -> Result<(), Halt> {
         self.sagas
-            .check_changes(txn, changed, &mut |key, instance| self.check_instance(key, instance, txn))?;
+            .check_changes(txn, changed, &mut |key, instance| Self::check_instance(key, instance, txn))?;
 
         for index in changed.keys(Table::Ended) {
-            if txn.get(Table::Ended, index)?.is_some()
-                && let Some((kind, _, key)) = retention::parse_finished(index)
-            {
-                let finished = is_finished(txn, kind, key)?;
-                invariant!(
-                    finished,
-                    invariants::KEEP_1,
-                    "{} is indexed, but not finished",
-                    String::from_utf8_lossy(key)
-                );
+            if txn.get(Table::Ended, index)?.is_some() {
+                check_is_finished(txn, index)?;
             }
         }
         Ok(())
     }
 
     /// An open instance must not be left waiting for nothing (INV-SAGA-11). A finished one must be in the index.
-    fn check_instance(&self, key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<(), Halt> {
+    pub(super) fn check_instance(key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<(), Halt> {
         if !instance.status.is_final() {
-            return self.check_compensation(key, instance, txn);
+            return Self::check_compensation(key, instance, txn);
         }
 
         // Instances that finished under an earlier release have no time on record.
@@ -91,6 +83,14 @@ impl Runner {
         );
         Ok(())
     }
+}
+
+/// The row that an entry of the index of finished rows names is finished.
+pub(super) fn check_is_finished(txn: &dyn ReadTxn, index: &[u8]) -> Result<(), Halt> {
+    let Some((kind, _, key)) = retention::parse_finished(index) else { return Ok(()) };
+    let finished = is_finished(txn, kind, key)?;
+    invariant!(finished, invariants::KEEP_1, "{} is indexed, but not finished", String::from_utf8_lossy(key));
+    Ok(())
 }
 
 fn is_finished(txn: &dyn ReadTxn, kind: FinishedKind, key: &[u8]) -> Result<bool, Halt> {

@@ -286,12 +286,7 @@ impl Runner {
     }
 
     /// Checks INV-SAGA-11: an instance that compensates waits for a work item, or has a dead letter.
-    pub(super) fn check_compensation(
-        &self,
-        key: &[u8],
-        instance: &Instance,
-        txn: &dyn ReadTxn,
-    ) -> Result<(), Halt> {
+    pub(super) fn check_compensation(key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<(), Halt> {
         let waits = instance.works.iter().any(|work| work.state == WorkState::InFlight);
         if waits || instance.paused.is_some() || !matches!(instance.status, Status::Compensating { .. }) {
             return Ok(());

@@ -48,6 +48,7 @@ pub mod restore;
 mod retention;
 mod route;
 mod source;
+pub mod store_check;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tick;

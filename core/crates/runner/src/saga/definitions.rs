@@ -190,7 +190,6 @@ impl Sagas {
     /// [`Halt::Broken`] when an invariant does not hold, and the errors of `visit`.
     pub fn check(&self, txn: &dyn ReadTxn, visit: VisitInstance<'_>) -> Result<(), Halt> {
         let mut running = BTreeMap::<String, u64>::new();
-        let mut instances = Vec::new();
         try_scan(txn, Table::Saga, b"", &mut |key, row| {
             let instance = Instance::decode(row)?;
             self.check_cached(key, &instance)?;
@@ -198,10 +197,12 @@ impl Sagas {
             if !instance.status.is_final() {
                 *running.entry(instance.definition.clone()).or_default() += 1;
             }
-            instances.push((key.to_vec(), instance));
+            Self::check_last_stored_work(txn, key, &instance)?;
             Ok(ControlFlow::Continue(()))
         })?;
-        Self::check_stored_works(txn, &instances)?;
+        try_scan(txn, Table::SagaDone, b"", &mut |key, _| {
+            Self::check_owner_of_stored_work(txn, key).map(ControlFlow::Continue)
+        })?;
 
         let mut pinned = BTreeMap::new();
         try_scan(txn, Table::SagaPinned, b"", &mut |key, row| {
@@ -232,12 +233,18 @@ impl Sagas {
 
             self.check_cached(key, &instance)?;
             visit(key, &instance)?;
-            Self::check_last_stored_work(txn, key, &instance)?;
-            if !instance.status.is_final() {
-                check_definition_is_stored(txn, &instance.definition)?;
-            }
+            Self::check_rows_of(txn, key, &instance)?;
         }
         Ok(())
+    }
+
+    /// An open instance finds its stored work items (INV-SAGA-3) and its definition (INV-SAGA-8).
+    pub(crate) fn check_rows_of(txn: &dyn ReadTxn, key: &[u8], instance: &Instance) -> Result<(), Halt> {
+        if instance.status.is_final() {
+            return Ok(());
+        }
+        Self::check_last_stored_work(txn, key, instance)?;
+        check_definition_is_stored(txn, &instance.definition)
     }
 
     fn check_cached(&self, key: &[u8], instance: &Instance) -> Result<(), Halt> {

@@ -82,6 +82,13 @@ pub fn saga_done_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId) 
     key
 }
 
+/// The key of the saga instance that has this [`saga_done_prefix`].
+#[must_use]
+pub fn saga_of_done_prefix(prefix: &[u8]) -> Vec<u8> {
+    let parts = prefix.strip_prefix(b"done").and_then(|parts| parts.strip_suffix(b":"));
+    [b"saga", parts.unwrap_or_default()].concat()
+}
+
 /// The prefix of the finished work items that were moved out of the instance's row since this restart. The number of the
 /// item follows.
 #[must_use]

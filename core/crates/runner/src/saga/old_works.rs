@@ -20,8 +20,7 @@ use super::transition::{Sagas, Transition};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix, try_scan};
-use std::collections::BTreeSet;
+use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
 use std::ops::ControlFlow;
 
 /// Maximum number of work items in a row. There are more only while they are in flight.
@@ -192,26 +191,11 @@ impl Sagas {
         Ok(())
     }
 
-    /// INV-SAGA-3: every instance finds its stored items, and every stored item belongs to an instance.
-    pub(super) fn check_stored_works(
-        txn: &dyn ReadTxn,
-        instances: &[(Vec<u8>, Instance)],
-    ) -> Result<(), Halt> {
-        let mut owners = BTreeSet::new();
-        for (key, instance) in instances {
-            let Some((tenant, saga, correlation)) = keys::parse_saga(key) else { continue };
-            owners.insert(keys::saga_done_prefix(&tenant, &saga, &correlation));
-            Self::check_last_stored_work(txn, key, instance)?;
-        }
-
-        let mut orphan = None;
-        scan_prefix(txn, Table::SagaDone, b"", &mut |key, _| {
-            let is_known =
-                key.len() > KEY_SUFFIX_BYTES && owners.contains(&key[..key.len() - KEY_SUFFIX_BYTES]);
-            orphan = (!is_known).then(|| String::from_utf8_lossy(key).into_owned());
-            if is_known { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
-        invariant!(orphan.is_none(), invariants::SAGA_3, "{orphan:?} belongs to no instance");
+    /// INV-SAGA-3: a stored item belongs to an instance.
+    pub(crate) fn check_owner_of_stored_work(txn: &dyn ReadTxn, key: &[u8]) -> Result<(), Halt> {
+        let prefix = &key[..key.len().saturating_sub(KEY_SUFFIX_BYTES)];
+        let has_owner = txn.get(Table::Saga, &keys::saga_of_done_prefix(prefix))?.is_some();
+        invariant!(has_owner, invariants::SAGA_3, "{} belongs to no instance", key.escape_ascii());
         Ok(())
     }
 }

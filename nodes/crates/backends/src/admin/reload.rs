@@ -17,7 +17,7 @@ pub use peers::Peer;
 use super::{fields, rows};
 use crate::runner::Application;
 use cloudlysis_core::drain::Report;
-use cloudlysis_core::effect::audit;
+use cloudlysis_core::effect;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::DEFINITIONS_MAX;
@@ -45,8 +45,6 @@ const DEADLINE_MS_MAX: u64 = 600_000;
 /// How long to wait for the report after the deadline. A machine always ends its drain by the deadline, so a later report
 /// means that its shell does not work.
 const SLACK: Duration = Duration::from_secs(5);
-/// The maximum number of rows in one read of the store.
-const ROWS_MAX: usize = 10_000;
 
 /// Reads the current manifests.
 pub type Read = Arc<dyn Fn() -> Result<App, ApplicationError> + Send + Sync>;
@@ -232,7 +230,7 @@ impl ReloadContext {
         for Change { kind, name, .. } in changes.iter().filter(|entry| entry.change == Difference::Removed) {
             let has_open = |txn: &dyn ReadTxn| match &**kind {
                 "saga" => has_open_instance(txn, old, name),
-                "effect" => has_open_effect(txn, name),
+                "effect" => effect::queries::has_open(txn, name),
                 _ => Ok(false),
             };
             if rows::read(&self.snapshots, has_open)? {
@@ -262,20 +260,6 @@ fn has_open_instance(txn: &dyn ReadTxn, app: &App, saga: &Name) -> Result<bool, 
     loop {
         let page = queries::list(txn, &app.natives, &which, &from, 1)?;
         if !page.instances.is_empty() {
-            return Ok(true);
-        }
-        match page.next {
-            Some(next) => from = next,
-            None => return Ok(false),
-        }
-    }
-}
-
-fn has_open_effect(txn: &dyn ReadTxn, effect: &Name) -> Result<bool, Halt> {
-    let mut from = Vec::new();
-    loop {
-        let page = audit::audit(txn, None, &from, ROWS_MAX)?;
-        if page.counts.get(effect).is_some_and(|counts| counts.open > 0) {
             return Ok(true);
         }
         match page.next {

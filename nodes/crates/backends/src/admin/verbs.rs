@@ -85,6 +85,8 @@ operations! {
     NodeReload = POST "/admin/reload", Forward(Right::NodeReload, Runner);
     // The copy contains the data of all tenants.
     NodeBackup = GET "/admin/backup", Absent;
+    // The damaged rows can be those of any tenant.
+    NodeCheck = GET "/admin/{node}/check", Absent;
 
     AggregateShow = GET "/admin/aggregate/{type}/{id}", Forward(Right::AggregateShow, Aggregate);
     AggregateAcceptGap = POST "/admin/aggregate/{type}/{id}/accept-gap", Forward(Right::AcceptGap, Aggregate);

@@ -107,7 +107,7 @@ impl Cluster {
         let mut cluster = Self {
             app: Arc::clone(app),
             now_ns: 0,
-            broker: SimulatedServer::start_with(0, offset_ms, Checks::InHandlersOnly)?,
+            broker: SimulatedServer::start_with(0, offset_ms, Checks::AtRecovery)?,
             aggregate: node::start(settings::aggregate(app, faults), faults)?,
             projection: node::start(settings::projection(app, faults), faults)?
                 .with_views(app.projections.keys().cloned().collect()),

@@ -81,7 +81,7 @@ impl Member for Runner {
 
 /// Starts a connected node with an empty store.
 pub(super) fn start<M: Member>(config: M::Config, injected: InjectedFaults) -> Result<SimNode<M>, Halt> {
-    let mut node = SimNode::new(M::ID as u8, config, Checks::InHandlersOnly, injected);
+    let mut node = SimNode::new(M::ID as u8, config, Checks::AtRecovery, injected);
     node.start()?;
     node.connected = true;
     Ok(node)

@@ -1,6 +1,8 @@
-//! What the checks after a turn cost and find, tested with the whole runner.
+//! What the checks at a start, after a turn and on request cost and find, tested with the whole runner.
 
 use super::{Config, Dispatch, Mode, Runner, World, config, pause, saga_request};
+use crate::runner::store_check::{self, Cursor};
+use cloudlysis_delivery::effect::queries::has_open;
 use cloudlysis_machine::cx::{ChangedRows, Machine};
 use cloudlysis_machine::driver::{Checks, Driver};
 use cloudlysis_machine::halt::{Halt, StoreError};
@@ -110,4 +112,79 @@ fn the_check_of_changed_rows_finds_a_broken_instance_only_if_it_changed() {
     changed.add(&writes);
     let halt = runner.check_changes(&store, &changed).expect_err("INV-KEEP-1");
     assert!(matches!(halt, Halt::Broken { .. }), "{halt:?}");
+}
+
+/// The rows that a start reads, and the check of a reload that removes an effect.
+fn rows_read_at_a_start(finished: usize, checks: Checks) -> u64 {
+    let mut world = World::bound_with(Dispatch::Commit);
+    for nth in 0..finished {
+        world.place_order("acme", &format!("finished-{nth}"));
+        world.run();
+    }
+
+    let rows_read = Cell::new(0);
+    let mut store = Counting { inner: world.harness.store.clone(), rows_read: &rows_read };
+    let config = Config { mode: Mode::Combined(Dispatch::Commit), ..config() };
+    Driver::<Runner>::recover(config, &mut store, checks, injected_faults()).expect("recovers");
+
+    let txn = store.begin().expect("begins");
+    assert_eq!(has_open(&txn, &"charge_card".parse().expect("a name")), Ok(false));
+    rows_read.get()
+}
+
+#[test]
+fn only_a_simulated_start_reads_finished_rows() {
+    for checks in [Checks::InHandlersOnly, Checks::ChangedRows] {
+        assert_eq!(rows_read_at_a_start(5, checks), rows_read_at_a_start(1, checks), "{checks:?}");
+    }
+    assert!(rows_read_at_a_start(5, Checks::AtRecovery) > rows_read_at_a_start(1, Checks::AtRecovery));
+}
+
+#[test]
+fn an_open_effect_is_found_by_its_name() {
+    let mut world = World::bound_with(Dispatch::Commit);
+    world.services.services_are_down = true;
+    world.place_order("acme", "open");
+    world.run();
+
+    let is_open = |name: &str| has_open(&world.harness.store, &name.parse().expect("a name"));
+    assert_eq!((is_open("charge_card"), is_open("refund_card")), (Ok(true), Ok(false)));
+}
+
+/// Checks a whole store in pages of this size. Returns the number of rows, and the table of each damaged one.
+fn check_store(store: &MemoryStore, rows_max: usize) -> (usize, Vec<Table>) {
+    let mut rows = 0;
+    let mut damaged = Vec::new();
+    let mut from = Some(Cursor::default());
+    while let Some(cursor) = from {
+        let page = store_check::page(store, &cursor, rows_max).expect("reads");
+        assert!(page.rows <= rows_max);
+        rows += page.rows;
+        damaged.extend(page.damaged.iter().map(|row| row.table));
+        from = page.next.map(|next| Cursor::decode(&next.encode()).expect("a cursor"));
+    }
+    (rows, damaged)
+}
+
+#[test]
+fn the_check_of_a_store_finds_damaged_rows_in_pages_of_any_size() {
+    let healthy = world_with(2).harness.store.clone();
+    let (rows, damaged) = check_store(&healthy, usize::MAX);
+    assert!(rows > 0 && damaged.is_empty(), "{damaged:?}");
+    assert_eq!(check_store(&healthy, 1), (rows, Vec::new()));
+
+    for table in [Table::Saga, Table::Effect, Table::Outbox] {
+        let mut store = healthy.clone();
+        let (key, _) = healthy.table(table).last().expect("a row");
+        store.rows.insert((table, key.to_vec()), b"{".to_vec());
+        assert!(check_store(&store, 3).1.contains(&table), "{table}");
+    }
+
+    for (lost, reported) in
+        [(Table::Ended, Table::Saga), (Table::SagaDefinition, Table::Saga), (Table::Effect, Table::Ended)]
+    {
+        let mut store = healthy.clone();
+        store.rows.retain(|(table, _), _| *table != lost);
+        assert!(check_store(&store, 3).1.contains(&reported), "{lost}");
+    }
 }

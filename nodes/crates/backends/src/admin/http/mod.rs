@@ -9,6 +9,7 @@
 //! GET  /admin/nodes                         the state of the process; at a gateway, of all nodes
 //! GET  /admin/nodes/samples                 their throughput, latency and lag in the last hour
 //! GET  /admin/backup                        a copy of the store; not JSON, and not through a gateway
+//! GET  /admin/NODE/check?after=             checks the next rows of the store, and lists damaged ones; not through a gateway
 //!
 //! Dead letters of a node; NODE is projection or runner
 //! GET  /admin/NODE/dlq?group=&after=&limit=          blocked keys, and the causes
@@ -74,6 +75,7 @@
 
 mod aggregates;
 mod backup;
+mod check;
 mod dlq;
 mod drain;
 mod effects;
@@ -87,6 +89,7 @@ mod schedules;
 mod views;
 
 pub use backup::router as backup;
+pub use check::router as store_check;
 
 use super::aggregates::Aggregates;
 use super::dlq::DeadLetterReader;

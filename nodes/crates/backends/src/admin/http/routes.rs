@@ -4,7 +4,7 @@
 //! it has; the others answer with 404.
 
 use super::{
-    aggregates, backup, dlq, drain, effects, events, nodes, redrive, reload, sagas, schedules, views,
+    aggregates, backup, check, dlq, drain, effects, events, nodes, redrive, reload, sagas, schedules, views,
 };
 use crate::admin::aggregates::Aggregates;
 use crate::admin::dlq::DeadLetterReader;
@@ -21,17 +21,19 @@ use axum::Router;
 use axum::handler::Handler;
 use axum::http::Method;
 use axum::routing::{MethodFilter, MethodRouter, on};
+use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_process::probes::Probes;
 
 /// The state of the handlers.
 #[derive(Default)]
 pub(super) struct Handlers<'n> {
-    /// The value of [`NODE_PARAMETER`], for the routes of dead letters.
+    /// The value of [`NODE_PARAMETER`], for the routes of dead letters and the check of the store.
     pub(super) node: &'n str,
     pub(super) probes: Option<Probes>,
     pub(super) process: Option<Process>,
     pub(super) reloader: Option<Reloader>,
     pub(super) backup: Option<backup::Source>,
+    pub(super) checked: Option<Snapshots>,
     pub(super) aggregates: Option<Aggregates>,
     pub(super) events: Option<Events>,
     pub(super) sagas: Option<Sagas>,
@@ -72,6 +74,7 @@ impl Handlers<'_> {
             Operation::NodeDrain => serve(method, drain::drain, &self.process),
             Operation::NodeReload => serve(method, reload::reload, &self.reloader),
             Operation::NodeBackup => serve(method, backup::send, &self.backup),
+            Operation::NodeCheck => serve(method, check::page, &self.checked),
 
             Operation::AggregateShow => serve(method, aggregates::show, &self.aggregates),
             Operation::AggregateAcceptGap => serve(method, aggregates::accept_gap, &self.aggregates),

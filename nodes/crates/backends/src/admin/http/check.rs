@@ -1,0 +1,55 @@
+//! The HTTP route that checks the store of a node, one page at a time. A gateway does not offer it, because its answers are
+//! about all tenants.
+//!
+//! Each page has a snapshot of its own. One long snapshot would keep the store from growing, and so stop the partition.
+//!
+//! Limits: a page has 1,000 rows.
+
+use super::{Handlers, query};
+use crate::admin::messages::process::{CheckPage, CheckQuery, DamagedRow};
+use crate::admin::rows;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::{Json, Router};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cloudlysis_core::runner::store_check::{self, Cursor};
+use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_process::admin_error::AdminError;
+use tokio::task::spawn_blocking;
+
+const ROWS_MAX: usize = 1_000;
+/// The reason for a damaged row can contain the whole row, so it is shortened.
+const PROBLEM_CHARS_MAX: usize = 300;
+
+/// `node` is `runner` or `projection`.
+pub fn router(node: &str, snapshots: Snapshots) -> Router {
+    Handlers { node, checked: Some(snapshots), ..Handlers::default() }.router()
+}
+
+pub(super) async fn page(
+    State(snapshots): State<Snapshots>,
+    request: Result<Query<CheckQuery>, QueryRejection>,
+) -> Result<Json<CheckPage>, AdminError> {
+    let CheckQuery { after } = query(request)?;
+    let from = URL_SAFE_NO_PAD.decode(after).ok().and_then(|bytes| Cursor::decode(&bytes));
+    let from = from.ok_or_else(|| AdminError::invalid("after", "it is not the `next` of a page"))?;
+
+    // Most of these rows are not in the cache of the system, so the check waits for the disk.
+    let check = move || rows::read(&snapshots, |txn| store_check::page(txn, &from, ROWS_MAX));
+    let checked = spawn_blocking(check).await.map_err(AdminError::unreadable)??;
+
+    Ok(Json(CheckPage {
+        rows: checked.rows,
+        damaged: checked.damaged.iter().map(damaged_row).collect(),
+        next: checked.next.map(|next| URL_SAFE_NO_PAD.encode(next.encode())),
+    }))
+}
+
+fn damaged_row(row: &store_check::DamagedRow) -> DamagedRow {
+    DamagedRow {
+        table: row.table.name().to_owned(),
+        key: row.key.escape_ascii().to_string(),
+        problem: row.why.to_string().chars().take(PROBLEM_CHARS_MAX).collect(),
+    }
+}

@@ -1,0 +1,91 @@
+//! `doctor --stores`: asks the runners and projection nodes to check their stores, page by page.
+//!
+//! The store of an aggregate node is only a cache, and is not checked.
+//!
+//! Limits: the first ten damaged rows of a store are listed, and the others are counted.
+
+use super::facts::Node;
+use super::{Finding, Severity};
+use crate::cli::NodeArguments;
+use crate::verbs::exit;
+use crate::verbs::request::{self, RequestError};
+use cloudlysis_backends::admin::messages::process::{CheckPage, CheckQuery, DamagedRow};
+use cloudlysis_backends::admin::verbs::Operation;
+
+const LISTED_MAX: usize = 10;
+const REPAIR: &str =
+    "Keep a copy of the data directory, and report this. Then see docs/operations/recovery.md.";
+
+/// The damaged rows of one store.
+#[derive(Default)]
+struct Damage {
+    listed: Vec<DamagedRow>,
+    others: usize,
+}
+
+pub(super) async fn check(nodes: &[Node]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for node in nodes {
+        let Some(at) = &node.at else { continue };
+        for kind in ["runner", "projection"] {
+            if node.info.nodes.contains_key(kind) {
+                findings.extend(check_store(&node.name, at, kind).await);
+            }
+        }
+    }
+    findings
+}
+
+async fn check_store(name: &str, at: &NodeArguments, kind: &str) -> Vec<Finding> {
+    let mut damage = Damage::default();
+    let result = read_pages(at, kind, &mut damage).await;
+
+    let finding = |problem: String, advice: &str| Finding {
+        // A store that was not checked is an error too: the exit code must not say that it is intact.
+        severity: Severity::Error,
+        check: "stores",
+        subject: name.to_owned(),
+        problem,
+        advice: advice.to_owned(),
+    };
+
+    let mut findings = Vec::new();
+    for DamagedRow { table, key, problem } in damage.listed {
+        findings.push(finding(format!("row `{key}` of table `{table}` is damaged: {problem}"), REPAIR));
+    }
+    if damage.others > 0 {
+        findings.push(finding(format!("{} more row(s) are damaged", damage.others), REPAIR));
+    }
+    if let Err(error) = result {
+        let problem = format!("the check of the {kind} store did not finish: {error}");
+        findings.push(finding(problem, advice_for(&error)));
+    }
+    findings
+}
+
+async fn read_pages(at: &NodeArguments, kind: &str, damage: &mut Damage) -> Result<(), RequestError> {
+    let mut next = Some(String::new());
+    while let Some(after) = next {
+        let query = CheckQuery { after };
+        let page = request::call::<CheckPage>(at, Operation::NodeCheck, &[kind], &query).await?.read()?;
+        for row in page.damaged {
+            if damage.listed.len() < LISTED_MAX {
+                damage.listed.push(row);
+            } else {
+                damage.others += 1;
+            }
+        }
+        next = page.next;
+    }
+    Ok(())
+}
+
+fn advice_for(error: &RequestError) -> &'static str {
+    match error.exit_code() {
+        exit::DENIED => "Name this node with --node, and use its admin token.",
+        exit::NOT_FOUND => {
+            "Run the node with `serve` of this release. `dev` and earlier releases lack this check."
+        }
+        _ => "Read the log of the node, and try again.",
+    }
+}
