@@ -70,8 +70,8 @@ pub use cloudlysis_machine::{
     Tokens, Txn, Wall, Write, WriteBatch, invariant, ns_of_rfc3339,
 };
 pub use cloudlysis_machine::{
-    backoff, calendar, cx, drain, driver, faults, halt, invariants, marks, operator, outcome, store, time,
-    wire,
+    backoff, calendar, cx, drain, driver, faults, halt, invariants, json, marks, operator, outcome, store,
+    time, wire,
 };
 pub use cloudlysis_manifest::{access, manifest, program, source};
 pub use cloudlysis_projection::{projection, query};

@@ -6,9 +6,11 @@
 //! | JSON in UTF-8, with or without a byte order mark | the JSON; numbers that cannot be represented exactly become text |
 //! | declared as text, and neither a JSON object nor a JSON array | the text, unchanged |
 //! | declared as text in ISO 8859-1 | the text |
+//! | JSON with more than 120 levels | the text |
 //! | anything else | text; bytes that are not UTF-8 become U+FFFD |
 //! | longer than an event can carry | `null`: the status is enough to decide, and a retry would not get a shorter body |
 
+use cloudlysis_core::json::check_payload_depth;
 use cloudlysis_core::source::exact;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use serde_json::Value;
@@ -52,6 +54,11 @@ pub(crate) fn body_of(bytes: &[u8], content_type: Option<&str>) -> Result<Value,
 /// pair (`\ud83d`) does not make the whole document unreadable.
 fn json_of(bytes: &[u8]) -> Option<Value> {
     let text = std::str::from_utf8(bytes).ok()?;
+
+    if let Err(error) = check_payload_depth(bytes) {
+        tracing::warn!(%error, "an answer is nested too deeply: the saga gets it as text");
+        return None;
+    }
 
     // Most bodies need no repair.
     if exact::check_json("", text).is_ok()
@@ -129,6 +136,15 @@ mod tests {
         assert!(body_of(&text(BODY_BYTES_MAX - 2), None).is_ok());
         for bytes in [text(BODY_BYTES_MAX - 1), text(4 * BODY_BYTES_MAX), vec![0x80; BODY_BYTES_MAX / 2]] {
             assert_eq!(body_of(&bytes, None), Err(TooLong), "{}", bytes.len());
+        }
+    }
+
+    #[test]
+    fn json_with_too_many_levels_becomes_text() {
+        let nested = |levels: usize| "[".repeat(levels) + &"]".repeat(levels);
+        assert!(body_of(nested(120).as_bytes(), None).is_ok_and(|body| body.is_array()));
+        for levels in [121, 124, 1_000] {
+            assert_eq!(body_of(nested(levels).as_bytes(), None), Ok(Value::String(nested(levels))));
         }
     }
 

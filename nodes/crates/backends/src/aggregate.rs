@@ -8,6 +8,7 @@ use cloudlysis_core::aggregate::{Aggregate, Input, Output, Reply, RequestId};
 use cloudlysis_core::consumer::requests::Inspect;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::json::check_payload_depth;
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::program::payload::FieldError;
@@ -341,6 +342,9 @@ fn parse(request: SubmitRequest) -> Result<Command, Refusal> {
             format!("payload: {bytes} bytes; at most {PAYLOAD_BYTES_MAX} are allowed"),
         ));
     }
+
+    check_payload_depth(&request.payload)
+        .map_err(|error| Refusal::new("invalid_payload", format!("payload: {error}")))?;
 
     // Refuse numbers that parsing would change. A payload that is not UTF-8 fails below.
     if let Ok(text) = std::str::from_utf8(&request.payload) {

@@ -2,6 +2,7 @@
 
 use super::{DEADLINE, RequestError, client, token, url};
 use crate::cli::NodeArguments;
+use cloudlysis_core::json;
 use cloudlysis_process::loopback::is_loopback_host;
 use reqwest::header::ETAG;
 use reqwest::{Method, RequestBuilder, StatusCode};
@@ -67,13 +68,13 @@ fn no_answer(node: &NodeArguments) -> impl Fn(reqwest::Error) -> RequestError {
     |source| RequestError::NoAnswer { url: node.node.clone(), source: source.without_url() }
 }
 
-/// Reads a whole response. A body that is not JSON becomes `null`.
+/// Reads a whole response. A body that is not JSON becomes `null`. A body can contain rows, and so be as deep as they are.
 async fn read(node: &NodeArguments, response: reqwest::Response) -> Result<Response, RequestError> {
     let tag = response.headers().get(ETAG).and_then(|tag| tag.to_str().ok());
     let version = tag.and_then(|tag| tag.trim_matches('"').parse().ok());
     let status = response.status();
     let body = response.bytes().await.map_err(no_answer(node))?;
-    Ok(Response { status, version, body: serde_json::from_slice(&body).unwrap_or(Value::Null) })
+    Ok(Response { status, version, body: json::decode(&body).unwrap_or(Value::Null) })
 }
 
 /// Sends a request to a node. `with` can add a query, a body and headers. Only a missing response is an error.

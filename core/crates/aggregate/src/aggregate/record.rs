@@ -188,7 +188,7 @@ impl Record {
     /// # Errors
     /// [`Halt::Corrupt`] when the row is invalid.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        serde_json::from_slice(row)
+        cloudlysis_machine::json::decode(row)
             .map_err(|error| Halt::Corrupt { table: Table::Aggregate, detail: error.to_string() })
     }
 
@@ -332,7 +332,7 @@ impl RecordedRefusal {
         txn: &dyn ReadTxn,
     ) -> Result<Option<Refused>, Halt> {
         let row = txn.get(Table::Refusal, &keys::command(&key.tenant, &key.kind, &key.id, command))?;
-        let refused = row.map(serde_json::from_slice).transpose();
+        let refused = row.map(cloudlysis_machine::json::decode).transpose();
         refused.map_err(|error| Halt::Corrupt { table: Table::Refusal, detail: error.to_string() })
     }
 
@@ -360,7 +360,7 @@ impl Refusals {
     pub(super) fn read(key: &AggregateKey, txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let row = txn.get(Table::Refusal, &keys::aggregate(&key.tenant, &key.kind, &key.id))?;
         row.map_or(Ok(Self::default()), |row| {
-            serde_json::from_slice(row)
+            cloudlysis_machine::json::decode(row)
                 .map_err(|error| Halt::Corrupt { table: Table::Refusal, detail: error.to_string() })
         })
     }

@@ -6,6 +6,7 @@ use super::selection::{Selection, SelectionId};
 use super::{DeadLetterKey, DeadLetters, Subject};
 use crate::of_tenant::OfTenant;
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::TenantId;
@@ -194,7 +195,9 @@ fn dead_letter(position: &[u8], row: &[u8]) -> Result<DeadLetter, Halt> {
     for (name, value) in record.headers {
         headers.entry(name).or_default().push(value);
     }
-    let payload = serde_json::from_slice(body).unwrap_or_else(|_| {
+    let parsed =
+        if json::depth(body) <= json::DEAD_LETTER_DEPTH_MAX { json::decode(body).ok() } else { None };
+    let payload = parsed.unwrap_or_else(|| {
         Value::String(String::from_utf8_lossy(&body[..body.len().min(TEXT_BYTES_MAX)]).into_owned())
     });
 

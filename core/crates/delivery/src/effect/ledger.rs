@@ -247,7 +247,7 @@ impl LedgerRow {
     /// # Errors
     /// [`Halt::Corrupt`] when the bytes are not a ledger row.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        serde_json::from_slice(row)
+        cloudlysis_machine::json::decode(row)
             .map_err(|error| Halt::Corrupt { table: Table::Effect, detail: error.to_string() })
     }
 }

@@ -18,6 +18,7 @@ use super::{Effects, Ended, Output, State, keys};
 use crate::retention::{self, FinishedKind};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::json::{PAYLOAD_DEPTH_MAX, is_deeper_than};
 use cloudlysis_machine::operator::{Reason, Refusal};
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Now;
@@ -237,6 +238,10 @@ impl Effects {
         let size = serde_json::to_vec(payload).map_or(usize::MAX, |json| json.len());
         if size > PAYLOAD_BYTES_MAX {
             let detail = format!("it has {size} bytes, but at most {PAYLOAD_BYTES_MAX} are allowed");
+            return Ok(CommandResult::Refused(Refusal::Invalid { field: "payload", detail }));
+        }
+        if is_deeper_than(payload, PAYLOAD_DEPTH_MAX) {
+            let detail = format!("it has more than {PAYLOAD_DEPTH_MAX} levels of lists and objects");
             return Ok(CommandResult::Refused(Refusal::Invalid { field: "payload", detail }));
         }
 

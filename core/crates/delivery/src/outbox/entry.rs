@@ -253,7 +253,7 @@ impl Row {
         let (_, rest) = row.split_first().ok_or_else(|| corrupt("the row is empty"))?;
         let (at, entry) = rest.split_first_chunk::<8>().ok_or_else(|| corrupt("the row has no time"))?;
         let enqueued_at = Wall::from_ms(u64::from_be_bytes(*at));
-        let entry = serde_json::from_slice(entry).map_err(|error| corrupt(&error.to_string()))?;
+        let entry = cloudlysis_machine::json::decode(entry).map_err(|error| corrupt(&error.to_string()))?;
         Ok(Self { enqueued_at, entry })
     }
 

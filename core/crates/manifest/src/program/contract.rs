@@ -7,6 +7,7 @@
 use super::dag::{Contract, Section};
 use super::payload::FieldError;
 use super::{Gas, Inputs, Program, ProgramError};
+use cloudlysis_machine::json::{OUTPUT_DEPTH_MAX, is_deeper_than};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::envelope::{Event, PAYLOAD_BYTES_MAX};
 use cloudlysis_machine::wire::id::{EntityId, Name};
@@ -208,16 +209,27 @@ fn invalid_output(detail: impl Into<String>) -> ProgramError {
     ProgramError::Output { detail: detail.into() }
 }
 
-/// Returns the value if its JSON has at most `bytes_max` bytes.
+/// Returns the value if its JSON has at most `bytes_max` bytes, and is not too deep to be read again.
 fn bounded(value: Value, what: &str, bytes_max: usize) -> Result<Value, ProgramError> {
     check_size(&value, what, bytes_max)?;
     Ok(value)
 }
 
 fn check_size(value: &Value, what: &str, bytes_max: usize) -> Result<(), ProgramError> {
+    check_depth(value, what)?;
+
     let too_large =
         |bytes| Err(invalid_output(format!("{what} has {bytes} bytes; at most {bytes_max} are allowed")));
     cloudlysis_machine::json::size_above(value, bytes_max).map_or(Ok(()), too_large)
+}
+
+fn check_depth(value: &Value, what: &str) -> Result<(), ProgramError> {
+    if is_deeper_than(value, OUTPUT_DEPTH_MAX) {
+        return Err(invalid_output(format!(
+            "{what} has more than {OUTPUT_DEPTH_MAX} levels of lists and objects"
+        )));
+    }
+    Ok(())
 }
 
 /// Applies the section named `replace` (`state` or `view`: the whole value) and then `set` (single fields) to the current

@@ -19,7 +19,7 @@ use serde_json::{Map, Number, Value};
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};
 
-/// The deepest nesting of a program's output. The JSON parser limits the nesting of inputs.
+/// The deepest nesting of the result of an expression. `cloudlysis_machine::json` has the other limits of depth.
 const DEPTH_MAX: usize = 64;
 
 /// Converts a JSON value into a CEL value that borrows it.

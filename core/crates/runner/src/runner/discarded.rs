@@ -183,7 +183,7 @@ impl Runner {
                 Origin::EffectResult { .. } | Origin::Reminder { .. },
                 Body::Message { subject, payload, .. },
             ) => {
-                let payload = serde_json::from_str(&payload).unwrap_or_default();
+                let payload = cloudlysis_machine::json::decode(payload.as_bytes()).unwrap_or_default();
                 self.discard_result(&subject, &payload, reason, cx)?;
             }
             // These entries are always messages, never commands.

@@ -81,8 +81,9 @@ impl Runner {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let messages = self.dead_letters.release_all(now, next, cx)?;
-        let read =
-            |payload: &[u8]| serde_json::from_slice(payload).map_err(|error| corrupt(&next.key, &error));
+        let read = |payload: &[u8]| {
+            cloudlysis_machine::json::decode(payload).map_err(|error| corrupt(&next.key, &error))
+        };
         let entries = messages.iter().map(|message| Ok((message.stream_seq, read(&message.payload)?)));
         let entries = entries.collect::<Result<Vec<_>, Halt>>()?;
         cx.mark(marks::OUTBOX_LET_GO);

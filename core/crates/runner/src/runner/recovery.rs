@@ -75,7 +75,7 @@ fn trace_key(tenant: &TenantId, id: &CommandId) -> Vec<u8> {
 }
 
 fn read(row: &[u8]) -> Result<Entry, Halt> {
-    serde_json::from_slice(row)
+    cloudlysis_machine::json::decode(row)
         .map_err(|error| Halt::Corrupt { table: Table::Recovery, detail: error.to_string() })
 }
 

@@ -71,7 +71,7 @@ impl Incoming {
     /// # Errors
     /// When the row is not such a message.
     pub fn decode(row: &[u8]) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(row)
+        cloudlysis_machine::json::decode(row)
     }
 }
 

@@ -293,7 +293,7 @@ impl Instance {
     /// # Errors
     /// [`Halt::Corrupt`] when the row is not an instance.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        let mut instance: Self = serde_json::from_slice(row)
+        let mut instance: Self = cloudlysis_machine::json::decode(row)
             .map_err(|error| Halt::Corrupt { table: Table::Saga, detail: error.to_string() })?;
         if instance.asked == 0 {
             // Rows of earlier releases contain all work items, so the position of each one is its index.

@@ -90,7 +90,7 @@ pub(super) fn for_each_stored(
         }
         let corrupt =
             |error: serde_json::Error| Halt::Corrupt { table: Table::SagaDone, detail: error.to_string() };
-        visit(serde_json::from_slice(row).map_err(corrupt)?);
+        visit(cloudlysis_machine::json::decode(row).map_err(corrupt)?);
         Ok(ControlFlow::Continue(()))
     })
 }
@@ -162,7 +162,7 @@ impl Sagas {
         let corrupt = |detail: String| Halt::Corrupt { table: Table::SagaDone, detail };
         let row =
             txn.get(Table::SagaDone, &key)?.ok_or_else(|| corrupt(format!("work item {nth} is missing")))?;
-        let work: Work = serde_json::from_slice(row).map_err(|error| corrupt(error.to_string()))?;
+        let work: Work = cloudlysis_machine::json::decode(row).map_err(|error| corrupt(error.to_string()))?;
 
         let at = instance.works.iter().position(|other| other.nth > nth).unwrap_or(instance.works.len());
         instance.works.insert(at, work);

@@ -6,6 +6,7 @@ use super::{fields, rows};
 use cloudlysis_core::dead_letters::operate::{DeadLetterResult, EDITED_BYTES_MAX, Operation, Verb};
 use cloudlysis_core::dead_letters::selection::{PER_SECOND_MAX, Selection, SelectionId};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter};
+use cloudlysis_core::json::{self, DEAD_LETTER_DEPTH_MAX, TooDeep};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_process::admin_error::{AdminError, Kind};
@@ -87,10 +88,15 @@ pub fn skip(text: &str, position: u64, reason: &str) -> Result<Verb, AdminError>
 /// A request to replace the body of a message.
 ///
 /// # Errors
-/// When a field is invalid or the payload is too large.
+/// When a field is invalid or the payload is too large or too deep.
 pub fn edit(text: &str, position: u64, payload: Vec<u8>, reason: &str) -> Result<Verb, AdminError> {
     if payload.len() > EDITED_BYTES_MAX {
         return Err(AdminError::too_large("payload", payload.len(), EDITED_BYTES_MAX));
+    }
+
+    let levels = json::depth(&payload);
+    if levels > DEAD_LETTER_DEPTH_MAX {
+        return Err(AdminError::invalid("payload", TooDeep { levels, max: DEAD_LETTER_DEPTH_MAX }));
     }
     Ok(Verb::Edit { key: key(text)?, position, payload, reason: fields::reason(reason)? })
 }

@@ -11,6 +11,7 @@
 use super::fields;
 use super::sagas::{Key, Sagas};
 use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::json::check_payload_depth;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::saga::{self, SignalWithoutEffect};
 use cloudlysis_core::source::exact;
@@ -173,6 +174,9 @@ fn read_payload(payload: &[u8]) -> Result<Value, AdminError> {
     if payload.is_empty() {
         return Ok(Value::Null);
     }
+
+    check_payload_depth(payload)
+        .map_err(|error| AdminError::new(Kind::Invalid, "invalid_payload", format!("payload: {error}")))?;
 
     // Refuse numbers that parsing would change. A payload that is not UTF-8 fails below.
     if let Ok(text) = std::str::from_utf8(payload) {

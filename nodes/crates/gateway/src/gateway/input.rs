@@ -4,6 +4,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
+use cloudlysis_core::json::check_payload_depth;
 use cloudlysis_core::source::exact;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::CommandId;
@@ -48,6 +49,8 @@ pub(super) fn payload(payload: Option<&RawValue>) -> Result<Vec<u8>, Problem> {
         let detail = format!("payload: {} bytes; at most {PAYLOAD_BYTES_MAX} are allowed", payload.len());
         return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", detail));
     }
+    check_payload_depth(payload.as_bytes())
+        .map_err(|error| bad_request("invalid_payload", format!("payload: {error}")))?;
     Ok(payload.as_bytes().to_vec())
 }
 

@@ -201,8 +201,11 @@ fn unknown_effects_and_payloads_that_are_too_large_are_refused() {
     let call = only(harness.turn([received(receipt("w-1"))]));
     harness.turn([no_answer(&call)]);
     let large = json!("x".repeat(PAYLOAD_BYTES_MAX));
-    let refused = operate(&mut harness, "w-1", settle(EffectOutcome::Succeeded, large)).0;
-    assert!(matches!(refused, Err(Refusal::Invalid { field: "payload", .. })), "{refused:?}");
+    let deep = (0..121).fold(json!(1), |inner, _| json!([inner]));
+    for payload in [large, deep] {
+        let refused = operate(&mut harness, "w-1", settle(EffectOutcome::Succeeded, payload)).0;
+        assert!(matches!(refused, Err(Refusal::Invalid { field: "payload", .. })), "{refused:?}");
+    }
     assert_eq!(outcomes(&harness), Vec::<String>::new());
 }
 

@@ -94,3 +94,13 @@ fn a_reaction_contains_work_items_timers_and_the_next_status() {
     }
     assert!(react(json!({ "work": [{ "name": "x" }] })).is_err());
 }
+
+#[test]
+fn a_value_that_could_not_be_read_again_is_an_error_of_its_program() {
+    let evolve = |levels: usize| {
+        let state = (0..levels).fold(Value::Null, |inner, _| json!({ "a": inner }));
+        evolve(&FixedOutput(json!({ "state": state })), &json!({}), &json!({}), &mut gas())
+    };
+    assert!(evolve(OUTPUT_DEPTH_MAX).is_ok());
+    assert!(matches!(evolve(OUTPUT_DEPTH_MAX + 1), Err(ProgramError::Output { .. })));
+}

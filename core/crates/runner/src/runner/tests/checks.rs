@@ -1,14 +1,16 @@
 //! What the checks at a start, after a turn and on request cost and find, tested with the whole runner.
 
-use super::{Config, Dispatch, Mode, Runner, World, config, pause, saga_request};
+use super::{Config, Dispatch, Mode, Runner, World, config, order_events, pause, saga_request};
 use crate::runner::store_check::{self, Cursor};
 use cloudlysis_delivery::effect::queries::has_open;
 use cloudlysis_machine::cx::{ChangedRows, Machine};
 use cloudlysis_machine::driver::{Checks, Driver};
 use cloudlysis_machine::halt::{Halt, StoreError};
+use cloudlysis_machine::json;
 use cloudlysis_machine::store::memory::MemoryTxn;
 use cloudlysis_machine::store::{ReadTxn, Store, Table, Txn, Visit, WriteBatch};
 use cloudlysis_machine::testkit::{MemoryStore, injected_faults};
+use serde_json::Value;
 use std::cell::Cell;
 
 /// A store or a transaction that counts the rows that are read.
@@ -187,4 +189,37 @@ fn the_check_of_a_store_finds_damaged_rows_in_pages_of_any_size() {
         store.rows.retain(|(table, _), _| *table != lost);
         assert!(check_store(&store, 3).1.contains(&reported), "{lost}");
     }
+}
+
+/// Earlier releases accepted payloads of these depths, and other publishers still can send them.
+#[test]
+fn every_row_can_be_read_whatever_the_depth_of_a_message() {
+    let mut deepest_row = 0;
+    for levels in [120, 122, 123, 124, 125, 126, 200] {
+        let mut world = World::bound_with(Dispatch::Commit);
+        world.services.aggregates_are_down = true;
+        let publish = |world: &mut World, order: &str, version: u64, event: &str| {
+            let mut message = order_events("acme", order, version, &[event]);
+            message.events[0].payload["deep"] =
+                (0..levels).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
+            world.publish(&message);
+            world.run();
+        };
+
+        // One instance starts with such a message, one compensates because of it, and one holds it.
+        publish(&mut world, "started", 1, "order_placed");
+        world.place_order("acme", "cancelled");
+        world.place_order("acme", "paused");
+        world.run();
+        world.operate_saga("acme", "paused", pause()).expect("pauses");
+        publish(&mut world, "cancelled", 2, "order_cancelled");
+        publish(&mut world, "paused", 2, "order_cancelled");
+
+        world.harness.crash();
+        let store = &world.harness.store;
+        assert_eq!(check_store(store, 100).1, Vec::<Table>::new(), "{levels} levels");
+        deepest_row =
+            store.table(Table::SagaHeld).map(|(_, row)| json::depth(row)).fold(deepest_row, usize::max);
+    }
+    assert!(deepest_row > 127, "no row was deeper than the parser allows by default");
 }

@@ -6,7 +6,7 @@
 
 use super::{Decided, Entry, Received};
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::json::encode;
+use cloudlysis_machine::json::{self, encode};
 use cloudlysis_machine::store::Table;
 use cloudlysis_manifest::manifest::Trigger;
 use serde::Deserialize;
@@ -59,13 +59,13 @@ impl Entry<'_> {
     /// # Errors
     /// [`Halt::Corrupt`] when the row is not an entry.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        let entry = if row.starts_with(b"[") { Self::decode_list(row) } else { serde_json::from_slice(row) };
+        let entry = if row.starts_with(b"[") { Self::decode_list(row) } else { json::decode(row) };
         entry.map_err(|error| Halt::Corrupt { table: Table::SagaHistory, detail: error.to_string() })
     }
 
     /// Decodes the short form. The number of values says whether they are those of `EVENT` or of `STEP`.
     fn decode_list(row: &[u8]) -> serde_json::Result<Self> {
-        let (at, values, work, timers, status): (_, Vec<Value>, _, _, _) = serde_json::from_slice(row)?;
+        let (at, values, work, timers, status): (_, Vec<Value>, _, _, _) = json::decode(row)?;
         let (names, trigger) = match &values[..] {
             [_, kind, name, _, _, _, _, _] => (
                 &EVENT[..],
