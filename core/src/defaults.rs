@@ -10,6 +10,9 @@ pub use cloudlysis_consumer::fairness::SLICE_NS;
 
 pub const DEAD_LETTERS_MAX: u64 = 100_000;
 
+/// How long finished saga instances and settled effects are kept: 31 days.
+pub const RETENTION_MS: u64 = 31 * 86_400_000;
+
 /// How long a retired version of a view is kept.
 pub const VIEW_RETENTION_MS: u64 = 86_400_000;
 

@@ -122,6 +122,19 @@ fn time_passes_in_steps_and_timers_fire_in_order() {
 }
 
 #[test]
+fn a_finished_instance_is_removed_after_the_retention_of_a_node() {
+    let tests = "
+- test: retention
+  steps:
+    - { command: parcel.send, id: p, payload: { grams: 500 } }
+    - { wait: 2h, then: { sagas: { delivery/p: { status: completed } } } }
+    - { wait: 743h, then: { sagas: { delivery/p: { status: completed } } } }
+    - { wait: 2h, then: { sagas: { delivery/p: null } } }
+";
+    assert_eq!(outcome(tests), [""; 0]);
+}
+
+#[test]
 fn schedules_fire_by_the_calendar_and_on_request() {
     let tests = "
 - test: by the calendar

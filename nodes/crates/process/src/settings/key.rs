@@ -200,7 +200,7 @@ keys! {
     GasMax = "gas_max", OWNERS, number((1_000, 1_000_000_000)), GAS_MAX_DEFAULT, "The gas limit of one program run.";
     DeadLettersMax = "dead_letters_max", READERS, number((1, 100_000_000)), defaults::DEAD_LETTERS_MAX, "The limit of stored dead letters. The node stops before it exceeds the limit; raise it and start the node again.";
     // One day longer than the workflow streams keep their messages, because these can be read again during that time.
-    RetentionMs = "retention_ms", RUNNER, number((1_000, 315_360_000_000)), "2678400000", "How long finished sagas and effects are kept. It must be longer than the maximum age of the workflow streams; otherwise `audit` reports removed effects as lost.";
+    RetentionMs = "retention_ms", RUNNER, number((1_000, 315_360_000_000)), defaults::RETENTION_MS, "How long finished sagas and effects are kept. It must be longer than the maximum age of the workflow streams; otherwise `audit` reports removed effects as lost.";
     Replica = "replica", PROJECTION, Kind::Replica, "", "The name of the node, if its partition has several projection nodes.";
     ReadyLagMsMax = "ready.lag_ms_max", PROJECTION, number((0, 86_400_000)), "0", "The node is not ready while the lag of a view is longer. 0 turns this off.";
     ViewsRetentionMs = "views.retention_ms", PROJECTION, number((0, 315_360_000_000)), defaults::VIEW_RETENTION_MS, "How long the previous version of a view is kept and updated for a rollback.";

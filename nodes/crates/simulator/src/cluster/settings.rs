@@ -98,8 +98,7 @@ pub(super) fn runner(app: &App, tenants: &[TenantId], faults: InjectedFaults) ->
         },
         schedule_limits: schedule::Limits { clock_check_ms_max: NEVER_MS, ..defaults::SCHEDULE },
         dead_letters_max: defaults::DEAD_LETTERS_MAX,
-        // Tests can look at instances long after their end.
-        retention_ms: NEVER_MS,
+        retention_ms: defaults::RETENTION_MS,
         gas_max: GAS_MAX_DEFAULT,
         fairness: fairness::Limits::default(),
         seed: SEED,

@@ -15,7 +15,7 @@ use cloudlysis_core::projection::{self, ViewRow};
 use cloudlysis_core::saga::queries::{self, WaitsFor};
 use cloudlysis_core::saga::{Incoming, Instance, Status, WorkState};
 use cloudlysis_core::store::try_scan;
-use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Halt, ReadTxn as _, Table};
 use cloudlysis_io_sim::store::SimStore;
 use std::collections::BTreeSet;
@@ -160,7 +160,7 @@ impl World<'_> {
             if step.is_undo_requested || self.simulation.allowed.not_undone.contains(effect) {
                 continue;
             }
-            let Some(why) = self.why_never_undone(&key.0, step) else { continue };
+            let Some(why) = self.why_never_undone(step) else { continue };
 
             let title = format!("effect {effect} is carried out and never undone");
             let help = format!(
@@ -173,20 +173,21 @@ impl World<'_> {
     }
 
     /// For a step whose work was done and not undone: what is wrong with that, if anything.
-    fn why_never_undone(&self, tenant: &TenantId, step: &Step) -> Option<String> {
-        let Step { saga, correlation: id, work, .. } = step;
+    fn why_never_undone(&self, step: &Step) -> Option<String> {
+        let Step { saga, correlation: id, work, ending, .. } = step;
         let name = &work.name;
-        let status = &self.observed.instances[&(tenant.clone(), saga.clone(), id.clone())].status;
+        let is_completed = *ending == Some(Status::Completed);
+        let is_compensated = *ending == Some(Status::Compensated);
         let has_compensation = self.simulation.app.sagas[saga].compensation.contains_key(name);
         let is_in_doubt = work.state == WorkState::InDoubt;
 
-        if work.state == WorkState::NotDone || (is_in_doubt && *status == Status::Completed) {
+        if work.state == WorkState::NotDone || (is_in_doubt && is_completed) {
             Some(format!(
                 "{saga}/{id} was told that `{name}` has failed, but the service did the work. Check `failed` of the effect."
             ))
-        } else if *status == Status::Compensated && step.is_forward && !has_compensation {
+        } else if is_compensated && step.is_forward && !has_compensation {
             Some(format!("{saga}/{id} is compensated, but `compensation` has no entry for step `{name}`."))
-        } else if *status == Status::Compensated && is_in_doubt {
+        } else if is_compensated && is_in_doubt {
             Some(format!(
                 "`{name}` of {saga}/{id} has failed in doubt. The service did the work, but the compensation requests nothing."
             ))

@@ -35,6 +35,8 @@ pub(super) struct Step {
     pub(super) is_forward: bool,
     /// Its compensation was requested.
     pub(super) is_undo_requested: bool,
+    /// How its instance finished. A later instance with the same id may finish in another way.
+    pub(super) ending: Option<Status>,
 }
 
 impl fmt::Display for Step {
@@ -50,8 +52,11 @@ pub(super) struct Observations {
     /// The number of publishes to all streams.
     pub(super) published: u64,
     pub(super) aggregates: BTreeMap<Key, Record>,
+    /// The last row of each instance. It stays here after its retention.
     pub(super) instances: BTreeMap<Key, Instance>,
     pub(super) steps: BTreeMap<WorkKey, Step>,
+    /// The steps of the instances that have not finished.
+    open_steps: BTreeMap<Key, Vec<WorkKey>>,
     /// The line to which each instance reacted last. Only with a story.
     pub(super) last_lines: BTreeMap<Key, Location>,
     /// The schedules, each with the number of occurrences at which it is paused.
@@ -213,9 +218,15 @@ impl World<'_> {
     /// Adds new entries of saga histories to the story. Each is a key and a row.
     fn tell_transitions<'c>(&mut self, entries: impl Iterator<Item = (&'c [u8], &'c [u8])>) -> CheckResult {
         let mut stories = BTreeMap::new();
-        for (key, row) in entries {
-            let Some(key) = keys::instance_of_history(key).and_then(keys::parse_saga) else { continue };
+        for (entry_key, row) in entries {
+            let Some(instance_key) = keys::instance_of_history(entry_key) else { continue };
+            let Some(key) = keys::parse_saga(instance_key) else { continue };
             let (tenant, saga, id) = &key;
+
+            // A new history does not continue the story of an earlier instance with the same id.
+            if entry_key == keys::saga_history(instance_key, 0) {
+                stories.insert(key.clone(), InstanceStory::default());
+            }
             let story = stories.entry(key.clone()).or_insert_with(|| self.story_so_far(&key));
             let lines = story.next(
                 &Entry::decode(row)?,
@@ -276,7 +287,9 @@ impl World<'_> {
         }
 
         for work in &instance.works {
-            let step = self.observed.steps.entry((tenant.clone(), work.id.clone())).or_insert_with(|| {
+            let work_key = (tenant.clone(), work.id.clone());
+            let step = self.observed.steps.entry(work_key.clone()).or_insert_with(|| {
+                self.observed.open_steps.entry(key.clone()).or_default().push(work_key);
                 self.observed.steps_in_a_row += 1;
                 self.totals.steps.insert((saga.clone(), work.name.clone()));
                 let is_forward = instance.status == Status::Running;
@@ -286,12 +299,26 @@ impl World<'_> {
                     work: work.clone(),
                     is_forward,
                     is_undo_requested: false,
+                    ending: None,
                 }
             });
             step.work.state = work.state;
             step.is_undo_requested |= undone.contains(&work.nth);
         }
+
+        if instance.status.is_final() {
+            self.end_steps(key, &instance.status);
+        }
         Ok(())
+    }
+
+    /// Records in the steps of an instance how it has finished.
+    fn end_steps(&mut self, key: &Key, ending: &Status) {
+        for work_key in self.observed.open_steps.remove(key).unwrap_or_default() {
+            if let Some(step) = self.observed.steps.get_mut(&work_key) {
+                step.ending = Some(ending.clone());
+            }
+        }
     }
 
     /// A row of a view was written, or removed if it is `None`.
@@ -327,12 +354,14 @@ impl World<'_> {
             .find_map(|event| self.simulation.sources.program("projection", view, "on", event, None))
     }
 
+    /// The histories of the instances that the retention has not removed.
     pub(in crate::simulation) fn histories(&self) -> Result<Vec<SagaHistory>, Halt> {
         let rows = self.cluster.runner.store.committed();
         self.observed
             .instances
             .iter()
             .map(|((tenant, saga, id), instance)| history::read(&rows, (tenant, saga, id), instance))
+            .filter(|history| !history.as_ref().is_ok_and(|history| history.entries.is_empty()))
             .collect()
     }
 }
