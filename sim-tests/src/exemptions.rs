@@ -53,6 +53,13 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "a_rewritten_end_of_the_stream_is_noticed",
     },
     Exemption {
+        invariant: invariants::RENEW_1,
+        reason: "The aggregates of the worlds refuse a second start event for an instance. The test \
+                 catches `SagaHidesIgnoredStart`.",
+        file: "core/crates/runner/src/saga/tests/starts.rs",
+        test: "a_new_start_event_for_a_finished_instance_is_reported_once",
+    },
+    Exemption {
         invariant: invariants::SAGA_14,
         reason: "The id is derived in the API of the runner, which worlds do not run. The test catches \
                  `SagaSignalIdShared`.",
@@ -152,6 +159,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::EFFECT_SHARE_CIRCUIT,
     faults::EFFECT_PROBE_WITH_RETRIES,
     faults::EFFECT_COUNTS_COMMIT,
+    // See INV-RENEW-1 above.
+    faults::SAGA_HIDES_IGNORED_START,
     // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.
     faults::RESTORE_TRUSTS_BACKUP,
     faults::SAGA_SIGNAL_ID_SHARED,

@@ -144,6 +144,7 @@ impl World {
             Output::Consumer { .. }
             | Output::Outbox(_)
             | Output::EntryEnded(_)
+            | Output::StartIgnored(_)
             | Output::KeyBlocked(_)
             | Output::Answered(_)
             | Output::Drained(_) => None,

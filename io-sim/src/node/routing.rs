@@ -148,9 +148,10 @@ impl NodeMachine for Runner {
             runner::Output::Answered(answer) => Some(Action::RunnerAnswered(answer)),
             runner::Output::Drained(report) => Some(Action::Drained(report)),
             // For statistics and logs.
-            runner::Output::EntryEnded(_) | runner::Output::Finished(_) | runner::Output::KeyBlocked(_) => {
-                None
-            }
+            runner::Output::EntryEnded(_)
+            | runner::Output::Finished(_)
+            | runner::Output::StartIgnored(_)
+            | runner::Output::KeyBlocked(_) => None,
         }
     }
 }

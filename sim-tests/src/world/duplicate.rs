@@ -94,6 +94,7 @@ impl World {
             }
             Output::EntryEnded(_)
             | Output::Finished(_)
+            | Output::StartIgnored(_)
             | Output::KeyBlocked(_)
             | Output::Answered(_)
             | Output::Drained(_) => false,

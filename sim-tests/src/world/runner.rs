@@ -124,6 +124,7 @@ impl Shell for Runner {
             }
             Output::EntryEnded(_)
             | Output::Finished(_)
+            | Output::StartIgnored(_)
             | Output::KeyBlocked(_)
             | Output::Answered(_)
             | Output::Drained(_) => Ok(()),

@@ -366,6 +366,10 @@ impl Adapter<Runner> for RunnerAdapter {
                 telemetry::saga_finished(&finished);
                 self.targets.watcher.notify(finished);
             }
+            Output::StartIgnored(ignored) => {
+                telemetry::count_ignored_starts(ignored.saga.as_str(), 1);
+                attention::ignored_start(&ignored);
+            }
             Output::KeyBlocked(blocked) => attention::dead_letter("runner", &blocked),
             Output::Answered(answered) => self.waiting.answered(*answered),
             Output::Drained(report) => self.drained = Some(report),

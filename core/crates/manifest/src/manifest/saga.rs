@@ -154,6 +154,18 @@ impl SagaDef {
         self.correlate.get_key_value(&(aggregate.clone(), event.clone()))
     }
 
+    /// Whether `starts_on` lists this trigger.
+    #[must_use]
+    pub fn is_started_by(&self, trigger: &Trigger) -> bool {
+        match trigger {
+            Trigger::Event { aggregate, event } => {
+                self.starts_on.iter().any(|(kind, name)| kind == aggregate && name == event)
+            }
+            Trigger::Schedule { schedule } => self.starts_on_schedules.contains(schedule),
+            Trigger::Work { .. } | Trigger::Timer { .. } | Trigger::Signal { .. } => false,
+        }
+    }
+
     /// The aggregate types whose events the saga uses, without duplicates.
     #[must_use]
     pub fn aggregates(&self) -> Vec<Name> {

@@ -60,7 +60,7 @@ pub use occurrence::OccurrenceEnded;
 pub use source::{Mode, Source};
 
 use crate::recurring::{self, Recurring};
-use crate::saga::{CompensationStep, Finished, Incoming, SagaConfig, Sagas, TimerChange};
+use crate::saga::{CompensationStep, Finished, IgnoredStart, Incoming, SagaConfig, Sagas, TimerChange};
 use crate::schedule::{self, Timers};
 use cloudlysis_consumer::consumer::{
     self, AdmittedDelivery, Checkpoint, CheckpointedConsumer, ConsumerStatus, Delivery,
@@ -176,6 +176,8 @@ pub enum Output {
     EntryEnded(outbox::EntryStats),
     /// An instance finished: for statistics, and for clients that watch instances.
     Finished(Finished),
+    /// A finished instance ignored a start event: for statistics and the log.
+    StartIgnored(Box<IgnoredStart>),
     /// A key is blocked from now on: for the log.
     KeyBlocked(Box<KeyBlocked>),
     Answered(Box<Answered>),

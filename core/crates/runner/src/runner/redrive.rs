@@ -204,8 +204,10 @@ impl Runner {
         if let Some(row) = cx.txn().get(Table::Saga, &keys::saga(tenant, saga, correlation))?
             && Instance::decode(row)?.status.is_final()
         {
-            // The finished instance still records how its last work item ended.
-            self.react(now, incoming, cx)?;
+            // The finished instance still records how its last work item ended, and reports a start event.
+            if let ReactionOutcome::Applied(requested) = self.react(now, incoming, cx)? {
+                self.on_requested(now, requested, cx);
+            }
             return Ok(ReleaseResult::Superseded);
         }
 

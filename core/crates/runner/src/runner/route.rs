@@ -257,7 +257,10 @@ impl Runner {
 
     /// Handles the requests of a saga: work items go to the outbox or to the effects, timers are set or cancelled.
     pub(super) fn on_requested(&mut self, now: Now, requested: Requests, cx: &mut Cx<'_, Input, Output>) {
-        let Requests { work, timers, next, finished } = requested;
+        let Requests { work, timers, next, finished, ignored } = requested;
+        if let Some(ignored) = ignored {
+            cx.emit(Output::StartIgnored(ignored));
+        }
         if let Some(finished) = finished {
             self.recurring.on_instance_ended(now);
             self.schedule_retention_check(now);

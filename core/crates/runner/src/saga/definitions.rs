@@ -113,8 +113,8 @@ impl Sagas {
         self.config.definitions.get(&definition.name).is_some_and(|current| current.hash == definition.hash)
     }
 
-    /// Whether an instance is found by this definition when an event arrives. An existing instance is found by its own
-    /// definition, a new one by the current definition.
+    /// Whether an instance is found by this definition when an event arrives. An open instance is found by its own
+    /// definition, a new or finished one by the current definition.
     ///
     /// # Errors
     /// When a table cannot be read.
@@ -130,9 +130,11 @@ impl Sagas {
             // Each saga has only one definition, so the row need not be read.
             return Ok(true);
         }
-        Ok(match txn.get(Table::Saga, &keys::saga(tenant, &definition.name, correlation))? {
-            Some(row) => Instance::decode(row)?.definition == definition.hash,
-            None => self.is_current(definition),
+
+        let row = txn.get(Table::Saga, &keys::saga(tenant, &definition.name, correlation))?;
+        Ok(match row.map(Instance::decode).transpose()? {
+            Some(instance) if !instance.status.is_final() => instance.definition == definition.hash,
+            Some(_) | None => self.is_current(definition),
         })
     }
 

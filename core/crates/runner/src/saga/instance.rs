@@ -3,6 +3,7 @@
 use super::buffer::Paused;
 use super::dropped::ByOperator;
 use super::history;
+use super::starts::Starts;
 use super::steps::Steps;
 use super::transition::{InstanceEvent, WorkEnded};
 use cloudlysis_machine::halt::Halt;
@@ -26,6 +27,8 @@ pub struct Instance {
     pub began_with: Option<BeganWith>,
     #[serde(default, skip_serializing_if = "is_zero")]
     pub restarts: u32,
+    #[serde(default, skip_serializing_if = "Starts::is_empty")]
+    pub(super) starts: Starts,
     /// How often each step was requested; the ids of work items derive from it. `None` if it started under a release
     /// that derived the ids from causes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -253,6 +256,7 @@ impl Instance {
                 .stream_seq
                 .map(|stream_seq| BeganWith { cause: happened.cause.clone(), stream_seq }),
             restarts: 0,
+            starts: Starts::default(),
             steps: Some(Steps::of(happened)),
             remade: false,
             reacted_to: happened.stream_seq,

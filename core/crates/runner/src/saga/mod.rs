@@ -25,6 +25,8 @@
 //! instance are stored behind it. If a compensation program fails, only that step becomes a dead letter (`compensate`).
 //! After an operator discards a dead letter, no instance waits for it (`dropped`).
 //!
+//! A finished instance reports a start event that it ignores (`starts`).
+//!
 //! An operator can pause an instance. Messages for a paused instance are held: they are stored, and applied in order
 //! when the instance resumes ([`Incoming`]). When an operator cancels an instance, it compensates as if its own program
 //! had decided so.
@@ -86,6 +88,7 @@ pub mod registry;
 mod replay;
 mod restart;
 mod signal;
+mod starts;
 mod steps;
 mod stuck;
 #[cfg(test)]
@@ -110,6 +113,7 @@ pub use replay::{ReplayCounts, ReplayResult};
 pub use restart::Restart;
 pub(crate) use signal::signal_event;
 pub use signal::{SignalWithoutEffect, check_signal};
+pub use starts::IgnoredStart;
 pub use steps::Steps;
 pub use timers::TimerFired;
 pub use transition::{InstanceEvent, SagaConfig, Sagas, WorkEnded};
@@ -142,6 +146,8 @@ pub struct Requests {
     pub next: Option<Box<NextStep>>,
     /// Set if this reaction finished the instance.
     pub finished: Option<Finished>,
+    /// Set if the message was a new start event, and the instance ignored it.
+    pub ignored: Option<Box<IgnoredStart>>,
 }
 
 /// An instance that a reaction finished.

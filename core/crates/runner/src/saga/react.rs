@@ -164,7 +164,7 @@ impl Sagas {
                 next = compensation.next;
             }
         }
-        Ok(Requests { work, timers, next, finished: None })
+        Ok(Requests { work, timers, next, ..Requests::default() })
     }
 
     /// Adds work items to the instance, and turns them into outbox entries and effects.

@@ -111,6 +111,8 @@ impl Sagas {
         // If the store was lost, it may have restarted the instance before. So the instance is still being rebuilt.
         let mut instance =
             Instance { restarts: restarts + 1, remade: finished.remade, ..self.begin(&definition, happened) };
+        instance.starts.clone_from(&finished.starts);
+
         let definition = &*definition;
         let cause = happened.cause.as_str();
         let transition = Transition { tenant, saga, correlation, key: &key, definition, cause, undoes: None };

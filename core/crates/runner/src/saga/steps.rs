@@ -66,6 +66,11 @@ impl Steps {
     pub(super) fn of(happened: &InstanceEvent) -> Self {
         Self { began: happened.at.is_none().then(|| happened.cause.clone()), asked: BTreeMap::new() }
     }
+
+    /// The cause with which the instance started, if its ids contain it.
+    pub(super) fn first_cause(&self) -> Option<&str> {
+        self.began.as_deref()
+    }
 }
 
 impl Instance {

@@ -216,8 +216,7 @@ impl Sagas {
 
         let prior = if is_new { PriorState::Missing } else { PriorState::of(&instance) };
         if prior == PriorState::Finished && !self.config.faults.has(faults::SAGA_REACT_WHEN_FINISHED) {
-            cx.mark(marks::SAGA_ABSORBED);
-            return Ok(ReactionOutcome::Applied(Requests::default()));
+            return self.on_event_after_end(now, happened, &key, instance, cx);
         }
         let is_known = cx.txn().get(Table::SagaCause, &cause_key)?.is_some();
         if is_known && !self.config.faults.has(faults::SAGA_SKIP_DEDUPE) {
@@ -234,6 +233,10 @@ impl Sagas {
         }
 
         let InstanceEvent { trigger, event, stream_seq, .. } = happened;
+        if !is_new && definition.is_started_by(trigger) {
+            instance.starts.remember(cause);
+        }
+
         let moment = self.event_time(now, happened, &mut instance);
         instance.reacted_to = instance.reacted_to.max(*stream_seq);
         let mut requests = match self.react(moment, &transition, &mut instance, trigger, event, cx) {

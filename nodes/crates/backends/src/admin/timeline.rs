@@ -30,7 +30,7 @@ pub struct Step {
     /// `event`, `signal`, `timer`, `schedule`, `outcome`, `attempt`, `operator` or `compensation`.
     pub kind: Cow<'static, str>,
     pub name: String,
-    /// The error of an attempt, or the reason of an operator.
+    /// The error of an attempt, the reason of an operator, or why a start event was ignored.
     pub detail: Option<String>,
     pub failed: bool,
     pub work_id: Option<CommandId>,
@@ -107,6 +107,9 @@ fn transitions(entries: Vec<Entry<'_>>, works: &[Work]) -> Vec<Step> {
     let mut steps = Vec::new();
     for Entry { at, received, decided: Decided { work, timers, status } } in entries {
         let mut step = Step::of(at, received);
+        if history::is_final(&earlier_status) {
+            step.detail = Some("ignored, because the instance had finished".to_owned());
+        }
 
         // The history has no ids of work items. They are found in `works`, by their position among all requests.
         for requested in work {

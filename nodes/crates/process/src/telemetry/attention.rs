@@ -1,4 +1,4 @@
-//! Log lines for events that need manual action: dead letters, effects that need manual action, and slow tenants.
+//! Log lines for events that need manual action: dead letters, effects, ignored start events, and slow tenants.
 //!
 //! The line for a dead letter contains its position in the stream and the reason. For effects and for outbox entries that
 //! could not be delivered, the log contains only their number. The details are in the store.
@@ -8,6 +8,7 @@ use cloudlysis_core::dead_letters::Subject;
 use cloudlysis_core::fairness::Fairness;
 use cloudlysis_core::registry::marks;
 use cloudlysis_core::runner::KeyBlocked;
+use cloudlysis_core::saga::IgnoredStart;
 use cloudlysis_core::wire::jetstream::AckSubject;
 use cloudlysis_core::{Mark, MarkCounts};
 use std::collections::BTreeMap;
@@ -92,6 +93,20 @@ pub fn dead_letter(node: &'static str, blocked: &KeyBlocked) {
         reason,
         key = key.display(),
         "a message is a dead letter: see `dlq ls`"
+    );
+}
+
+/// Logs a start event that a finished instance has ignored.
+pub fn ignored_start(ignored: &IgnoredStart) {
+    let IgnoredStart { tenant, saga, correlation, trigger, stream_seq } = ignored;
+    tracing::warn!(
+        node = "runner",
+        tenant_id = tenant.to_string(),
+        saga = saga.as_str(),
+        instance = correlation.as_str(),
+        trigger = trigger.to_string(),
+        stream_seq = *stream_seq,
+        "a start event is ignored, because its instance has finished: see `saga show --history`"
     );
 }
 

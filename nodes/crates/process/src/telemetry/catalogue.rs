@@ -185,6 +185,12 @@ pub const CATALOGUE: &[Metric] = &[
         "How often a partition was recovered from its store after a failed commit.",
     ),
     metric(
+        "cloudlysis_saga_starts_ignored_total",
+        Kind::Counter,
+        &["saga"],
+        "Start events that were ignored because their instance had finished.",
+    ),
+    metric(
         "cloudlysis_sagas_finished_total",
         Kind::Counter,
         &["saga", "outcome"],

@@ -363,6 +363,7 @@ pub fn create_saga_counters<'a>(
     effects: impl Iterator<Item = &'a str>,
 ) {
     for saga in sagas {
+        count_ignored_starts(saga, 0);
         for outcome in ENDINGS {
             counter!("cloudlysis_sagas_finished_total", "saga" => saga.to_owned(), "outcome" => outcome)
                 .increment(0);
@@ -374,6 +375,11 @@ pub fn create_saga_counters<'a>(
                 .increment(0);
         }
     }
+}
+
+/// Counts start events that finished instances of a saga have ignored.
+pub fn count_ignored_starts(saga: &str, events: u64) {
+    counter!("cloudlysis_saga_starts_ignored_total", "saga" => saga.to_owned()).increment(events);
 }
 
 pub fn saga_finished(finished: &Finished) {

@@ -122,6 +122,8 @@ impl Simulation {
         let mut allowed = self.allowed.clone();
         // On another path it may wait for an event that is not in its history.
         allowed.waiting.insert(saga.clone());
+        // On another path it may also finish before a recorded start event.
+        allowed.ignored_starts.insert(saga.clone());
 
         Ok(Self {
             name: format!("{saga}/{correlation}"),

@@ -5,7 +5,7 @@ use crate::sources::{Location, Sources};
 use cloudlysis_core::manifest::{SagaDef, SagaProgram};
 use cloudlysis_core::program::contract::{self, CommandTarget, Target};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
-use cloudlysis_core::saga::history::{Entry, Received, RequestedWork};
+use cloudlysis_core::saga::history::{self, Entry, Received, RequestedWork};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::{Halt, Wall};
 use serde_json::Value;
@@ -171,6 +171,10 @@ impl InstanceStory {
         sources: &Sources,
     ) -> Vec<(Option<Location>, String)> {
         let Entry { received, decided, .. } = entry;
+        if history::is_final(&self.status) {
+            return vec![(None, format!("saga {}/{id} has finished, and ignores {received}", def.name))];
+        }
+
         let mut location = None;
         let mut cause = received.to_string();
         let mut does = Vec::new();

@@ -24,6 +24,12 @@ pub(super) fn simulation() -> Value {
 
     let allow = vec![
         field("waiting", "none", "sagas whose instances may wait for ever", list(name())),
+        field(
+            "ignored_starts",
+            "none",
+            "sagas whose finished instances may ignore start events",
+            list(name()),
+        ),
         field("not_undone", "none", "effects that need no compensation", list(name())),
         field("repeated", "none", "effects that may be carried out twice", list(name())),
     ];

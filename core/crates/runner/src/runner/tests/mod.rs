@@ -334,7 +334,7 @@ impl World {
                 let effect::Output::Execute { token, .. } = output;
                 Some(Input::Effect(effect::Input::Returned { token, outcome, why: None }))
             }
-            Output::EntryEnded(_) => None,
+            Output::EntryEnded(_) | Output::StartIgnored(_) => None,
             Output::KeyBlocked(blocked) => {
                 self.dead_letters.push(*blocked);
                 None

@@ -41,6 +41,7 @@ fn answers(outputs: &[Output]) -> Vec<String> {
         | Output::Outbox(_)
         | Output::Effect(_)
         | Output::Finished(_)
+        | Output::StartIgnored(_)
         | Output::Answered(_)
         | Output::Drained(_)
         | Output::KeyBlocked(_)

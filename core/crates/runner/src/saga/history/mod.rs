@@ -2,7 +2,8 @@
 //!
 //! An entry is written in the same commit as its transition. No decision reads the entries. They are exported, and compared
 //! with what another definition would decide ([`compare()`]). They are removed with their instance. A restart begins a new
-//! history. A finished instance has no transitions, so later answers are not recorded.
+//! history. A finished instance has no transitions, so later answers are not recorded. Only the start events that it
+//! ignores are: every entry after the one that finished it is such an event.
 //!
 //! Limits: [`ENTRIES_MAX`] entries and [`BYTES_MAX`] bytes. Later transitions are not recorded, and the history says so.
 
@@ -11,7 +12,7 @@ mod row;
 
 pub use compare::{Comparison, Difference, compare};
 
-use super::instance::Instance;
+use super::instance::{Instance, Status};
 use super::operate::Verb;
 use super::transition::Transition;
 use crate::saga::keys;
@@ -183,6 +184,12 @@ impl Instance {
             extent.bytes += row.len();
         }
     }
+}
+
+/// Whether an instance has finished, if an entry gives it this status.
+#[must_use]
+pub fn is_final(status: &str) -> bool {
+    [Status::Completed, Status::Compensated, Status::Killed].iter().any(|ending| ending.as_str() == status)
 }
 
 /// Reads the history of an instance.

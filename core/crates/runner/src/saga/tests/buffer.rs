@@ -214,7 +214,7 @@ pub(super) fn a_killed_instance_waits_for_nothing_and_ignores_all_messages() {
     let killed = timers::instance(&harness);
     assert_eq!((&killed.status, killed.timers.len()), (&Status::Killed, 0));
     assert_eq!(harness.turn([kill()]), ["killed"], "asking again changes nothing");
-    let late = [timers::fired(&ring), happened("alarm", "o-1", "order_placed", "2")];
+    let late = [timers::fired(&ring), happened("alarm", "o-1", "order_confirmed", "2")];
     assert_eq!(harness.turn(late), NOTHING, "INV-SAGA-2");
     assert_eq!(timers::instance(&harness), killed);
     for verb in [pause(), Verb::Resume, Verb::Cancel { reason: reason() }] {

@@ -14,6 +14,7 @@ mod properties;
 mod restart;
 mod script;
 mod standstill;
+mod starts;
 mod steps;
 mod timers;
 mod undoing;
@@ -50,6 +51,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::SAGA_FOLLOWS_MANIFEST, definitions::an_instance_reacts_by_the_definition_it_started_with),
     (faults::SAGA_RESTART_REPEATS, restart::a_restarted_instance_requests_new_work),
     (faults::SAGA_RESTART_OMITS_CAUSE, restart::a_restarted_instance_is_listed_as_open),
+    (faults::SAGA_HIDES_IGNORED_START, starts::a_new_start_event_for_a_finished_instance_is_reported_once),
     (faults::SAGA_NAMES_BY_CAUSE, steps::a_step_has_the_same_id_for_every_cause),
     (faults::SAGA_UNPINS_TOO_SOON, definitions::a_definition_is_stored_while_an_instance_uses_it),
     (faults::SAGA_DISPATCH_AHEAD, script::an_effect_is_dispatched_in_the_commit_if_the_outbox_is_empty),
@@ -225,7 +227,10 @@ fn input(incoming: Incoming) -> Input {
 
 /// Emits what a reaction requests, and stores the outbox entries.
 fn emit_requests(requests: Requests, cx: &mut Cx<'_, Input, Reported>) {
-    let Requests { work, timers, next, finished: _ } = requests;
+    let Requests { work, timers, next, finished: _, ignored } = requests;
+    if let Some(ignored) = ignored {
+        cx.emit(format!("ignores {}", ignored.trigger));
+    }
     for change in timers {
         match change {
             TimerChange::Set(timer) => cx.emit(format!("sets {} for {}", timer.name, timer.due.as_ms())),

@@ -31,6 +31,8 @@ const OUTAGE_MS_MAX: u64 = 12 * 3_600_000;
 pub(super) struct Allowed {
     /// Sagas whose instances may wait for ever.
     pub(super) waiting: BTreeSet<Name>,
+    /// Sagas whose finished instances may ignore start events.
+    pub(super) ignored_starts: BTreeSet<Name>,
     /// Effects that need no compensation.
     pub(super) not_undone: BTreeSet<Name>,
     /// Effects that may be carried out twice.
@@ -148,6 +150,7 @@ fn read_allowed(node: &Node, app: &App, reader: &mut Reader<'_>) -> Allowed {
     let mut fields = Fields::of(node, "`allow`", reader);
     let allowed = Allowed {
         waiting: known_names("saga", fields.optional("waiting"), &app.sagas, reader),
+        ignored_starts: known_names("saga", fields.optional("ignored_starts"), &app.sagas, reader),
         not_undone: known_names("effect", fields.optional("not_undone"), &app.effects, reader),
         repeated: known_names("effect", fields.optional("repeated"), &app.effects, reader),
     };

@@ -80,6 +80,22 @@ fn allow_switches_a_check_off() {
     }
 }
 
+/// The beacon, whose rounds all have the same id.
+fn rounds_with_one_id() -> Example {
+    Example::named("beacon").with("schedules/rounds.yaml", "name: round,", "name: round, correlation: all,")
+}
+
+#[test]
+fn an_ignored_start_event_is_found_unless_it_is_allowed() {
+    let mut simulation = rounds_with_one_id().simulation();
+    let story = explore(&simulation, 1, Profile::None).failure.expect("a failure").story.to_string();
+    assert!(story.contains("saga round/all has finished, and ignores schedule.rounds"), "{story}");
+    assert!(story.contains("saga round ignores a start event"), "{story}");
+
+    simulation.allowed.ignored_starts.insert("round".parse().expect("a name"));
+    passes(&simulation, 1, Profile::None);
+}
+
 #[test]
 fn injected_faults_of_the_platform_are_found() {
     for (fault, profile, title) in [

@@ -1,4 +1,5 @@
-//! The built-in checks: what must hold in every application. Dead letters are found at once, the rest at the end of a world.
+//! The built-in checks: what must hold in every application. Dead letters and ignored start events are found at once, the
+//! rest at the end of a world.
 //!
 //! The mistakes of sagas are checked before `eventually`, because they name a cause where a rule only shows its result.
 
@@ -194,6 +195,23 @@ impl World<'_> {
         } else {
             None
         }
+    }
+
+    /// An instance has ignored no start event.
+    pub(super) fn check_ignored_starts(&self, key: &Key, instance: &Instance) -> CheckResult {
+        let (_, saga, id) = key;
+        let is_allowed = self.simulation.allowed.ignored_starts.contains(saga);
+        if instance.ignored_starts() == 0 || is_allowed || self.has_lost_messages() {
+            return Ok(());
+        }
+
+        let location = self.simulation.sources.head("saga", saga);
+        Err(Violation::new(format!("saga {saga} ignores a start event"), location)
+            .with(format!("{saga}/{id} had finished when the event came."))
+            .with("Let `correlate` give each start event an id of its own.")
+            .with(format!(
+                "If it may be ignored, add `allow: {{ ignored_starts: [{saga}] }}` to the simulation."
+            )))
     }
 
     /// No message has become a dead letter.

@@ -259,6 +259,7 @@ impl World<'_> {
     fn on_instance(&mut self, key: Key, instance: Instance) -> CheckResult {
         let (tenant, saga, correlation) = &key;
         self.follow_steps(&key, &instance)?;
+        self.check_ignored_starts(&key, &instance)?;
 
         let item = json!({ "status": instance.status.as_str(), "state": instance.state });
         self.data.set(Collection::Sagas, &key, Some(item));

@@ -1,0 +1,142 @@
+//! Start events for an instance that exists already: which of them are new, and what a finished instance does with them.
+//!
+//! ```text
+//! start event for a finished instance ─┬─ the instance has received it before ─► nothing
+//!                                      └─ it is new ───────────────────────────► ignored: recorded and reported
+//! ```
+//!
+//! The markers of causes are deleted when an instance finishes. So its row remembers the start events after the first one:
+//! the highest version for each aggregate, and the causes of those that have no version.
+//!
+//! - INV-RENEW-1: a finished instance reports each new start event that it ignores, and no repeated one.
+//!
+//! Limit: [`REMEMBERED_MAX`]. An event that is no longer remembered counts as new.
+
+use super::history::Received;
+use super::instance::Instance;
+use super::registry::{faults, marks};
+use super::steps::Steps;
+use super::transition::{InstanceEvent, Sagas};
+use super::{ReactionOutcome, Requests};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_manifest::manifest::Trigger;
+use serde::{Deserialize, Serialize};
+
+/// The most causes of start events in the row of an instance.
+const REMEMBERED_MAX: usize = 32;
+
+/// What an instance knows about start events other than its first one. It is empty for most instances.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Starts {
+    /// Their causes, oldest first.
+    received: Vec<String>,
+    /// How many of them were ignored.
+    ignored: u64,
+}
+
+/// A new start event that a finished instance has ignored.
+#[derive(Clone, PartialEq, Debug)]
+pub struct IgnoredStart {
+    pub tenant: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+    pub trigger: Trigger,
+    /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
+    pub stream_seq: Option<u64>,
+}
+
+/// The aggregate and the version in a cause of the form `event/TYPE/ID/VERSION`.
+fn aggregate_and_version(cause: &str) -> Option<(&str, u64)> {
+    let (aggregate, version) = cause.strip_prefix("event/")?.rsplit_once('/')?;
+    Some((aggregate, version.parse().ok()?))
+}
+
+/// Whether `cause` is the same as `known`, or an earlier event of the same aggregate.
+fn covers(known: &str, cause: &str) -> bool {
+    match aggregate_and_version(known).zip(aggregate_and_version(cause)) {
+        Some(((known_aggregate, known_version), (aggregate, version))) => {
+            aggregate == known_aggregate && version <= known_version
+        }
+        None => known == cause,
+    }
+}
+
+impl Starts {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn remember(&mut self, cause: &str) {
+        if self.received.iter().any(|known| covers(known, cause)) {
+            return;
+        }
+
+        self.received.retain(|known| !covers(cause, known));
+        if self.received.len() >= REMEMBERED_MAX {
+            self.received.remove(0);
+        }
+        self.received.push(cause.to_owned());
+    }
+}
+
+impl Instance {
+    /// How many start events it has ignored after it had finished.
+    #[must_use]
+    pub const fn ignored_starts(&self) -> u64 {
+        self.starts.ignored
+    }
+
+    /// The cause with which it started. Release 0.1.0 did not always record it.
+    fn first_cause(&self) -> Option<&str> {
+        let of_event = self.began_with.as_ref().map(|began| began.cause.as_str());
+        of_event.or_else(|| self.steps.as_ref().and_then(Steps::first_cause))
+    }
+
+    /// Whether it has received this start event before.
+    pub(super) fn has_received_start(&self, cause: &str) -> bool {
+        let later = self.starts.received.iter().map(String::as_str);
+        later.chain(self.first_cause()).any(|known| covers(known, cause))
+    }
+}
+
+impl Sagas {
+    /// Handles an event, a signal or an occurrence for a finished instance. `key` is the key of its row.
+    pub(super) fn on_event_after_end<I, O>(
+        &mut self,
+        now: Now,
+        happened: &InstanceEvent,
+        key: &[u8],
+        mut finished: Instance,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<ReactionOutcome, Halt> {
+        let InstanceEvent { tenant, saga, correlation, cause, trigger, event, stream_seq, .. } = happened;
+
+        // `starts` is not set if an older definition found the instance, while it was still running.
+        let current = self.config.definitions.get(saga).filter(|current| current.is_started_by(trigger));
+        let is_new_start = (happened.starts || current.is_some()) && !finished.has_received_start(cause);
+
+        cx.mark(marks::SAGA_ABSORBED);
+        if !is_new_start || self.config.faults.has(faults::SAGA_HIDES_IGNORED_START) {
+            return Ok(ReactionOutcome::Applied(Requests::default()));
+        }
+
+        finished.starts.remember(cause);
+        finished.starts.ignored += 1;
+        finished.record(now, key, Received::message(trigger, event), cx);
+        cx.put(Table::Saga, key, &finished.encode());
+
+        let ignored = IgnoredStart {
+            tenant: tenant.clone(),
+            saga: saga.clone(),
+            correlation: correlation.clone(),
+            trigger: trigger.clone(),
+            stream_seq: *stream_seq,
+        };
+        Ok(ReactionOutcome::Applied(Requests { ignored: Some(Box::new(ignored)), ..Requests::default() }))
+    }
+}
