@@ -60,6 +60,13 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "a_new_start_event_for_a_finished_instance_is_reported_once",
     },
     Exemption {
+        invariant: invariants::RENEW_2,
+        reason: "No saga of the worlds has two start events in one millisecond. The test catches \
+                 `SagaRunsShareIds`.",
+        file: "core/crates/runner/src/saga/tests/starts.rs",
+        test: "each_run_has_its_own_ids_whenever_the_earlier_ones_finish",
+    },
+    Exemption {
         invariant: invariants::SAGA_14,
         reason: "The id is derived in the API of the runner, which worlds do not run. The test catches \
                  `SagaSignalIdShared`.",
@@ -159,7 +166,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::EFFECT_SHARE_CIRCUIT,
     faults::EFFECT_PROBE_WITH_RETRIES,
     faults::EFFECT_COUNTS_COMMIT,
-    // See INV-RENEW-1 above.
+    // See INV-RENEW-1 and INV-RENEW-2 above.
+    faults::SAGA_RUNS_SHARE_IDS,
     faults::SAGA_HIDES_IGNORED_START,
     // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.
     faults::RESTORE_TRUSTS_BACKUP,

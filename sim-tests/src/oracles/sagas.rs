@@ -22,8 +22,8 @@ pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, forgotten: &Forgotten
     let decode = |row: &Option<Vec<u8>>| row.as_deref().map(Instance::decode).transpose();
     let before = decode(&change.before).map_err(|halt| unreadable(&halt))?;
     let after = decode(&change.after).map_err(|halt| unreadable(&halt))?;
-    // A restarted instance is checked like a new one.
-    let is_restarted = matches!((&before, &after), (Some(before), Some(after)) if is_restart(before, after));
+    // A restarted instance and a new run are checked like a new instance.
+    let is_restarted = matches!((&before, &after), (Some(before), Some(after)) if is_restart(before, after) || is_next_run(before, after));
     let before = if is_restarted { None } else { before };
 
     if let Some(before) = &before
@@ -45,6 +45,11 @@ pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, forgotten: &Forgotten
     check_names(turn, change, before.as_ref(), &after)?;
     check_repeats(turn, change, &after)?;
     check_compensations(turn, change, before.as_ref(), &after)
+}
+
+/// The earlier run may have finished in the same commit.
+fn is_next_run(before: &Instance, after: &Instance) -> bool {
+    after.earlier_runs() > before.earlier_runs()
 }
 
 fn is_restart(before: &Instance, after: &Instance) -> bool {

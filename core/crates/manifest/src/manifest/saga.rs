@@ -49,6 +49,8 @@ pub struct SagaDef {
     pub starts_on: BTreeSet<(Name, Name)>,
     /// The schedules whose occurrences may start an instance.
     pub starts_on_schedules: BTreeSet<Name>,
+    /// `runs: many`: each start event begins a run of its own.
+    pub has_many_runs: bool,
     /// The programs, by trigger.
     pub on_event: BTreeMap<Trigger, SagaProgram>,
     /// The compensations, by work item.
@@ -68,6 +70,9 @@ impl SagaDef {
         let name = fields.required("saga", reader).and_then(|name| reader.name(name));
         let correlate_node = fields.optional("correlate");
         let starts_node = fields.required("starts_on", reader);
+        let runs = fields
+            .optional("runs")
+            .and_then(|node| reader.one_of(node, "value of `runs`", ["one", "many"].into_iter()));
         let on_event_node = fields.required("on_event", reader);
         let compensation_node = fields.optional("compensation");
         shared_definitions::accept(&mut fields);
@@ -114,6 +119,7 @@ impl SagaDef {
             correlate,
             starts_on,
             starts_on_schedules,
+            has_many_runs: runs == Some("many"),
             on_event,
             compensation,
             canonical,

@@ -202,7 +202,9 @@ impl Runner {
     ) -> Result<ReleaseResult, Halt> {
         let (tenant, saga, correlation) = incoming.subject();
         if let Some(row) = cx.txn().get(Table::Saga, &keys::saga(tenant, saga, correlation))?
-            && Instance::decode(row)?.status.is_final()
+            && let instance = Instance::decode(row)?
+            && instance.status.is_final()
+            && !self.sagas.begins_next_run(&instance, incoming)
         {
             // The finished instance still records how its last work item ended, and reports a start event.
             if let ReactionOutcome::Applied(requested) = self.react(now, incoming, cx)? {

@@ -261,7 +261,10 @@ impl Runner {
         if let Some(ignored) = ignored {
             cx.emit(Output::StartIgnored(ignored));
         }
-        if let Some(finished) = finished {
+        if let Some(mut finished) = finished {
+            for happened in std::mem::take(&mut finished.waiting) {
+                cx.then(Input::SagaReceived(Incoming::Happened(Box::new(happened))));
+            }
             self.recurring.on_instance_ended(now);
             self.schedule_retention_check(now);
             cx.emit(Output::Finished(finished));

@@ -5,6 +5,7 @@
 //! | running or compensating | is needed |
 //! | killed, or restarted since | is abandoned |
 //! | finished in another way | is abandoned if the saga could compensate it; a receipt, for example, is still sent |
+//! | has begun a later run | as if it had finished |
 //!
 //! Limit: a runner that only runs effects has no instances. It treats every effect as needed.
 
@@ -39,6 +40,11 @@ pub fn abandoned(
         let is_forgotten = txn.get(Table::SagaForgotten, &keys::saga_removed_up_to(tenant, saga))?.is_some();
         return Ok(if is_forgotten { reason_if_finished } else { None });
     };
+
+    let is_of_earlier_run = instance.earlier_runs() > 0 && !instance.works.iter().any(|work| work.id == *id);
+    if is_of_earlier_run && !instance.remade {
+        return Ok(reason_if_finished);
+    }
 
     // If the instance was never restarted, a missing work item means that it is being rebuilt and has not requested the
     // effect yet.

@@ -25,7 +25,8 @@
 //! instance are stored behind it. If a compensation program fails, only that step becomes a dead letter (`compensate`).
 //! After an operator discards a dead letter, no instance waits for it (`dropped`).
 //!
-//! A finished instance reports a start event that it ignores (`starts`).
+//! A finished instance reports a start event that it ignores (`starts`). With `runs: many`, that event begins a new run
+//! instead, which is like a new instance (`runs`).
 //!
 //! An operator can pause an instance. Messages for a paused instance are held: they are stored, and applied in order
 //! when the instance resumes ([`Incoming`]). When an operator cancels an instance, it compensates as if its own program
@@ -87,6 +88,7 @@ mod rebuilt;
 pub mod registry;
 mod replay;
 mod restart;
+mod runs;
 mod signal;
 mod starts;
 mod steps;
@@ -151,12 +153,14 @@ pub struct Requests {
 }
 
 /// An instance that a reaction finished.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct Finished {
     pub tenant: TenantId,
     pub saga: Name,
     pub correlation: EntityId,
     pub ending: Ending,
+    /// The messages that have waited for the end of this run. The instance must receive them again, in the same commit.
+    pub waiting: Vec<InstanceEvent>,
 }
 
 /// How an instance finished.

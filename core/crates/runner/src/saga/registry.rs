@@ -3,6 +3,7 @@
 cloudlysis_machine::register! {
     invariants: Invariant {
         RENEW_1 = "INV-RENEW-1", "a finished instance reports each new start event that it ignores, and no repeated one";
+        RENEW_2 = "INV-RENEW-2", "with `runs: many`, each start event begins one run, whose ids are its own and do not depend on when earlier runs finish";
         SAGA_1 = "INV-SAGA-1", "a cause is applied to an instance at most once";
         SAGA_2 = "INV-SAGA-2", "a finished instance ignores every later event";
         SAGA_3 = "INV-SAGA-3", "compensation starts with the last step, covers every step that was done or may have been done, and waits until nothing is in flight";
@@ -38,6 +39,7 @@ cloudlysis_machine::register! {
         SAGA_RESTART_REPEATS = "SagaRestartRepeats", "the work items of a restarted instance have the same ids as before";
         SAGA_RESTART_OMITS_CAUSE = "SagaRestartOmitsCause", "a restarted instance has no row in `saga_cause`, so lists of open instances omit it";
         SAGA_HIDES_IGNORED_START = "SagaHidesIgnoredStart", "a finished instance ignores a new start event, and does not report it";
+        SAGA_RUNS_SHARE_IDS = "SagaRunsShareIds", "runs whose start events have the same time request work with the same ids";
         SAGA_UNPINS_TOO_SOON = "SagaUnpinsTooSoon", "a definition is deleted when the first of its instances finishes";
         SAGA_DISPATCH_AHEAD = "SagaDispatchAhead", "an effect is dispatched while a command of its instance is still in the outbox";
         SAGA_STATE_ONLY_CACHED = "SagaStateOnlyCached", "the work of a running instance is committed, but its new state is only cached";

@@ -123,6 +123,9 @@ impl Sagas {
             });
         };
 
+        if let Some(result) = self.replay_result_of_runs(&instance, happened) {
+            return Ok(result);
+        }
         if instance.status.is_final() {
             return Ok(ReplayResult::Ended);
         }

@@ -111,7 +111,7 @@ impl Sagas {
         // If the store was lost, it may have restarted the instance before. So the instance is still being rebuilt.
         let mut instance =
             Instance { restarts: restarts + 1, remade: finished.remade, ..self.begin(&definition, happened) };
-        instance.starts.clone_from(&finished.starts);
+        instance.inherit(finished.starts.clone(), &happened.cause);
 
         let definition = &*definition;
         let cause = happened.cause.as_str();

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! start event for a finished instance ─┬─ the instance has received it before ─► nothing
+//!                                      ├─ it is new, and `runs` is `many` ─────► a new run (`runs`)
 //!                                      └─ it is new ───────────────────────────► ignored: recorded and reported
 //! ```
 //!
@@ -16,15 +17,16 @@ use super::history::Received;
 use super::instance::Instance;
 use super::registry::{faults, marks};
 use super::steps::Steps;
-use super::transition::{InstanceEvent, Sagas};
+use super::transition::{InstanceEvent, Sagas, Transition};
 use super::{ReactionOutcome, Requests};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::Trigger;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The most causes of start events in the row of an instance.
 const REMEMBERED_MAX: usize = 32;
@@ -37,6 +39,15 @@ pub(super) struct Starts {
     received: Vec<String>,
     /// How many of them were ignored.
     ignored: u64,
+    /// The messages that wait until this run has finished, in order.
+    pub(super) waiting: Vec<InstanceEvent>,
+    /// The causes of start events that have waited, and have begun no run yet. A later version may overtake them.
+    released: BTreeSet<String>,
+    pub(super) earlier_runs: u64,
+    /// The latest time of a start event of the earlier runs.
+    pub(super) latest_start: Option<Wall>,
+    /// The last event to which they reacted, as sequence in `AGGREGATE_EVENTS`.
+    pub(super) reacted_to: Option<u64>,
 }
 
 /// A new start event that a finished instance has ignored.
@@ -71,7 +82,14 @@ impl Starts {
         *self == Self::default()
     }
 
+    /// The run has finished: the waiting messages leave the row, and the instance receives them again.
+    pub(super) fn release_waiting(&mut self) {
+        let starts = self.waiting.drain(..).filter(|happened| happened.starts);
+        self.released.extend(starts.map(|happened| happened.cause));
+    }
+
     pub(super) fn remember(&mut self, cause: &str) {
+        self.released.remove(cause);
         if self.received.iter().any(|known| covers(known, cause)) {
             return;
         }
@@ -92,13 +110,20 @@ impl Instance {
     }
 
     /// The cause with which it started. Release 0.1.0 did not always record it.
-    fn first_cause(&self) -> Option<&str> {
+    pub(super) fn first_cause(&self) -> Option<&str> {
         let of_event = self.began_with.as_ref().map(|began| began.cause.as_str());
         of_event.or_else(|| self.steps.as_ref().and_then(Steps::first_cause))
     }
 
     /// Whether it has received this start event before.
     pub(super) fn has_received_start(&self, cause: &str) -> bool {
+        if self.starts.waiting.iter().any(|waiting| waiting.cause == cause) {
+            return true;
+        }
+        if self.starts.released.contains(cause) {
+            return false;
+        }
+
         let later = self.starts.received.iter().map(String::as_str);
         later.chain(self.first_cause()).any(|known| covers(known, cause))
     }
@@ -115,6 +140,12 @@ impl Sagas {
         cx: &mut Cx<'_, I, O>,
     ) -> Result<ReactionOutcome, Halt> {
         let InstanceEvent { tenant, saga, correlation, cause, trigger, event, stream_seq, .. } = happened;
+
+        if let Some(current) = self.definition_of_next_run(&finished, happened).cloned() {
+            let transition =
+                Transition { tenant, saga, correlation, key, definition: &current, cause, undoes: None };
+            return self.begin_next_run(now, &transition, &finished, happened, cx);
+        }
 
         // `starts` is not set if an older definition found the instance, while it was still running.
         let current = self.config.definitions.get(saga).filter(|current| current.is_started_by(trigger));

@@ -34,7 +34,7 @@ use std::collections::BTreeMap;
 /// Counts how often an instance requested each of its steps.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Steps {
-    /// The cause with which the instance started, if that message had no timestamp.
+    /// The cause with which the instance started, if the timestamp of that message does not identify it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     began: Option<String>,
     /// The number of requests, by step.
@@ -70,6 +70,11 @@ impl Steps {
     /// The cause with which the instance started, if its ids contain it.
     pub(super) fn first_cause(&self) -> Option<&str> {
         self.began.as_deref()
+    }
+
+    /// Makes the cause with which the instance started a part of its ids.
+    pub(super) fn set_first_cause(&mut self, cause: &str) {
+        self.began = Some(cause.to_owned());
     }
 }
 

@@ -170,6 +170,7 @@ impl Transition<'_> {
             saga: self.saga.clone(),
             correlation: self.correlation.clone(),
             ending,
+            waiting: instance.starts.waiting.clone(),
         })
     }
 }
@@ -227,6 +228,9 @@ impl Sagas {
         let definition = self.definition_of(saga, &instance, cx)?;
         let transition =
             Transition { tenant, saga, correlation, key: &key, definition: &definition, cause, undoes: None };
+        if !is_new && instance.is_for_other_run(&definition, happened) {
+            return self.wait_for_next_run(now, &transition, instance, happened, cx);
+        }
         if self.must_hold(&instance) {
             let message = Incoming::Happened(Box::new(happened.clone()));
             return self.hold(&transition, instance, message, cx);
@@ -264,6 +268,7 @@ impl Sagas {
     ) -> Result<(), Halt> {
         if instance.status.is_final() && prior != PriorState::Finished {
             instance.ended_at = Some(now.wall);
+            instance.starts.release_waiting();
         }
         Self::store_old_works(transition, &mut instance, cx);
         let row = instance.encode();

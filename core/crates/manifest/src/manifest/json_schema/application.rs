@@ -134,6 +134,12 @@ pub(super) fn saga() -> Value {
             field("correlate", "none", correlate, by_trigger(id)),
             field("starts_on", "required", starts, list(text())),
             field(
+                "runs",
+                "`one`",
+                "`many`: each start event begins a run of its own. `one`: a finished instance ignores it",
+                choice(&["one", "many"]),
+            ),
+            field(
                 "on_event",
                 "required",
                 "a program that reads `state` and `event`, and says what to do",

@@ -52,6 +52,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::SAGA_RESTART_REPEATS, restart::a_restarted_instance_requests_new_work),
     (faults::SAGA_RESTART_OMITS_CAUSE, restart::a_restarted_instance_is_listed_as_open),
     (faults::SAGA_HIDES_IGNORED_START, starts::a_new_start_event_for_a_finished_instance_is_reported_once),
+    (faults::SAGA_RUNS_SHARE_IDS, starts::each_run_has_its_own_ids_whenever_the_earlier_ones_finish),
     (faults::SAGA_NAMES_BY_CAUSE, steps::a_step_has_the_same_id_for_every_cause),
     (faults::SAGA_UNPINS_TOO_SOON, definitions::a_definition_is_stored_while_an_instance_uses_it),
     (faults::SAGA_DISPATCH_AHEAD, script::an_effect_is_dispatched_in_the_commit_if_the_outbox_is_empty),
@@ -227,7 +228,10 @@ fn input(incoming: Incoming) -> Input {
 
 /// Emits what a reaction requests, and stores the outbox entries.
 fn emit_requests(requests: Requests, cx: &mut Cx<'_, Input, Reported>) {
-    let Requests { work, timers, next, finished: _, ignored } = requests;
+    let Requests { work, timers, next, finished, ignored } = requests;
+    for happened in finished.into_iter().flat_map(|finished| finished.waiting) {
+        cx.then(Input::Happened(Box::new(happened)));
+    }
     if let Some(ignored) = ignored {
         cx.emit(format!("ignores {}", ignored.trigger));
     }

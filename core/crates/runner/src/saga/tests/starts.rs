@@ -3,10 +3,13 @@
 use super::{
     Harness, Input, Instance, Reported, SagaConfig, TestMachine, ended, happened, instance, shop_with, tenant,
 };
-use crate::saga::{Dispatch, InstanceEvent, history};
+use crate::saga::{Dispatch, HELD_MAX, InstanceEvent, ReplayResult, history};
+use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::injected_faults;
 use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::id::CommandId;
 use cloudlysis_manifest::program::Natives;
+use std::collections::BTreeSet;
 
 const NOTHING: [&str; 0] = [];
 
@@ -73,4 +76,78 @@ pub(super) fn a_new_start_event_for_a_finished_instance_is_reported_once() {
     let shipped = Input::Happened(Box::new(event("order_shipped", 4, 40)));
     assert_eq!(harness.turn([shipped]), NOTHING, "it is no start event");
     assert_eq!((monthly(&harness).ignored_starts(), history_length(&harness)), (1, 4));
+}
+
+fn with_many_runs() -> Harness<TestMachine> {
+    Harness::new(config(&format!("{MONTHLY}runs: many\n")))
+}
+
+fn work_id(harness: &Harness<TestMachine>) -> CommandId {
+    monthly(harness).works.pop().expect("a work item").id
+}
+
+/// The times of start events: later, equal and earlier ones.
+const TIMES: [u64; 5] = [10, 20, 20, 10, 30];
+
+/// The id of the work of each run, if this many start events arrive before the first of their runs finishes.
+fn ids_of_runs(at_once: usize) -> Vec<CommandId> {
+    let starts: Vec<Input> = (1..).zip(TIMES).map(|(version, at_ms)| start(version, at_ms)).collect();
+    let mut harness = with_many_runs();
+    let mut ids = Vec::new();
+
+    for batch in starts.chunks(at_once) {
+        assert_eq!(harness.turn(batch.to_vec()), ["asks more"]);
+        assert_eq!(harness.turn(batch.to_vec()), NOTHING, "they are repeated");
+        for _ in batch {
+            harness.crash();
+            ids.push(work_id(&harness));
+            finish(&mut harness);
+        }
+    }
+
+    assert_eq!(harness.turn(starts), NOTHING, "they are repeated");
+    assert_eq!(harness.store.table(Table::Ended).count(), 1);
+    assert_eq!(harness.store.table(Table::SagaHistory).count(), 2);
+    ids
+}
+
+#[test]
+pub(super) fn each_run_has_its_own_ids_whenever_the_earlier_ones_finish() {
+    let ids = ids_of_runs(1);
+    assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), TIMES.len(), "INV-RENEW-2");
+    for at_once in 2..=TIMES.len() {
+        assert_eq!(ids_of_runs(at_once), ids, "INV-RENEW-2");
+    }
+
+    // The earlier runs were removed, or the saga did not have the field yet.
+    for mut harness in [with_many_runs(), Harness::new(config(MONTHLY))] {
+        harness.turn([start(5, 30)]);
+        assert_eq!(work_id(&harness), ids[4], "INV-RENEW-2");
+    }
+}
+
+#[test]
+fn events_of_an_earlier_run_do_not_reach_a_later_one() {
+    let shipped = event("order_shipped", 2, 20);
+    let mut harness = with_many_runs();
+    harness.turn([start(1, 10), Input::Happened(Box::new(shipped.clone()))]);
+    finish(&mut harness);
+    harness.turn([start(3, 30)]);
+
+    let replayed = |event: &InstanceEvent| harness.machine().0.replay_result(event, true, &harness.store);
+    assert_eq!(replayed(&event("order_placed", 1, 10)), Ok(ReplayResult::Known));
+    assert_eq!(replayed(&shipped), Ok(ReplayResult::Ended));
+
+    harness.turn([Input::Happened(Box::new(shipped))]);
+    assert!(monthly(&harness).state["shipped"].is_null());
+}
+
+#[test]
+fn the_number_of_waiting_start_events_is_limited() {
+    let mut harness = with_many_runs();
+    let last = HELD_MAX as u64 + 2;
+    harness.turn((1..last).map(|version| start(version, version)));
+
+    let reported = harness.turn([start(last, last)]);
+    assert!(reported[0].starts_with("poisoned by too_many_runs"), "{reported:?}");
 }

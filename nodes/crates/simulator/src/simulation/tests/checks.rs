@@ -97,6 +97,12 @@ fn an_ignored_start_event_is_found_unless_it_is_allowed() {
 }
 
 #[test]
+fn a_saga_with_many_runs_ignores_no_start_event() {
+    let example = rounds_with_one_id().with("sagas/round.yaml", "starts_on:", "runs: many\nstarts_on:");
+    passes(&example.simulation(), 1, Profile::None);
+}
+
+#[test]
 fn injected_faults_of_the_platform_are_found() {
     for (fault, profile, title) in [
         (faults::EFFECT_RETRY_AT_MOST_ONCE, Profile::Contract, "an at-most-once effect is carried out twice"),

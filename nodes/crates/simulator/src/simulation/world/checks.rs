@@ -208,7 +208,7 @@ impl World<'_> {
         let location = self.simulation.sources.head("saga", saga);
         Err(Violation::new(format!("saga {saga} ignores a start event"), location)
             .with(format!("{saga}/{id} had finished when the event came."))
-            .with("Let `correlate` give each start event an id of its own.")
+            .with("Add `runs: many` to the saga, or let `correlate` give each start event an id of its own.")
             .with(format!(
                 "If it may be ignored, add `allow: {{ ignored_starts: [{saga}] }}` to the simulation."
             )))

@@ -287,6 +287,12 @@ impl World<'_> {
             ));
         }
 
+        // If a run finishes and the next one begins in one commit, no row shows how it finished.
+        let before = self.observed.instances.get(key);
+        if before.is_some_and(|before| before.earlier_runs() < instance.earlier_runs()) {
+            self.observed.open_steps.remove(key);
+        }
+
         for work in &instance.works {
             let work_key = (tenant.clone(), work.id.clone());
             let step = self.observed.steps.entry(work_key.clone()).or_insert_with(|| {
