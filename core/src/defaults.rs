@@ -61,7 +61,8 @@ pub const OUTBOX: outbox::Limits = outbox::Limits {
     retry_ms_max: 86_400_000,
 };
 
-pub const SCHEDULE: schedule::Limits = schedule::Limits { fired_max: 256, clock_check_ms_max: 1_000 };
+pub const SCHEDULE: schedule::Limits =
+    schedule::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 25 };
 
 pub const EFFECT: effect::Limits = effect::Limits {
     in_flight_max: 512,

@@ -169,6 +169,9 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     // See INV-RENEW-1 and INV-RENEW-2 above.
     faults::SAGA_RUNS_SHARE_IDS,
     faults::SAGA_HIDES_IGNORED_START,
+    // No saga of a world has both timers and commands, and no unreadable message of a world ever becomes readable.
+    faults::TIMER_OVERTAKES_OUTCOME,
+    faults::TIMER_OVERTAKES_DEAD_LETTER,
     // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.
     faults::RESTORE_TRUSTS_BACKUP,
     faults::SAGA_SIGNAL_ID_SHARED,

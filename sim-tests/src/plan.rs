@@ -230,7 +230,11 @@ impl Plan {
             aggregate: draw_aggregate_limits(answer_timeout_ms, fairness.slice_ns, &mut rng),
             outbox: draw_outbox_limits(answer_timeout_ms, disaster.is_some(), &mut rng),
             effect: draw_effect_limits(&mut rng),
-            schedule: schedule::Limits { fired_max: *rng.pick(&[1, 4, 64]), clock_check_ms_max: 1_000 },
+            schedule: schedule::Limits {
+                fired_max: *rng.pick(&[1, 4, 64]),
+                clock_check_ms_max: 1_000,
+                settle_ms: 25,
+            },
             dispatch: *rng.fork("hand over").pick(&[Dispatch::Broker, Dispatch::Commit]),
             halves: disaster.is_none() && rng.fork("halves").one_in(4),
             // If a consumer was deleted, a second runner would be allowed to create it.

@@ -238,7 +238,7 @@ fn config(app: &App) -> Config {
             answer_slack_ms: 5_000,
             circuit: effect::CircuitLimits { failures_max: 5, pause_ms: 1_000, pause_ms_max: 30_000 },
         },
-        schedule_limits: schedule::Limits { fired_max: 256, clock_check_ms_max: 1_000 },
+        schedule_limits: schedule::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 25 },
         retention_ms: 3_600_000,
         dead_letters_max: 1_000,
         gas_max: cloudlysis_core::program::GAS_MAX_DEFAULT,

@@ -13,6 +13,7 @@
 //! | `upcast` | every state of an account | INV-AGG-9 |
 //! | [`calls`] | every call to a service | INV-EFF-6, INV-EFF-8 |
 //! | [`timers`] | every timer that a node sets, fires or cancels | INV-SCH-2, INV-SCH-3 |
+//! | `order` | every timer that fires, and every message that a runner applies | INV-TIME-1, INV-TIME-2 |
 //! | [`recurring`] | every occurrence of a schedule | INV-CRON-1 to 3, 5 to 7 |
 //! | `compensation` | every checkout that compensates | INV-SAGA-12 |
 //! | `open_instances` | every instance that a runner writes | INV-SAGA-16 |
@@ -41,6 +42,7 @@ pub mod end;
 pub mod ledger;
 pub mod logs;
 mod open_instances;
+mod order;
 pub mod outbox;
 mod postponed;
 mod progress;
@@ -75,6 +77,7 @@ use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
 use ledger::EffectRequests;
 use logs::Logs;
+use order::Order;
 use publishes::Publishes;
 use removed_rows::Forgotten;
 use rows::Rows;
@@ -169,6 +172,7 @@ pub struct Oracles {
     rows: Rows,
     calls: Calls,
     timers: Timers,
+    order: Order,
     forgotten: Forgotten,
     effect_requests: EffectRequests,
     views: Views,
@@ -189,6 +193,7 @@ impl Oracles {
             rows: Rows::new(),
             calls: Calls::default(),
             timers: Timers::default(),
+            order: Order::default(),
             forgotten: Forgotten::new(plan.retention_ms),
             effect_requests: EffectRequests::default(),
             views: Views::new(),
@@ -231,6 +236,7 @@ impl Oracles {
         };
         self.rows.on_changes(turn, changes, &context)?;
         self.timers.on_changes(turn, changes)?;
+        self.order.on_changes(turn, changes)?;
         recurring::on_changes(turn, changes)?;
         dead_letters::on_changes(turn, changes)?;
         dead_letters::check_overtaken(turn, changes)?;
@@ -312,6 +318,12 @@ impl Oracles {
     pub fn on_clock_jump(&mut self, by_ms: i64) {
         self.calls.on_clock_jump(by_ms);
         self.forgotten.on_clock_jump(by_ms);
+        self.order.on_clock_jump(by_ms);
+    }
+
+    /// Called when the wall clock of the broker jumps.
+    pub const fn on_broker_clock_jump(&mut self, by_ms: i64) {
+        self.order.on_clock_jump(by_ms);
     }
 
     /// Called before a delivery is acknowledged.

@@ -155,6 +155,7 @@ impl World {
             let by = i64::try_from(rng.below(240_000)).unwrap_or_default() - 120_000;
             self.note(|| format!("the broker's clock jumps by {by} ms"));
             self.broker.jump_clock(by);
+            self.oracles.on_broker_clock_jump(by);
         }
         Ok(())
     }

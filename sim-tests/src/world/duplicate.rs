@@ -70,7 +70,7 @@ impl World {
         for input in inputs {
             if let Input::Consumer { source, input: ConsumerInput::Inspected { token, outcome: Outcome::Done(facts) } } =
                 input
-                && (facts.siblings.rival.is_some() || facts.consumer.as_ref().is_some_and(has_other_owner))
+                && (facts.siblings.rival.is_some() || facts.consumer.as_deref().is_some_and(has_other_owner))
                 // A machine ignores answers to requests of earlier processes.
                 && incarnation == Some(token.incarnation)
             {

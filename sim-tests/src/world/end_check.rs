@@ -5,12 +5,13 @@ use super::{MS, World};
 use crate::node_id::NodeId;
 use crate::oracles::{End, Violation};
 use cloudlysis_core::consumer::ConsumerStatus;
-use cloudlysis_core::dead_letters::DeadLetters;
+use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::recurring::Row;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Runner, Source};
-use cloudlysis_core::saga::{Instance, Status};
-use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::saga::{Instance, Status, keys};
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
+use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Invariant, ReadTxn, Table};
 use cloudlysis_io_sim::node::{NodeMachine, SimNode};
 use std::ops::ControlFlow;
@@ -180,6 +181,7 @@ fn unfinished_saga(node: &SimNode<Runner>, is_overdue: bool) -> Option<(Invarian
     let scanned = rows.scan(Table::Saga, b"", &mut |key, row| {
         let problem = match Instance::decode(row) {
             Ok(instance) if instance.status.is_final() => return ControlFlow::Continue(()),
+            Ok(_) if waits_for_unreadable_event(&rows, key) => return ControlFlow::Continue(()),
             Ok(instance) => {
                 let compensates = matches!(instance.status, Status::Compensating { .. });
                 let invariant = if compensates { invariants::SAGA_11 } else { invariants::LIVE_1 };
@@ -197,4 +199,14 @@ fn unfinished_saga(node: &SimNode<Runner>, is_overdue: bool) -> Option<(Invarian
         ControlFlow::Continue(())
     });
     open.or_else(|| scanned.err().map(|error| (invariants::DRV_2, error.to_string())))
+}
+
+/// Whether this is an alarm whose order has an unreadable event. Its timers wait until an operator discards that.
+fn waits_for_unreadable_event(rows: &dyn ReadTxn, key: &[u8]) -> bool {
+    let Some((tenant, saga, id)) = keys::parse_saga(key) else { return false };
+    let order = Route::Aggregate { tenant, kind: "order".parse().expect("a name"), id };
+
+    let consumer = ConsumerName::new(ConsumerRole::SagaEvents, None, 0);
+    let key = DeadLetterKey::source(consumer.as_str(), order.subject().as_str());
+    saga.as_str() == "alarm" && key.is_some_and(|key| matches!(DeadLetters::find(rows, &key), Ok(Some(_))))
 }

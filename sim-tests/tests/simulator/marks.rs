@@ -30,6 +30,10 @@ const FIRST: [(u64, Scenario); 12] = [
     (259, Scenario::Owners),
     (135, Scenario::Operators),
     (522, Scenario::Operators),
+    (3, Scenario::Crashes),
+    (7, Scenario::Owners),
+    (45, Scenario::Operators),
+    (162, Scenario::Operators),
 ];
 
 /// The marks that no world hit.

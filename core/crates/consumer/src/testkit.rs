@@ -11,6 +11,7 @@ use crate::erasure::losses::Losses;
 use crate::erasure::{Erased, ErasureId};
 use bytes::Bytes;
 use cloudlysis_machine::outcome::{Outcome, Token};
+use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::headers::{self, Headers};
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::jetstream::ConsumerConfig;
@@ -96,6 +97,11 @@ impl Upstream {
         self.last_seq
     }
 
+    /// Sets the clock of the server. It begins in 1970.
+    pub const fn set_clock(&mut self, at: Wall) {
+        self.clock_ns = at.as_ms() * 1_000_000;
+    }
+
     /// All messages before this sequence expire.
     pub fn expire_before(&mut self, seq: u64) {
         self.messages.retain(|stored_seq, _| *stored_seq >= seq);
@@ -147,12 +153,14 @@ impl Upstream {
             let metadata = &consumer.config.metadata;
             let seq_in = |key: &str| metadata.get(key).and_then(|seq| seq.parse::<u64>().ok());
             let delivered_seq = consumer.next_seq - 1;
-            ConsumerFacts {
+            Box::new(ConsumerFacts {
                 owner: metadata.get(OWNER_METADATA).cloned(),
                 ack_floor_seq: consumer.ack_floor,
                 seen_seq: delivered_seq.max(seq_in(LAST_DELIVERED_METADATA).unwrap_or(0)),
                 cause_ids_up_to: seq_in(EARLIER_RELEASE_METADATA).unwrap_or(delivered_seq),
-            }
+                delivered: consumer.delivered,
+                pending: self.waiting(),
+            })
         });
 
         StreamFacts {

@@ -57,6 +57,14 @@ impl Mono {
 #[serde(transparent)]
 pub struct Wall(u64);
 
+impl Now {
+    /// What the wall clock showed at an earlier moment, if it was not changed since.
+    #[must_use]
+    pub const fn wall_at(self, earlier: Mono) -> Wall {
+        Wall(self.wall.0.saturating_sub(self.mono.ms_since(earlier)))
+    }
+}
+
 impl Wall {
     /// The last moment that RFC 3339 can express: 9999-12-31T23:59:59.999Z.
     pub const MAX: Self = Self(253_402_300_799_999);

@@ -7,9 +7,12 @@
 //! A server that has lost its cluster continues to answer for a while with old data. So a single contradiction only
 //! makes the consumer doubt: it takes no messages and inspects again. It stops when the contradiction lasts long
 //! enough, and every inspection in that time was answered.
+//!
+//! An audit without a contradiction also moves the watermark (`watermark`).
 
 use super::checkpoint::ObservedMessage;
 use super::registry::{faults, marks};
+use super::watermark::AuditStart;
 use super::{CheckpointedConsumer, NoStream, Output, Phase, StreamFacts};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::{Fence, Halt};
@@ -26,7 +29,7 @@ pub(super) enum Audit {
     /// The next audit begins at this time.
     Due { at: Mono },
     /// Waits for the answer to an inspection. `seen` is from the time of the request.
-    Inspecting { token: Token, give_up_at: Mono, seen: Vec<ObservedMessage> },
+    Inspecting { token: Token, start: AuditStart, give_up_at: Mono, seen: Vec<ObservedMessage> },
 }
 
 impl Audit {
@@ -46,7 +49,7 @@ impl CheckpointedConsumer {
         if bound.audit.deadline() > now.mono {
             return;
         }
-        if self.config.faults.has(faults::CONSUMER_NEVER_AUDIT) {
+        if self.config.faults.has(faults::CONSUMER_NEVER_AUDIT) && self.watermark.is_none() {
             bound.audit = Audit::Due { at: now.mono.plus_ms(limits.audit_ms) };
             return;
         }
@@ -64,7 +67,10 @@ impl CheckpointedConsumer {
                     tenants: None,
                     losses: false,
                 });
-                Audit::Inspecting { token, give_up_at, seen }
+
+                let received = bound.next_consumer_seq - 1;
+                let start = AuditStart { at: now.mono, generation: bound.generation, received };
+                Audit::Inspecting { token, start, give_up_at, seen }
             }
             Audit::Inspecting { .. } => return self.rebind_after_silence(now, cx),
         };
@@ -79,14 +85,17 @@ impl CheckpointedConsumer {
     ) -> Result<(), Halt> {
         let next = Audit::Due { at: now.mono.plus_ms(self.config.limits.audit_ms) };
         let Phase::Bound(bound) = &mut self.phase else { return Ok(()) };
-        let seen = match &bound.audit {
-            Audit::Inspecting { token: current, seen, .. } if *current == token => seen.clone(),
+        let (start, seen) = match &bound.audit {
+            Audit::Inspecting { token: current, start, seen, .. } if *current == token => {
+                (*start, seen.clone())
+            }
             Audit::Inspecting { .. } | Audit::Due { .. } => return Ok(()),
         };
         bound.audit = next;
 
         let compared = match outcome {
-            Outcome::Done(facts) => self.compare(&seen, &facts),
+            Outcome::Done(facts) if self.config.faults.has(faults::CONSUMER_NEVER_AUDIT) => Ok(facts),
+            Outcome::Done(facts) => self.compare(&seen, &facts).map(|()| facts),
             Outcome::Refused(NoStream) => Err(self.stream_gone()),
             Outcome::Unknown => {
                 self.rebind_after_silence(now, cx);
@@ -94,7 +103,10 @@ impl CheckpointedConsumer {
             }
         };
         match compared {
-            Ok(()) => Ok(()),
+            Ok(facts) => {
+                self.set_goal(start, &facts);
+                Ok(())
+            }
             Err(fence) => self.doubt(now, 1, fence, cx),
         }
     }

@@ -126,12 +126,15 @@ impl CheckpointedConsumer {
 
     /// Binds again after a pause that grows with every failed attempt.
     pub(super) fn rebind_later(&mut self, now: Now, attempt: u32) {
+        self.keep_watermark();
+
         let limits = &self.config.limits;
         let pause = full_jitter_ms(attempt, limits.rebind_ms, limits.rebind_ms_max, self.config.seed);
         self.phase = Phase::Unbound(Unbound::Waiting { at: now.mono.plus_ms(pause), attempt });
     }
 
     pub(super) fn on_connection_changed(&mut self, connected: bool) {
+        self.keep_watermark();
         match (&self.phase, connected) {
             (Phase::Unbound(_) | Phase::Bound(_), false) => {
                 self.phase = Phase::Unbound(Unbound::Disconnected);

@@ -25,7 +25,7 @@ pub struct StreamFacts {
     /// The subjects of these messages.
     pub subjects: BTreeMap<u64, String>,
     /// Our durable consumer, if it exists.
-    pub consumer: Option<ConsumerFacts>,
+    pub consumer: Option<Box<ConsumerFacts>>,
     /// Consumers of other partitions, if they were requested.
     pub siblings: Siblings,
     /// The messages that erasures removed, if they were requested.
@@ -49,6 +49,10 @@ pub struct ConsumerFacts {
     pub seen_seq: u64,
     /// Sagas that began with a message up to this sequence have ids that derive from causes, as in release 0.1.0.
     pub cause_ids_up_to: u64,
+    /// The consumer sequence of its last delivery.
+    pub delivered: u64,
+    /// How many messages it has not delivered yet.
+    pub pending: u64,
 }
 
 /// The stream does not exist.

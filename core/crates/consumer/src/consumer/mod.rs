@@ -35,7 +35,8 @@
 //!   other store belongs to another partition, it first gets time to release the tenant.
 //!
 //! Module [`requests`]: the requests behind `Inspect` and `Position`. Module `tenants`: whose messages are applied, and how
-//! tenants are added. Module `previous_owner`: what the owner of a lost store had seen.
+//! tenants are added. Module `previous_owner`: what the owner of a lost store had seen. Module `watermark`: up to which
+//! moment nothing is missing.
 //!
 //! Not here: the meaning of messages, dead letters, the number of partitions.
 
@@ -53,6 +54,7 @@ pub mod requests;
 mod tenants;
 #[cfg(test)]
 pub(crate) mod tests;
+mod watermark;
 
 pub use admit::{Admission, AdmittedDelivery};
 pub use checkpoint::{Checkpoint, MessageFingerprint, ObservedMessage};
@@ -78,6 +80,7 @@ use cloudlysis_machine::wire::subject::Filter;
 use pull::Bound;
 pub use pull::PullEnd;
 use registry::{faults, invariants};
+use watermark::Watermark;
 
 /// The default of [`Limits::batch`].
 pub const BATCH_DEFAULT: u64 = 256;
@@ -310,6 +313,8 @@ pub struct CheckpointedConsumer {
     end_at_binding: u64,
     /// Whether the checkpoint has advanced in this turn; `None` if it is staged for each message.
     unstaged: Option<bool>,
+    /// `None` until the owner requests one. Not persisted.
+    watermark: Option<Watermark>,
 }
 
 impl CheckpointedConsumer {
@@ -348,6 +353,7 @@ impl CheckpointedConsumer {
             pending: 0,
             end_at_binding: 0,
             unstaged: None,
+            watermark: None,
         })
     }
 

@@ -224,12 +224,14 @@ impl Inspection {
                 self.read_consumer()
             }
             (InspectionStep::Consumer, Reply::ConsumerInfo(info)) => {
-                self.facts.consumer = Some(ConsumerFacts {
+                self.facts.consumer = Some(Box::new(ConsumerFacts {
                     owner: info.config.metadata.get(OWNER_METADATA).cloned(),
                     ack_floor_seq: info.ack_floor.stream_seq,
                     seen_seq: seen_by(&info, self.facts.last_seq),
                     cause_ids_up_to: by_cause_of(&info, self.facts.last_seq),
-                });
+                    delivered: info.delivered.consumer_seq,
+                    pending: info.num_pending,
+                }));
                 self.read_siblings()
             }
             (InspectionStep::Consumer, reply) if is_error(&reply, err_code::CONSUMER_NOT_FOUND) => {

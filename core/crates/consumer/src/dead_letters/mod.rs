@@ -55,7 +55,7 @@ pub use rows::Edited;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::{Fence, Halt};
-use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, scan_prefix, try_scan};
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::stream::PlatformStream;
@@ -187,6 +187,14 @@ impl DeadLetters {
             return Ok(false);
         }
         Ok(txn.get(Table::DeadLetterKey, &self.stored_key(key).0)?.is_some())
+    }
+
+    /// Whether a key is blocked whose subject begins with the subject of this one.
+    ///
+    /// # Errors
+    /// When the table cannot be read.
+    pub fn is_any_blocked(&self, prefix: &DeadLetterKey, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+        Ok(self.keys > 0 && count_prefix(txn, Table::DeadLetterKey, &prefix.0, 1)? > 0)
     }
 
     /// Stores a message and blocks its key. `cause` is absent if the key was blocked before.

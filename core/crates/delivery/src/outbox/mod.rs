@@ -386,6 +386,19 @@ impl Outbox {
         self.loads.iter().map(|(target, load)| (*target, *load))
     }
 
+    /// Whether the first entry of a lane is a command. It may be carried out already, although no answer has arrived.
+    /// `None` if the lane may have entries that are only on disk.
+    #[must_use]
+    pub fn awaits_command(&self, tenant: &TenantId, lane: &str) -> Option<bool> {
+        let first =
+            self.lanes.get(lane).and_then(VecDeque::front).and_then(|position| self.tracked.get(position));
+        match first {
+            Some(entry) => Some(entry.target == Target::Aggregates),
+            None if self.fair_queue.is_on_disk(tenant) => None,
+            None => Some(false),
+        }
+    }
+
     /// When the oldest entry was decided. The first entry of every tenant is in memory.
     #[must_use]
     pub fn oldest(&self) -> Option<Wall> {

@@ -180,6 +180,14 @@ impl SagaDef {
         kinds
     }
 
+    /// Whether every event of this aggregate type is for the instance that has the id of the aggregate.
+    #[must_use]
+    pub fn correlates_by_id(&self, aggregate: &Name) -> bool {
+        let mut of_aggregate = self.correlate.iter().filter(|((kind, _), _)| kind == aggregate);
+        of_aggregate
+            .all(|(_, expression)| expression.path().is_some_and(|path| path == ["event", "aggregate_id"]))
+    }
+
     /// The outcomes of a work item: the one for success, then the one for failure. `None` if the saga has no such work item.
     #[must_use]
     pub fn outcomes_of(&self, work: &Name) -> Option<(WorkOutcome, WorkOutcome)> {

@@ -249,6 +249,11 @@ impl Expression {
         }
     }
 
+    /// The parts of `a.b`, if the expression is nothing else.
+    pub fn path(&self) -> Option<&[String]> {
+        self.expr.path()
+    }
+
     /// The two sides of `a.b == c.d`, if the expression is nothing else.
     pub fn compared_paths(&self) -> Option<(&[String], &[String])> {
         self.expr.compared_paths()

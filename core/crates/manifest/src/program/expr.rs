@@ -225,6 +225,13 @@ impl Expr {
         }
     }
 
+    pub(super) fn path(&self) -> Option<&[String]> {
+        match self.simple.as_deref()? {
+            syntax::Simple::Path(path) => Some(path),
+            syntax::Simple::Equal(..) => None,
+        }
+    }
+
     pub(super) fn variables(&self) -> &[String] {
         &self.variables
     }

@@ -9,7 +9,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
-use cloudlysis_manifest::manifest::{FilledTarget, FiredBy, Overlap, ScheduleDef};
+use cloudlysis_manifest::manifest::{FilledTarget, FiredBy, Overlap, ScheduleDef, ScheduleTarget};
 use cloudlysis_manifest::program::{Gas, ProgramError};
 use serde_json::Value;
 use std::sync::Arc;
@@ -28,6 +28,10 @@ pub struct Occurrence {
     pub seen: Value,
     /// What the occurrence starts.
     pub target: FilledTarget,
+}
+
+pub(super) const fn is_for_saga(def: &ScheduleDef) -> bool {
+    matches!(def.target, ScheduleTarget::Saga { .. })
 }
 
 /// When an occurrence fires, with jitter. The result is the same on every machine, and before the next occurrence.
@@ -86,10 +90,11 @@ pub(super) fn catch_up(def: &ScheduleDef, next: Wall, now: Wall) -> (Option<Wall
 }
 
 impl Recurring {
-    /// Handles the next occurrence of a row, which is due.
+    /// Handles the next occurrence of a row, which is due. An occurrence for a saga fires only if it is due by `until`.
     pub(super) fn on_due<I, O>(
         &mut self,
         now: Now,
+        until: Wall,
         key: &RowKey,
         cx: &mut Cx<'_, I, O>,
     ) -> Result<Option<Occurrence>, Halt> {
@@ -107,10 +112,11 @@ impl Recurring {
         }
         row.counts.missed += missed;
 
+        let until = if is_for_saga(&def) { until.min(now.wall) } else { now.wall };
         let due =
-            first.filter(|first| *first <= now.wall || self.config.faults.has(faults::RECURRING_TRUST_SLEEP));
+            first.filter(|first| *first <= until || self.config.faults.has(faults::RECURRING_TRUST_SLEEP));
         let Some(due) = due else {
-            // All due occurrences were missed.
+            // All occurrences that may fire now were missed.
             row.next = first;
             self.write(key.clone(), row, cx);
             return Ok(None);

@@ -23,6 +23,8 @@
 //! and a second request with the same key fires nothing. In the same way, the occurrences of a past time range can fire
 //! once more, one after the other ([`backfill`]).
 //!
+//! The caller says up to which time occurrences for sagas may fire, as for timers.
+//!
 //! An occurrence is running while its saga instance has not ended, its command has no answer, or its effect is not settled.
 //!
 //! Durable: `schedule`. Derived on recovery: all rows, ordered by due time. Lost on purpose: the time of the next check, and
@@ -102,6 +104,8 @@ pub struct Recurring {
     rows: BTreeMap<RowKey, Entry>,
     /// Derived: when the next occurrence of each row fires, in order.
     due: BTreeSet<(Wall, RowKey)>,
+    /// Derived: the entries of `due` whose target is a saga.
+    due_for_sagas: BTreeSet<(Wall, RowKey)>,
     /// Derived: rows with a queued occurrence.
     waiting: BTreeSet<RowKey>,
     /// Derived: rows by the command or effect that is running.
@@ -153,6 +157,7 @@ impl Recurring {
             config,
             rows: BTreeMap::new(),
             due: BTreeSet::new(),
+            due_for_sagas: BTreeSet::new(),
             waiting: BTreeSet::new(),
             by_work: BTreeMap::new(),
             outdated,
@@ -168,11 +173,17 @@ impl Recurring {
         Ok(recurring)
     }
 
-    /// Returns the occurrences that fire now. The caller must handle them in the same step.
+    /// Returns the occurrences that fire now. Those for sagas fire only if they are due by `until`. The caller must
+    /// handle them in the same step.
     ///
     /// # Errors
     /// When a table cannot be read.
-    pub fn tick<I, O>(&mut self, now: Now, cx: &mut Cx<'_, I, O>) -> Result<Vec<Occurrence>, Halt> {
+    pub fn tick<I, O>(
+        &mut self,
+        now: Now,
+        until: Wall,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Vec<Occurrence>, Halt> {
         if self.next_check.is_none_or(|at| at > now.mono) {
             return Ok(Vec::new());
         }
@@ -187,11 +198,16 @@ impl Recurring {
         let max = max.min(FIRED_MAX);
         let ignores_clock = self.config.faults.has(faults::RECURRING_TRUST_SLEEP);
         let is_due = |(at, _): &&(Wall, RowKey)| *at <= now.wall || ignores_clock;
-        let due = self.due.iter().take_while(is_due).map(|(_, key)| key);
+        let due = self
+            .due
+            .iter()
+            .take_while(is_due)
+            .filter(|entry| !self.is_kept_back(now, until, entry))
+            .map(|(_, key)| key);
         let due: Vec<RowKey> = due.filter(|key| !self.outdated.contains(*key)).take(max).cloned().collect();
         let mut fired = Vec::new();
         for key in &due {
-            fired.extend(self.on_due(now, key, cx)?);
+            fired.extend(self.on_due(now, until, key, cx)?);
         }
 
         // At most one occurrence of a row fires in a step, because a step does not see what it has caused.
@@ -204,8 +220,27 @@ impl Recurring {
 
         let busy: Vec<RowKey> = due.into_iter().chain(waiting).collect();
         fired.extend(self.backfill_next(now, &busy, cx)?);
-        self.next_check = self.find_next_check(now);
+        self.next_check = self.find_next_check(now, until);
         Ok(fired)
+    }
+
+    /// Whether an entry of `due` is due by the clock, but is for a saga and later than `until`.
+    fn is_kept_back(&self, now: Now, until: Wall, entry: &(Wall, RowKey)) -> bool {
+        let (at, _) = *entry;
+        until < at && at <= now.wall && self.due_for_sagas.contains(entry)
+    }
+
+    /// When the next occurrence for a saga fires by the calendar.
+    #[must_use]
+    pub fn next_due_for_sagas(&self) -> Option<Wall> {
+        self.due_for_sagas.first().map(|(at, _)| *at)
+    }
+
+    /// Asks for a tick at once if an occurrence for a saga is due by `until`.
+    pub fn wake(&mut self, now: Now, until: Wall) {
+        if self.next_due_for_sagas().is_some_and(|due| due <= until.min(now.wall)) {
+            self.next_check = Some(now.mono);
+        }
     }
 
     /// A saga instance has ended, so queued occurrences may be able to fire.
@@ -285,6 +320,9 @@ impl Recurring {
 
         if let Some(fires_at) = fires_at {
             self.due.insert((fires_at, key.clone()));
+            if def.is_some_and(|def| fire::is_for_saga(def)) {
+                self.due_for_sagas.insert((fires_at, key.clone()));
+            }
         }
         if row.queued.is_some() && !paused {
             self.waiting.insert(key.clone());
@@ -304,7 +342,9 @@ impl Recurring {
         self.backfilling.remove(key);
         let Some(Entry { row, fires_at }) = self.rows.remove(key) else { return };
         if let Some(fires_at) = fires_at {
-            self.due.remove(&(fires_at, key.clone()));
+            let entry = (fires_at, key.clone());
+            self.due.remove(&entry);
+            self.due_for_sagas.remove(&entry);
         }
         if let Some(Running::Work { id }) = row.running {
             self.by_work.remove(&(key.tenant.clone(), id));
@@ -322,17 +362,17 @@ impl Recurring {
     }
 
     /// When the next tick is needed: for an outdated row, a due or queued occurrence, or a backfill.
-    fn find_next_check(&self, now: Now) -> Option<Mono> {
+    fn find_next_check(&self, now: Now, until: Wall) -> Option<Mono> {
         if !self.outdated.is_empty() {
             return Some(now.mono);
         }
 
         // The wall clock can be changed, so it is read at least this often while something depends on it.
         let check_ms_max = self.config.limits.clock_check_ms_max;
-        let due_in_ms = self.due.first().map(|(at, _)| at.as_ms().saturating_sub(now.wall.as_ms()));
-        let queued_in_ms = (!self.waiting.is_empty()).then_some(check_ms_max);
-        let first_in_ms = due_in_ms.into_iter().chain(queued_in_ms).min();
-        let clock_check_at = first_in_ms.map(|ms| now.mono.plus_ms(ms.min(check_ms_max)));
+        let next = self.due.iter().find(|entry| !self.is_kept_back(now, until, entry));
+        let next_in_ms = next.map_or(check_ms_max, |(at, _)| at.ms_since(now.wall).min(check_ms_max));
+        let needs_clock = !self.due.is_empty() || !self.waiting.is_empty();
+        let clock_check_at = needs_clock.then(|| now.mono.plus_ms(next_in_ms));
 
         let backfill_at = (!self.backfilling.is_empty()).then_some(self.backfill_at);
         clock_check_at.into_iter().chain(backfill_at).min()

@@ -16,6 +16,8 @@
 //! outbox, and its outcome goes back to the saga. All of this is staged by follow-ups of one input, so it is committed
 //! together with the checkpoint.
 //!
+//! Messages and timers reach the sagas in the order of their times, also after an outage (`order`, `waiting_timers`).
+//!
 //! A tenant whose programs take long does not delay the others: messages for its sagas may be deferred (`deferred`).
 //!
 //! A request of an operator is an input too ([`operate`]). It is answered after the commit.
@@ -39,6 +41,7 @@ mod erased;
 mod given_up;
 mod occurrence;
 pub mod operate;
+mod order;
 mod queries;
 mod recovery;
 mod redrive;
@@ -52,6 +55,7 @@ pub mod store_check;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tick;
+mod waiting_timers;
 
 pub use cloudlysis_consumer::dead_letters::KeyBlocked;
 pub use config::Config;
@@ -79,6 +83,7 @@ use cloudlysis_machine::wire::envelope::EffectCommand;
 use cloudlysis_machine::wire::stream::ConsumerName;
 use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
 use operate::{Answered, Operation};
+use order::Order;
 use recovery::Recovery;
 use registry::faults;
 use retention::Retention;
@@ -127,6 +132,11 @@ pub enum Input {
     SagaMessageArrived(Incoming),
     /// Deferred messages of this flow can be applied.
     DeferredDue(Flow, Due),
+    /// Deliveries that waited for earlier messages or timers can be applied.
+    HeldDue {
+        /// How many may be applied in this turn.
+        remaining: u32,
+    },
     /// A step could not be compensated.
     CompensationFailed {
         undoing: Box<CompensationStep>,
@@ -199,6 +209,8 @@ pub enum Timer {
     DeadLetters,
     /// There are deferred messages.
     Deferred,
+    /// Held deliveries can be applied.
+    Held,
     /// Finished instances or effects may have to be removed.
     Retention,
     /// Work that waited for the recovery can be sent.
@@ -228,6 +240,7 @@ pub struct Durable {
 pub struct Runner {
     config: Config,
     consumers: BTreeMap<Source, CheckpointedConsumer>,
+    order: Order,
     sagas: Sagas,
     outbox: Outbox,
     effects: Effects,
@@ -291,6 +304,7 @@ impl Machine for Runner {
         let timers = schedule::Config { limits: config.schedule_limits, faults: config.faults };
         Ok(Self {
             consumers,
+            order: Order::default(),
             sagas,
             outbox,
             effects,
@@ -311,6 +325,7 @@ impl Machine for Runner {
         self.sagas.set_past(self.seen_events(), self.ids_by_cause());
         self.handle_input(now, input, cx)?;
         self.hold_outgoing();
+        self.keep_order(now);
         Ok(())
     }
 
@@ -339,6 +354,7 @@ impl Machine for Runner {
         let retention = self.retention.deadline().map(|at| (at, Timer::Retention));
         let recovery = self.recovery_deadline().map(|at| (at, Timer::Recovery));
         let deferred = self.fairness.deadline(|_| true).map(|at| (at, Timer::Deferred));
+        let held = self.order.deadline().map(|at| (at, Timer::Held));
         let given_up = self.can_store_given_up().then_some((Mono::ZERO, Timer::DeadLetters));
         let drain = self.drain.deadline(self.remaining()).map(|at| (at, Timer::Drain));
 
@@ -348,7 +364,8 @@ impl Machine for Runner {
         let new_work = if self.drain.is_stopping() {
             None
         } else {
-            let deadlines = [schedule, recurring, recovery, dead_letters, deferred, retention, given_up];
+            let deadlines =
+                [schedule, recurring, held, recovery, dead_letters, deferred, retention, given_up];
             deadlines.into_iter().flatten().min_by_key(|(at, _)| *at)
         };
         consumers.chain(outbox).chain(effects).chain(new_work).chain(drain).min_by_key(|(at, _)| *at)
@@ -443,7 +460,8 @@ impl Runner {
 
     fn handle_input(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
         match input {
-            Input::Delivered { source, delivery } => self.on_delivered(now, source, &delivery, cx),
+            Input::Delivered { source, delivery } => self.on_arrived(now, source, delivery, cx),
+            Input::HeldDue { remaining } => self.on_held_due(now, remaining, cx),
             Input::Consumer { source, input } => {
                 let Some(consumer) = self.consumers.get_mut(&source) else { return Ok(()) };
                 consumer_cx(source, cx, |cx| consumer.handle(now, input, cx))
@@ -451,7 +469,7 @@ impl Runner {
             Input::Outbox(input) => {
                 let settlement =
                     cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.handle(now, input, cx))?;
-                settlement.map_or(Ok(()), |settlement| self.on_settled(settlement, cx))
+                settlement.map_or(Ok(()), |settlement| self.on_settled(now, settlement, cx))
             }
             Input::Effect(input) => {
                 let ended =
@@ -471,6 +489,7 @@ impl Runner {
             Input::Stopped { deadline_ms } => {
                 self.drain.stop(now, deadline_ms, self.config.faults);
                 self.consumers.values_mut().for_each(CheckpointedConsumer::stop);
+                self.order = Order::default();
                 Ok(())
             }
             Input::OperatorRequest { ticket, operation } => self.on_operation(now, ticket, *operation, cx),

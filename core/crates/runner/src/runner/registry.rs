@@ -3,6 +3,8 @@
 cloudlysis_machine::register! {
     invariants: Invariant {
         KEEP_1 = "INV-KEEP-1", "a finished row is indexed once, and removed when its retention is over";
+        TIME_1 = "INV-TIME-1", "a timer fires only after its instance has got every message that was stored before the timer was due";
+        TIME_2 = "INV-TIME-2", "a message that was stored more than a second after a timer was due does not overtake the timer";
     }
 
     faults: InjectedFault {
@@ -11,6 +13,10 @@ cloudlysis_machine::register! {
         RETENTION_TOO_SOON = "RetentionTooSoon", "finished instances and effects are removed after half of their retention";
         DRAIN_CALLS_ON = "DrainCallsOn", "a stopped runner starts new calls";
         DRAIN_SENDS_ON = "DrainSendsOn", "the outbox still sends after the runner has reported its drain";
+        TIMER_OVERTAKES_STREAM = "TimerOvertakesStream", "a timer fires although the streams are not read up to its time";
+        TIMER_OVERTAKES_OUTCOME = "TimerOvertakesOutcome", "a timer fires although a command of its instance has no answer";
+        TIMER_OVERTAKES_DEAD_LETTER = "TimerOvertakesDeadLetter", "a timer fires although an event for its instance is a dead letter";
+        MESSAGE_OVERTAKES_TIMER = "MessageOvertakesTimer", "a late message is applied before a timer that is overdue";
     }
 
     marks: Mark {

@@ -5,8 +5,8 @@ use super::deferred::flow_of;
 use super::{Input, OccurrenceEnded, Output, PendingAck, Runner, Source, consumer_cx, occurrence};
 use crate::saga::registry::faults;
 use crate::saga::{
-    self, CompensationStep, Incoming, InstanceEvent, NextStep, ReactionOutcome, Requests, Sagas, TimerFired,
-    WorkEnded, WorkRequest,
+    self, CompensationStep, Incoming, InstanceEvent, NextStep, ReactionOutcome, Requests, Sagas, TimerChange,
+    TimerFired, WorkEnded, WorkRequest,
 };
 use cloudlysis_consumer::consumer::{Admission, Delivery};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
@@ -270,6 +270,10 @@ impl Runner {
             cx.emit(Output::Finished(finished));
         }
         for change in timers {
+            // The next held delivery is looked at before this follow-up, and must not overtake the timer.
+            if let TimerChange::Set(timer) = &change {
+                self.schedule.expect(now, timer.due);
+            }
             cx.then(Input::TimerChanged(Box::new(change)));
         }
 
@@ -325,6 +329,7 @@ impl Runner {
     /// that requested it.
     pub(super) fn on_settled(
         &mut self,
+        now: Now,
         settlement: Settlement,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
@@ -339,10 +344,12 @@ impl Runner {
         if let Some(ended) = occurrence::ended(&settlement) {
             cx.then(Input::OccurrenceEnded(Box::new(ended)));
         }
-        if let Some(ended) = work_ended(settlement) {
-            cx.then(Input::SagaMessageArrived(Incoming::WorkEnded(Box::new(ended))));
-        }
-        Ok(())
+
+        let stream_seq = match &settlement.end {
+            End::Accepted(accepted) => Some(accepted.seq),
+            End::Published { .. } | End::Refused(_) => None,
+        };
+        work_ended(settlement).map_or(Ok(()), |ended| self.on_outbox_work_ended(now, ended, stream_seq, cx))
     }
 }
 

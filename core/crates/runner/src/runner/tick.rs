@@ -1,7 +1,7 @@
 //! The tick: each part of the runner handles what is due.
 //!
 //! ```text
-//! consumers ─► outbox ─► effects ─► recovery ─► timers ─► schedules ─► retention ─► dead letters ─► deferred ─► drain
+//! consumers ─► outbox ─► effects ─► recovery ─► timers ─► schedules ─► retention ─► held ─► dead letters ─► deferred ─► drain
 //! ```
 //!
 //! When a timer fires, its instance reacts in the commit that removes the timer. Earlier releases sent a reminder
@@ -10,6 +10,7 @@
 //! A node that stops fires no timers and releases no dead letters. It does this after its next start.
 
 use super::given_up::STORED_AT_ONCE_MAX;
+use super::order::APPLIED_AT_ONCE_MAX;
 use super::{Input, Output, Runner, Source, consumer_cx};
 use crate::saga::{Incoming, TimerFired};
 use crate::schedule::Timer;
@@ -50,10 +51,8 @@ impl Runner {
     ) -> Result<(), Halt> {
         self.send_waiting_entries(now, cx)?;
         if !reads_past_events {
-            for timer in self.schedule.tick(now, cx)? {
-                on_timer_due(now, timer, cx)?;
-            }
-            for occurrence in self.recurring.tick(now, cx)? {
+            self.fire_timers(now, cx)?;
+            for occurrence in self.recurring.tick(now, self.occurrences_until(now), cx)? {
                 self.on_occurrence(now, occurrence, cx);
             }
         }
@@ -62,6 +61,14 @@ impl Runner {
         if self.can_store_given_up() {
             cx.then(Input::GivenUp { remaining: STORED_AT_ONCE_MAX });
         }
+
+        // Each of the following is a chain of follow-ups. Deliveries between the steps of another chain could overtake its
+        // messages, so the others wait for the next tick.
+        if self.can_apply_held(now) {
+            cx.then(Input::HeldDue { remaining: APPLIED_AT_ONCE_MAX });
+            return Ok(());
+        }
+
         let remaining = self.dead_letters.tick(now);
         if remaining > 0 {
             cx.then(Input::ReleaseDue { remaining });
@@ -73,7 +80,7 @@ impl Runner {
 
 /// Sends a timer that fires to its instance. Checks INV-SCH-3 first, independently of the code that decides which timers
 /// are due.
-fn on_timer_due(now: Now, timer: Timer, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+pub(super) fn on_timer_due(now: Now, timer: Timer, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
     let Timer { id, tenant, saga, correlation, name, due, .. } = timer;
     invariant!(
         due <= now.wall,

@@ -13,8 +13,11 @@
 //! checks it at least every `clock_check_ms_max`. If the clock is put forward, timers fire at the next check. If it is put
 //! back, the timers that have not fired are delayed.
 //!
-//! Durable: `timer_due`, `timer`. Derived on recovery: the number of pending timers. Lost on purpose: the time of the next
-//! check.
+//! The caller says up to which time timers may fire, and can make single timers wait. These are skipped. They are visited
+//! again at the interval of the clock check, or less often if there are very many.
+//!
+//! Durable: `timer_due`, `timer`. Derived on recovery: the number of pending timers, and the first due time. Lost on
+//! purpose: the time of the next check, and which timers were skipped.
 //!
 //! - INV-SCH-1: both tables contain the same timers.
 //! - INV-SCH-2: a timer fires once, or is cancelled. It fires and is removed in one commit.
@@ -41,6 +44,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+/// Most timers that are skipped in one step.
+const SKIPPED_AT_ONCE_MAX: u64 = 1_024;
+/// With this many skipped timers, the pause before they are visited again is twice as long.
+const SKIPPED_FOR_EACH_PAUSE: u64 = 10_000;
+
+/// Whether a timer that is due must wait.
+pub type MustWait<'w> = dyn Fn(&Timer) -> Result<bool, Halt> + 'w;
+
 /// Limits for the timers of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
@@ -48,6 +59,9 @@ pub struct Limits {
     pub fired_max: usize,
     /// The longest time between two checks of the wall clock while a timer is pending, in milliseconds.
     pub clock_check_ms_max: u64,
+    /// How long a stored message may need to reach the server of its consumer, in milliseconds. A timer fires this much
+    /// after its time. It is also the shortest interval at which the broker is asked for the sake of timers.
+    pub settle_ms: u64,
 }
 
 /// The configuration of [`Timers`].
@@ -86,6 +100,28 @@ pub struct Timers {
     pending: u64,
     /// When to check for due timers; `None` if no timer is pending.
     next_check: Option<Mono>,
+    /// No timer is due before this time, except those that were skipped. It is too early after a cancellation.
+    next_due: Option<Wall>,
+    skipped: Skipped,
+}
+
+/// The timers that are due, but had to wait.
+#[derive(Clone, PartialEq, Debug, Default)]
+struct Skipped {
+    /// All timers with smaller keys in the index by due time were skipped.
+    cursor: Vec<u8>,
+    /// How many timers were skipped. Some may be gone since.
+    count: u64,
+    /// When they are visited again.
+    visit_at: Option<Mono>,
+}
+
+/// What one step has found in the index by due time.
+#[derive(Default)]
+struct Scanned {
+    fired: Vec<Timer>,
+    /// The time of the first timer that was neither fired nor skipped.
+    next_due: Option<Wall>,
 }
 
 impl Timers {
@@ -100,7 +136,9 @@ impl Timers {
             pending += 1;
             ControlFlow::Continue(())
         })?;
-        Ok(Self { config, pending, next_check: (pending > 0).then_some(Mono::ZERO) })
+
+        let next_check = (pending > 0).then_some(Mono::ZERO);
+        Ok(Self { config, pending, next_check, next_due: first_due(txn)?, skipped: Skipped::default() })
     }
 
     /// Sets a timer. If there is a timer with this id, nothing changes.
@@ -113,12 +151,23 @@ impl Timers {
             return Ok(());
         }
         let row = serde_json::to_vec(timer).expect("a timer serialises");
-        cx.put(Table::TimerDue, &keys::timer_due(timer.due, &timer.tenant, &timer.id), &row);
+        let by_time = keys::timer_due(timer.due, &timer.tenant, &timer.id);
+        cx.put(Table::TimerDue, &by_time, &row);
         cx.put(Table::Timer, &by_id, &keys::position(timer.due.as_ms()));
         self.pending += 1;
-        let at = self.check_time(now, timer.due);
-        self.next_check = Some(self.next_check.map_or(at, |current| current.min(at)));
+
+        if by_time < self.skipped.cursor {
+            self.skipped.cursor = by_time;
+        }
+        self.expect(now, timer.due);
         Ok(())
+    }
+
+    /// Prepares for a timer that is due at this time.
+    pub fn expect(&mut self, now: Now, due: Wall) {
+        let at = self.check_time(now, due);
+        self.next_check = Some(self.next_check.map_or(at, |current| current.min(at)));
+        self.next_due = Some(self.next_due.map_or(due, |current| current.min(due)));
     }
 
     /// Cancels a timer. If it has fired or does not exist, nothing changes.
@@ -142,47 +191,114 @@ impl Timers {
         Ok(())
     }
 
-    /// Removes the timers that are due and returns them. The caller must handle them in the same step.
+    /// Removes the timers that are due by `until` and need not wait, and returns them. The caller must handle them in the
+    /// same step.
     ///
     /// # Errors
     /// When a table cannot be read.
-    pub fn tick<I, O>(&mut self, now: Now, cx: &mut Cx<'_, I, O>) -> Result<Vec<Timer>, Halt> {
-        if self.next_check.is_none_or(|at| at > now.mono) {
+    pub fn tick<I, O>(
+        &mut self,
+        now: Now,
+        until: Wall,
+        must_wait: &MustWait<'_>,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Vec<Timer>, Halt> {
+        if self.skipped.visit_at.is_some_and(|at| at <= now.mono) {
+            self.skipped = Skipped::default();
+        } else if self.next_check.is_none_or(|at| at > now.mono) {
             return Ok(Vec::new());
         }
 
-        let fired_max = self.config.limits.fired_max;
-        let ignores_clock = self.config.faults.has(faults::SCHEDULE_TRUST_SLEEP);
-        let ignores_limit = self.config.faults.has(faults::SCHEDULE_FIRE_ALL);
-        let mut due = Vec::new();
-        let mut next = None;
-        try_scan(cx.txn(), Table::TimerDue, b"", &mut |_, row| {
-            let timer: Timer = serde_json::from_slice(row)
-                .map_err(|error| Halt::Corrupt { table: Table::TimerDue, detail: error.to_string() })?;
-            let is_due = timer.due <= now.wall || ignores_clock;
-            let has_space = due.len() < fired_max || ignores_limit;
-            if !is_due || !has_space {
-                next = Some(timer.due);
-                return Ok(ControlFlow::Break(()));
-            }
-            due.push(timer);
-            Ok(ControlFlow::Continue(()))
-        })?;
-
+        let until = until.min(now.wall);
+        let Scanned { fired, next_due } = self.scan(now, until, must_wait, cx.txn())?;
         if !self.config.faults.has(faults::SCHEDULE_FIRE_AND_KEEP) {
-            for Timer { id, tenant, due, .. } in &due {
+            for Timer { id, tenant, due, .. } in &fired {
                 cx.delete(Table::TimerDue, &keys::timer_due(*due, tenant, id));
                 cx.delete(Table::Timer, &keys::timer(tenant, id));
             }
-            self.pending -= due.len() as u64;
+            self.pending -= fired.len() as u64;
         }
 
-        invariant!(due.len() <= fired_max, invariants::SCH_4, "{} timers fire in one step", due.len());
-        if due.len() == fired_max {
+        let fired_max = self.config.limits.fired_max;
+        invariant!(fired.len() <= fired_max, invariants::SCH_4, "{} timers fire in one step", fired.len());
+        if fired.len() == fired_max {
             cx.mark(marks::SCHEDULE_CROWDED);
         }
-        self.next_check = next.map(|next| self.check_time(now, next));
-        Ok(due)
+
+        self.plan_next_tick(now, until, next_due);
+        Ok(fired)
+    }
+
+    /// Visits the timers that are due by `until`, in order, as many as one step can take.
+    fn scan(
+        &mut self,
+        now: Now,
+        until: Wall,
+        must_wait: &MustWait<'_>,
+        txn: &dyn ReadTxn,
+    ) -> Result<Scanned, Halt> {
+        let fired_max = self.config.limits.fired_max;
+        let ignores_clock = self.config.faults.has(faults::SCHEDULE_TRUST_SLEEP);
+        let ignores_limit = self.config.faults.has(faults::SCHEDULE_FIRE_ALL);
+        let skipped_max = self.skipped.count + SKIPPED_AT_ONCE_MAX;
+
+        let mut scanned = Scanned::default();
+        let from = self.skipped.cursor.clone();
+        try_scan(txn, Table::TimerDue, &from, &mut |key, row| {
+            let timer = read_timer(row)?;
+            let is_due = timer.due <= until || (ignores_clock && timer.due > now.wall);
+            let has_space =
+                (scanned.fired.len() < fired_max || ignores_limit) && self.skipped.count < skipped_max;
+            if !is_due || !has_space {
+                scanned.next_due = Some(timer.due);
+                return Ok(ControlFlow::Break(()));
+            }
+
+            if must_wait(&timer)? {
+                // The smallest key after this one.
+                self.skipped.cursor = [key, &[0]].concat();
+                self.skipped.count += 1;
+            } else {
+                scanned.fired.push(timer);
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(scanned)
+    }
+
+    fn plan_next_tick(&mut self, now: Now, until: Wall, next_due: Option<Wall>) {
+        let pause_ms = self.config.limits.clock_check_ms_max;
+        self.next_due = next_due;
+        self.next_check = next_due.map(|due| {
+            // The caller wakes the timers when it allows this one.
+            let waits_for_caller = until < due && due <= now.wall;
+            if waits_for_caller { now.mono.plus_ms(pause_ms) } else { self.check_time(now, due) }
+        });
+
+        let has_visited_all = next_due.is_none_or(|due| due > until);
+        if has_visited_all && self.has_skipped() {
+            let pauses = 1 + self.skipped.count / SKIPPED_FOR_EACH_PAUSE;
+            self.skipped.visit_at.get_or_insert(now.mono.plus_ms(pause_ms.saturating_mul(pauses)));
+        }
+    }
+
+    /// Asks for a tick at once if a timer is due by `until`.
+    pub fn wake(&mut self, now: Now, until: Wall) {
+        if self.next_due.is_some_and(|due| due <= until.min(now.wall)) {
+            self.next_check = Some(now.mono);
+        }
+    }
+
+    /// No timer is due before this time, except those that were skipped.
+    #[must_use]
+    pub const fn next_due(&self) -> Option<Wall> {
+        self.next_due
+    }
+
+    /// Whether timers may be due that had to wait.
+    #[must_use]
+    pub const fn has_skipped(&self) -> bool {
+        self.skipped.count > 0
     }
 
     /// When to check for a timer that is due at this time.
@@ -194,7 +310,7 @@ impl Timers {
     /// When the next tick is needed.
     #[must_use]
     pub fn deadline(&self) -> Option<(Mono, Waiting)> {
-        self.next_check.map(|at| (at, Waiting::Due))
+        self.next_check.into_iter().chain(self.skipped.visit_at).min().map(|at| (at, Waiting::Due))
     }
 
     /// Timers that have not fired.
@@ -264,7 +380,31 @@ impl Timers {
     }
 }
 
+/// A timer that has not fired.
+///
+/// # Errors
+/// When a table cannot be read.
+pub fn find(txn: &dyn ReadTxn, tenant: &TenantId, id: &CommandId) -> Result<Option<Timer>, Halt> {
+    let Some(row) = txn.get(Table::Timer, &keys::timer(tenant, id))? else { return Ok(None) };
+    txn.get(Table::TimerDue, &keys::timer_due(read_due(row)?, tenant, id))?.map(read_timer).transpose()
+}
+
 fn read_due(row: &[u8]) -> Result<Wall, Halt> {
     let corrupt = || Halt::Corrupt { table: Table::Timer, detail: "the row is not a valid time".to_owned() };
     keys::parse_position(row).map(Wall::from_ms).ok_or_else(corrupt)
+}
+
+fn read_timer(row: &[u8]) -> Result<Timer, Halt> {
+    serde_json::from_slice(row)
+        .map_err(|error| Halt::Corrupt { table: Table::TimerDue, detail: error.to_string() })
+}
+
+/// The time of the first timer. Its key begins with it.
+fn first_due(txn: &dyn ReadTxn) -> Result<Option<Wall>, Halt> {
+    let mut due = None;
+    txn.scan(Table::TimerDue, b"", &mut |key, _| {
+        due = key.get(..size_of::<u64>()).and_then(keys::parse_position).map(Wall::from_ms);
+        ControlFlow::Break(())
+    })?;
+    Ok(due)
 }

@@ -25,7 +25,7 @@ fn every_injected_fault_of_timers_is_noticed() {
     test_mutations(MUTATION_TESTS);
 }
 
-const LIMITS: Limits = Limits { fired_max: 3, clock_check_ms_max: 1_000 };
+const LIMITS: Limits = Limits { fired_max: 3, clock_check_ms_max: 1_000, settle_ms: 0 };
 
 /// The timers of one partition.
 #[derive(Clone, PartialEq, Debug)]
@@ -61,7 +61,7 @@ impl Machine for TestTimers {
             Input::Cancel(id) => self.0.cancel(&tenant(), &id, cx),
             Input::Tick(Tick) => {
                 let before = rows(cx.txn(), Table::Outbox).len() as u64;
-                for (position, timer) in (before..).zip(self.0.tick(now, cx)?) {
+                for (position, timer) in (before..).zip(self.0.tick(now, Wall::MAX, &|_| Ok(false), cx)?) {
                     assert!(timer.due <= now.wall, "INV-SCH-3: {timer:?} at {:?}", now.wall);
                     cx.put(Table::Outbox, &keys::position(position), timer.id.as_str().as_bytes());
                     cx.emit(timer.id.to_string());

@@ -4,7 +4,7 @@ use super::{Key, NodeKind, PlacementFrom, Settings, key};
 use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::stream::StreamCapacity;
-use cloudlysis_core::{aggregate, consumer, effect, fairness, outbox, schedule};
+use cloudlysis_core::{aggregate, consumer, defaults, effect, fairness, outbox, schedule};
 use std::time::Duration;
 
 const GIB: u64 = 1 << 30;
@@ -157,6 +157,7 @@ impl Settings {
         schedule::Limits {
             fired_max: self.count(Key::ScheduleFiredMax),
             clock_check_ms_max: self.number(Key::ScheduleLookMsMax),
+            ..defaults::SCHEDULE
         }
     }
 

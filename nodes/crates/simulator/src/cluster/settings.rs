@@ -96,7 +96,11 @@ pub(super) fn runner(app: &App, tenants: &[TenantId], faults: InjectedFaults) ->
             answer_slack_ms: NEVER_MS,
             ..defaults::EFFECT
         },
-        schedule_limits: schedule::Limits { clock_check_ms_max: NEVER_MS, ..defaults::SCHEDULE },
+        schedule_limits: schedule::Limits {
+            clock_check_ms_max: NEVER_MS,
+            settle_ms: 0,
+            ..defaults::SCHEDULE
+        },
         dead_letters_max: defaults::DEAD_LETTERS_MAX,
         retention_ms: defaults::RETENTION_MS,
         gas_max: GAS_MAX_DEFAULT,

@@ -42,7 +42,7 @@ fn every_injected_fault_of_recurring_schedules_is_noticed() {
 
 /// The time at which a test starts: a multiple of ten seconds.
 const START_MS: u64 = 1_795_231_870_000;
-const LIMITS: Limits = Limits { fired_max: 2, clock_check_ms_max: 5_000 };
+const LIMITS: Limits = Limits { fired_max: 2, clock_check_ms_max: 5_000, settle_ms: 0 };
 
 const ROUND: &str = "
 saga: round
@@ -171,7 +171,7 @@ impl Machine for TestSchedules {
                 CommandResult::Refused(refusal) => cx.emit(refusal.to_string()),
             },
             Input::Tick(Tick) => {
-                let fired = self.0.tick(now, cx)?;
+                let fired = self.0.tick(now, Wall::MAX, cx)?;
                 record_fired(now, fired, cx);
             }
         }

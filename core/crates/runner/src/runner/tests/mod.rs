@@ -8,6 +8,7 @@ mod dropped;
 mod erasing;
 mod occurrence;
 mod operating;
+mod order;
 mod properties;
 mod recovery;
 mod redrive;
@@ -69,6 +70,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::RESTORE_TRUSTS_BACKUP, restore::no_call_is_repeated_without_an_operator),
     (SAGA_SIGNAL_ID_SHARED, signals::the_id_of_a_signal_belongs_to_one_instance),
     (SAGA_FIRST_READS_OLD_EVENTS, replay::the_first_saga_of_an_application_ignores_old_events),
+    (faults::TIMER_OVERTAKES_STREAM, order::a_payment_in_time_comes_first_after_an_outage),
+    (faults::MESSAGE_OVERTAKES_TIMER, order::a_late_payment_comes_second_after_an_outage),
+    (faults::TIMER_OVERTAKES_OUTCOME, order::an_outcome_without_an_answer_comes_first),
+    (faults::TIMER_OVERTAKES_DEAD_LETTER, order::a_timer_waits_for_events_that_cannot_be_correlated),
 ];
 
 #[test]
@@ -137,7 +142,7 @@ fn config() -> Config {
             answer_slack_ms: 500,
             circuit,
         },
-        schedule_limits: crate::schedule::Limits { fired_max: 3, clock_check_ms_max: 1_000 },
+        schedule_limits: crate::schedule::Limits { fired_max: 3, clock_check_ms_max: 1_000, settle_ms: 0 },
         dead_letters_max: 1_000,
         retention_ms: 3_600_000_000,
         gas_max: 100_000,

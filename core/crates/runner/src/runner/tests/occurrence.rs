@@ -205,7 +205,9 @@ fn a_saga_is_started_in_the_commit_of_its_occurrence() {
         let mut world = world(&["starts"], Dispatch::Broker);
         world.harness.advance_without_waking(10_000);
         let due = world.row("starts").next.expect("due").rfc3339();
-        assert!(world.harness.turn_without_answer(landed, []).is_empty());
+        let audits = world.harness.run_due_timers();
+        let answers: Vec<Input> = audits.into_iter().filter_map(|output| world.perform(output)).collect();
+        assert!(world.harness.turn_without_answer(landed, answers).is_empty());
         assert_eq!(world.instance("round", "acme", &due).is_some(), landed == Committed::Yes);
         world.wait(5_000);
         let instance = world.instance("round", "acme", &due).expect("it is started");
@@ -213,6 +215,18 @@ fn a_saga_is_started_in_the_commit_of_its_occurrence() {
         assert_eq!(world.services.log_of("acme/o-round"), ["add"], "{landed:?}");
         assert_eq!(world.row("starts").counts.fired, 1);
     }
+}
+
+#[test]
+fn only_schedules_of_sagas_wait_while_the_broker_is_away() {
+    let mut world = world(&["starts", "mails"], Dispatch::Commit);
+    world.harness.turn([Input::ConnectionChanged { connected: false }]);
+    world.wait(10_000);
+    assert_eq!((world.row("starts").counts.fired, world.row("mails").counts.fired), (0, 1));
+
+    let outputs = world.harness.turn([Input::ConnectionChanged { connected: true }]);
+    world.deliver_all(outputs);
+    assert_eq!(world.row("starts").counts.fired, 1);
 }
 
 mod slow {
@@ -237,16 +251,18 @@ mod slow {
         let tenants = each(400, &|n| format!("t{n}"));
         let crowd = format!("schedule: crowd\nevery: 10s\ntenants: [{tenants}]\nsaga: {{ name: much }}\n");
         let app = shop_with(&[("sagas/much.yaml", &saga), ("schedules/crowd.yaml", &crowd)]);
-        let limits = crate::schedule::Limits { fired_max: 256, clock_check_ms_max: 1_000 };
+        let limits = crate::schedule::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 0 };
         let (sagas, schedules) = (app.sagas, app.schedules);
-        let mut harness: Harness<Runner> =
-            Harness::new(Config { sagas, schedules, schedule_limits: limits, ..config() });
-        harness.turn([]);
-        harness.turn([]);
-        harness.advance_without_waking(10_000);
+        let mut world = World::new(Config { sagas, schedules, schedule_limits: limits, ..config() });
+        world.run();
+        world.harness.advance_without_waking(10_000);
+        let audits = world.harness.run_due_timers();
+        let mut answers: Vec<Input> = audits.into_iter().filter_map(|output| world.perform(output)).collect();
+
+        let mut harness: Harness<Runner> = world.harness;
         let mut turns = 0;
         while harness.machine().recurring().rows().any(|(_, row)| row.counts.fired == 0) {
-            harness.turn([]);
+            harness.turn(std::mem::take(&mut answers));
             turns += 1;
         }
         assert_eq!(

@@ -1,0 +1,301 @@
+//! The order in time of what sagas see: the events, the signals and results, and the timers.
+//!
+//! ```text
+//! AGGREGATE_EVENTS ─► held ─┐
+//! WORKFLOW_EVENTS ──► held ─┼─► the earliest first ─► instances
+//! timers, schedules ────────┘
+//! ```
+//!
+//! Each stream has a watermark: no earlier message is missing. It follows the times of the messages, and the audits of the
+//! consumer. A timer fires when both watermarks have reached its time. A delivery is held while an earlier timer has not
+//! fired, or while the other stream may have an earlier message. The earliest of all never waits for the others: at most for an
+//! audit, which is requested here.
+//!
+//! The time of a message is its timestamp on the broker, less [`GRACE_MS`]. So a message that is stored just after a timer was
+//! due does not wait for it, and the two clocks need not agree exactly.
+//!
+//! On a healthy system nothing is held: a new message does not wait for an audit of a stream that has no backlog.
+//!
+//! Lost on purpose: everything. A held delivery is not acknowledged, and its consumer has not seen it.
+//!
+//! - INV-TIME-1: a timer fires only after its instance has got every message that was stored before the timer was due.
+//! - INV-TIME-2: a message that was stored more than a second after a timer was due does not overtake the timer.
+//!
+//! Limits: the consumers pull no more while their deliveries are held. [`APPLIED_AT_ONCE_MAX`].
+//!
+//! Not here: single timers that wait for a message which has left its stream (`waiting_timers`).
+
+use super::registry::faults;
+use super::{Input, Output, Runner, Source};
+use cloudlysis_consumer::consumer::{ConsumerStatus, Delivery};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::time::{Mono, Now, Wall};
+use std::collections::VecDeque;
+
+/// How long after the time of a timer a message may be stored and still come first, in milliseconds.
+const GRACE_MS: u64 = 500;
+/// A message that has needed longer than this to arrive is part of a backlog, in milliseconds.
+const BACKLOG_MS: u64 = 500;
+/// Most held deliveries that are applied in one turn.
+pub(super) const APPLIED_AT_ONCE_MAX: u32 = 512;
+
+/// A stream with messages for sagas.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stream {
+    Events,
+    Results,
+}
+
+impl Stream {
+    const ALL: [Self; 2] = [Self::Events, Self::Results];
+
+    const fn of(source: Source) -> Option<Self> {
+        match source {
+            Source::Events => Some(Self::Events),
+            Source::Results => Some(Self::Results),
+            Source::Commands => None,
+        }
+    }
+
+    const fn source(self) -> Source {
+        match self {
+            Self::Events => Source::Events,
+            Self::Results => Source::Results,
+        }
+    }
+
+    const fn other(self) -> Self {
+        match self {
+            Self::Events => Self::Results,
+            Self::Results => Self::Events,
+        }
+    }
+}
+
+/// A delivery, with the time of its message.
+#[derive(Clone, PartialEq, Debug)]
+struct Timed {
+    at: Wall,
+    delivery: Delivery,
+}
+
+impl Timed {
+    fn new(now: Now, delivery: Delivery) -> Self {
+        // The clock of the broker can be ahead. A message that has arrived is not from the future.
+        let stored_ms = (delivery.stored_at_ns / 1_000_000).min(now.wall.as_ms());
+        Self { at: Wall::from_ms(stored_ms.saturating_sub(GRACE_MS)), delivery }
+    }
+}
+
+/// What has arrived from one stream.
+#[derive(Clone, PartialEq, Debug, Default)]
+struct Arrivals {
+    held: VecDeque<Timed>,
+    /// The time of the last message that was applied.
+    applied_at: Wall,
+}
+
+/// What has arrived from both streams. See the module documentation.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Order {
+    events: Arrivals,
+    results: Arrivals,
+    /// A held delivery can be applied.
+    is_due: bool,
+}
+
+impl Order {
+    const fn of(&self, stream: Stream) -> &Arrivals {
+        match stream {
+            Stream::Events => &self.events,
+            Stream::Results => &self.results,
+        }
+    }
+
+    const fn of_mut(&mut self, stream: Stream) -> &mut Arrivals {
+        match stream {
+            Stream::Events => &mut self.events,
+            Stream::Results => &mut self.results,
+        }
+    }
+
+    fn holds_nothing(&self) -> bool {
+        self.events.held.is_empty() && self.results.held.is_empty()
+    }
+
+    /// When the next tick is needed.
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        self.is_due.then_some(Mono::ZERO)
+    }
+}
+
+impl Runner {
+    /// Applies a delivery, or holds it until everything earlier is done.
+    pub(super) fn on_arrived(
+        &mut self,
+        now: Now,
+        source: Source,
+        delivery: Delivery,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(stream) = Stream::of(source) else { return self.on_delivered(now, source, &delivery, cx) };
+
+        let timed = Timed::new(now, delivery);
+        if self.order.of(stream).held.is_empty() && !self.must_hold(now, stream, &timed) {
+            return self.apply_timed(now, stream, &timed, cx);
+        }
+        self.order.of_mut(stream).held.push_back(timed);
+        Ok(())
+    }
+
+    /// Whether a held delivery can be applied.
+    pub(super) fn can_apply_held(&self, now: Now) -> bool {
+        self.next_held(now).is_some()
+    }
+
+    /// Applies the next held delivery that need not wait any more, and continues with the one after it.
+    pub(super) fn on_held_due(
+        &mut self,
+        now: Now,
+        remaining: u32,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(stream) = self.next_held(now) else { return Ok(()) };
+        let Some(timed) = self.order.of_mut(stream).held.pop_front() else { return Ok(()) };
+
+        self.apply_timed(now, stream, &timed, cx)?;
+        if remaining > 1 {
+            cx.then(Input::HeldDue { remaining: remaining - 1 });
+        }
+        Ok(())
+    }
+
+    /// The time up to which timers may fire. They do not overtake occurrences either.
+    pub(super) fn timers_until(&self, now: Now) -> Wall {
+        self.streams_read_until(now).min(self.recurring.next_due_for_sagas().unwrap_or(Wall::MAX))
+    }
+
+    /// The time up to which occurrences for sagas may fire. They do not overtake timers either.
+    pub(super) fn occurrences_until(&self, now: Now) -> Wall {
+        self.streams_read_until(now).min(self.schedule.next_due().unwrap_or(Wall::MAX))
+    }
+
+    /// After each step: wakes what need not wait any more, and requests the audits that the rest waits for.
+    pub(super) fn keep_order(&mut self, now: Now) {
+        for stream in Stream::ALL {
+            let arrivals = self.order.of_mut(stream);
+            let clock_was_put_back = arrivals.applied_at > now.wall;
+            if clock_was_put_back {
+                arrivals.applied_at = Wall::default();
+            }
+        }
+
+        let overdue = self.next_due().filter(|due| *due <= now.wall);
+        if overdue.is_none() && self.order.holds_nothing() {
+            self.order.is_due = false;
+            return;
+        }
+
+        self.schedule.wake(now, self.timers_until(now));
+        self.recurring.wake(now, self.occurrences_until(now));
+        self.order.is_due = self.can_apply_held(now);
+
+        for stream in Stream::ALL {
+            let held_of_other = self.first_held_at(now, stream.other());
+            if let Some(needed) = overdue.into_iter().chain(held_of_other).min() {
+                self.request_watermark(now, stream, needed);
+            }
+        }
+    }
+
+    fn apply_timed(
+        &mut self,
+        now: Now,
+        stream: Stream,
+        timed: &Timed,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        if self.is_next(stream, timed) {
+            self.order.of_mut(stream).applied_at = timed.at;
+        }
+        self.on_delivered(now, stream.source(), &timed.delivery, cx)
+    }
+
+    /// The stream whose first held delivery can be applied. If both can, the one with the earlier message.
+    fn next_held(&self, now: Now) -> Option<Stream> {
+        let firsts =
+            Stream::ALL.into_iter().filter_map(|stream| Some((stream, self.order.of(stream).held.front()?)));
+        let free = firsts.filter(|(stream, timed)| !self.must_hold(now, *stream, timed));
+        free.min_by_key(|(_, timed)| timed.at).map(|(stream, _)| stream)
+    }
+
+    fn must_hold(&self, now: Now, stream: Stream, timed: &Timed) -> bool {
+        // The consumer drops any other delivery. While sagas are rebuilt, there are no timers and no other stream.
+        if !self.is_next(stream, timed) || self.reads_past_events() {
+            return false;
+        }
+
+        let at = timed.at.min(now.wall);
+        let is_after_timer = self.next_due().is_some_and(|due| due <= at);
+        if is_after_timer && !self.config.faults.has(faults::MESSAGE_OVERTAKES_TIMER) {
+            return true;
+        }
+
+        let is_catching_up =
+            now.wall.ms_since(at) > GRACE_MS + BACKLOG_MS || self.has_backlog(stream.other());
+        is_catching_up && self.watermark(now, stream.other()) < at
+    }
+
+    fn is_next(&self, stream: Stream, timed: &Timed) -> bool {
+        self.consumers.get(&stream.source()).is_some_and(|consumer| consumer.is_next(&timed.delivery))
+    }
+
+    fn has_backlog(&self, stream: Stream) -> bool {
+        let Some(consumer) = self.consumers.get(&stream.source()) else { return false };
+        consumer.status() != ConsumerStatus::Bound
+            || consumer.pending() > 0
+            || !self.order.of(stream).held.is_empty()
+    }
+
+    /// The time of the next timer or occurrence for a saga.
+    fn next_due(&self) -> Option<Wall> {
+        self.schedule.next_due().into_iter().chain(self.recurring.next_due_for_sagas()).min()
+    }
+
+    /// The time of the first held message, if nothing before it is missing.
+    fn first_held_at(&self, now: Now, stream: Stream) -> Option<Wall> {
+        let first = self.order.of(stream).held.front()?;
+        self.is_next(stream, first).then(|| first.at.min(now.wall))
+    }
+
+    fn streams_read_until(&self, now: Now) -> Wall {
+        if self.config.faults.has(faults::TIMER_OVERTAKES_STREAM) {
+            return Wall::MAX;
+        }
+        self.watermark(now, Stream::Events).min(self.watermark(now, Stream::Results))
+    }
+
+    /// All messages of the stream from before this time are applied.
+    fn watermark(&self, now: Now, stream: Stream) -> Wall {
+        let Some(consumer) = self.consumers.get(&stream.source()) else { return Wall::MAX };
+
+        let audited = consumer.watermark().map(|at| now.wall_at(at)).unwrap_or_default();
+        let audited = Wall::from_ms(audited.as_ms().saturating_sub(self.config.schedule_limits.settle_ms));
+        let first_held = self.first_held_at(now, stream).unwrap_or_default();
+        audited.max(first_held).max(self.order.of(stream).applied_at)
+    }
+
+    /// Asks for the audit that moves the watermark of a stream to `needed`, if nothing else moves it.
+    fn request_watermark(&mut self, now: Now, stream: Stream, needed: Wall) {
+        if needed <= self.watermark(now, stream) || !self.order.of(stream).held.is_empty() {
+            return;
+        }
+
+        let settle_ms = self.config.schedule_limits.settle_ms;
+        let at = now.mono.plus_ms(settle_ms.saturating_sub(now.wall.ms_since(needed)));
+        if let Some(consumer) = self.consumers.get_mut(&stream.source()) {
+            consumer.request_watermark(at, settle_ms);
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! An instance sees its timers and its messages in the order of their times, whenever the runner gets to them.
+
+use super::{
+    Config, Dispatch, Harness, Input, Mode, Source, World, config, json, order_events, shop_with, tenant,
+};
+use crate::saga::Verb;
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::{Occurrence, WorkflowEvent};
+use proptest::prelude::*;
+use serde_json::Value;
+
+const DEADLINE_MS: u64 = 8_000;
+
+/// It lists what it sees after its start.
+const PAYMENT: &str = "
+saga: payment
+correlate:
+  order.order_placed: event.aggregate_id
+  order.order_confirmed: event.aggregate_id
+  order.order_invoiced: event.aggregate_id
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { set: { seen: [] }, timers: [{ name: deadline, after: 8s }] }
+  order.order_invoiced: { work: [{ name: hold, command: { aggregate: stock, id: tea, name: add } }] }
+  order.order_confirmed: { set: { seen: \"= state.seen + ['paid']\" } }
+  signal.approve: { set: { seen: \"= state.seen + ['approved']\" } }
+  hold.accepted: { set: { seen: \"= state.seen + ['held']\" } }
+  deadline.fired: { set: { seen: \"= state.seen + ['deadline']\" } }
+";
+
+fn config_with(manifest: &str) -> Config {
+    let mut sagas = shop_with(&[("sagas/payment.yaml", manifest)]).sagas;
+    sagas.retain(|name, _| name.as_str() == "payment");
+    Config { sagas, mode: Mode::Combined(Dispatch::Commit), ..config() }
+}
+
+/// A world in which these orders were just placed.
+fn placed(manifest: &str, orders: &[&str]) -> World {
+    let mut world = World::new(config_with(manifest));
+    world.run();
+    for order in orders {
+        world.store_event(order, 1, "order_placed");
+    }
+    world.run();
+    world
+}
+
+impl World {
+    /// Stores an event at the present time, and does not deliver it.
+    pub(super) fn store_event(&mut self, order: &str, version: u64, kind: &str) {
+        let now = self.harness.now.wall;
+        let mut message = order_events("acme", order, version, &[kind]);
+        message.timestamp = Some(now.rfc3339());
+
+        self.stream(Source::Events).set_clock(now);
+        self.publish(&message);
+    }
+
+    /// Stores the signal `approve` at the present time, and does not deliver it.
+    pub(super) fn store_approval(&mut self, saga: &str, order: &str) {
+        let now = self.harness.now.wall;
+        let signal = WorkflowEvent {
+            tenant: tenant("acme"),
+            saga: saga.parse().expect("a name"),
+            correlation: order.parse().expect("an id"),
+            id: format!("approve-{order}").parse().expect("an id"),
+            what: Occurrence::Signal { signal: "approve".parse().expect("a name"), payload: Value::Null },
+            timestamp: Some(now.rfc3339()),
+            context: Context::generate(order),
+        };
+
+        let stream = self.stream(Source::Results);
+        stream.set_clock(now);
+        stream.store(
+            signal.route().subject().as_str(),
+            signal.context.headers(&signal.tenant),
+            signal.encode(),
+        );
+    }
+
+    /// Lets time pass with a healthy broker.
+    pub(super) fn live(&mut self, ms: u64) {
+        for _ in 0..ms.div_ceil(250) {
+            self.wait(250);
+        }
+    }
+
+    fn restart(&mut self) {
+        self.harness.crash();
+        self.live(1_000);
+    }
+
+    fn seen(&self, order: &str) -> Value {
+        self.instance("payment", "acme", order).expect("an instance").state["seen"].clone()
+    }
+}
+
+#[test]
+pub(super) fn a_payment_in_time_comes_first_after_an_outage() {
+    let mut world = placed(PAYMENT, &["o-1", "o-2"]);
+    world.harness.advance_without_waking(DEADLINE_MS - 1);
+    world.store_event("o-1", 2, "order_confirmed");
+    world.store_approval("payment", "o-2");
+    world.harness.advance_without_waking(60_000);
+
+    world.restart();
+    assert_eq!(world.seen("o-1"), json!(["paid", "deadline"]));
+    assert_eq!(world.seen("o-2"), json!(["approved", "deadline"]));
+}
+
+#[test]
+pub(super) fn a_late_payment_comes_second_after_an_outage() {
+    let mut world = placed(PAYMENT, &["o-1"]);
+    world.harness.advance_without_waking(DEADLINE_MS + 1_000);
+    world.store_event("o-1", 2, "order_confirmed");
+    world.harness.advance_without_waking(60_000);
+
+    world.restart();
+    assert_eq!(world.seen("o-1"), json!(["deadline", "paid"]));
+}
+
+#[test]
+fn a_timer_that_is_set_during_the_backlog_is_not_overtaken() {
+    let manifest = PAYMENT.replace("after: 8s", "at: \"= timestamp(event.timestamp) + duration('8s')\"");
+    let mut world = placed(&manifest, &["o-0"]);
+    world.harness.advance_without_waking(2 * DEADLINE_MS);
+    world.store_event("o-1", 1, "order_placed");
+    world.harness.advance_without_waking(2 * DEADLINE_MS);
+    world.store_event("o-1", 2, "order_confirmed");
+
+    world.restart();
+    assert_eq!(world.seen("o-1"), json!(["deadline", "paid"]));
+}
+
+#[test]
+fn timers_wait_while_the_broker_is_away() {
+    let mut world = placed(PAYMENT, &["o-1"]);
+    world.harness.turn([Input::ConnectionChanged { connected: false }]);
+    world.live(2 * DEADLINE_MS);
+    assert_eq!(world.seen("o-1"), json!([]));
+
+    let outputs = world.harness.turn([Input::ConnectionChanged { connected: true }]);
+    world.deliver_all(outputs);
+    assert_eq!(world.seen("o-1"), json!(["deadline"]));
+}
+
+#[test]
+fn a_paused_instance_gets_the_same_order() {
+    let mut world = placed(PAYMENT, &["o-1"]);
+    let operate = |world: &mut World, verb: Verb| {
+        let operation = crate::saga::Operation {
+            tenant: tenant("acme"),
+            saga: "payment".parse().expect("a name"),
+            correlation: "o-1".parse().expect("an id"),
+            verb,
+        };
+        let operation = Box::new(super::Operation::Saga(operation));
+        world.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("done");
+    };
+
+    operate(&mut world, super::pause());
+    world.store_approval("payment", "o-1");
+    world.harness.advance_without_waking(2 * DEADLINE_MS);
+    world.store_event("o-1", 2, "order_confirmed");
+    world.restart();
+
+    operate(&mut world, Verb::Resume);
+    assert_eq!(world.seen("o-1"), json!(["approved", "deadline", "paid"]));
+}
+
+/// A world in which the command of `o-1` has no answer, and its deadline is over.
+fn with_unanswered_command(is_stored: bool, before_answer: impl FnOnce(&mut World)) -> World {
+    let mut world = placed(PAYMENT, &["o-1", "o-2"]);
+    world.services.aggregates_are_down = !is_stored;
+    world.store_event("o-1", 2, "order_invoiced");
+
+    // The command is sent, and its answer is lost.
+    let delivery = world.stream(Source::Events).serve().expect("a delivery");
+    for output in world.harness.turn([Input::Delivered { source: Source::Events, delivery }]) {
+        world.perform(output);
+    }
+    world.services.aggregates_are_down = true;
+
+    // No saga reads the end of the stream, so only an audit of the current binding shows that nothing is missing.
+    world.stream(Source::Events).store("tenant.acme.aggregate.other.x", Default::default(), "{}");
+
+    world.harness.advance_without_waking(2 * DEADLINE_MS);
+    world.restart();
+    assert_eq!(world.seen("o-2"), json!(["deadline"]), "other instances do not wait");
+    before_answer(&mut world);
+
+    world.services.aggregates_are_down = false;
+    world.live(2_000);
+    world
+}
+
+#[test]
+pub(super) fn an_outcome_without_an_answer_comes_first() {
+    assert_eq!(with_unanswered_command(true, |_| {}).seen("o-1"), json!(["held", "deadline"]));
+}
+
+#[test]
+fn a_command_that_is_stored_late_comes_second() {
+    assert_eq!(with_unanswered_command(false, |_| {}).seen("o-1"), json!(["deadline", "held"]));
+}
+
+#[test]
+fn a_timer_that_waits_for_a_command_keeps_its_place_after_a_reconnection() {
+    let world = with_unanswered_command(false, |world| {
+        world.harness.turn([Input::ConnectionChanged { connected: false }]);
+        let outputs = world.harness.turn([Input::ConnectionChanged { connected: true }]);
+        world.deliver_all(outputs);
+    });
+    assert_eq!(world.seen("o-1"), json!(["deadline", "held"]));
+}
+
+#[test]
+pub(super) fn a_timer_waits_for_events_that_cannot_be_correlated() {
+    let broken =
+        PAYMENT.replace("order_confirmed: event.aggregate_id", "order_confirmed: event.payload.missing");
+    let mut world = placed(&broken, &["o-1"]);
+    world.store_event("o-1", 2, "order_confirmed");
+    world.live(2 * DEADLINE_MS);
+    assert_eq!(world.seen("o-1"), json!([]));
+
+    let now = world.harness.now;
+    world.harness = Harness::with(world.harness.store.clone(), config_with(PAYMENT));
+    world.harness.now = now;
+    world.live(1_000);
+    world.replay_all();
+    world.live(2_000);
+    assert_eq!(world.seen("o-1"), json!(["paid", "deadline"]));
+}
+
+#[test]
+fn an_unreadable_event_stops_only_the_timers_of_its_own_instance() {
+    let mut world = placed(PAYMENT, &["o-1", "o-2"]);
+    world.stream(Source::Events).store("tenant.acme.aggregate.order.o-1", Default::default(), "not JSON");
+    world.live(2 * DEADLINE_MS);
+    assert_eq!(world.seen("o-1"), json!([]));
+    assert_eq!(world.seen("o-2"), json!(["deadline"]));
+
+    world.discard_all();
+    world.live(2_000);
+    assert_eq!(world.seen("o-1"), json!(["deadline"]));
+}
+
+proptest! {
+    /// The times are whole seconds after the start, so nothing is within the grace period of something else.
+    #[test]
+    fn an_outage_does_not_change_the_order(paid_s in 1..16_u64, approved_s in 1..16_u64, down_s in 0..16_u64) {
+        prop_assume!(paid_s != approved_s && paid_s != 8 && approved_s != 8);
+        let mut world = placed(PAYMENT, &["o-1"]);
+
+        for second in 1..=16 {
+            if second <= down_s {
+                world.wait(1_000);
+            } else {
+                world.harness.advance_without_waking(1_000);
+            }
+            if second == paid_s {
+                world.store_event("o-1", 2, "order_confirmed");
+            }
+            if second == approved_s {
+                world.store_approval("payment", "o-1");
+            }
+        }
+        world.harness.advance_without_waking(2_000);
+        world.restart();
+
+        let mut expected = [(paid_s, "paid"), (approved_s, "approved"), (8, "deadline")];
+        expected.sort_unstable();
+        prop_assert_eq!(world.seen("o-1"), json!(expected.map(|(_, name)| name)));
+    }
+}

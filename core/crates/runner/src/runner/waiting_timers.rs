@@ -1,0 +1,194 @@
+//! Timers that wait although the streams are read up to their time (INV-TIME-1). Other timers go on.
+//!
+//! | a timer waits while | because | it fires |
+//! |---|---|---|
+//! | a command of its instance has no answer | the outcome may be stored already | with the answer |
+//! | events that may be for its instance are dead letters | their instance is not known yet | when they are gone |
+//!
+//! The first wait delays nothing outside: the work of an instance leaves in order, so it would wait behind that command.
+//!
+//! No timer waits for an instance that is blocked, paused or deferred. It joins the same queue as the earlier messages.
+
+use super::registry::faults;
+use super::tick::on_timer_due;
+use super::{Input, Output, Runner, Source};
+use crate::saga::{self, Incoming, Sagas, Work, WorkEnded, WorkState};
+use crate::schedule::{self, Timer};
+use cloudlysis_consumer::consumer::CheckpointedConsumer;
+use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
+use cloudlysis_delivery::outbox::{Outbox, lane_of_instance};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::envelope::SagaRef;
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::subject::{Filter, Route};
+use cloudlysis_manifest::manifest::SagaDef;
+
+/// The parts of a runner in which a message for an instance can be stuck.
+struct Obstacles<'r> {
+    sagas: &'r Sagas,
+    outbox: &'r Outbox,
+    dead_letters: &'r DeadLetters,
+    events: Option<&'r CheckpointedConsumer>,
+    txn: &'r dyn ReadTxn,
+    faults: InjectedFaults,
+}
+
+impl Obstacles<'_> {
+    fn must_wait(&self, timer: &Timer) -> Result<bool, Halt> {
+        Ok(self.awaits_command(timer)? || self.awaits_dead_letter(timer)?)
+    }
+
+    fn awaits_command(&self, timer: &Timer) -> Result<bool, Halt> {
+        if self.outbox.depth() == 0 || self.faults.has(faults::TIMER_OVERTAKES_OUTCOME) {
+            return Ok(false);
+        }
+
+        let Timer { tenant, saga, correlation, .. } = timer;
+        if let Some(awaits) = self.outbox.awaits_command(tenant, &lane_of_instance(tenant, saga, correlation))
+        {
+            return Ok(awaits);
+        }
+
+        // The outbox has not read all its entries. Any work item that goes through it may be a command.
+        let instance = saga::queries::show(self.txn, tenant, saga, correlation)?;
+        let is_in_outbox = |work: &Work| work.state == WorkState::InFlight && !work.handed_over;
+        Ok(instance.is_some_and(|instance| instance.works.iter().any(is_in_outbox)))
+    }
+
+    fn awaits_dead_letter(&self, timer: &Timer) -> Result<bool, Halt> {
+        if self.dead_letters.keys() == 0 || self.faults.has(faults::TIMER_OVERTAKES_DEAD_LETTER) {
+            return Ok(false);
+        }
+
+        for definition in self.sagas.in_use().filter(|definition| definition.name == timer.saga) {
+            for aggregate in definition.aggregates() {
+                if self.has_blocked_events(timer, definition, &aggregate)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether events of this aggregate type are dead letters that may be for the instance of the timer.
+    fn has_blocked_events(
+        &self,
+        timer: &Timer,
+        definition: &SagaDef,
+        aggregate: &Name,
+    ) -> Result<bool, Halt> {
+        if definition.correlates_by_id(aggregate) {
+            let route = Route::Aggregate {
+                tenant: timer.tenant.clone(),
+                kind: aggregate.clone(),
+                id: timer.correlation.clone(),
+            };
+            return self.any_key(&timer.saga, route.subject().as_str(), DeadLetters::is_blocked);
+        }
+
+        let filter = Filter::aggregates(aggregate).of_tenant(&timer.tenant);
+        self.any_key(&timer.saga, filter.as_str().trim_end_matches('*'), DeadLetters::is_any_blocked)
+    }
+
+    /// Tests the keys of a subject: the one for events that the saga cannot correlate, and the one for unreadable events.
+    fn any_key(
+        &self,
+        saga: &Name,
+        subject: &str,
+        test: fn(&DeadLetters, &DeadLetterKey, &dyn ReadTxn) -> Result<bool, Halt>,
+    ) -> Result<bool, Halt> {
+        let of_consumer =
+            self.events.and_then(|consumer| DeadLetterKey::source(consumer.name().as_str(), subject));
+        for key in DeadLetterKey::events(saga, subject).into_iter().chain(of_consumer) {
+            if test(self.dead_letters, &key, self.txn)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Runner {
+    /// Fires the timers that are due and need not wait.
+    pub(super) fn fire_timers(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        let until = self.timers_until(now);
+        let obstacles = Obstacles {
+            sagas: &self.sagas,
+            outbox: &self.outbox,
+            dead_letters: &self.dead_letters,
+            events: self.consumers.get(&Source::Events),
+            txn: cx.txn(),
+            faults: self.config.faults,
+        };
+
+        let fired = self.schedule.tick(now, until, &|timer| obstacles.must_wait(timer), cx)?;
+        fired.into_iter().try_for_each(|timer| on_timer_due(now, timer, cx))
+    }
+
+    /// Sends the end of a work item to its instance, with the timers that have waited for it. Those that were due before the
+    /// command was stored come first. `stream_seq` is known only for an accepted command.
+    pub(super) fn on_outbox_work_ended(
+        &mut self,
+        now: Now,
+        ended: WorkEnded,
+        stream_seq: Option<u64>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let mut timers = self.take_waiting_timers(now, &ended, cx)?;
+        let stored_after = self.stored_after(now, stream_seq);
+
+        for timer in timers.extract_if(.., |timer| Some(timer.due) <= stored_after) {
+            on_timer_due(now, timer, cx)?;
+        }
+        cx.then(Input::SagaMessageArrived(Incoming::WorkEnded(Box::new(ended))));
+        timers.into_iter().try_for_each(|timer| on_timer_due(now, timer, cx))
+    }
+
+    /// A time at which the event with this sequence was not stored yet.
+    fn stored_after(&self, now: Now, stream_seq: Option<u64>) -> Option<Wall> {
+        let at = self.consumers.get(&Source::Events)?.stored_after(stream_seq?)?;
+        Some(now.wall_at(at))
+    }
+
+    /// Removes the timers of an instance that wait for nothing but the end of its work item. The earliest comes first.
+    fn take_waiting_timers(
+        &mut self,
+        now: Now,
+        ended: &WorkEnded,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Vec<Timer>, Halt> {
+        if !self.schedule.has_skipped() || self.drain.is_stopping() {
+            return Ok(Vec::new());
+        }
+
+        let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, .. } = ended;
+        let Some(instance) = saga::queries::show(cx.txn(), tenant, saga, correlation)? else {
+            return Ok(Vec::new());
+        };
+        let until = self.timers_until(now).min(now.wall);
+        let obstacles = Obstacles {
+            sagas: &self.sagas,
+            outbox: &self.outbox,
+            dead_letters: &self.dead_letters,
+            events: self.consumers.get(&Source::Events),
+            txn: cx.txn(),
+            faults: self.config.faults,
+        };
+
+        let mut timers = Vec::new();
+        for pending in instance.timers.iter().filter(|pending| pending.due <= until) {
+            if let Some(timer) = schedule::find(cx.txn(), tenant, &pending.id)?
+                && !obstacles.awaits_dead_letter(&timer)?
+            {
+                self.schedule.cancel(tenant, &timer.id, cx)?;
+                timers.push(timer);
+            }
+        }
+        timers.sort_by_key(|timer| timer.due);
+        Ok(timers)
+    }
+}

@@ -1,0 +1,132 @@
+//! Checks the order of timers and messages against the timestamps in the broker's log (INV-TIME-1, INV-TIME-2).
+//!
+//! The timestamps say nothing about timers after a clock has jumped, so the checks end then.
+
+use super::progress::checkpoint_seq;
+use super::{Turn, Violation};
+use crate::node_id::NodeId;
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::schedule::Timer;
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
+use cloudlysis_core::wire::subject::Route;
+use cloudlysis_core::{ReadTxn, Table, consumer};
+use cloudlysis_io_sim::store::Change;
+use cloudlysis_nats_core::jetstream::StoredMessage;
+use std::ops::ControlFlow;
+
+/// How long after the time of a timer a message may be stored and still come first, in milliseconds.
+const GRACE_MS: u64 = 1_000;
+
+const STREAMS: [(PlatformStream, ConsumerRole); 2] = [
+    (PlatformStream::AggregateEvents, ConsumerRole::SagaEvents),
+    (PlatformStream::WorkflowEvents, ConsumerRole::SagaResults),
+];
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Order {
+    clock_has_jumped: bool,
+    /// Timers may wait for dead letters, and then later messages overtake them.
+    had_dead_letters: bool,
+}
+
+impl Order {
+    pub(super) const fn on_clock_jump(&mut self, by_ms: i64) {
+        self.clock_has_jumped |= by_ms != 0;
+    }
+
+    pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
+        if turn.node != NodeId::Runner || self.clock_has_jumped {
+            return Ok(());
+        }
+
+        let removed =
+            changes.iter().filter(|change| change.table == Table::TimerDue && change.after.is_none());
+        for timer in removed.filter_map(|change| timer(change.before.as_deref()?)) {
+            if has_fired(&timer, changes) {
+                check_nothing_is_missing(turn, &timer)?;
+            }
+        }
+
+        self.had_dead_letters |= changes.iter().any(|change| change.table == Table::DeadLetterKey);
+        if self.had_dead_letters { Ok(()) } else { check_no_timer_is_overtaken(turn, changes) }
+    }
+}
+
+fn timer(row: &[u8]) -> Option<Timer> {
+    serde_json::from_slice(row).ok()
+}
+
+fn checkpoint_key(role: ConsumerRole) -> Vec<u8> {
+    consumer::keys::checkpoint(&ConsumerName::new(role, None, 0))
+}
+
+fn log(turn: &Turn<'_>, stream: PlatformStream, from_seq: u64) -> Result<Vec<StoredMessage>, Violation> {
+    turn.broker.log(stream.name(), from_seq).map_err(|halt| Violation::of_broker(&halt, turn.now_ns))
+}
+
+/// A timer that was not cancelled leaves its event in a history, or in a queue.
+fn has_fired(timer: &Timer, changes: &[Change]) -> bool {
+    let trace = format!("\"due_at\":\"{}\"", timer.due.rfc3339());
+    let mut rows = changes.iter().filter_map(|change| change.after.as_deref());
+    rows.any(|row| row.windows(trace.len()).any(|part| part == trace.as_bytes()))
+}
+
+/// INV-TIME-1: the checkpoints have passed all orders, results and signals of the tenant from before the timer was due.
+fn check_nothing_is_missing(turn: &Turn<'_>, timer: &Timer) -> Result<(), Violation> {
+    let is_for_sagas = |message: &StoredMessage| match Route::parse(&message.subject) {
+        Some(Route::Aggregate { tenant, kind, .. }) => tenant == timer.tenant && kind.as_str() == "order",
+        Some(Route::EffectResult { tenant, .. } | Route::WorkflowEvent { tenant, .. }) => {
+            tenant == timer.tenant
+        }
+        Some(Route::Effect { .. }) | None => false,
+    };
+
+    for (stream, role) in STREAMS {
+        let applied = checkpoint_seq(turn.rows.get(Table::Checkpoint, &checkpoint_key(role)).ok().flatten());
+        let unread = log(turn, stream, applied + 1)?;
+        if let Some(missing) =
+            unread.iter().find(|message| message.stored_at < timer.due && is_for_sagas(message))
+        {
+            let detail = format!(
+                "timer {} was due at {:?}, and fires before {stream}:{} of {:?}",
+                timer.id, timer.due, missing.seq, missing.stored_at
+            );
+            return Err(Violation::new(invariants::TIME_1, detail));
+        }
+    }
+    Ok(())
+}
+
+/// INV-TIME-2: when a checkpoint moves, no timer is left that was due long before its message was stored.
+fn check_no_timer_is_overtaken(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
+    for (stream, role) in STREAMS {
+        let key = checkpoint_key(role);
+        let change = changes.iter().find(|change| change.table == Table::Checkpoint && change.key == key);
+        let Some(change) = change else { continue };
+        let applied = checkpoint_seq(change.after.as_deref());
+        if applied <= checkpoint_seq(change.before.as_deref()) {
+            continue;
+        }
+
+        let Some(timer) = first_timer(turn) else { continue };
+        let messages = log(turn, stream, applied)?;
+        let Some(message) = messages.first().filter(|message| message.seq == applied) else { continue };
+        if message.stored_at.ms_since(timer.due) > GRACE_MS {
+            let detail = format!(
+                "{stream}:{applied} of {:?} is applied before timer {}, which was due at {:?}",
+                message.stored_at, timer.id, timer.due
+            );
+            return Err(Violation::new(invariants::TIME_2, detail));
+        }
+    }
+    Ok(())
+}
+
+fn first_timer(turn: &Turn<'_>) -> Option<Timer> {
+    let mut first = None;
+    let scanned = turn.rows.scan(Table::TimerDue, b"", &mut |_, row| {
+        first = timer(row);
+        ControlFlow::Break(())
+    });
+    scanned.ok().and(first)
+}
