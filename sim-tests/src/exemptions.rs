@@ -67,6 +67,12 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "each_run_has_its_own_ids_whenever_the_earlier_ones_finish",
     },
     Exemption {
+        invariant: invariants::SAGA_17,
+        reason: "No saga of a world has an effect behind a timer. The test catches `SagaOldOutcomeIsNew`.",
+        file: "core/crates/runner/src/runner/tests/rebuilt.rs",
+        test: "no_effect_behind_a_timer_is_called_again",
+    },
+    Exemption {
         invariant: invariants::SAGA_14,
         reason: "The id is derived in the API of the runner, which worlds do not run. The test catches \
                  `SagaSignalIdShared`.",
@@ -172,6 +178,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     // No saga of a world has both timers and commands, and no unreadable message of a world ever becomes readable.
     faults::TIMER_OVERTAKES_OUTCOME,
     faults::TIMER_OVERTAKES_DEAD_LETTER,
+    // See INV-SAGA-17 above.
+    faults::SAGA_OLD_OUTCOME_IS_NEW,
     // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.
     faults::RESTORE_TRUSTS_BACKUP,
     faults::SAGA_SIGNAL_ID_SHARED,

@@ -313,6 +313,7 @@ fn unknown_end(
     in_doubt: bool,
 ) -> Incoming {
     let payload = json!({ "code": "dropped", "message": "an operator discarded it" });
-    let ended = WorkEnded { tenant, saga, work_id, outcome, in_doubt, payload, by_operator: None };
+    let ended =
+        WorkEnded { tenant, saga, work_id, outcome, in_doubt, payload, timestamp: None, by_operator: None };
     Incoming::WorkEnded(Box::new(ended))
 }

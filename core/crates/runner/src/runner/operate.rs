@@ -289,6 +289,7 @@ impl Runner {
             outcome: work_outcome(outcome),
             in_doubt: false,
             payload: payload.clone(),
+            timestamp: None,
             by_operator: None,
         };
         let cause = self.sagas.program_error(now, &ended, cx)?;

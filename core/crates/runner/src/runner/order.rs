@@ -21,7 +21,8 @@
 //! - INV-TIME-1: a timer fires only after its instance has got every message that was stored before the timer was due.
 //! - INV-TIME-2: a message that was stored more than a second after a timer was due does not overtake the timer.
 //!
-//! Limits: the consumers pull no more while their deliveries are held. [`APPLIED_AT_ONCE_MAX`].
+//! Limits: the broker sends at most `in_flight_max` deliveries without an ack, so no more are held. A consumer binds again if
+//! a delivery is held for longer than a heartbeat. [`APPLIED_AT_ONCE_MAX`] held deliveries are applied in one turn.
 //!
 //! Not here: single timers that wait for a message which has left its stream (`waiting_timers`).
 

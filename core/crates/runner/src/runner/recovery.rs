@@ -187,7 +187,17 @@ impl Runner {
             Some(refusal) => (WorkOutcome::Refused, refusal.payload.clone()),
             None => (WorkOutcome::Accepted, json!({ "seq": stream_seq, "version": message.last_version() })),
         };
-        let ended = WorkEnded { tenant, saga, work_id, outcome, in_doubt: false, payload, by_operator: None };
+        let timestamp = message.timestamp.clone();
+        let ended = WorkEnded {
+            tenant,
+            saga,
+            work_id,
+            outcome,
+            in_doubt: false,
+            payload,
+            timestamp,
+            by_operator: None,
+        };
         cx.then(Input::SagaReceived(Incoming::WorkEnded(Box::new(ended))));
         Ok(())
     }

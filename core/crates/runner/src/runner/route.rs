@@ -433,6 +433,7 @@ pub(super) fn end_from_result(result: EffectResult) -> ResultFor {
         outcome,
         in_doubt: result.in_doubt,
         payload: result.payload,
+        timestamp: result.timestamp,
         by_operator: None,
     }))
 }
@@ -452,5 +453,14 @@ fn work_ended(settlement: Settlement) -> Option<WorkEnded> {
         End::Published { .. } => return None,
         End::Refused(refusal) => (refused, json!({ "code": refusal.code, "message": refusal.message })),
     };
-    Some(WorkEnded { tenant, saga, work_id, outcome, in_doubt: false, payload, by_operator: None })
+    Some(WorkEnded {
+        tenant,
+        saga,
+        work_id,
+        outcome,
+        in_doubt: false,
+        payload,
+        timestamp: None,
+        by_operator: None,
+    })
 }

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | a command of its instance has no answer | the outcome may be stored already | with the answer |
 //! | events that may be for its instance are dead letters | their instance is not known yet | when they are gone |
+//! | it was due before the store was lost, and its rebuilt instance waits for work | that work may have cancelled it | when the work has ended |
 //!
 //! The first wait delays nothing outside: the work of an instance leaves in order, so it would wait behind that command.
 //!
@@ -39,7 +40,20 @@ struct Obstacles<'r> {
 
 impl Obstacles<'_> {
     fn must_wait(&self, timer: &Timer) -> Result<bool, Halt> {
-        Ok(self.awaits_command(timer)? || self.awaits_dead_letter(timer)?)
+        Ok(self.awaits_command(timer)?
+            || self.awaits_dead_letter(timer)?
+            || self.awaits_old_outcome(timer)?)
+    }
+
+    fn awaits_old_outcome(&self, timer: &Timer) -> Result<bool, Halt> {
+        let before = self.events.and_then(CheckpointedConsumer::before);
+        if before.is_none_or(|before| timer.due > before.at) {
+            return Ok(false);
+        }
+
+        let instance = saga::queries::show(self.txn, &timer.tenant, &timer.saga, &timer.correlation)?;
+        let is_in_flight = |work: &Work| work.state == WorkState::InFlight;
+        Ok(instance.is_some_and(|instance| instance.remade && instance.works.iter().any(is_in_flight)))
     }
 
     fn awaits_command(&self, timer: &Timer) -> Result<bool, Halt> {

@@ -135,9 +135,15 @@ impl Sagas {
             Status::Running | Status::Completed | Status::Killed => Status::Completed,
         };
 
-        let in_flight =
-            instance.works.iter().filter(|work| work.handed_over && work.state == WorkState::InFlight);
-        let effects = in_flight.map(|work| work.id.clone()).collect();
+        // These effects will not be called, and nobody knows how they ended.
+        let mut effects = Vec::new();
+        for work in
+            instance.works.iter_mut().filter(|work| work.handed_over && work.state == WorkState::InFlight)
+        {
+            work.state = WorkState::InDoubt;
+            effects.push(work.id.clone());
+        }
+
         let asked = Requests { timers, finished: transition.finished(&instance), ..Requests::default() };
         instance.truncate_history();
         self.write(now, &transition, PriorState::Running, instance, None, cx)?;

@@ -36,6 +36,9 @@ pub struct Instance {
     /// It is being rebuilt from its events. It may have requested the same work before the store was lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub remade: bool,
+    /// While it is being rebuilt: how much later than the first time its timers may be due, in milliseconds.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) rebuild_delay_ms: u64,
     /// The last event to which it reacted, as sequence in `AGGREGATE_EVENTS`. Release 0.1.0 did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reacted_to: Option<u64>,
@@ -83,8 +86,8 @@ pub struct BeganWith {
     pub stream_seq: u64,
 }
 
-const fn is_zero(count: &u32) -> bool {
-    *count == 0
+fn is_zero<N: Default + PartialEq>(number: &N) -> bool {
+    *number == N::default()
 }
 
 /// How an operator ended an instance.
@@ -259,6 +262,7 @@ impl Instance {
             starts: Starts::default(),
             steps: Some(Steps::of(happened)),
             remade: false,
+            rebuild_delay_ms: 0,
             reacted_to: happened.stream_seq,
             brought: None,
             ended_at: None,

@@ -7,15 +7,23 @@
 //! ```
 //!
 //! Its work items get the same ids as before (`steps`). Its effects are given to the ledger as doubtful. Its timers run
-//! from the time of the event that set them, not from now. So they fire as often as before, and the steps get the same
+//! from the time of the message that set them, not from now. So they fire as often as before, and the steps get the same
 //! numbers.
+//!
+//! Some outcomes have no time: a refusal, and the end of an effect that an operator retried or settled. They may be new, so
+//! their timers run from now. They may also be as old as their request, so the rebuild lasts longer by the difference.
+//!
+//! - INV-SAGA-17: a rebuilt instance calls no effect without a decision that it may have called before, also behind timers.
 //!
 //! The event stream may show that the instance had finished (`finished_before`). Otherwise it is up to date as soon as
 //! nothing is in flight and no old timer is pending. All later messages are new to it.
 
 use super::instance::{Instance, WorkState};
-use super::transition::{InstanceEvent, Sagas};
+use super::registry::faults;
+use super::transition::{InstanceEvent, Sagas, WorkEnded};
 use cloudlysis_consumer::consumer::PreviousOwner;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_manifest::manifest::SagaDef;
 
@@ -42,15 +50,50 @@ impl Sagas {
     pub(super) fn event_time(&self, now: Now, happened: &InstanceEvent, instance: &mut Instance) -> Now {
         let (true, Some(before)) = (instance.remade, self.before) else { return now };
 
+        let at = happened.at.or_else(|| happened.event["timestamp"].as_str().and_then(Wall::of_rfc3339));
         let is_new = match happened.stream_seq {
             Some(seq) => seq > before.seen,
             // Signals and occurrences have no sequence in the event stream.
-            None => happened.event["timestamp"].as_str().and_then(Wall::of_rfc3339) > Some(before.at),
+            None => at > Some(before.at),
         };
         if is_new {
             instance.end_rebuild_if_idle(before);
         }
-        instance.reaction_time(now, happened.at)
+        instance.reaction_time(now, at)
+    }
+
+    /// The time at which the instance reacts to the end of a work item. `key` is that of its row.
+    pub(super) fn outcome_time(
+        &self,
+        now: Now,
+        ended: &WorkEnded,
+        key: &[u8],
+        instance: &mut Instance,
+        txn: &dyn ReadTxn,
+    ) -> Result<Now, Halt> {
+        let (true, Some(before)) = (instance.remade, self.before) else { return Ok(now) };
+        let is_new_command = ended.brought().is_some_and(|seq| seq > before.stored);
+        if is_new_command || self.config.faults.has(faults::SAGA_OLD_OUTCOME_IS_NEW) {
+            return Ok(now);
+        }
+
+        let stored_at = ended.timestamp.as_deref().and_then(Wall::of_rfc3339).filter(|at| *at <= before.at);
+        if stored_at.is_some() {
+            return Ok(instance.reaction_time(now, stored_at));
+        }
+
+        // A command that was accepted before the loss is usually only a moment later than its request.
+        let requested_at = instance.requested_at(key, &ended.saga.work, txn)?;
+        if ended.brought().is_some() {
+            return Ok(instance.reaction_time(now, requested_at));
+        }
+
+        instance.rebuild_delay_ms = match requested_at {
+            Some(at) => instance.rebuild_delay_ms + now.wall.ms_since(at),
+            // Without a complete history, the request counts as the last thing before the loss.
+            None => instance.rebuild_delay_ms.max(now.wall.ms_since(before.at)),
+        };
+        Ok(now)
     }
 
     /// The time at which the instance reacts to a timer that was due at `due`. A timer that was due after the loss may end
@@ -58,7 +101,7 @@ impl Sagas {
     pub(super) fn timer_time(&self, now: Now, due: Option<Wall>, instance: &mut Instance) -> Now {
         let (true, Some(before)) = (instance.remade, self.before) else { return now };
 
-        if due.is_some_and(|due| due > before.at) {
+        if due.is_some_and(|due| !instance.may_have_fired(due, before)) {
             instance.end_rebuild_if_idle(before);
         }
         instance.reaction_time(now, due)
@@ -75,10 +118,16 @@ impl Instance {
     /// Ends the rebuild, unless work is in flight or a timer from before the loss is pending.
     fn end_rebuild_if_idle(&mut self, before: PreviousOwner) {
         let is_busy = self.works.iter().any(|work| work.state == WorkState::InFlight)
-            || self.timers.iter().any(|timer| timer.due <= before.at);
+            || self.timers.iter().any(|timer| self.may_have_fired(timer.due, before));
         if !is_busy {
             self.remade = false;
+            self.rebuild_delay_ms = 0;
         }
+    }
+
+    /// Whether a timer that is due at this time may have fired before the store was lost.
+    const fn may_have_fired(&self, due: Wall, before: PreviousOwner) -> bool {
+        due.ms_since(before.at) <= self.rebuild_delay_ms
     }
 
     /// While the instance is being rebuilt, its clock shows the time of the message, but never the future.

@@ -20,6 +20,7 @@ cloudlysis_machine::register! {
         SAGA_14 = "INV-SAGA-14", "the id of a signal belongs to one instance";
         SAGA_15 = "INV-SAGA-15", "the first saga of an application ignores the events from before it was deployed";
         SAGA_16 = "INV-SAGA-16", "an instance has rows in `saga_cause` exactly while it is open";
+        SAGA_17 = "INV-SAGA-17", "a rebuilt instance calls no effect without a decision that it may have called before, also behind timers";
     }
 
     faults: InjectedFault {
@@ -43,6 +44,7 @@ cloudlysis_machine::register! {
         SAGA_UNPINS_TOO_SOON = "SagaUnpinsTooSoon", "a definition is deleted when the first of its instances finishes";
         SAGA_DISPATCH_AHEAD = "SagaDispatchAhead", "an effect is dispatched while a command of its instance is still in the outbox";
         SAGA_STATE_ONLY_CACHED = "SagaStateOnlyCached", "the work of a running instance is committed, but its new state is only cached";
+        SAGA_OLD_OUTCOME_IS_NEW = "SagaOldOutcomeIsNew", "a rebuilt instance reacts to an old outcome at the present time";
         SAGA_FIRST_READS_OLD_EVENTS = "SagaFirstReadsOldEvents", "a runner without sagas reads no events, so its first saga gets all old ones";
     }
 

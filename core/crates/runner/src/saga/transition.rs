@@ -81,6 +81,9 @@ pub struct WorkEnded {
     pub in_doubt: bool,
     /// The data in the reply.
     pub payload: Value,
+    /// The timestamp in the message that has the outcome, RFC 3339. The answer to a command has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timestamp: Option<String>,
     /// What an operator decided about this message, if it was a dead letter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by_operator: Option<ByOperator>,
@@ -106,7 +109,7 @@ impl WorkEnded {
     }
 
     /// The sequence of the command's events in `AGGREGATE_EVENTS`, if this is an accepted command.
-    fn brought(&self) -> Option<u64> {
+    pub(super) fn brought(&self) -> Option<u64> {
         match self.outcome {
             WorkOutcome::Accepted => self.payload["seq"].as_u64(),
             WorkOutcome::Refused | WorkOutcome::Succeeded | WorkOutcome::Failed => None,
@@ -326,7 +329,10 @@ impl Sagas {
             return Ok(ReactionOutcome::Applied(Requests::default()));
         };
 
-        let has_ended = instance.works[at].state != WorkState::InFlight;
+        // An instance that had finished before its store was lost can still learn how its effects ended.
+        let state = instance.works[at].state;
+        let is_unknown = state == WorkState::InDoubt && instance.remade && instance.status.is_final();
+        let has_ended = state != WorkState::InFlight && !is_unknown;
         if has_ended && !self.config.faults.has(faults::SAGA_SKIP_DEDUPE) {
             cx.mark(marks::SAGA_DUPLICATE_CAUSE);
             return Ok(ReactionOutcome::Applied(Requests::default()));
@@ -349,11 +355,12 @@ impl Sagas {
             return self.hold(&transition, instance, message, cx);
         }
 
+        let moment = self.outcome_time(now, ended, &key, &mut instance, cx.txn())?;
         instance.works[at].end(ended);
         let trigger = ended.trigger();
-        let event = instance.event_of(ended, now.wall);
+        let event = instance.event_of(ended, moment.wall);
         let end = WorkEnd { at, trigger: &trigger, event: &event };
-        let mut requests = match self.decide_after_end(now, &transition, &mut instance, ended, end, cx) {
+        let mut requests = match self.decide_after_end(moment, &transition, &mut instance, ended, end, cx) {
             Ok(requests) => requests,
             Err(error) => return Ok(ReactionOutcome::Poisoned(error)),
         };
@@ -361,7 +368,7 @@ impl Sagas {
         requests.finished = transition.finished(&instance);
         let received =
             if ended.is_dropped() { Received::Discard } else { Received::message(&trigger, &event) };
-        instance.record(now, &key, received, cx);
+        instance.record(moment, &key, received, cx);
         self.write(now, &transition, PriorState::Running, instance, None, cx)?;
         Ok(ReactionOutcome::Applied(requests))
     }

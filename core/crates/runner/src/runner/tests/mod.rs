@@ -10,6 +10,7 @@ mod occurrence;
 mod operating;
 mod order;
 mod properties;
+mod rebuilt;
 mod recovery;
 mod redrive;
 mod replay;
@@ -22,8 +23,8 @@ use super::operate::{self, Operation, OperationResult};
 use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
 use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
-    SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES,
-    SAGA_STATE_ONLY_CACHED,
+    SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS,
+    SAGA_REPLAY_OVERTAKES, SAGA_STATE_ONLY_CACHED,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
@@ -70,6 +71,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::RESTORE_TRUSTS_BACKUP, restore::no_call_is_repeated_without_an_operator),
     (SAGA_SIGNAL_ID_SHARED, signals::the_id_of_a_signal_belongs_to_one_instance),
     (SAGA_FIRST_READS_OLD_EVENTS, replay::the_first_saga_of_an_application_ignores_old_events),
+    (SAGA_OLD_OUTCOME_IS_NEW, rebuilt::no_effect_behind_a_timer_is_called_again),
     (faults::TIMER_OVERTAKES_STREAM, order::a_payment_in_time_comes_first_after_an_outage),
     (faults::MESSAGE_OVERTAKES_TIMER, order::a_late_payment_comes_second_after_an_outage),
     (faults::TIMER_OVERTAKES_OUTCOME, order::an_outcome_without_an_answer_comes_first),

@@ -245,6 +245,7 @@ impl Rerun<'_> {
             outcome,
             in_doubt: event["in_doubt"] == true,
             payload: event["payload"].clone(),
+            timestamp: None,
             // A refused compensation is in a history only if an operator replayed it.
             by_operator: Some(ByOperator::Replayed),
         };

@@ -144,6 +144,25 @@ impl fmt::Display for Received<'_> {
 }
 
 impl Instance {
+    /// When it last requested a work item with this name, if its history is complete. `key` is that of its row.
+    pub(super) fn requested_at(
+        &self,
+        key: &[u8],
+        work: &Name,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<Wall>, Halt> {
+        let Some(extent) = self.history.filter(|extent| !extent.truncated) else { return Ok(None) };
+
+        for position in (0..extent.entries).rev() {
+            let Some(row) = txn.get(Table::SagaHistory, &keys::saga_history(key, position))? else { break };
+            let entry = Entry::decode(row)?;
+            if entry.decided.work.iter().any(|requested| requested.work.name == *work) {
+                return Ok(Some(entry.at));
+            }
+        }
+        Ok(None)
+    }
+
     /// Whether transitions of the instance are missing from its history.
     #[must_use]
     pub fn is_history_truncated(&self) -> bool {

@@ -390,6 +390,7 @@ fn ended(saga: &str, order: &str, work: &Work, done: bool) -> Input {
         outcome,
         in_doubt: false,
         payload,
+        timestamp: None,
         by_operator: None,
     }))
 }

@@ -1,0 +1,120 @@
+//! Sagas with timers after a lost store: a recovery adds no command and no call to an instance that had finished.
+
+use super::recovery::{needs_attention, retry_all};
+use super::{Config, Dispatch, Mode, Status, World, config, shop_with};
+use crate::saga::WorkState;
+
+const START: &str = "
+saga: timed
+correlate: { order.order_placed: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+";
+
+/// A command, and then two calls, each after a pause.
+const INSTALMENTS: &str = "
+  order.order_placed:
+    set: { paid: 0 }
+    work: [{ name: hold, command: { aggregate: stock, id: o-1, name: add } }]
+  hold.accepted: { timers: [{ name: term, after: 3s }] }
+  term.fired: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  pay.succeeded:
+    - when: state.paid == 0
+      set: { paid: 1 }
+      timers: [{ name: term, after: 3s }]
+    - complete: true
+";
+
+/// The order expires unless a signal approves it.
+const APPROVAL: &str = "
+  order.order_placed: { timers: [{ name: deadline, after: 3s }] }
+  signal.approve: { complete: true }
+  deadline.fired: { work: [{ name: expire, command: { aggregate: order, id: o-1, name: cancel } }] }
+  expire.accepted: { complete: true }
+";
+
+/// A call, and then a command that shows that the instance has finished.
+const CLOSED: &str = "
+  order.order_placed: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  pay.succeeded: { work: [{ name: close, command: { aggregate: order, id: o-1, name: cancel } }] }
+  close.accepted: { complete: true }
+";
+
+/// The order expires unless a call succeeds in time. Nothing in the streams shows that it did.
+const TIMEOUT: &str = "
+  order.order_placed:
+    work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }]
+    timers: [{ name: deadline, after: 3s }]
+  pay.succeeded: { complete: true }
+  deadline.fired: { work: [{ name: expire, command: { aggregate: order, id: o-1, name: cancel } }] }
+  expire.accepted: { complete: true }
+";
+
+fn config_with(programs: &str) -> Config {
+    let mut sagas = shop_with(&[("sagas/timed.yaml", &[START, programs].concat())]).sagas;
+    sagas.retain(|name, _| name.as_str() == "timed");
+    Config { sagas, mode: Mode::Combined(Dispatch::Commit), ..config() }
+}
+
+/// Runs the saga to its end, and then starts a runner with an empty store.
+fn finished_and_lost(programs: &str, meanwhile: impl FnOnce(&mut World)) -> World {
+    let mut first = World::new(config_with(programs));
+    first.run();
+    first.store_event("o-1", 1, "order_placed");
+    first.run();
+    meanwhile(&mut first);
+    first.live(8_000);
+    assert_eq!(status(&first), Status::Completed);
+
+    let mut second = World::new(Config { adopt: true, store_id: "store-b".into(), ..config_with(programs) });
+    second.harness.now.wall = first.harness.now.wall;
+    second.streams = first.streams;
+    second.services = first.services;
+    second.command_events = first.command_events;
+    second
+}
+
+fn status(world: &World) -> Status {
+    world.instance("timed", "acme", "o-1").expect("an instance").status
+}
+
+#[test]
+pub(super) fn no_effect_behind_a_timer_is_called_again() {
+    let mut world = finished_and_lost(INSTALMENTS, |_| {});
+
+    for _ in 0..2 {
+        let calls = world.services.calls;
+        world.live(8_000);
+        assert_eq!(world.services.calls, calls);
+        assert_eq!(retry_all(&mut world), 1, "an operator decides about each call");
+    }
+    assert_eq!(status(&world), Status::Completed);
+}
+
+#[test]
+fn an_approved_order_does_not_expire() {
+    let mut world = finished_and_lost(APPROVAL, |world| world.store_approval("timed", "o-1"));
+    world.live(8_000);
+    assert_eq!((status(&world), world.services.calls), (Status::Completed, 0));
+}
+
+#[test]
+fn an_instance_that_had_finished_has_no_open_work() {
+    let mut world = finished_and_lost(CLOSED, |_| {});
+    world.live(1_000);
+
+    let instance = world.instance("timed", "acme", "o-1").expect("an instance");
+    assert_eq!((instance.status, instance.works[0].state), (Status::Completed, WorkState::InDoubt));
+    assert_eq!(needs_attention(&world), []);
+}
+
+#[test]
+fn an_old_timer_waits_for_the_decision_about_a_call() {
+    let mut world = finished_and_lost(TIMEOUT, |_| {});
+    world.live(8_000);
+    assert_eq!(retry_all(&mut world), 1);
+
+    world.live(2_000);
+    assert_eq!(status(&world), Status::Completed);
+    assert_eq!(world.services.log_of("acme/o-1"), ["send_receipt"]);
+}
