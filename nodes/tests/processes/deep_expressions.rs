@@ -89,7 +89,8 @@ async fn the_deepest_expression_runs_in_tests_worlds_and_nodes() {
 async fn a_deeper_expression_is_refused() {
     // The second one is as deep as the limit on the length allows.
     for levels in [1_001, 2_048] {
-        let (code, process) = run(&application(levels), &["validate"]).await;
+        let app = application(levels);
+        let (code, process) = run(&app, &["validate"]).await;
         assert_eq!(code, Some(1), "{}", process.log());
         assert!(process.log().contains("more than 1000 levels"), "{}", process.log());
     }
