@@ -173,6 +173,7 @@ async fn http(caller: &Caller, method: &str, pattern: &str, tenant: &str) -> u16
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: it sends 14,000 requests. Every run of CI has it, in the step `nats-server`"]
 async fn every_route_and_method_needs_its_right_for_its_tenant() {
     let mut endpoints = Vec::new();
     // `/v1/me` needs no right. It is compared with the table below.
