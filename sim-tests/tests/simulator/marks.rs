@@ -6,7 +6,8 @@ use cloudlysis_core::registry::marks;
 use sim_tests::plan::Scenario;
 use sim_tests::report::{self, Summary};
 use sim_tests::run::{Job, jobs};
-use std::io;
+use sim_tests::trace::Keep;
+use std::io::{self, Write};
 
 /// In worlds with disasters there is only one aggregate node, and it accepts the gap itself. This mark belongs to another
 /// node that reads the accepted gap. The core's tests have two nodes (`aggregate::tests::gap`).
@@ -16,8 +17,8 @@ const NEEDS_TWO_NODES: Mark = marks::AGGREGATE_GAP_ACCEPTED;
 const NEEDS_CREDENTIALS: Mark = marks::EFFECT_UNAUTHORIZED;
 
 /// Worlds that together reached everything, each with its seed. They run first, to save time. When the machines change, worlds
-/// change too: then all worlds of the test run.
-const FIRST: [(u64, Scenario); 12] = [
+/// change too: then the test searches, and prints the worlds to add.
+const FIRST: &[(u64, Scenario)] = &[
     (262, Scenario::Everything),
     (669, Scenario::Crashes),
     (215, Scenario::Cluster),
@@ -45,23 +46,40 @@ fn missed(summary: &Summary) -> Vec<Mark> {
         .collect()
 }
 
-fn run(worlds: &[Job]) -> Summary {
-    let summary = report::run(&mut io::stdout(), worlds).expect("standard output");
-    assert!(summary.failed.is_empty(), "the story is above");
-    summary
+/// How many marks and kinds of crash no world reached.
+fn unreached(summary: &Summary) -> usize {
+    missed(summary).len() + summary.stats.crashed.unexplained().len()
+}
+
+/// Runs further worlds until everything is reached.
+fn search(out: &mut impl Write, summary: &mut Summary) -> io::Result<()> {
+    // Some marks are reached only in few disasters.
+    let disasters = jobs(1, 300, &[Scenario::Disaster], None);
+    let mut worlds = [jobs(1, 700, &Scenario::CONTRACT, None), disasters].concat();
+    worlds.sort_by_key(|job| job.seed);
+
+    for job in worlds {
+        let before = unreached(summary);
+        if before == 0 {
+            break;
+        }
+
+        summary.add(&job.run(Keep::Nothing).0);
+        if unreached(summary) < before {
+            writeln!(out, "add to FIRST: ({}, Scenario::{:?}),", job.seed, job.scenario)?;
+        }
+    }
+    Ok(())
 }
 
 #[test]
 fn every_registered_mark_is_hit() {
-    let first = FIRST.map(|(seed, scenario)| Job { seed, scenario, fault: None });
-    let mut summary = run(&first);
-    if !missed(&summary).is_empty() || !summary.stats.crashed.unexplained().is_empty() {
-        let mut worlds = jobs(1, 700, &Scenario::CONTRACT, None);
-        // Some marks are reached only in few disasters.
-        worlds.extend(jobs(1, 300, &[Scenario::Disaster], None));
-        worlds.extend(first);
-        summary = run(&worlds);
-    }
+    let out = &mut io::stdout();
+    let first: Vec<Job> = FIRST.iter().map(|&(seed, scenario)| Job { seed, scenario, fault: None }).collect();
+    let mut summary = report::run(out, &first).expect("standard output");
+    search(out, &mut summary).expect("standard output");
+
+    assert_eq!(summary.failed, [], "`sim replay` tells the story");
     assert_eq!(missed(&summary), []);
-    assert!(summary.print_crashes(&mut io::stdout()).expect("standard output"), "a crash that no world met");
+    assert!(summary.print_crashes(out).expect("standard output"), "a crash that no world met");
 }
