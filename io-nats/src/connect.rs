@@ -226,6 +226,7 @@ impl Connection {
     }
 }
 
+/// Logs an event of async-nats, and records what it says about the connection and the login.
 fn on_event(event: &async_nats::Event, recorder: &Recorder, broker: &Address) {
     match event {
         async_nats::Event::Connected => {

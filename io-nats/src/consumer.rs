@@ -263,7 +263,7 @@ fn subject_and_fingerprint(message: StoredMessage) -> (String, MessageFingerprin
     (subject, fingerprint)
 }
 
-/// Reads what arrived on the inbox of a generation.
+/// Reads what arrived on the inbox of a generation. `None` if it is neither a valid status nor a valid delivery.
 fn read(generation: Token, message: async_nats::Message) -> Option<Report> {
     if let Some(status) = message.status {
         let description = message.description.as_deref().unwrap_or_default();
@@ -315,6 +315,7 @@ struct AckTokens {
 /// domain and account before the stream, and a token after the last.
 fn parse_ack(ack: &str) -> Option<AckTokens> {
     let tokens: Vec<&str> = ack.strip_prefix("$JS.ACK.")?.split('.').collect();
+    // In both forms, `numbers` begins with `<delivered>`.
     let numbers = match tokens.len() {
         7 => &tokens[2..],
         9.. => &tokens[4..],

@@ -297,6 +297,7 @@ impl Bucket {
     }
 
     /// Records that a tenant is erased from now on. Returns the record, and whether the tenant was erased before.
+    /// `replicas` is used only if the bucket must be created.
     ///
     /// # Errors
     /// If too many tenants are erased, or if the broker does not answer.
@@ -318,6 +319,7 @@ impl Bucket {
             if self.read().await?.erased.iter().count() >= ERASED_MAX {
                 return Err(ErasureError::TooMany);
             }
+            // The expected revision 0 means that the key must not exist yet.
             let is_written = self.write(subject.clone(), record, Some(0)).await?;
             if is_written {
                 return Ok((record.clone(), false));
@@ -427,7 +429,7 @@ impl Bucket {
         Ok(removed)
     }
 
-    /// Writes a record; `false` if the current revision is not the expected one.
+    /// Writes a record; `false` if the current revision is not the expected one. Without `expected`, any revision will do.
     async fn write(
         &self,
         subject: String,
@@ -452,6 +454,7 @@ impl Bucket {
         }
     }
 
+    /// Reads a record of the bucket; `None` if there is no such record, or no bucket.
     async fn message(&self, which: MessageSelector<'_>) -> Result<Option<StoredMessage>, ErasureError> {
         match self.broker.message(STREAM, which).await {
             ApiAnswer::Ok(message) => Ok(message),

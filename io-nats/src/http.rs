@@ -54,6 +54,7 @@ impl CallResult {
         Self { outcome: Outcome::Done(answered), no_answer: None }
     }
 
+    /// No service received the request. `forbidden` means that a retry cannot help.
     pub(crate) const fn not_sent(detail: String, forbidden: bool) -> Self {
         Self { outcome: Outcome::Refused(NotSent { detail, forbidden }), no_answer: None }
     }
@@ -116,6 +117,7 @@ impl HttpProvider {
         idempotency_key: &str,
         timeout: Duration,
     ) -> CallResult {
+        // The flag of `not_sent` says whether the refusal is permanent.
         let forbidden = |detail: String| CallResult::not_sent(detail, true);
         let url = match self.allowed(&request.url) {
             Ok(url) => url,

@@ -139,6 +139,7 @@ impl Bucket {
         Ok(Placement::of(self.placed.clone())?)
     }
 
+    /// Applies one revision of the bucket to `placed`. An invalid revision is logged and skipped.
     fn apply(&mut self, message: &StoredMessage) {
         self.next_revision = message.seq + 1;
         let key = message.subject.strip_prefix(PREFIX).unwrap_or_default();
@@ -187,6 +188,7 @@ impl Bucket {
     }
 
     /// Places a tenant permanently. Returns whether it had no partition before.
+    /// `replicas` is used only if the bucket must be created.
     ///
     /// # Errors
     /// If it is in another partition, or if the broker does not answer.

@@ -61,6 +61,7 @@ pub async fn wait(broker: &JetStreamClient, stream: &str) -> Result<(), ArchiveE
             ApiAnswer::Ok(info) => Replication::of(&info),
             ApiAnswer::Error(_) | ApiAnswer::NoAnswer => Replication::Unknown,
         };
+        // Any change counts as progress, and restarts both waiting times.
         if replication != last {
             last = replication;
             since = Instant::now();

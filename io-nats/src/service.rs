@@ -66,6 +66,7 @@ impl ServiceProvider {
         let mut stored_by = None;
         match tokio::time::timeout(timeout, first_answer(&mut replies, &mut stored_by)).await {
             Ok(Some(reply)) if reply.status == Some(StatusCode::NO_RESPONDERS) => {
+                // Not forbidden (`false`): a service may listen later, so a retry can help.
                 CallResult::not_sent(format!("no service listens on {subject}"), false)
             }
             Ok(Some(reply)) => CallResult::answered(answered(&reply)),

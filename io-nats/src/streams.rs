@@ -97,6 +97,7 @@ impl<'a> Application<'a> {
 
 /// Checks that every platform stream exists with a valid configuration, and creates missing ones on request. `known` says
 /// whether the store has state from a stream.
+/// `room` is the size and the number of replicas of the streams that are created.
 ///
 /// # Errors
 /// [`StreamsError`] for the first stream that is missing or refused, or with all mismatches of the existing streams.

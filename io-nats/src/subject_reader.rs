@@ -63,6 +63,7 @@ impl SubjectReader {
         messages
     }
 
+    /// Pulls up to `messages_max` messages. After any failure it returns those that it has so far.
     async fn pull(&self, messages_max: usize) -> Vec<StoredEvents> {
         let client = self.broker.connection().client();
         let inbox = client.new_inbox();

@@ -115,6 +115,7 @@ impl Services {
         let service = match request {
             EffectRequest::Http(request) => service_of(&request.url),
             EffectRequest::Nats(request) => service_of(&request.subject.replace('.', "/")),
+            // A built-in effect calls no service: its request contains the answer.
             EffectRequest::Builtin(request) => {
                 return Answered::new(request.status, request.body.clone());
             }
@@ -202,6 +203,7 @@ impl Services {
     }
 }
 
+/// The service whose path ends this URL; `None` if no simulated service has that path.
 fn service_of(url: &str) -> Option<Service> {
     [
         ("/payments/charges", Service::Charge),

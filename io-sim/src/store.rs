@@ -194,6 +194,7 @@ impl Txn for SimTxn<'_> {
     }
 
     fn commit(self) -> Result<(), StoreError> {
+        // A fate is a failure that the simulator has set for this one commit.
         match self.store.fate.take() {
             None => {
                 self.store.store_changes(self.changes);

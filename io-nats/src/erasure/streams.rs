@@ -78,6 +78,7 @@ pub async fn readers(broker: &JetStreamClient) -> Result<BTreeMap<String, Report
     let mut readers = BTreeMap::new();
     for stream in PlatformStream::ALL {
         for ConsumerInfo { name, config, .. } in consumers(broker, stream).await? {
+            // The owner is the id of a node's data directory. A consumer without one is not counted as a node.
             let Some(data) = config.metadata.get(OWNER_METADATA) else { continue };
             let node = if name.starts_with("projection-") { "projection" } else { "runner" };
             let partition = ConsumerName::node_of(&name).map(|(partition, _)| partition);
@@ -142,7 +143,7 @@ pub async fn consumers(
     list(broker, &format!("CONSUMER.LIST.{stream}"), "consumers").await
 }
 
-/// All pages of a list.
+/// The items of all pages of a list. `field` is the field of an answer that contains them. A missing stream has none.
 async fn list<T: DeserializeOwned>(
     broker: &JetStreamClient,
     endpoint: &str,
@@ -183,6 +184,7 @@ pub async fn replicas(broker: &JetStreamClient) -> Result<u8, ErasureError> {
     Ok(info.config.num_replicas)
 }
 
+/// Describes a stream. `body` has the options of the request, such as a filter for subjects; `null` for none.
 pub(super) async fn stream_info(
     broker: &JetStreamClient,
     stream: &str,
@@ -196,6 +198,7 @@ pub(super) async fn stream_info(
 }
 
 /// Deletes the messages below a sequence one by one, because `nats-server` then overwrites each in its files.
+/// Returns how many it deleted.
 pub(super) async fn overwrite(
     broker: &JetStreamClient,
     stream: &str,
@@ -219,7 +222,7 @@ pub(super) async fn overwrite(
     }
 }
 
-/// Removes all messages that match the filter, or only those below a sequence.
+/// Removes all messages that match the filter, or only those below a sequence. Returns how many it removed.
 ///
 /// # Errors
 /// If the broker refuses the request or does not answer. In the second case some messages may be removed.

@@ -44,6 +44,7 @@ impl SimClient {
                 let Some((index, generation, pull)) = self.parse_inbox(&inbox) else { return Next::Ignored };
                 Next::Done(Fact::Consumer(index, pull_status(generation, pull, &status)))
             }
+            // A node listens to none of these.
             jetstream::Output::Advise { .. }
             | jetstream::Output::Republish { .. }
             | jetstream::Output::Chunk { .. }
@@ -182,9 +183,11 @@ fn publish_answer(answer: Answer) -> PublishAnswer {
     if matches!(answer, Answer::NoResponders { .. }) {
         return PublishAnswer::NoResponders;
     }
+    // Any other answer proves nothing about the publish, like a timeout.
     PublishAnswer::TimedOut
 }
 
+/// The input of the consumer for a status of a pull. Every status but a heartbeat ends the pull.
 fn pull_status(generation: Token, pull: Token, status: &PullStatus) -> ConsumerInput {
     if let PullStatus::IdleHeartbeat { last, .. } = status {
         return ConsumerInput::Heartbeat { generation, last_consumer_seq: last.consumer_seq };

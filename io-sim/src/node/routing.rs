@@ -53,6 +53,7 @@ impl NodeMachine for Aggregate {
 
     fn input_of(fact: Fact, _: &Views) -> Option<Self::Input> {
         match fact {
+            // An aggregate node has no consumer: it only inspects the stream.
             Fact::Consumer(NO_CONSUMER, consumer::Input::Inspected { token, outcome }) => {
                 Some(aggregate::Input::Inspected { token, outcome })
             }
@@ -121,6 +122,7 @@ impl NodeMachine for Runner {
     }
 
     fn input_of(fact: Fact, _: &Views) -> Option<Self::Input> {
+        // The index of a runner's consumer is the number of its `Source`, as in `route`.
         let source =
             |index: ConsumerIndex| Source::ALL.into_iter().find(|source| *source as ConsumerIndex == index);
         match fact {

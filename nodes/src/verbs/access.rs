@@ -34,6 +34,7 @@ fn valid_keys(grants: &Grants) -> impl Iterator<Item = &Name> + Clone {
         .map(|key| &key.name)
 }
 
+/// Prints the API keys that have a grant but cannot be used now: they are missing, expired or not valid yet.
 pub(super) fn print_unusable_grants(grants: &Grants) {
     let valid: BTreeSet<&Name> = valid_keys(grants).collect();
     for credential in grants.credentials() {
@@ -159,6 +160,7 @@ pub(super) fn check(arguments: &CheckArguments) -> Result<(), VerbError> {
     // `Some(None)` if a row was given, and the rules hide it.
     let Caller { fields: caller, claims, .. } = &rights.caller;
     let row = allowed.zip(arguments.row.clone()).map(|(allowed, row)| match &allowed.rows {
+        // The last argument of `apply` counts gas, which is not needed here.
         Some(rules) => RowRules { rules, caller, claims, tenant: json!(tenant) }.apply(id, row, &mut 0),
         None => Some(row),
     });

@@ -140,6 +140,7 @@ async fn start_broker(
 /// Creates the missing streams. Fails if the broker has events already.
 async fn create_empty_streams(broker: &JetStreamClient, app: &App) -> Result<(), VerbError> {
     let capacity = StreamCapacity::DEVELOPMENT;
+    // `|_| false`: no store has state from a stream yet, so a missing stream is new and not lost.
     streams::ensure(broker, Application::of(app), capacity, IfMissing::Create, |_| false).await?;
 
     if let Outcome::Done(stream) = inspect(broker, PlatformStream::AggregateEvents, Inspect::default()).await
@@ -194,6 +195,7 @@ async fn start_gateway(
     Ok(url)
 }
 
+/// The counters that the benchmark reads: commits of the stores, syncs of the stores and the broker, and the size of `data`.
 fn meters(
     data: PathBuf,
     stores: [store::Statistics; 2],

@@ -130,6 +130,7 @@ fn start_gateway(
 
     let reloader = nodes.reloader();
     let started_with = Arc::clone(&common.app);
+    // The gateway asks for the application through this function, so it sees reloaded manifests.
     let current_app = move || match &reloader {
         Some(reloader) => reloader.app(),
         None => Arc::clone(&started_with),

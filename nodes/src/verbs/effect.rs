@@ -223,6 +223,7 @@ impl RetryReport {
                     self.warned.push(json!({ "tenant_id": tenant, "command_id": id, "warning": warning }));
                 }
             }
+            // The node does not find this effect, or refuses to retry it. The others can still be retried.
             Err(RequestError::Refused { status: 404 | 409, detail, .. }) => {
                 if !node.json {
                     print(&format!("{id} is not retried: {detail}"));

@@ -38,6 +38,7 @@ pub(super) async fn serve(arguments: &BrokerArguments) -> Result<(), VerbError> 
     stop(running, None).await
 }
 
+/// `None`, for a broker without TLS, unless both a certificate and a key are given.
 fn tls_options(arguments: &BrokerArguments) -> Option<TlsOptions> {
     Some(TlsOptions {
         certificates: arguments.tls_cert_file.clone()?,

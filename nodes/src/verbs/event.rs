@@ -54,6 +54,7 @@ async fn page(
     Ok(page.into_json())
 }
 
+/// Prints at most `limit` messages that follow the sequence `after`, and says how to continue if there are more.
 async fn list(
     node: &NodeArguments,
     which: &EventsArguments,

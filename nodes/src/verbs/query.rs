@@ -53,6 +53,7 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
         return print_one_row(&node, &view, &id, &parameters).await;
     }
 
+    // One page per round. Without `--all`, the first page that has rows is the last.
     let mut table = Table::default();
     loop {
         let query = parameters.clone().into_iter().chain(after.map(|after| ("after", after))).collect();

@@ -122,6 +122,7 @@ async fn operate(
         0 => String::new(),
         count => format!("; {count} held message(s) are applied"),
     };
+    // `false`: this answer does not say whether the instance is quarantined.
     let state = state(&status, paused, false);
     print(&format!("{} {} is {state}{unchanged}{released}", instance.saga, instance.correlation));
     if let Some(killed) = killed {
@@ -138,6 +139,7 @@ async fn restart(node: &NodeArguments, instance: &SagaInstance, body: RestartBod
         let requests: Vec<&str> = asks.iter().map(|name| name.as_str()).collect();
         let requests = if requests.is_empty() { "nothing".to_owned() } else { requests.join(", ") };
         let name = format!("{} {}", instance.saga, instance.correlation);
+        // `false`: this answer does not say whether the instance is quarantined.
         let state = state(&status, paused, false);
 
         if body.dry_run {

@@ -116,6 +116,7 @@ async fn serve_partition(
     let endpoint = Endpoint { address, access: &access, tls: tls.clone() };
     let (starting, listener) = Starting::answer(name, listener, endpoint, &connection, &metrics)?;
     let has_checkpoints = node_store::has_checkpoints(&store);
+    // A store that has applied messages without a record of its tenants may have rows of all tenants.
     let has_every_tenant = has_checkpoints && !node_store::is_placed(&store);
     let (broker, placed, erased) = tokio::select! {
         prepared = prepare(&connection, app, &settings, has_checkpoints, has_every_tenant) => prepared?,
@@ -203,6 +204,7 @@ fn services(settings: &Settings, address: SocketAddr, guard: &Guard, router: Rou
         );
         router
     } else if address.ip().is_loopback() && settings.file(Key::TlsClientCaFile).is_none() {
+        // No credentials are needed here. `check_origin` refuses requests whose headers show that they are not local.
         ListenerAccess { unauthenticated: Some(false), admin: None }.check_origin(address, router)
     } else {
         guard.around(router)

@@ -69,6 +69,7 @@ fn json_of_error(error: &ApplicationError) -> Value {
     json!({ "ok": false, "faults": error.to_json(), "warnings": [], "secrets": [], "without_role": [] })
 }
 
+/// The report for `--json`. `searched` is `None` without a broker; `ok` is false if the stream has unknown events.
 fn json_report(valid: &ValidApplication, searched: Option<&SearchResult>, ok: bool) -> Value {
     let secrets: Vec<Value> = secrets(&valid.app).into_iter().map(json_of_secret).collect();
     let mut report =

@@ -84,6 +84,7 @@ fn row(shown: &ShownVersion, width: usize) -> String {
     )
 }
 
+/// The parts of the column `NOTE`. While a version is being built, its progress replaces the note of the node.
 fn notes(version: &ShownVersion) -> Vec<String> {
     let mut notes = Vec::new();
     match version.percent {

@@ -88,6 +88,7 @@ impl Drain {
 
     /// Starts the drain. A second stop changes nothing, not even the deadline.
     pub fn stop(&mut self, now: Now, deadline_ms: u64, faults: InjectedFaults) {
+        // Injected fault: a second stop starts the drain again, with a new deadline.
         if !self.is_stopping() || faults.has(faults::DRAIN_STARTS_AGAIN) {
             *self = Self::Stopping(Stopping { deadline: now.mono.plus_ms(deadline_ms) });
         }
@@ -106,6 +107,7 @@ impl Drain {
             Self::Stopping(Stopping { deadline }) | Self::Flushing(Flushing { deadline }) => deadline,
         };
 
+        // Injected faults: the drain ends at once and claims to be clean, or it ignores its deadline.
         let claims_clean = faults.has(faults::DRAIN_CLAIM_CLEAN);
         let is_finished = left == Remaining::default() || claims_clean;
         let is_overdue = deadline <= now.mono && !faults.has(faults::DRAIN_IGNORE_DEADLINE);

@@ -58,6 +58,7 @@ pub fn decode<'r, T: Deserialize<'r>>(row: &'r [u8]) -> serde_json::Result<T> {
         return Err(error);
     }
 
+    // The error may have come from the default limit of 127 levels. This depth is safe, so try again without that limit.
     let mut parser = serde_json::Deserializer::from_slice(row);
     parser.disable_recursion_limit();
     let value = T::deserialize(&mut parser)?;

@@ -116,6 +116,7 @@ impl Bulk {
         });
     }
 
+    /// Reads what `write` appended to a checkpoint; `None` if it is malformed.
     pub(super) fn read(fields: &mut Fields<'_>) -> Option<Self> {
         let chunk = |fields: &mut Fields<'_>| Some((fields.u64()?, Chunk::from_bytes(fields.bytes()?)?));
         let runs = fields.list(|fields| {

@@ -80,6 +80,7 @@ pub(super) fn write(directory: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// The state of a replay that has reached the checkpoint, and the size of the file.
+/// `None` if the checkpoint is missing or damaged, or does not fit this log or this version.
 pub(super) fn read(directory: &Path, store_id: StoreId) -> Option<(Replay, u64)> {
     let file = std::fs::read(directory.join(FILE)).ok()?;
     let mut fields = Fields(&file);

@@ -118,6 +118,7 @@ pub(super) fn parse_segment_header(file: &[u8]) -> Result<SegmentHeader, HeaderE
     if file.len() < FIXED_BYTES || file[..8] != MAGIC {
         return Err(HeaderError::Damaged);
     }
+    // The offsets are those of the segment layout in the module documentation.
     let header_bytes = number(file, 12);
     let header = file
         .get(..header_bytes as usize)
@@ -259,6 +260,7 @@ pub(super) fn writes(body: &[u8]) -> impl Iterator<Item = Option<WriteAt>> {
     })
 }
 
+/// The write at `offset` in the body of a record; `None` if it is malformed or ends after the body.
 fn parse_write(body: &[u8], offset: usize) -> Option<WriteAt> {
     let head = body.get(offset..offset + WRITE_BYTES)?;
     let (table, kind) = (head[0], head[1]);

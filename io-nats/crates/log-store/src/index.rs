@@ -69,6 +69,7 @@ impl Index {
         }
     }
 
+    /// Reads what `write` appended to a checkpoint; `None` if it is malformed.
     pub(super) fn read(fields: &mut Fields<'_>) -> Option<Self> {
         let row = |fields: &mut Fields<'_>| {
             let key = fields.bytes()?.to_vec();
@@ -104,6 +105,7 @@ impl Index {
         }
     }
 
+    /// Inserts a row whose value is at `place` in the log. Returns the row that it replaces, if there is one.
     pub(super) fn put(
         &mut self,
         table: Table,
@@ -135,7 +137,7 @@ impl Index {
         }
     }
 
-    /// Undoes a put or a delete.
+    /// Undoes a put or a delete. `replaced` is what that write returned: `None` if the row did not exist before.
     pub(super) fn restore(&mut self, table: Table, key: &[u8], replaced: Option<ReplacedRow>) {
         match (&mut self.0[table as usize], replaced) {
             (Rows::Whole(rows), Some(ReplacedRow { place, value })) => {

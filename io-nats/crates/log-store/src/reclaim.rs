@@ -148,6 +148,7 @@ impl LogStore {
         self.move_rows(MAINTENANCE_BYTES)?;
 
         let synced = self.synced()?;
+        // A mark is worth writing if more is on disk than the last mark says, and that mark does not cover all content.
         let has_new_mark = self.last_mark < synced && self.last_mark < self.content_end;
         if has_new_mark || self.reclaim.has_unannounced(synced) {
             self.write_mark()?;
@@ -276,6 +277,7 @@ impl LogStore {
         Ok(())
     }
 
+    /// Opens a segment at its first record, to move its live rows. Its header says which table each number stands for.
     fn start_scan(&self, segment: u32) -> io::Result<SegmentScan> {
         let path = segments::path(self.segments.directory(), segment);
         let mut header_bytes = Vec::new();

@@ -90,6 +90,7 @@ fn list(directory: &Path) -> io::Result<Vec<u32>> {
     Ok(present)
 }
 
+/// Reads the header of each segment in `present`. A damaged header is no error, but one of a later release is.
 fn read_headers(directory: &Path, present: &[u32]) -> Result<Headers, OpenError> {
     let read = |segment: u32| {
         let file = segments::path(directory, segment);
@@ -123,6 +124,7 @@ fn recover_without_headers(
     let Some(segment) = present.first().copied() else { return Ok(None) };
     let file = segments::path(directory, segment);
     let bytes = std::fs::metadata(&file).map_err(io_error(file.clone()))?.len();
+    // Only the length of this header matters, and it does not depend on the arguments.
     let header_bytes = format::segment_header([0; 16], 1, 1, 0).len() as u64;
     let was_creation_interrupted = present.len() == 1 && bytes <= header_bytes;
     if was_creation_interrupted {
@@ -250,7 +252,8 @@ impl Log<'_> {
         }
     }
 
-    /// Returns `Ok` if the log may be cut at the damaged position.
+    /// Returns `Ok` if the log may be cut at the damaged position: nothing proves that it was on disk, or the operator
+    /// allows it. `start` is the oldest segment that is used.
     fn check_damage(&self, start: u32, damage: Position, evidence: Evidence) -> Result<(), OpenError> {
         // The header of the oldest segment is always on disk: it was synced before the previous segment was removed, or
         // before anything else was written.

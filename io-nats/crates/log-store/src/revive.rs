@@ -43,6 +43,7 @@ impl LogStore {
         })
     }
 
+    /// Replaces this store by one that is recovered from its files. It keeps the lock and the count of syncs.
     fn reopen(&mut self) -> Result<(), OpenError> {
         self.syncer.stop();
         self.checkpointer.stop();
@@ -62,6 +63,7 @@ impl LogStore {
 
     /// Writes and syncs the bytes again that may not be on disk.
     fn rewrite_end(&self) -> io::Result<()> {
+        // Everything before the last sync mark is known to be on disk.
         let Position { segment: first, offset } = self.last_mark;
         let mut bytes = vec![0; CHUNK_BYTES];
         for segment in first.max(self.segments.first())..=self.segments.last() {

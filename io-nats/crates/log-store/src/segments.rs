@@ -86,6 +86,7 @@ impl Segments {
         });
     }
 
+    /// Reads what `write` appended to a checkpoint; `None` if it is incomplete or has no segment.
     pub(super) fn read(directory: PathBuf, fields: &mut Fields<'_>) -> Option<Self> {
         let mut segments = Self::new(directory, fields.u32()?);
         segments.list = fields.list(|fields| {
@@ -209,7 +210,7 @@ impl Segments {
         }
     }
 
-    /// Creates the next segment, which becomes the tail.
+    /// Creates the next segment, which becomes the tail. `first` is for its header: the oldest segment that is still needed.
     pub(super) fn create(&mut self, store_id: StoreId, first: u32) -> io::Result<()> {
         if self.tail.is_some() {
             self.trim()?;

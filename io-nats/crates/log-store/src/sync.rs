@@ -68,6 +68,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shared {
+    /// Brings everything that was written before this call to disk, and then advances `synced`.
     fn sync(&self) -> io::Result<()> {
         let _guard = lock(&self.syncing);
 
@@ -140,6 +141,7 @@ impl Syncer {
     ) -> io::Result<Self> {
         let state = State {
             unsynced,
+            // Nothing proves that the names of the files are on disk, so the first sync includes the directory.
             names_changed: true,
             end,
             synced,

@@ -71,6 +71,7 @@ impl ReadTxn for LogTxn<'_> {
     }
 
     fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        // The index has the values of small tables. For a bulk table it has only their places in the log.
         let mut result = Ok(());
         self.store.index.visit(table, from, &mut |key, found| match found {
             Found::Value(value) => visit(key, value),

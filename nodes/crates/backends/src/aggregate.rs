@@ -310,6 +310,7 @@ fn outcome(reply: Reply, stream: u32, aggregate: Option<(Name, EntityId)>) -> Wi
     }
 }
 
+/// Converts the conditions `If-Match` and `If-None-Match` of a request. `any` stands for `*`.
 fn precondition(condition: wire::Precondition) -> Result<Precondition, Refusal> {
     let versions = |field: &str, condition: Option<wire::Versions>| match condition {
         None => Ok(None),

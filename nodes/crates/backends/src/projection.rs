@@ -109,6 +109,7 @@ struct ViewSink {
 }
 
 impl ReportSink for ViewSink {
+    /// Waits while only the reserved part of the channel is free. Returns false if the partition has ended.
     async fn report(&self, report: ConsumerReport) -> bool {
         let view = self.view.clone();
         let input = match report {

@@ -49,6 +49,7 @@ struct SourceSink {
 }
 
 impl ReportSink for SourceSink {
+    /// Returns false if the partition has ended.
     async fn report(&self, report: ConsumerReport) -> bool {
         let source = self.source;
         let input = match report {
@@ -119,6 +120,7 @@ impl Application {
                 self.http.execute(&request, delivery, idempotency_key, timeout).await
             }
             EffectRequest::Nats(request) => self.services.execute(&request, idempotency_key, timeout).await,
+            // A built-in effect calls nothing: its request contains the answer, and the delay before it.
             EffectRequest::Builtin(BuiltinRequest { status, body, delay_ms }) => {
                 let delay = Duration::from_millis(delay_ms);
                 tokio::time::sleep(delay.min(timeout)).await;
@@ -209,6 +211,7 @@ impl RunnerAdapter {
         }
     }
 
+    /// Performs a request of the outbox in a task. Its outcome returns to the partition as an input with the same `token`.
     fn send_outbox_entry(&self, output: outbox::Output) {
         let broker = self.targets.broker.clone();
         let started = Instant::now();

@@ -29,6 +29,7 @@ pub struct Server {
 }
 
 impl Server {
+    /// Starts a broker in a new temporary directory, and waits until it prints its address.
     pub(super) async fn start(program: &Program, sync: SyncPolicy) -> Result<Self, BenchError> {
         let dir = tempfile::tempdir().map_err(BenchError::system("a temporary directory"))?;
         let mut command = match program {
@@ -85,6 +86,7 @@ impl Server {
     }
 }
 
+/// The command that runs the broker of this executable, with its data in `dir`.
 fn ours(dir: &Path, sync: SyncPolicy) -> Result<Command, BenchError> {
     let mut command =
         Command::new(std::env::current_exe().map_err(BenchError::system("this executable's path"))?);
@@ -96,6 +98,7 @@ fn ours(dir: &Path, sync: SyncPolicy) -> Result<Command, BenchError> {
     Ok(command)
 }
 
+/// Writes a configuration into `dir`, and returns the command that runs the `nats-server` at `path` with it.
 fn theirs(path: &Path, dir: &Path, sync: SyncPolicy) -> Result<Command, BenchError> {
     let sync = match sync {
         SyncPolicy::Always => "always".to_owned(),

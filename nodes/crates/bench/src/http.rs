@@ -50,6 +50,7 @@ impl Client {
         let token = token.map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
         Ok(Self {
             stream,
+            // Each request has this text after its path, so it begins with the rest of the request line.
             headers: format!(" HTTP/1.1\r\nhost: localhost\r\nx-tenant-id: acme\r\n{token}"),
             response: Vec::with_capacity(4_096),
         })

@@ -141,6 +141,7 @@ impl RequestContext {
         // Several headers with this name form one list.
         let states = present.iter().filter(|(name, state)| *name == TRACESTATE && !state.trim().is_empty());
         let state = states.map(|(_, state)| *state).collect::<Vec<_>>().join(",");
+        // This one is used only if the caller sent no correlation id.
         let correlation_id = ["c-", &id].concat();
         let get = |name: &str| match name {
             TRACESTATE => Some(state.as_str()),

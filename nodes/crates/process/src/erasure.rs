@@ -106,6 +106,7 @@ struct ErasureTask {
 }
 
 impl ErasureTask {
+    /// Updates every second until the partition ends. Of several errors in a row, at most the first is logged.
     async fn run(mut self) {
         loop {
             let result = self.update().await;
@@ -153,6 +154,7 @@ impl ErasureTask {
         let is_finished = removed.is_some();
 
         let earlier_report = self.bucket.reported(erasure, &self.erasures.store_id).await?;
+        // The bucket is written only if it has no report of this store yet, or if that report lacks the removal.
         let has_news = earlier_report.is_none_or(|earlier| earlier.removed.is_none() && is_finished);
         if has_news {
             let report = Report { removed, ..self.empty_report() };

@@ -70,6 +70,7 @@ impl Host {
         Self { process: uuid::Uuid::new_v4().to_string(), data: data.map(Path::to_owned), certificates }
     }
 
+    /// The current report. A certificate file that cannot be read is left out.
     pub fn report(&self) -> HostReport {
         let expiry = |(key, file): &(Key, PathBuf)| {
             let all = certificates(file).ok()?;

@@ -44,6 +44,7 @@ impl ListenerAccess {
     }
 }
 
+/// Passes a local request on, and refuses any other in the format of its protocol.
 async fn check_headers(request: Request, next: Next) -> Response {
     let uri_host = request.uri().authority().map(Authority::host);
     match refusal(uri_host, request.headers()) {

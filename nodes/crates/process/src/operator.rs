@@ -211,6 +211,7 @@ impl OperatorClient {
     ) -> Result<saga::InstanceAfterCommand, RequestError> {
         match self.ask(Operation::Saga(operation)).await? {
             OperationResult::Saga(operated) => Ok(operated),
+            // A result of another kind says nothing about this operation.
             OperationResult::DeadLetters(_)
             | OperationResult::Schedule(_)
             | OperationResult::Effect(_)

@@ -483,6 +483,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         Ok(())
     }
 
+    /// Makes the journaled turns visible to readers, and tells the machine how long that has blocked its inputs.
     fn checkpoint_between_turns(
         &self,
         driver: &mut Driver<M>,
@@ -559,6 +560,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
 
         tokio::select! {
             biased;
+            // `recv_many` returns 0 only if the channel is closed and empty.
             received = self.inputs.recv_many(inputs, E::TURN_INPUTS_MAX) => received > 0,
             Ok(()) = self.stop.changed() => true,
             Some(reload) = self.reloads.recv(), if self.reload.is_none() => {
@@ -574,6 +576,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         }
     }
 
+    /// Updates the status, and wakes its receivers only if it has changed. `drained` is the report of a finished drain.
     fn publish_status(&mut self, driver: &Driver<M>, drained: Option<Report>) {
         let new_status = Status {
             not_ready: self.adapter.not_ready(driver.machine()),

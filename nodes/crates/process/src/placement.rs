@@ -123,6 +123,7 @@ struct PlacementTask {
 }
 
 impl PlacementTask {
+    /// Reads the bucket every second and applies its tenants, until the partition ends.
     async fn run(mut self) {
         loop {
             tokio::select! {
@@ -146,6 +147,7 @@ impl PlacementTask {
             return;
         }
         if let Some(taken) = current.lacking_in(&wanted) {
+            // The same refused placement is logged only once.
             if self.refused.as_ref() != Some(&wanted) {
                 tracing::error!(%taken, "tenants cannot be removed from a partition: place them here again");
                 self.refused = Some(wanted);

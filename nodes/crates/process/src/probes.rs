@@ -269,6 +269,7 @@ impl Probes {
     }
 }
 
+/// Answers `/health`: 503 if a partition has halted or cannot write to its store.
 async fn health(State(probes): State<Probes>) -> (StatusCode, Json<Value>) {
     let mut errors = Vec::new();
     for (name, status) in &probes.inner.partitions {

@@ -72,6 +72,7 @@ pub async fn bind(address: &str, openness: &ListenerAccess) -> Result<TcpListene
     let local = listener.local_addr().map_err(bind_error)?;
 
     let is_loopback = local.ip().is_loopback();
+    // `Some(false)`: commands and queries need no credentials, and `--allow-unauthenticated` is not set.
     if !is_loopback && openness.unauthenticated == Some(false) {
         return Err(ListenError::Unauthenticated(local));
     }
@@ -113,6 +114,7 @@ pub fn serve(
     serve_with_limit(listener, tls, router, stop, connections_max())
 }
 
+/// Serves at most `connections_max` connections at a time. The task ends after `stop`, when all of them are closed.
 fn serve_with_limit(
     mut listener: TcpListener,
     tls: Option<ServerTls>,

@@ -76,6 +76,7 @@ impl Comparison<'_> {
         self.path.truncate(parent);
     }
 
+    /// Records the differences in a value. Objects and lists are searched for the parts that differ.
     fn value(&mut self, expected: &Node, actual: &Value) {
         if matches(expected, actual) {
             return;

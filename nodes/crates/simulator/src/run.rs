@@ -89,6 +89,7 @@ fn act(action: &Action, world: &mut World) -> Result<Answer, NotDone> {
     }
 }
 
+/// Compares each written section with the world. `refusal` is that of the step's action, or `null` if there was none.
 fn all_differences(expected: &Expected, refusal: &Value, world: &World) -> Result<Vec<Difference>, NotDone> {
     let mut found = Vec::new();
     for (section, node) in expected.sections() {

@@ -101,6 +101,7 @@ impl Sources {
     }
 }
 
+/// The position of the `name` of the first command or effect with this step name, at any depth in `node`.
 fn find_step(node: &Node, step: &Name) -> Option<Span> {
     match &node.value {
         Yaml::Map(entries) => {

@@ -186,6 +186,7 @@ struct Worlds<'a> {
 }
 
 impl Worlds<'_> {
+    /// The world in which a test begins: the last one if its time and tenant are the same, or else a new one.
     fn for_test(&mut self, test: &Test) -> Result<&World, Stuck> {
         let wanted = (test.at, test.tenant.clone());
         let world = match self.latest.take() {

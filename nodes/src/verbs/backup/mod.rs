@@ -190,6 +190,7 @@ async fn check_runners(
     Ok(())
 }
 
+/// Downloads the copy of a node's store into the folder, and returns its entry for `backup.json`.
 async fn save_store(folder: &Folder, source: Source) -> Result<SavedStore, BackupError> {
     let download = async |file: &mut std::fs::File| {
         let mut body =
@@ -243,6 +244,7 @@ pub(super) async fn run(arguments: BackupArguments) -> Result<(), VerbError> {
     Ok(())
 }
 
+/// Saves the stores and then the streams, adds each to `contents`, and writes that as `backup.json` at the end.
 async fn save(
     broker: &JetStreamClient,
     mut sources: Vec<Source>,

@@ -113,6 +113,7 @@ fn check_targets(data: &Path, stores: &[&SavedStore]) -> Result<(), BackupError>
     Ok(())
 }
 
+/// Restores each store into `data`. `copies` are their opened files from the backup, in the same order.
 fn restore_stores(
     stores: &[&SavedStore],
     copies: Vec<File>,

@@ -38,6 +38,7 @@ enum Target {
 }
 
 impl Target {
+    /// Classifies the stream that was `found` on the broker, by comparing it with the one that was `saved` in the backup.
     fn of(found: &Description, saved: &Description) -> Self {
         if found.metadata(INCARNATION_METADATA) != saved.metadata(INCARNATION_METADATA) {
             return Self::Other;
@@ -46,6 +47,7 @@ impl Target {
         if let Some(began) = found.metadata(RESTORING_METADATA) {
             // Nodes of earlier releases do not know the mark, and may have added messages.
             let last_stored = found.state["last_ts"].as_str().and_then(ns_of_rfc3339);
+            // The mark holds the time at which that restore began. A message that was stored later is not from the backup.
             let has_new_messages = found.last_seq() > 0 && last_stored > ns_of_rfc3339(began);
             return if has_new_messages { Self::Other } else { Self::Unfinished };
         }
@@ -73,6 +75,7 @@ async fn examine(broker: &JetStreamClient, saved: &SavedStream) -> Result<Target
     }
 }
 
+/// Restores the streams that are missing or unfinished. `archives` are their opened files, in the same order.
 pub(super) async fn restore(
     broker: &JetStreamClient,
     streams: &[SavedStream],
@@ -111,6 +114,7 @@ pub(super) async fn restore(
     Ok(())
 }
 
+/// Runs the steps in the header for one stream. `replica_count` replaces the number of replicas in the backup.
 async fn create(
     broker: &JetStreamClient,
     saved: &SavedStream,

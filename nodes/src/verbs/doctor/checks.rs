@@ -209,6 +209,7 @@ fn streams(facts: &Facts, out: &mut Findings) {
     }
 }
 
+/// Finds wrong settings of a stream, an unfinished restore, and a node that runs another application than its owner.
 fn stream_configuration(
     facts: &Facts,
     kind: PlatformStream,
@@ -399,7 +400,7 @@ fn placement(facts: &Facts, out: &mut Findings) {
     }
 }
 
-/// `setting` is the value of `placement`.
+/// The partitions that have tenants. `setting` is the value of `placement`. Empty if the placement cannot be read.
 fn partitions_with_tenants(facts: &Facts, setting: Option<&str>) -> BTreeSet<u32> {
     let placement = match setting {
         None | Some("all") => return [0].into(),
@@ -409,6 +410,7 @@ fn partitions_with_tenants(facts: &Facts, setting: Option<&str>) -> BTreeSet<u32
     placement.iter().flat_map(Placement::iter).map(|(_, partition)| partition).collect()
 }
 
+/// Finds consumers that are paused, that no node reads, or that are far behind.
 fn consumers(facts: &Facts, out: &mut Findings) {
     let stores: BTreeSet<&String> =
         facts.nodes.iter().flat_map(|node| node.info.nodes.values()).map(|node| &node.store).collect();

@@ -193,6 +193,7 @@ impl Facts {
     }
 }
 
+/// Asks for each platform stream. If all are found, also reads the consumers and the placement, and probes for links.
 async fn examine_broker(client: &JetStreamClient) -> Broker {
     let mut broker = Broker::default();
     for kind in PlatformStream::ALL {

@@ -63,6 +63,7 @@ async fn check_store(name: &str, at: &NodeArguments, kind: &str) -> Vec<Finding>
     findings
 }
 
+/// Lets the node check its store of this `kind`. `damage` keeps what was found even if a later page fails.
 async fn read_pages(at: &NodeArguments, kind: &str, damage: &mut Damage) -> Result<(), RequestError> {
     let mut next = Some(String::new());
     while let Some(after) = next {

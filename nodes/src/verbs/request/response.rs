@@ -102,6 +102,7 @@ impl Download<'_> {
     }
 }
 
+/// Begins a `GET` whose body the caller reads in chunks. A response that is no success is an error.
 pub(in crate::verbs) async fn download<'n>(
     node: &'n NodeArguments,
     path: &[&str],

@@ -142,6 +142,7 @@ impl Aggregate {
                     current.conflicted = true;
                     current.conflicts += 1;
                 }
+                // Injected fault: the command is decided again without reading the tail.
                 if self.config.faults.has(faults::AGGREGATE_RETRY_UNREAD) {
                     return self.proceed(now, &key, cx);
                 }
@@ -232,6 +233,7 @@ impl Aggregate {
             return Ok(());
         };
 
+        // Injected fault: without an expected sequence, the order below is not guaranteed, so it is not checked.
         let has_expectation = !self.config.faults.has(faults::AGGREGATE_NO_EXPECTATION);
         invariant!(
             seq > next.last_seq || !has_expectation,

@@ -103,6 +103,7 @@ impl Aggregate {
         if self.binding.deadline().is_none_or(|at| at > now.mono) {
             return;
         }
+        // Injected fault: the audit is put off every time.
         if let Binding::Bound { audit_at } = &mut self.binding
             && self.config.faults.has(faults::AGGREGATE_NEVER_AUDIT)
         {
@@ -132,6 +133,7 @@ impl Aggregate {
         cx.emit(Output::Inspect { token, look_at, losses: self.doubted_since.is_some() });
     }
 
+    /// Unbinds when the connection to the broker is lost, and binds again at once when it is back.
     pub(super) fn on_connection_changed(&mut self, connected: bool) {
         match (&self.binding, connected) {
             (_, false) => {
@@ -152,6 +154,8 @@ impl Aggregate {
         }
     }
 
+    /// Handles the answer to an inspection or an audit: the node is bound if the stream agrees with what was seen of it.
+    /// Otherwise it tries again after a pause. An answer to an earlier request is ignored.
     pub(super) fn on_inspected(
         &mut self,
         now: Now,

@@ -59,6 +59,8 @@ impl Aggregate {
     }
 
     /// The reply to a command that is invalid, or that the node cannot take now.
+    /// `None` if it may be queued. `accepts_gap` marks the request of an operator to accept missing events, whose command
+    /// name does not matter.
     fn rejection(&self, command: &Command, accepts_gap: bool) -> Option<Reply> {
         let Some(definition) = self.config.definitions.get(&command.aggregate) else {
             return Some(invalid("unknown_aggregate", format!("unknown aggregate `{}`", command.aggregate)));
@@ -169,6 +171,7 @@ impl Aggregate {
     ) -> Result<(), Halt> {
         let Some(current) = self.queues.current(key) else { return Ok(()) };
         let has_read_tail = current.has_read_tail;
+        // Injected fault: a refusal is decided without reading the tail. The one below keeps a refusal out of the stream.
         let may_refuse = has_read_tail || self.config.faults.has(faults::AGGREGATE_REFUSE_UNVERIFIED);
         let records_refusal = current.pending.command.record_refusal
             && !self.config.faults.has(faults::AGGREGATE_REFUSAL_NOT_RECORDED);
@@ -208,6 +211,8 @@ impl Aggregate {
     ) -> Result<Option<Reply>, Halt> {
         let command = &current.pending.command;
         let command_id = &command.command_id;
+        // `is_own`: this very request appended the events, so the answer is no duplicate. The two faults are injected by
+        // tests.
         let is_own = current.found_own
             || (current.appended && self.config.faults.has(faults::AGGREGATE_REPEAT_IS_NEW));
 

@@ -29,6 +29,8 @@ pub struct Inspection<'d> {
 }
 
 impl<'d> Inspection<'d> {
+    /// Begins with the stored row of the aggregate. Without a row, or if another fold made it, it begins without events.
+    ///
     /// # Errors
     /// When the row cannot be read.
     pub fn start(

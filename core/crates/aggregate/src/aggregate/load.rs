@@ -66,6 +66,7 @@ impl Aggregate {
         Some((key, stage))
     }
 
+    /// Handles the answer to a load: applies the messages, or tries again later if the outcome is unknown.
     pub(super) fn on_loaded(
         &mut self,
         now: Now,
@@ -117,6 +118,7 @@ impl Aggregate {
 
         let has_new_messages = record.last_read_seq() > read_before;
         if has_new_messages {
+            // Injected fault: the stored version is too low by one.
             if self.config.faults.has(faults::AGGREGATE_SNAPSHOT_OFF_BY_ONE) && record.version > 1 {
                 record.version -= 1;
             }
@@ -171,6 +173,7 @@ impl Aggregate {
 
     /// Applies one message of the event log to the record in memory, and stages the row of its command.
     /// The inner error is about this event log only; the outer one halts the node.
+    /// `applied_commands` collects the commands of this load: a step cannot read the rows that it has staged.
     fn apply(
         &mut self,
         key: &AggregateKey,

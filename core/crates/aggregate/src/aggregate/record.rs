@@ -174,6 +174,7 @@ impl Record {
         let row = txn.get(Table::Aggregate, &keys::aggregate(&key.tenant, &key.kind, &key.id))?;
         let Some(row) = row else { return Ok(Self::initial(definition)) };
         let row = Self::decode(row)?;
+        // Injected fault: in the middle branch, the state of an older definition is used as the current one.
         Ok(if row.fold == definition.fold {
             row
         } else if faults.has(faults::AGGREGATE_KEEPS_OLD_STATE) {
@@ -226,6 +227,7 @@ impl Record {
         Ok(())
     }
 
+    /// Applies one event to the state, after its `upcast` if it has one, and counts it as a version.
     fn evolve_with(
         &mut self,
         definition: &AggregateDef,

@@ -48,6 +48,7 @@ impl CheckpointedConsumer {
 
         // If a delivery was lost, a new binding starts again after the checkpoint, without waiting for an ack timeout.
         let skipped = delivery.consumer_seq != bound.next_consumer_seq;
+        // Injected faults: the gap is ignored, or the dropped delivery is acknowledged.
         if skipped && !self.config.faults.has(faults::CONSUMER_IGNORE_GAP) {
             cx.mark(marks::CONSUMER_GAP);
             if self.config.faults.has(faults::CONSUMER_ACK_AFTER_GAP) {
@@ -140,6 +141,7 @@ impl CheckpointedConsumer {
         );
         self.checkpoint.move_to(stream_seq, admitted.fingerprint);
 
+        // Injected fault: the checkpoint is not staged for every second sequence.
         let omit_checkpoint =
             self.config.faults.has(faults::CONSUMER_CHECKPOINT_LATE) && stream_seq.is_multiple_of(2);
         match &mut self.unstaged {

@@ -49,6 +49,7 @@ impl CheckpointedConsumer {
         if bound.audit.deadline() > now.mono {
             return;
         }
+        // Injected fault: the audit is skipped, unless a watermark needs it.
         if self.config.faults.has(faults::CONSUMER_NEVER_AUDIT) && self.watermark.is_none() {
             bound.audit = Audit::Due { at: now.mono.plus_ms(limits.audit_ms) };
             return;
@@ -76,6 +77,7 @@ impl CheckpointedConsumer {
         };
     }
 
+    /// Handles the answer to an audit: sets the next goal of the watermark, or doubts a stream that contradicts us.
     pub(super) fn on_audited<I>(
         &mut self,
         now: Now,
@@ -118,7 +120,7 @@ impl CheckpointedConsumer {
     }
 
     /// Reacts to a stream that contradicts what was seen of it: takes no messages until the contradiction is resolved
-    /// or confirmed.
+    /// or confirmed. Once it is confirmed, `fence` is returned as the error. `attempt` sets the pause before the next check.
     pub(super) fn doubt<I>(
         &mut self,
         now: Now,

@@ -49,6 +49,7 @@ impl Unbound {
 }
 
 impl CheckpointedConsumer {
+    /// Inspects the stream when the pause of an unbound consumer is over, or when its last request has timed out.
     pub(super) fn bind_if_due<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) {
         let Phase::Unbound(unbound) = &self.phase else { return };
         match *unbound {
@@ -73,6 +74,7 @@ impl CheckpointedConsumer {
         }
     }
 
+    /// The first step of a binding: asks the broker about the stream. `attempt` counts the earlier tries, for the backoff.
     fn inspect<I>(&mut self, now: Now, attempt: u32, cx: &mut Cx<'_, I, Output>) {
         let token = self.tokens.issue();
         let give_up_at = now.mono.plus_ms(self.config.limits.request_timeout_ms);
@@ -147,6 +149,7 @@ impl CheckpointedConsumer {
         }
     }
 
+    /// Handles the answer to an inspection, of a binding or of an audit. An answer to an earlier request is ignored.
     pub(super) fn on_inspected<I>(
         &mut self,
         now: Now,
@@ -223,6 +226,7 @@ impl CheckpointedConsumer {
         self.join(cx);
         self.accept_missing_messages(facts, cx);
 
+        // Injected fault: everything up to the broker's ack floor counts as applied.
         if let Some(consumer) = &facts.consumer
             && self.config.faults.has(faults::CONSUMER_TRUST_ACK_FLOOR)
             && consumer.ack_floor_seq > self.checkpoint.seq
@@ -386,6 +390,7 @@ impl CheckpointedConsumer {
         }
     }
 
+    /// The last step of a binding: begins to pull, or binds again. The number in `outcome` counts the pending messages.
     pub(super) fn on_positioned<I>(
         &mut self,
         now: Now,

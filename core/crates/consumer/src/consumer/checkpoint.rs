@@ -197,6 +197,7 @@ pub fn removed(stream: PlatformStream, facts: &StreamFacts) -> u64 {
 }
 
 /// Checks that a stream still contains what was seen of it, except for messages that erasures removed.
+/// `known_removed` is the number of missing messages that were accepted earlier.
 pub fn compare(
     stream: PlatformStream,
     seen: &[ObservedMessage],

@@ -184,7 +184,7 @@ impl CheckpointedConsumer {
     }
 
     /// Called when the checkpoint has advanced, or when there is nothing to read. After the last of the past events, the
-    /// usual filters apply.
+    /// usual filters apply. `is_at_end` says that the broker has no more messages for this consumer.
     pub(super) fn check_end_of_past_events<I>(&mut self, is_at_end: bool, cx: &mut Cx<'_, I, super::Output>) {
         let Some(before) = self.before.filter(|before| !before.read) else { return };
         if is_at_end || self.checkpoint.seq >= before.stored {

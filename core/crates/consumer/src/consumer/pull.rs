@@ -110,6 +110,7 @@ impl CheckpointedConsumer {
     pub(super) fn fetch<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) {
         let limits = self.config.limits;
         let Phase::Bound(bound) = &mut self.phase else { return };
+        // Injected fault: with `CONSUMER_FORGET_PULLS`, the open pulls are not counted.
         let requested =
             if self.config.faults.has(faults::CONSUMER_FORGET_PULLS) { 0 } else { bound.requested() };
         if requested > limits.batch / 2 {
@@ -180,6 +181,7 @@ impl CheckpointedConsumer {
         }
     }
 
+    /// Handles a heartbeat of an idle pull. `last_consumer_seq` is the last delivery that the broker has sent.
     pub(super) fn on_heartbeat<I>(
         &mut self,
         now: Now,

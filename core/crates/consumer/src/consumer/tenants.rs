@@ -237,6 +237,7 @@ impl CheckpointedConsumer {
         if let Some(joined) = self.members.joined_by(&self.config.tenants, self.checkpoint.seq) {
             cx.mark(marks::CONSUMER_TENANT_JOINED);
             self.members = joined;
+            // Injected fault: the new tenants do not catch up.
             if self.config.faults.has(faults::CONSUMER_JOIN_FORGETS) {
                 self.members.catch_up = None;
             }

@@ -115,6 +115,7 @@ impl CheckpointedConsumer {
         }
     }
 
+    /// Whether every message that the broker had for us at the audit of this goal is applied.
     fn has_reached(&self, goal: &Goal) -> bool {
         // While tenants catch up, the checkpoint is ahead of their messages.
         if self.catch_up().is_some() {

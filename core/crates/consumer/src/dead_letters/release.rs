@@ -298,6 +298,7 @@ impl DeadLetters {
         self.messages -= 1;
         row.messages -= 1;
 
+        // Injected fault: with `DEAD_LETTER_FREE_TOO_SOON`, the key is freed although it has more messages.
         let is_free = row.messages == 0 || self.faults.has(faults::DEAD_LETTER_FREE_TOO_SOON);
         remove_from_group(&row.group, u64::from(is_free), 1, cx)?;
         if is_free {

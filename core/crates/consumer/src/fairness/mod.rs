@@ -158,6 +158,7 @@ impl Fairness {
     /// Whether a message of this flow must be deferred now.
     #[must_use]
     pub fn must_defer(&self, flow: &Flow) -> bool {
+        // Injected fault: with `FAIRNESS_OVERTAKES`, a message overtakes the deferred ones of its flow.
         let is_behind = self.queues.contains_key(flow) && !self.faults.has(faults::FAIRNESS_OVERTAKES);
 
         // With a full table, deferring would free no time: the flow would have to apply a message at once.

@@ -81,6 +81,7 @@ fn failure_of(outcome: &Outcome<Answered, NotSent>, row: &LedgerRow) -> Failure 
 
 impl Effects {
     /// Handles the end of a call, as in the table above. Returns the end of the effect, if it is settled now.
+    /// `why` tells operators why there was no answer, if that is known.
     pub(super) fn on_returned<I>(
         &mut self,
         now: Now,
@@ -140,6 +141,7 @@ impl Effects {
     /// Ends the attempt with this token, and returns the position of its effect; `None` if the answer comes too late.
     fn finish_attempt(&mut self, token: Token) -> Option<u64> {
         let position = self.attempts.finish(token);
+        // Injected fault: a late answer ends the oldest attempt in flight.
         if position.is_none() && self.config.faults.has(faults::EFFECT_ACCEPT_STALE) {
             return self.attempts.oldest().and_then(|other| self.attempts.finish(other));
         }

@@ -40,6 +40,7 @@ impl Effects {
     ) -> Result<(), Halt> {
         let key = keys::effect(&command.tenant, &command.command_id);
         let is_duplicate = cx.txn().get(Table::Effect, &key)?.is_some();
+        // Injected fault: with `EFFECT_FORGET_LEDGER`, a duplicate is executed again.
         if is_duplicate && !self.config.faults.has(faults::EFFECT_FORGET_LEDGER) {
             cx.mark(marks::EFFECT_DUPLICATE);
             return Ok(());
@@ -71,6 +72,7 @@ impl Effects {
         }
 
         let definition = Arc::clone(definition);
+        // If the upstream cannot be computed, `start_ready` finds that too, and hands the effect to an operator.
         let upstream = self.assign_upstream(now, position, entry, &definition).ok()?;
         upstream.is_none_or(|upstream| self.admits(now, &upstream, entry)).then_some(definition)
     }

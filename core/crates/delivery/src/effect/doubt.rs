@@ -158,6 +158,7 @@ impl Effects {
             ..LedgerRow::settled(effect.clone(), since, *outcome)
         };
         cx.put(Table::Effect, &key, &row.encode());
+        // Injected fault: with `RETENTION_FORGETS_EFFECT`, the row is not indexed as ended, so retention never removes it.
         if !self.config.faults.has(faults::RETENTION_FORGETS_EFFECT) {
             cx.put(Table::Ended, &retention::finished(FinishedKind::Effect, now.wall, &key), b"");
         }

@@ -205,6 +205,7 @@ impl Effects {
         let Some(definition) = self.config.definitions.get(&effect) else {
             return conflict(format!("the application does not define effect `{effect}`: settle it by hand"));
         };
+        // Injected fault: an effect in doubt is repeated without the operator's permission.
         let may_repeat = may_repeat || self.config.faults.has(faults::EFFECT_RETRY_IN_DOUBT);
         if row.ambiguous > 0 && definition.delivery == Delivery::AtMostOnce && !may_repeat {
             return conflict(format!(

@@ -183,7 +183,7 @@ impl Effects {
         }
     }
 
-    /// Determines the upstream of the next attempt of an effect in memory.
+    /// Determines the upstream of the next attempt of an effect in memory; `None` if its definition has no upstream.
     pub(super) fn assign_upstream(
         &mut self,
         now: Now,
@@ -192,6 +192,7 @@ impl Effects {
         definition: &EffectDef,
     ) -> Result<Option<UpstreamId>, ProgramError> {
         let Some(mut id) = self.upstreams.by_effect.get(&definition.name).cloned() else { return Ok(None) };
+        // Injected fault: with `EFFECT_SHARE_CIRCUIT`, no upstream is computed, so all share one circuit breaker.
         if definition.computes_upstream() && !self.config.faults.has(faults::EFFECT_SHARE_CIRCUIT) {
             let computed =
                 definition.computed_upstream(&entry.command(), &mut Gas::new(self.config.gas_max))?;
@@ -264,6 +265,7 @@ impl Effects {
         }
     }
 
+    /// Records a failed call, which may open the circuit breaker. It is ignored if there is no room for a circuit breaker.
     pub(super) fn on_upstream_failed<I>(
         &mut self,
         now: Now,

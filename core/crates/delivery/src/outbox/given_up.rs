@@ -116,6 +116,7 @@ impl Outbox {
         };
 
         let lane = Arc::clone(&tracked.lane);
+        // Injected fault: with `OUTBOX_LANE_RUNS_ON`, the lane is not blocked, so its later entries are sent.
         if !self.config.faults.has(faults::OUTBOX_LANE_RUNS_ON) {
             self.blocked_lanes.insert(Arc::clone(&lane));
         }

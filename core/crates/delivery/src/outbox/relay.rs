@@ -57,6 +57,7 @@ impl Outbox {
         if let Some(position) = self.attempts.finish(token) {
             return Ok(Some(position));
         }
+        // Injected fault: a late answer is taken for the answer to another attempt that is in flight.
         if self.config.faults.has(faults::OUTBOX_ACCEPT_STALE) {
             let any = self.tracked.iter().find_map(|(position, tracked)| Some((*position, tracked.token()?)));
             if let Some((position, token)) = any
@@ -106,6 +107,7 @@ impl Outbox {
                 cx.mark(marks::OUTBOX_HELD);
                 None
             }
+            // Injected fault: each `faults` check in this match mishandles its answer on purpose.
             Answer::End(End::Refused(_)) if self.config.faults.has(faults::OUTBOX_REFUSAL_IS_SUCCESS) => {
                 Some(End::Accepted(CommandAccepted { seq: 0, version: 0 }))
             }
@@ -253,6 +255,7 @@ impl Outbox {
             cx.mark(marks::OUTBOX_LANE_BLOCKED);
         }
 
+        // Injected fault: one entry more than the limit is sent.
         let extra = usize::from(self.config.faults.has(faults::OUTBOX_ONE_TOO_MANY));
         while !self.on_hold && self.attempts.in_flight() < self.config.limits.in_flight_max + extra {
             let Some(position) = self.fair_queue.next_entry() else { break };
@@ -278,6 +281,7 @@ impl Outbox {
             Body::Command(command) => Output::Submit { token, command: command.clone() },
             Body::Message { stream, subject, tenant, context, payload } => {
                 let stream = stream.stream();
+                // Injected fault: the first two branches give each attempt its own message id.
                 let message_headers = if self.config.faults.has(faults::OUTBOX_FRESH_ID_PER_ATTEMPT) {
                     let mut out = context.headers(tenant);
                     out.append(

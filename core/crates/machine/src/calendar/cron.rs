@@ -128,6 +128,7 @@ impl Field {
 
             let step_by = usize::try_from(step).ok()?;
             field.bits |= (from..=to).step_by(step_by).fold(0, |bits, number| bits | 1 << number);
+            // For a NATS server, any part that is a star with step 1 makes the field a star. Crontab looks at its beginning.
             field.is_star |= is_star && step == 1 && dialect == Dialect::NatsServer;
             field.is_open |= is_star;
         }

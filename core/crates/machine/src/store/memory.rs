@@ -105,6 +105,7 @@ impl Txn for MemoryTxn<'_> {
 
     fn commit(self) -> Result<(), StoreError> {
         self.store.commits += 1;
+        // Unless a test has requested a failure, the commit succeeds.
         let Some(committed) = self.store.fail_commit.take() else {
             self.store.rows = self.rows;
             return Ok(());

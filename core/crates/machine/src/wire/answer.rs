@@ -66,6 +66,7 @@ pub fn publish_outcome(answer: PublishAnswer, faults: InjectedFaults) -> Outcome
     match answer {
         PublishAnswer::Acked { seq, duplicate } => Outcome::Done(Published { seq, duplicate }),
         PublishAnswer::NoResponders | PublishAnswer::TimedOut | PublishAnswer::Disconnected => {
+            // Injected fault: a missing answer counts as a definite refusal.
             if faults.has(faults::ANSWER_TIMEOUT_MEANS_REFUSED) {
                 return Outcome::Refused(PublishRefused::TooLarge);
             }

@@ -36,6 +36,7 @@ pub fn periods(incarnation: &str) -> impl Iterator<Item = Period<'_>> {
     let history = split(incarnation).map_or("", |[_, history, _]| history);
     history.split(' ').map(|period| match period.split_once('@') {
         Some((id, last_seq)) => Period { id, last_seq: last_seq.parse().unwrap_or(0) },
+        // The current period has no end yet.
         None => Period { id: period, last_seq: u64::MAX },
     })
 }

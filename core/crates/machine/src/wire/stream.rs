@@ -138,6 +138,7 @@ pub struct Mismatch {
 /// All mismatches, not only the first.
 pub fn validate(policy: &StreamConfig, actual: &StreamConfig) -> Result<(), Vec<Mismatch>> {
     let mut mismatches = Vec::new();
+    // Unless `holds`, this records a mismatch. The other arguments are only the texts of its message.
     let mut require = |holds: bool, field, actual: String, required: String, why| {
         if !holds {
             mismatches.push(Mismatch { stream: policy.name.clone(), field, actual, required, why });

@@ -127,6 +127,7 @@ pub enum SubjectError {
     Wildcard(String),
 }
 
+/// Checks the syntax of a subject. With `wildcards` it checks a filter: `*` is allowed, and `>` as the last token.
 fn check_tokens(raw: &str, wildcards: bool) -> Result<(), SubjectError> {
     if raw.chars().any(|c| c.is_whitespace() || c.is_control()) {
         return Err(SubjectError::Whitespace(raw.into()));
@@ -248,6 +249,7 @@ impl Filter {
         let mut theirs = other.0.split('.');
         for ours in self.0.split('.') {
             match (ours, theirs.next()) {
+                // A `>` can stand for several tokens, so a `*` does not cover it.
                 (_, None) | ("*", Some(">")) => return false,
                 (">", Some(_)) => return true,
                 ("*", Some(_)) => {}

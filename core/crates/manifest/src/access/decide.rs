@@ -191,6 +191,7 @@ fn choose_tenant<'t>(
     }
 
     let has_grant_for = |tenant| rights.granted.iter().any(|grant| grant.tenants.includes(tenant));
+    // `None` stands for all tenants: only a grant with `tenants: all` includes it.
     let has_all_tenants = || has_grant_for(None);
     match (scope, requested) {
         (Scope::Application, _) => Ok(None),
@@ -243,6 +244,7 @@ fn verdicts<'a>(
     })
 }
 
+/// What one role of the application says about an action. None of these roles can allow the command of a runner.
 fn verdict<'r>(
     role: &'r Role,
     rights: &Rights,

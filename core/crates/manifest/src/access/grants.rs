@@ -276,6 +276,8 @@ fn read_key(node: &Node, reader: &mut Reader<'_>) -> Option<([u8; 32], ApiKey)> 
     Some((digest, ApiKey { name: reader.name(name?)?, not_before, not_after }))
 }
 
+/// Returns a grant, and the credential to which it applies. `issuers` are the names in the file's section `issuers`.
+/// `known` are the roles of the application; without them, every valid name of a role is accepted.
 fn read_grant(
     node: &Node,
     issuers: &[&str],

@@ -131,6 +131,7 @@ impl RowRules<'_> {
         let is_inside =
             |hidden: &String| hidden.strip_prefix(&text).is_some_and(|rest| rest.starts_with('.'));
         self.rules.iter().any(|rule| {
+            // A rule that hides fields also hides those that it does not know.
             let is_unknown = || rule.known.missing(&in_row).is_some();
             rule.hides(&text) || rule.hide.iter().any(is_inside) || is_unknown()
         })

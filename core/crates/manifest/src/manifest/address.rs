@@ -33,6 +33,7 @@ pub(super) fn check_url(url: &str, pieces: &[Piece]) -> Result<(), ProgramError>
         let after = &pieces[at + 1..];
         let is_value = matches!(piece, Piece::Inserted(_));
         let is_in_query = before.contains(PATH_ENDS) || begins_query(&before, text, after);
+        // A value may be a whole path after a base URL, but not after another value in the path, such as an id.
         let is_own_path = !has_value_in_path && continues_base(&before, text, after);
         if is_value && !is_in_query && !is_own_path {
             if !has_path(&before) {
@@ -49,6 +50,7 @@ pub(super) fn check_url(url: &str, pieces: &[Piece]) -> Result<(), ProgramError>
 
 /// Checks a subject and the pieces from which it was built.
 pub(super) fn check_subject(subject: &str, pieces: &[Piece]) -> Result<(), ProgramError> {
+    // A literal has no pieces, and a single piece is the whole subject. Neither has a value inside other text.
     if pieces.len() < 2 {
         return Ok(());
     }
@@ -80,6 +82,7 @@ fn begins_query(before: &str, value: &str, after: &[Piece]) -> bool {
 
 /// Whether a value is a path that continues a base URL, as in `'https://host/v1' + path + '/cancel'`.
 fn continues_base(before: &str, value: &str, after: &[Piece]) -> bool {
+    // Whether the pieces after the value keep their meaning: a path stays a path, and a query stays a query.
     let keeps_rest = match after.first() {
         None => true,
         Some(Piece::Written(text)) if text.starts_with('/') => !value.contains(PATH_ENDS),
@@ -104,6 +107,8 @@ fn check_before_path(before: &str, value: &str, after: &[Piece]) -> Result<(), P
     Ok(())
 }
 
+/// Checks that a value in the path stays within its segment. Only the last piece of a URL may be the whole rest of it.
+/// `before` is the URL up to the value, and `after` are the pieces that follow it.
 fn check_in_path(before: &str, value: &str, after: &[Piece]) -> Result<(), ProgramError> {
     // Clients drop tabs, and spaces at the end of a URL.
     let is_shortened = value.contains(char::is_control) || value.ends_with(' ');
@@ -113,6 +118,7 @@ fn check_in_path(before: &str, value: &str, after: &[Piece]) -> Result<(), Progr
         return Err(moved("url", "needs `urlEncode`"));
     }
 
+    // An empty value must not leave its segment empty. It is allowed as an optional prefix of another value.
     let is_prefix = matches!(after.first(), Some(Piece::Inserted(_)));
     if value.is_empty() && before.ends_with(SLASHES) && !is_prefix {
         return Err(moved("url", "is empty"));

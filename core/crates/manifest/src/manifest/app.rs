@@ -271,6 +271,7 @@ fn read_main(main: &SourceFile, overrides: &Overrides, errors: &mut Vec<Diagnost
     let mut reader = Reader::new(&main.path, errors);
     let mut vars = Variables::read(&node, overrides, &mut reader);
     vars.substitute(&mut node, &mut reader);
+    // `false`: this file is not an effect, so it may contain no secret at all.
     secret::only_in_headers(&node, false, &mut reader);
     (Header::read(&node, &mut reader), vars)
 }

@@ -158,6 +158,7 @@ impl Parts {
     }
 
     /// Checks the references between definitions.
+    /// `egress` is `None` if `app.yaml` has errors. Then the targets of effects are not checked.
     pub(super) fn resolve(&mut self, egress: Option<&Egress>, errors: &mut Vec<Diagnostic>) {
         // Projections and sagas can learn the former names of events only now that all aggregates are read.
         let names = EventNames::of(self.aggregates.defs.iter().map(|(name, (_, _, def))| (name, def)));

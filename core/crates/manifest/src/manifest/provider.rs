@@ -235,6 +235,7 @@ impl Provider {
 
     /// The target in the form that [`Egress`](super::Egress) uses; `None` if an expression computes it.
     pub(super) fn target(&self) -> Option<String> {
+        // A literal with `${` has a placeholder that was not replaced. That is already reported as an error.
         let known = |template: &'_ ValueTemplate| {
             template.literal().filter(|text| !text.contains("${")).map(str::to_owned)
         };
@@ -368,6 +369,7 @@ fn status_code(status: &Value) -> Result<u16, ProgramError> {
 }
 
 /// Checks that a literal header value can be sent. Errors are added to the reader.
+/// Returns `false` after an error. An expression always passes, because its value is not known yet.
 fn check_header(node: &Node, protocol: Protocol, reader: &mut Reader<'_>) -> bool {
     let is_allowed = |c: char| protocol == Protocol::Nats || c == '\t' || c == ' ' || c.is_ascii_graphic();
     let (message, help) = match &node.value {

@@ -201,6 +201,7 @@ impl EventNames {
     /// contains an event.
     pub(super) fn with_later_names(mut self, today: &Self, uses: impl Fn(&Name, &Name) -> bool) -> Self {
         let own_names = Arc::make_mut(&mut self.current);
+        // `own` is the name that the definition uses, and is a former name today. Map the other names of the event to it.
         for ((kind, own), current) in today.current.iter().filter(|((kind, former), _)| uses(kind, former)) {
             let same_event =
                 today.current.iter().filter(|((other, _), name)| other == kind && *name == current);

@@ -401,6 +401,7 @@ fn collect_works(program: &Node, out: &mut BTreeMap<Name, (WorkKind, Span)>, rea
                             declare(work, item.span, out, reader);
                         }
                     }
+                    // A native program has no `work` section. It declares its work items in `asks`.
                     ASKS => {
                         for item in reader.items(value) {
                             // The errors are reported when the program itself is read.

@@ -224,6 +224,7 @@ fn read_cadence(
                 let help = "only `cron` uses a time zone; remove it".to_owned();
                 reader.error(zone.span, "`every` has no time zone".into(), Some(help));
             }
+            // The longest interval is the same as the longest catch-up window: 31 days.
             let ms = read_duration(every, PERIOD_MS_MIN, WINDOW_MS_MAX, reader)?;
             Some((Cadence::EveryMs(ms), format!("every {}", reader.text(every)?)))
         }
@@ -316,6 +317,7 @@ fn read_overlap(node: &Node, reader: &mut Reader<'_>) -> Option<Overlap> {
     found
 }
 
+/// Reads `catch_up`. Without it, the policy is `last` with the default window. Returns `None` after an error.
 fn read_catch_up(node: Option<&Node>, reader: &mut Reader<'_>) -> Option<CatchUp> {
     let Some(node) = node else { return Some(CatchUp { window_ms: WINDOW_MS, occurrences_max: 1 }) };
     let mut fields = Fields::of(node, "catch-up policy", reader);

@@ -144,6 +144,7 @@ impl Variables {
     }
 
     /// Adds an error for every variable in `explicit` that the application does not use.
+    /// `explicit` are the overrides that were set by name. The errors point to `main`, a position in `app.yaml`.
     pub(super) fn check_all_used(
         &self,
         explicit: &BTreeMap<String, String>,

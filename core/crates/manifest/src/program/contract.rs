@@ -376,6 +376,7 @@ pub fn project(
     }
 }
 
+/// Takes the section `work` out of the output, and checks its limits. Without the section, there are no work items.
 fn work_items(sections: &mut Map<String, Value>) -> Result<Vec<WorkItem>, ProgramError> {
     let Some(work) = sections.remove("work") else { return Ok(Vec::new()) };
     let work =

@@ -405,6 +405,7 @@ impl<F: Fn(&str) -> Option<usize>> Visit<'_, F> {
     }
 }
 
+/// Compiles one case. `is_whole_program`: the case is the program itself, so it may contain `steps`.
 fn compile_case(
     node: &Node,
     is_whole_program: bool,
@@ -425,6 +426,7 @@ fn compile_case(
         let Some(value) = fields.optional(section.name()) else { continue };
         match section {
             Section::Template(name) => {
+                // A work item that is repeated with `for` gets its loop variable as `item`, unless it has that field.
                 let with_items = if *name == "work" { Some(shape::with_items(value)) } else { None };
                 let value = with_items.as_ref().unwrap_or(value);
                 let template = Template::compile(value, &known, reader);
@@ -479,6 +481,7 @@ fn variables_of<'s>(sections: &'s [(&'static str, Output)]) -> Vec<&'s str> {
 
 /// Reports sections that can never be valid: those with too many items, and `events` without an event.
 fn check_items(section: &str, template: &Template, node: &Node, reader: &mut Reader<'_>) {
+    // `always` counts the items without `if` or `for`, and `most` counts all items that are written in the list.
     let (Some(max), Some((always, most))) = (items_max(section), template.items()) else { return };
     if always > max {
         let items = if section == "work" { "work items" } else { section };

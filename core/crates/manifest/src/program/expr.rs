@@ -207,6 +207,7 @@ impl Expr {
     ) -> Result<(), ProgramError> {
         let parsed =
             Parsed { ast, has_decimals, variables: Vec::new(), reads: Vec::new(), uses: BTreeSet::new() };
+        // `false`: there are no variables that could be exact decimals.
         let constant = Self::prepare(parsed, false);
         let scope = context();
         use_zones(zones);
@@ -253,6 +254,7 @@ impl Expr {
 
     /// The result, if the expression only reads a text, a number or a bool from an input, or compares two such texts. Most
     /// expressions do, and this is several times faster than the evaluator. It uses the same gas.
+    /// `None` in all other cases, also if a field is missing. Then no gas was taken, and the evaluator must be used.
     pub(super) fn eval_directly(
         &self,
         inputs: &[(&str, &Value)],
@@ -403,6 +405,7 @@ impl<'k> Walk<'k> {
             Node::Select(select) => {
                 let Some(path) = self.path(node) else { return self.node(&select.operand) };
                 self.variables.extend(path.first().cloned());
+                // The parser sets `test` for the path in `has(a.b)`.
                 if select.test {
                     self.tested.push(path);
                 } else {

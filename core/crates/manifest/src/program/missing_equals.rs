@@ -38,6 +38,7 @@ const PLATFORM_FIELDS: [&str; 21] = [
 /// Adds a warning if a text looks like an expression with the variables in `known`.
 pub(super) fn check(node: &Node, text: &str, known: &[&str], reader: &mut Reader<'_>) {
     let reads = |variable: &&str| {
+        // The application chooses the fields of `state` and `view`, so any key in the same file counts as one.
         let is_app_data = matches!(*variable, "state" | "view");
         reads_field(text, variable, |field| {
             if is_app_data { reader.has_key(field) } else { PLATFORM_FIELDS.contains(&field) }

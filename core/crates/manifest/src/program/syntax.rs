@@ -153,6 +153,7 @@ fn prepare_call(call: &mut CallExpr, has_decimals: bool) -> u64 {
 fn function_of(call: &CallExpr, has_decimals: bool) -> Option<&'static str> {
     let [left, _] = call.args.as_slice() else { return None };
     match call.func_name.as_str() {
+        // Only macros make names with `@`. This one is the result that a loop has collected so far.
         operators::ADD if matches!(&left.expr, Node::Ident(name) if name.starts_with('@')) => None,
         operators::ADD => Some(operations::ADD),
         operators::SUBSTRACT => Some(operations::SUBTRACT),

@@ -64,6 +64,7 @@ impl Condition {
             Self::CompareFields(left, comparison, right) => {
                 let left = left.key(row);
                 let right = right.key(row);
+                // `holds` would accept null on the right with any type. Between two fields, the types must be the same.
                 let is_same_type = left[0] == right[0];
                 if is_same_type { comparison.holds(&left, &right) } else { None }
             }

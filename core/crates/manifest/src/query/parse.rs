@@ -343,6 +343,7 @@ impl<'t> Parser<'t> {
             } else {
                 // The path ends here. A dot that was taken belongs to a method, as in `.size()`.
                 self.rest = before;
+                // An empty path means that `row` stood alone before the method. Then it is the name of a field.
                 return Ok(Place::Path(if path.is_empty() { vec!["row".to_owned()] } else { path }));
             }
         }
@@ -403,6 +404,7 @@ impl<'t> Parser<'t> {
 
 /// Reads an escape after its `\`, and returns the code of the character.
 fn escaped(chars: &mut std::str::Chars<'_>) -> Option<u32> {
+    // The value of the digit that was already read, the number of digits that follow, and their base.
     let (first, digits, radix) = match chars.next()? {
         'x' | 'X' => (0, 2, 16),
         'u' => (0, 4, 16),

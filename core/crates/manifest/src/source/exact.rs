@@ -48,11 +48,14 @@ pub fn check(text: &str) -> Result<(), Inexact> {
         return Err(Inexact::TooLarge { written: written() });
     }
 
+    // `WHOLE_MAX` is 2^53: from there on, floats skip whole numbers. From its half, 2^52, they have no fraction.
+    // Smaller numbers are always accepted.
     let is_rounded = if float.abs() >= WHOLE_MAX {
         // The number is kept if the shortest text of the float has the digits that were written.
         digits(text) != digits(&format!("{float:e}"))
     } else if float.abs() >= WHOLE_MAX / 2.0 && !text.contains(['e', 'E']) {
-        // Floating-point numbers of this size have no fraction, so a fraction of a half or more changes the whole part.
+        // The fraction is rounded away, which can change the whole part. A text with an exponent is not checked, because
+        // its digits before the point need not be its whole part, as in `4.6e15`.
         let whole = text.trim_start_matches('-').split('.').next();
         whole != Some(&format!("{:.0}", float.abs()))
     } else {

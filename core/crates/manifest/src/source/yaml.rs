@@ -320,6 +320,7 @@ fn resolve(text: &str) -> Result<Yaml, (String, String)> {
             continue;
         }
         return match u64::from_str_radix(digits, radix) {
+            // Hexadecimal numbers are accepted. Octal ones are refused, because the prefix `0o` is new in YAML 1.2.
             Ok(int) if radix == 16 => Ok(Yaml::Int(int.into())),
             Ok(int) => {
                 let message = format!("`{text}` is {int} for some YAML parsers and text for others");

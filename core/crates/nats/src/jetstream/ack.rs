@@ -73,6 +73,7 @@ fn parse_delay(text: &[u8]) -> Option<u64> {
 }
 
 impl JetStream {
+    /// Applies a client's answer to a delivery. `reply` gets the confirmation; for `Next`, it is the inbox of a new pull.
     pub(super) fn on_acked(
         &mut self,
         now: Now,

@@ -269,6 +269,8 @@ pub(super) fn check_expected_sequence(stream: &Stream, directives: &Directives<'
     }
 }
 
+/// Checks the last sequence that the publisher expects on `subject`, or on another filter that its headers name.
+/// The sequence is 0 if no message matches.
 pub(super) fn check_expected_subject_sequence(
     txn: &dyn ReadTxn,
     stream: &Stream,
@@ -303,6 +305,7 @@ fn check_expected_id(stream: &Stream, directives: &Directives<'_>) -> Result<(),
     }
 }
 
+/// Which earlier messages the rollup header asks to replace; `None` without that header.
 pub(super) fn check_rollup(
     config: &StreamConfig,
     directives: &Directives<'_>,

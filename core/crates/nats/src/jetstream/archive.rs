@@ -100,6 +100,7 @@ impl Writer {
         self.frames.take(bytes)
     }
 
+    /// Writes a number in groups of seven bits, the lowest first. The high bit of a byte says that another one follows.
     fn varint(&mut self, mut number: u64) {
         let mut bytes = [0; 10];
         let mut len = 1;

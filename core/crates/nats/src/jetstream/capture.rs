@@ -41,6 +41,7 @@ impl Captures {
     pub(super) fn insert(&mut self, filters: &[Filter], stream: &Arc<str>) {
         for filter in filters {
             let mut node = &mut self.root;
+            // A filter is open if it ends in `>`, which matches all further tokens.
             let mut is_open = false;
             for token in filter.as_str().split('.') {
                 match token {

@@ -84,6 +84,7 @@ fn columns<'d>(one: &'d [u8], other: &'d [u8]) -> impl Iterator<Item = (u8, u8)>
     (0..one.len().max(other.len())).map(move |position| (digit(one, position), digit(other, position)))
 }
 
+/// Adds two numbers in decimal digits, most significant first. The result can have a leading zero.
 fn sum(one: &[u8], other: &[u8]) -> Vec<u8> {
     let mut carry = 0;
     let mut out = Vec::with_capacity(one.len().max(other.len()) + 1);
@@ -97,6 +98,7 @@ fn sum(one: &[u8], other: &[u8]) -> Vec<u8> {
     out
 }
 
+/// Subtracts numbers in decimal digits, most significant first. The result can have leading zeros.
 fn difference(larger: &[u8], smaller: &[u8]) -> Vec<u8> {
     let mut borrow = 0;
     let mut out = Vec::with_capacity(larger.len());

@@ -174,6 +174,7 @@ struct Found {
 }
 
 impl JetStream {
+    /// Sends the messages that `get` selects from the stream `name` to `reply`. A status follows the end of a batch.
     pub(super) fn direct_get(
         &self,
         name: &str,

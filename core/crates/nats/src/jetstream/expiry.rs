@@ -220,6 +220,7 @@ impl JetStream {
             headers: headers.into_iter().collect(),
             payload: Bytes::new(),
             msg_id: None,
+            // The `true` is `is_marker`: when this message expires, it leaves no further marker.
             expiry: Some(Ttl::Seconds(ttl_ns / SECOND_NS).from(now.wall, true)),
             seq: None,
             stored_at: now.wall,

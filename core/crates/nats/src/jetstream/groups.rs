@@ -68,6 +68,7 @@ pub(super) enum Verdict {
 }
 
 impl Rule {
+    /// Decides whether a pull request gets the next message. `member` holds its group settings, if it has any.
     pub(super) fn decide(&self, member: Option<&Member>) -> Verdict {
         let none = Member::default();
         let member = member.unwrap_or(&none);

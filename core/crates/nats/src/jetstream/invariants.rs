@@ -37,6 +37,8 @@ impl JetStream {
         if self.clock.is_some() { self.check_alarms() } else { Ok(()) }
     }
 
+    /// Runs the cheap checks, and the full ones for only one stream and one of its consumers. The choice changes as
+    /// messages are stored.
     pub(super) fn check_invariants(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
         self.check_without_scans(txn)?;
 

@@ -12,6 +12,7 @@ use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::subject::Filter;
 
 impl JetStream {
+    /// The stream, and the sequence of the message that `by` selects in it.
     pub(super) fn find_message(
         &self,
         txn: &dyn ReadTxn,

@@ -344,6 +344,7 @@ impl Machine for JetStream {
     }
 
     fn deadline(&self) -> Option<(Mono, Timer)> {
+        // After recovery, the machine has no clock until its first input, so it asks for a tick at once.
         let Some(clock) = self.clock else { return Some((Mono::ZERO, Timer::Waking)) };
         if !self.ready.is_empty() {
             return Some((clock.mono, Timer::Delivery));

@@ -99,6 +99,7 @@ impl JetStream {
                 self.cancel_requested_schedule(now, &name, &plan.schedule, cx);
                 published(seq, false, None)
             }
+            // Nothing is stored. The ack has the sequence of the earlier message, and is marked as a duplicate.
             Ok(Admission::Duplicate { seq }) => published(seq, true, None),
             Err(error) => Answer::NotPublished { stream: stream_name, error },
         };

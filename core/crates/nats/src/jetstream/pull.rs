@@ -368,6 +368,7 @@ impl JetStream {
         match check_request(consumer, request, waiting_max, now) {
             Ok(member) => consumer.pulls.push(WaitingRequest::new(inbox, request, member, now)),
             Err(Some(status)) => send_status(inbox.subject, status),
+            // Too many requests wait. This one gets no status: its client notices the missing heartbeats.
             Err(None) => {}
         }
 

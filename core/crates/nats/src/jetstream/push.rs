@@ -247,6 +247,7 @@ impl JetStream {
         format!("$JS.FC.{stream}.{consumer}.{token}")
     }
 
+    /// A subject has a subscriber, in the queue group `group` if any: its push consumers and snapshots can deliver.
     pub(super) fn on_interest_gained(&mut self, now: Now, subject: String, group: Option<String>) {
         // Snapshots deliver to no queue group.
         if group.is_none() {

@@ -104,12 +104,14 @@ fn name_exists() -> ApiError {
 }
 
 impl JetStream {
+    /// Begins a restore, and answers with the subject to which the client sends the chunks. No stream is created yet.
     pub(super) fn restore_stream(
         &mut self,
         now: Now,
         config: StreamConfig,
         cx: &mut Cx<'_, Input, Output>,
     ) -> ApiResult {
+        // Not pedantic: values that the server can correct are not refused.
         let config = self.normalise(config, false)?;
         if self.streams.contains_key(config.name.as_str()) {
             return Err(name_exists());
@@ -201,6 +203,7 @@ impl JetStream {
                 }
                 match self.read_entry(now, restore, &mut budget, cx) {
                     Ok(true) => {}
+                    // The entry is not complete: it needs the next chunk.
                     Ok(false) => break,
                     Err(error) => restore.error = Some(error),
                 }

@@ -162,6 +162,7 @@ fn snapshot_failed(why: &str) -> ApiError {
 }
 
 impl JetStream {
+    /// Begins a snapshot: writes the state and the consumers to the archive. The messages follow in later steps.
     pub(super) fn snapshot_stream(
         &mut self,
         now: Now,

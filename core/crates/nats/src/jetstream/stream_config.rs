@@ -199,6 +199,8 @@ fn check_persist_mode(config: &StreamConfig) -> Result<(), ApiError> {
     Err(refused(why))
 }
 
+/// Checks the subject transform and the republishing, and fills in the defaults of the latter. With `pedantic`, a
+/// configuration that needs these defaults is refused.
 fn check_transforms(config: &mut StreamConfig, pedantic: bool) -> Result<(), ApiError> {
     if let Some(SubjectTransform { src, dest }) = &config.subject_transform {
         if !src.is_empty() && Filter::parse(src).is_err() {

@@ -184,6 +184,8 @@ impl JetStream {
         Ok(Answer::Stream(Box::new(self.info(stream))))
     }
 
+    /// Describes a stream. With the filter `subjects`, it adds one page of message counts per subject, from `offset`.
+    /// With `deleted`, it lists the missing sequences between the first and the last one.
     pub(super) fn describe_stream(
         &self,
         txn: &dyn ReadTxn,
@@ -230,6 +232,7 @@ impl JetStream {
         Ok(Answer::StreamDeleted)
     }
 
+    /// Removes the messages that match `filter`: those below `seq`, or all but the last `keep`, or else all of them.
     pub(super) fn purge_stream(
         &mut self,
         now: Now,

@@ -35,6 +35,7 @@ enum Part {
 }
 
 impl Part {
+    /// The filter token that matches all results of this part: `>` if a result can have several tokens.
     fn output_pattern(&self) -> &str {
         match self {
             Self::Literal(token) => token,
@@ -243,6 +244,8 @@ fn is_named(name: &str, known: &str) -> bool {
 }
 
 impl Function {
+    /// The result of the function for `tokens`, the tokens of `subject` that its arguments select. A token that cannot
+    /// be cut at the given position stays whole.
     fn apply(&self, subject: &str, tokens: &[&str]) -> String {
         let token = tokens.first().copied().unwrap_or_default();
         let pieces = |at: usize| {

@@ -144,6 +144,8 @@ impl Upstream {
         rewritten.map_or_else(|| subject.to_owned(), std::borrow::Cow::into_owned)
     }
 
+    /// Describes this mirror or source. `log` belongs to the copying stream; `origin` is `None` if it does not exist.
+    /// `active_ns` is -1 if the time of the last activity is not known.
     fn info(&self, log: &Log, origin: Option<&Stream>, now: Option<Now>) -> StreamSourceInfo {
         let elapsed = self.last_active.zip(now).map(|(at, now)| now.mono.as_ns().saturating_sub(at.as_ns()));
         StreamSourceInfo {

@@ -127,6 +127,7 @@ impl Users {
         Ok(out)
     }
 
+    /// The rights for a client's credentials; `None` if they are refused. A client with a key must have signed `nonce`.
     fn authenticate(&self, connect: &Connect, nonce: Option<&str>) -> Option<Arc<Grant>> {
         // Without configured keys, a key in `CONNECT` is ignored, as in the original server.
         if !self.by_key.is_empty()

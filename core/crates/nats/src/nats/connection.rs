@@ -58,6 +58,7 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(now: Now, limits: &Limits, auth: &Auth, peer: Peer) -> Self {
+        // Without anonymous rights, the client must send `CONNECT` first, before the authentication timeout.
         let grant = auth.anonymous_grant();
         let wait_ms = if grant.is_none() { limits.auth_timeout_ms } else { limits.ping_interval_ms };
         Self {

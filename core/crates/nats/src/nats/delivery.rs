@@ -11,6 +11,7 @@ use bytes::Bytes;
 use cloudlysis_machine::backoff::mix;
 
 impl Server {
+    /// Delivers a client's message to the subscribers in its account, and then offers it to the host.
     pub(super) fn publish(
         &mut self,
         id: ConnectionId,
@@ -141,6 +142,8 @@ impl Server {
         is_received
     }
 
+    /// Sends a message of the server or the host to the subscribers of `inbox` in `account`. They see the message's own
+    /// subject, which can differ from `inbox`. Returns whether there are any, even if their permissions deny the message.
     fn send_in(
         &mut self,
         account: &str,
@@ -151,6 +154,7 @@ impl Server {
         let HostMessage { subject, reply, headers, payload } = message;
         let draw = draw(self.config.seed, &mut self.published);
         let Some(routes) = self.routes.get_mut(account) else { return false };
+        // No client sent the message, so no connection is left out. `draw` selects one member of each queue group.
         let receivers = routes.route(inbox, None, draw);
         for receiver in &receivers {
             let sid = &receiver.sid[..];
@@ -159,6 +163,7 @@ impl Server {
         !receivers.is_empty()
     }
 
+    /// Writes a message to one subscription, if its client may receive `inbox`: the subject by which it was routed.
     fn deliver(&mut self, receiver: &Receiver, inbox: &[u8], message: Message<'_>, answers: &mut Answers) {
         let Some(connection) = self.connections.get_mut(&receiver.connection) else { return };
         if !connection.may_receive(inbox) {

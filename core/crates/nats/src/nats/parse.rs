@@ -244,6 +244,7 @@ impl Parser {
         }
     }
 
+    /// Reads the verb of an operation, letter by letter. `prefix` has the letters that were read before.
     fn verb(&mut self, mut prefix: Prefix, input: &mut Bytes) -> Result<Step, Violation> {
         while !input.is_empty() {
             let letter = input.get_u8();
@@ -360,6 +361,8 @@ impl Parser {
         self.body(head?, input)
     }
 
+    /// Checks the sizes of a `PUB` or `HPUB` line. `headers` and `total` are byte counts as text; `total` includes the
+    /// headers.
     fn head(
         &self,
         subject: Bytes,

@@ -410,6 +410,7 @@ impl Server {
         self.routes.get_mut(account)
     }
 
+    /// Checks the connections that are due: pings them, or closes them if they did not authenticate or answer in time.
     fn on_tick(&mut self, now: Now, answers: &mut Answers) {
         while let Some(&(due, id)) = self.alarms.first().filter(|(due, _)| *due <= now.mono) {
             let Some(connection) = self.connections.get_mut(&id) else {

@@ -272,6 +272,7 @@ impl NatsServer {
         self.engine.as_ref()
     }
 
+    /// Lets the core server handle a client's input, and passes on the part for JetStream as work that needs the store.
     fn on_client(&mut self, now: Now, input: server::Input, cx: &mut Cx<'_, Input, Output>) {
         let engine = self.engine.as_ref();
         let outage = self.outage.as_ref();
@@ -296,6 +297,7 @@ impl NatsServer {
 
         let interest_changes = self.interest_changes();
         if self.outage.is_some() {
+            // `was_tried` is false: these requests never reached the store.
             captured.iter().for_each(|captured| self.answer_unavailable(captured, false));
             return;
         }

@@ -44,6 +44,7 @@ impl NatsServer {
         }
     }
 
+    /// Sends a consumer's message to its inbox. If no subscriber or stream receives it, JetStream is told so.
     fn send_delivery(&mut self, delivery: jetstream::Delivery, cx: &mut Cx<'_, Input, Output>) {
         let ack = delivery.ack.to_string();
         let message = HostMessage {
@@ -103,6 +104,7 @@ impl NatsServer {
         }
     }
 
+    /// Encodes an answer and publishes it to the subject `to`. `cause` is the client request that led to it, if any.
     fn send_answer(
         &mut self,
         to: &str,

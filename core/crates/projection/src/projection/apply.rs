@@ -21,14 +21,16 @@ use std::sync::Arc;
 
 /// The result for one event message.
 enum Outcome {
-    /// It was applied, or is a dead letter of a key that was already blocked.
+    /// It was applied, deferred or left out, or is a dead letter of a key that was already blocked.
     Done,
     /// It cannot be applied, and blocks this key.
     Failed(Option<DeadLetterKey>, Cause),
 }
 
 impl Projection {
-    /// A message is applied now, or deferred.
+    /// Applies a delivered message to a view, or defers it so that its tenant does not delay the others.
+    /// A deferred message counts as applied for the consumer: its copy is stored in the commit that moves the checkpoint
+    /// past it, and `on_deferred_due` applies that copy later.
     pub(super) fn on_delivered(
         &mut self,
         now: Now,
@@ -79,6 +81,7 @@ impl Projection {
 
         let Some(Version { consumer, .. }) = self.versions.get_mut(view) else { return Ok(()) };
         consumer_cx(view, cx, |cx| match outcome {
+            // Injected fault: the rows are committed, but the checkpoint does not move past the message.
             Outcome::Done if self.config.faults.has(faults::PROJECTION_ROW_WITHOUT_CHECKPOINT) => Ok(()),
             Outcome::Done => consumer.applied(admitted, cx),
             Outcome::Failed(_, cause) => {
@@ -109,6 +112,7 @@ impl Projection {
         let message = message.as_new(Some(&definition.hash));
 
         self.fairness.charge(flow.clone());
+        // The consumer settled this message when it was deferred, so a failure is reported from here.
         if let Outcome::Failed(key, cause) = self.apply(now, view, &message, cx)?
             && let Some(key) = key
         {
@@ -234,6 +238,7 @@ impl Projection {
             }
         };
 
+        // Injected fault: the rows of every tenant are written under the default tenant.
         let other_tenant =
             self.config.faults.has(faults::PROJECTION_FORGET_TENANT).then(TenantId::default_tenant);
         let tenant = other_tenant.as_ref().unwrap_or(&message.tenant);

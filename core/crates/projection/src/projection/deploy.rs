@@ -89,6 +89,7 @@ impl Projection {
 
     /// How a version reads events. Earlier releases did not store that.
     fn stored_event_names(&self, name: &Name, txn: &dyn ReadTxn) -> Result<Option<StoredEventNames>, Halt> {
+        // Injected fault: what the version stored is ignored, so it gets the upcasts of the current manifests.
         if self.config.faults.has(faults::PROJECTION_FORGETS_UPCASTS) {
             return Ok(None);
         }

@@ -60,6 +60,7 @@ impl Projection {
         // Until the consumer of the serving version is bound, it is unknown whether both have read the same stream.
         let is_serving_reach_known = serving.consumer.reach().is_some();
 
+        // Injected fault: `PROJECTION_PROMOTES_BEHIND` ignores `has_events`.
         let has_events = has_received_seen && !has_deferred_events && is_serving_reach_known;
         version.is_complete()
             && version.indexes.are_ready()

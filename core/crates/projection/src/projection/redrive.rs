@@ -37,6 +37,7 @@ pub struct OperatorReply {
 }
 
 impl Projection {
+    /// Carries out an operator's request about dead letters, and answers it under its `ticket`.
     pub(super) fn on_request(
         &mut self,
         now: Now,
@@ -60,7 +61,7 @@ impl Projection {
         Ok(())
     }
 
-    /// Replays or discards the dead letter that is due.
+    /// Replays or discards the dead letter that is due. At most `remaining` are handled in a row, including this one.
     pub(super) fn on_dead_letter_due(
         &mut self,
         now: Now,
@@ -90,6 +91,7 @@ impl Projection {
         found.map(|(view, _)| view.clone())
     }
 
+    /// Applies a dead letter to the view that its key belongs to. It fails again if that view is not running.
     fn replay(
         &mut self,
         key: &DeadLetterKey,
@@ -127,6 +129,7 @@ impl Projection {
         };
 
         cx.mark(marks::PROJECTION_DROPPED);
+        // Injected fault: the dropped event is not recorded.
         if self.config.faults.has(faults::PROJECTION_FORGET_DROPPED) {
             return Ok(());
         }

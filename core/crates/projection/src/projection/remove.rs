@@ -32,13 +32,14 @@ impl Removal {
 }
 
 impl Projection {
-    /// Begins the removal. The caller saves the view.
+    /// Stops a version and schedules the removal of its data. This only changes memory: the caller saves the view.
     pub(super) fn remove(&mut self, name: &Name, txn: &dyn ReadTxn) -> Result<(), Halt> {
         if let Some(version) = self.versions.remove(name) {
             self.catalog(&version.definition.name).versions.retain(|record| record.name != *name);
         }
         let mut walks = vec![Walk::rows(name), Walk::sources(name)];
         walks.extend(indexes::stored(txn, name)?.iter().map(Walk::entries));
+        // Injected fault: a removal that a crash interrupted leaves the remaining rows.
         if self.config.faults.has(faults::PROJECTION_CLEARS_HALF)
             && ViewState::read(txn, name)? == Some(ViewState::Clearing)
         {

@@ -169,6 +169,7 @@ impl<'r, 't> Run<'r, 't> {
         // The program sees the changes of earlier events of this message, and no row that had expired at the
         // time of the event.
         let row = match &update.after {
+            // Injected fault: with `PROJECTION_STALE_ROW`, the program gets the stored row, without the earlier changes.
             RowChange::Row(row) if !self.version.faults.has(faults::PROJECTION_STALE_ROW) => Some(row),
             RowChange::Deleted => None,
             RowChange::Row(_) | RowChange::Unchanged => update.before.as_ref().map(|(row, _)| &row.value),

@@ -106,6 +106,7 @@ impl View {
     /// # Errors
     /// When the store cannot be read.
     pub fn has_reached(&self, txn: &dyn ReadTxn, position: &Position) -> Result<PositionStatus, Halt> {
+        // Injected fault: with sequence 0, a position that a restore has lost is not noticed.
         let needed_seq = if self.faults.has(faults::PROJECTION_IGNORES_RESTORE) { 0 } else { position.seq };
         if !self.version.checkpoint(txn)?.shares_sequence(position.stream, needed_seq) {
             return Ok(PositionStatus::OtherStream);

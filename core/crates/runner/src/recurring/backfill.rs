@@ -166,6 +166,7 @@ impl Recurring {
             return Ok(None);
         }
 
+        // Injected fault: the cursor does not move on.
         if !self.config.faults.has(faults::RECURRING_BACKFILL_STAYS) {
             let next = def.cadence.after(job.next).filter(|next| *next <= job.to);
             row.backfill = next.map(|next| Backfill { next, ..job.clone() });

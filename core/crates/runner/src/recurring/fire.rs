@@ -102,6 +102,7 @@ impl Recurring {
         let Some(next) = row.next else { return Ok(None) };
 
         let (mut first, mut missed) = catch_up(&def, next, now.wall);
+        // Injected fault: if several occurrences are due, none of them fires or counts as missed.
         if self.config.faults.has(faults::RECURRING_FORGET_MISSED) && def.cadence.count(next, now.wall, 1) > 0
         {
             first = def.cadence.after(now.wall);
@@ -190,6 +191,7 @@ impl Recurring {
     }
 
     /// Fires an occurrence by the calendar.
+    /// `None` if its templates fail. The row then records the error, and the occurrence is not tried again.
     fn fire(
         &self,
         now: Now,

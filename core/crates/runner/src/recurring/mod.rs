@@ -196,6 +196,7 @@ impl Recurring {
         }
 
         let max = max.min(FIRED_MAX);
+        // Injected fault: occurrences count as due whatever the clock says.
         let ignores_clock = self.config.faults.has(faults::RECURRING_TRUST_SLEEP);
         let is_due = |(at, _): &&(Wall, RowKey)| *at <= now.wall || ignores_clock;
         let due = self
@@ -337,6 +338,7 @@ impl Recurring {
         self.rows.insert(key, Entry { row, fires_at });
     }
 
+    /// Removes a row from memory, and from the sets to which `index` has added it. The table is not changed.
     fn unindex(&mut self, key: &RowKey) {
         self.waiting.remove(key);
         self.backfilling.remove(key);

@@ -196,6 +196,7 @@ impl Recurring {
         let id = def.occurrence_id(&key.tenant, now.wall, FiredBy::Trigger(request_key));
         let operated = ScheduleAfterCommand { occurrence: Some(id), ..ScheduleAfterCommand::default() };
         match row.was_requested(request_key, Request::Trigger) {
+            // Injected fault: a repeated request skips this arm, and fires again.
             Ok(true) if !self.config.faults.has(faults::RECURRING_TRIGGER_AGAIN) => {
                 cx.mark(marks::RECURRING_ASKED_AGAIN);
                 return Ok(Ok((operated, None)));

@@ -15,6 +15,7 @@ use cloudlysis_machine::wire::stream::PlatformStream;
 
 impl Runner {
     /// Stores messages of one definition, in order. Without a cause, they wait behind earlier messages of their key.
+    /// `position` is the stream and the sequence of the first message, if it has them. It is only used for the log.
     pub(super) fn add_dead_letters(
         &mut self,
         now: Now,

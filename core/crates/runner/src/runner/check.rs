@@ -50,6 +50,7 @@ impl Runner {
         Ok(())
     }
 
+    /// Checks the instances that a turn changed, and that each index entry that it wrote names a finished row.
     pub(super) fn check_changed_sagas_and_retention(
         &self,
         txn: &dyn ReadTxn,

@@ -67,6 +67,7 @@ impl Runner {
             }
 
             let key = DeadLetterKey::events(&saga, raw_message.subject);
+            // Without a cause, the message only waits behind the earlier dead letters of its key.
             let cause = if self.is_blocked(key.as_ref(), cx.txn())? {
                 None
             } else {

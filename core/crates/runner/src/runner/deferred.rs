@@ -131,6 +131,7 @@ impl Runner {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let Some(key) = DeadLetterKey::events(saga, &message.subject) else { return Ok(()) };
+        // Without a cause, the event only waits behind the earlier dead letters of its key.
         let cause = if self.dead_letters.is_blocked(&key, cx.txn())? {
             None
         } else {

@@ -60,6 +60,7 @@ impl Runner {
     ) -> Result<Option<Cause>, Halt> {
         let is_instance = match key.subject() {
             Some(Subject::Instance { .. }) => true,
+            // The saga is in another process, so a result in this outbox is its only way to learn how the effect ended.
             Some(Subject::Lane { .. }) if self.config.mode == Mode::Effects => false,
             Some(Subject::Lane { .. } | Subject::Source { .. } | Subject::Events { .. }) | None => {
                 return Ok(None);
@@ -97,6 +98,7 @@ impl Runner {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let Some(message) = DeadLetters::messages(cx.txn(), key, 0, 1)?.pop() else { return Ok(()) };
+        // Injected fault: nobody is told, so the instance keeps waiting.
         if self.config.faults.has(faults::SAGA_FORGET_DROPPED) {
             return Ok(());
         }

@@ -46,6 +46,7 @@ impl Runner {
         }
         let given_up = cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.take_given_up(cx))?;
         let Some(given_up) = given_up else { return Ok(()) };
+        // Injected fault: the entry is lost instead of becoming a dead letter.
         if self.config.faults.has(faults::OUTBOX_GIVES_UP_FOR_GOOD) {
             return Ok(());
         }
@@ -112,6 +113,7 @@ impl Runner {
 }
 
 /// Whether a new body for a dead letter of a lane changes only the payload of a command that failed.
+/// `position` selects the dead letter within its key.
 pub(super) fn corrects_failed_command(
     key: &DeadLetterKey,
     position: u64,

@@ -516,6 +516,7 @@ impl Runner {
             }
             Input::DeliveryApplied(pending_ack) => self.on_delivery_applied(pending_ack, cx),
             Input::Tick(Tick) => {
+                // Injected fault: each tick asks for the next one at once, instead of waiting for its deadline.
                 if self.config.faults.has(faults::RUNNER_TICK_FOLLOWS_TICK) {
                     cx.then(Input::Tick(Tick));
                 }

@@ -126,6 +126,7 @@ impl Runner {
         cx.then(input);
     }
 
+    /// Tells the schedule that the command or effect of its occurrence has ended.
     pub(super) fn on_occurrence_ended(
         &mut self,
         now: Now,

@@ -116,6 +116,7 @@ impl Runner {
         Ok(())
     }
 
+    /// Pauses, resumes, cancels, kills or migrates an instance. Only the last two are allowed while it has dead letters.
     fn on_saga_operation(
         &mut self,
         now: Now,
@@ -227,6 +228,7 @@ impl Runner {
         }
     }
 
+    /// Carries out an operator's command for one effect. If that ends the effect, its result is passed on.
     fn on_effect_operation(
         &mut self,
         now: Now,

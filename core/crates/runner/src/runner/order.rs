@@ -192,6 +192,7 @@ impl Runner {
             }
         }
 
+        // A timer or occurrence that is due by the clock, but has not fired yet.
         let overdue = self.next_due().filter(|due| *due <= now.wall);
         if overdue.is_none() && self.order.holds_nothing() {
             self.order.is_due = false;
@@ -210,6 +211,7 @@ impl Runner {
         }
     }
 
+    /// Hands a delivery to its consumer. Only the delivery that the consumer expects next moves the watermark of the stream.
     fn apply_timed(
         &mut self,
         now: Now,
@@ -231,6 +233,7 @@ impl Runner {
         free.min_by_key(|(_, timed)| timed.at).map(|(stream, _)| stream)
     }
 
+    /// Whether a delivery must wait: for an earlier timer, or for an earlier message that the other stream may still have.
     fn must_hold(&self, now: Now, stream: Stream, timed: &Timed) -> bool {
         // The consumer drops any other delivery. While sagas are rebuilt, there are no timers and no other stream.
         if !self.is_next(stream, timed) || self.reads_past_events() {
@@ -239,6 +242,7 @@ impl Runner {
 
         let at = timed.at.min(now.wall);
         let is_after_timer = self.next_due().is_some_and(|due| due <= at);
+        // Injected fault: the message does not wait for the earlier timer.
         if is_after_timer && !self.config.faults.has(faults::MESSAGE_OVERTAKES_TIMER) {
             return true;
         }
@@ -270,6 +274,7 @@ impl Runner {
         self.is_next(stream, first).then(|| first.at.min(now.wall))
     }
 
+    /// The earlier of the two watermarks: no message from before this time is missing in either stream.
     fn streams_read_until(&self, now: Now) -> Wall {
         if self.config.faults.has(faults::TIMER_OVERTAKES_STREAM) {
             return Wall::MAX;

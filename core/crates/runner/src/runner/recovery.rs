@@ -80,6 +80,7 @@ fn read(row: &[u8]) -> Result<Entry, Halt> {
 }
 
 impl Recovery {
+    /// Counts the stored entries and traces, and finds the position after the last entry.
     pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let mut recovery = Self::default();
         scan_prefix(txn, Table::Recovery, ENTRY, &mut |key, _| {

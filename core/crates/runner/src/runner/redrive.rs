@@ -62,6 +62,7 @@ impl Runner {
     }
 
     /// Replays or discards the next message.
+    /// At most `remaining` messages are handled in this turn, each in a step of its own.
     pub(super) fn on_release_due(
         &mut self,
         now: Now,
@@ -252,6 +253,7 @@ fn why_not_editable(
     txn: &dyn ReadTxn,
 ) -> Result<Option<String>, Halt> {
     Ok(match key.subject() {
+        // `read` decodes the new payload. It must be a message for the instance of this key.
         Some(Subject::Instance { .. }) => read(key, payload)
             .err()
             .map(|cause| format!("payload: {}; `dlq show` shows the current payload", cause.detail)),
@@ -260,6 +262,8 @@ fn why_not_editable(
              `body.command.payload` of a command that failed can be changed"
                 .to_owned(),
         ),
+        // A lane gets here only with an allowed correction. The other keys hold messages of streams, and accept any payload:
+        // a replay decodes it like a delivery, and the message stays a dead letter if that fails.
         Some(Subject::Lane { .. } | Subject::Source { .. } | Subject::Events { .. }) | None => None,
     })
 }

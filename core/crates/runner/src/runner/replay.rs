@@ -49,6 +49,7 @@ impl Runner {
             DeadLetterKey::events(saga, subject.as_str()),
         ];
         let mut is_blocked = false;
+        // Injected fault: these dead letters are ignored.
         if !self.config.faults.has(faults::SAGA_REPLAY_OVERTAKES) {
             for key in &keys {
                 is_blocked |= self.is_blocked(key.as_ref(), cx.txn())?;

@@ -34,6 +34,7 @@ pub fn convert_row(
     // No effect stays open, and the consumers record again what the streams contain.
     let is_dropped = table == Table::EffectOpen || (table == Table::Meta && keys::is_previous_owner(key));
 
+    // Injected fault: every row is copied unchanged.
     if faults.has(faults::RESTORE_TRUSTS_BACKUP) {
         out.put(table, key, value);
     } else if table == Table::Saga {

@@ -153,6 +153,7 @@ impl Runner {
         kind: FinishedKind,
         txn: &dyn ReadTxn,
     ) -> Result<(Vec<EndedRow>, Option<u64>), Halt> {
+        // Injected fault: rows are removed after half of their retention.
         let retention_ms = if self.config.faults.has(faults::RETENTION_TOO_SOON) {
             self.config.retention_ms / 2
         } else {
@@ -207,6 +208,8 @@ impl Runner {
     }
 
     /// Removes an instance or effect. If it is still needed, its retention starts again.
+    /// The saga of a removed instance is added to `forgotten`. `capacity` is how many more rows of old work items and
+    /// histories this check may delete.
     fn remove(
         &self,
         now: Now,

@@ -37,6 +37,7 @@ pub(super) fn filters(source: Source, sagas: &Sagas, faults: InjectedFaults) -> 
     match source {
         Source::Events => {
             let kinds: BTreeSet<Name> = sagas.in_use().flat_map(|saga| saga.aggregates()).collect();
+            // Injected fault: a runner without sagas gets no filter, and so reads no events.
             if kinds.is_empty() && !faults.has(faults::SAGA_FIRST_READS_OLD_EVENTS) {
                 return vec![parse("tenant.*.aggregate.>")];
             }
@@ -223,6 +224,7 @@ impl Runner {
         }
     }
 
+    /// Passes a message to the handler of the sagas for its kind. It does not check whether the instance is blocked.
     pub(super) fn react(
         &mut self,
         now: Now,

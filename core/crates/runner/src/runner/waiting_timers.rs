@@ -45,6 +45,7 @@ impl Obstacles<'_> {
             || self.awaits_old_outcome(timer)?)
     }
 
+    /// Whether the timer was due before the store was lost, and its rebuilt instance still has work in flight.
     fn awaits_old_outcome(&self, timer: &Timer) -> Result<bool, Halt> {
         let before = self.events.and_then(CheckpointedConsumer::before);
         if before.is_none_or(|before| timer.due > before.at) {
@@ -56,7 +57,9 @@ impl Obstacles<'_> {
         Ok(instance.is_some_and(|instance| instance.remade && instance.works.iter().any(is_in_flight)))
     }
 
+    /// Whether a command of the instance of the timer has, or may have, no answer yet.
     fn awaits_command(&self, timer: &Timer) -> Result<bool, Halt> {
+        // Injected fault: the timer does not wait for the answer.
         if self.outbox.depth() == 0 || self.faults.has(faults::TIMER_OVERTAKES_OUTCOME) {
             return Ok(false);
         }
@@ -73,6 +76,7 @@ impl Obstacles<'_> {
         Ok(instance.is_some_and(|instance| instance.works.iter().any(is_in_outbox)))
     }
 
+    /// Whether events that may be for the instance of the timer are dead letters, by any definition of its saga in use.
     fn awaits_dead_letter(&self, timer: &Timer) -> Result<bool, Halt> {
         if self.dead_letters.keys() == 0 || self.faults.has(faults::TIMER_OVERTAKES_DEAD_LETTER) {
             return Ok(false);
@@ -155,6 +159,7 @@ impl Runner {
         let mut timers = self.take_waiting_timers(now, &ended, cx)?;
         let stored_after = self.stored_after(now, stream_seq);
 
+        // If `stored_after` is `None`, this takes no timer, so all of them follow the end of the work item.
         for timer in timers.extract_if(.., |timer| Some(timer.due) <= stored_after) {
             on_timer_due(now, timer, cx)?;
         }

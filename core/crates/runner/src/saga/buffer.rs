@@ -140,6 +140,7 @@ impl Sagas {
             messages.push(message.map_err(corrupt)?);
         }
 
+        // Injected fault: the held messages are lost.
         if self.config.faults.has(faults::SAGA_FORGET_HELD) {
             messages.clear();
         }

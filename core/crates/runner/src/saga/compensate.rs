@@ -124,6 +124,7 @@ impl Sagas {
         let event = event.clone();
         let mut remaining = *remaining;
         let in_flight = instance.works.iter().any(|work| work.state == WorkState::InFlight);
+        // Injected fault: the compensation does not wait for work in flight.
         if in_flight && !self.config.faults.has(faults::SAGA_FORGET_IN_FLIGHT) {
             cx.mark(marks::SAGA_COMPENSATION_WAITED);
             return NextWork::default();
@@ -132,6 +133,7 @@ impl Sagas {
         for _ in 0..LOOKED_AT_MAX {
             let in_row = self.last_to_compensate(transition, instance, remaining);
             let moved_out = instance.away.filter(|nth| *nth < remaining);
+            // The later of the two is next. `None` is less than any position.
             let is_next_moved_out = moved_out > in_row.map(|(at, _)| at);
             if is_next_moved_out {
                 // A step of its own moves that work item back into the row.
@@ -188,6 +190,7 @@ impl Sagas {
         };
 
         let candidates = instance.works.iter().filter(|work| !work.compensates);
+        // Injected fault: the first step is compensated first.
         if self.config.faults.has(faults::SAGA_COMPENSATE_FORWARDS) {
             let count = candidates.clone().count() as u64;
             return (0..count).rev().zip(candidates).find(is_due);
@@ -234,6 +237,7 @@ impl Sagas {
         let compensated = instance.works.iter().find(|work| work.nth == nth).map(|work| work.id.clone());
         let transition = &Transition { undoes: compensated.as_ref(), ..*transition };
         let (positions, items): (Vec<usize>, Vec<WorkItem>) = items.into_iter().unzip();
+        // `true`: these work items are compensations.
         let wanted = self.request_work(now, transition, instance, items, true)?;
 
         // Each new work item records what it compensates, for the case that it is refused and retried.
@@ -245,6 +249,7 @@ impl Sagas {
 
     /// Retries a refused compensation. Its program runs again and may return something else now. The refused item is
     /// requested again, and so are new items. Items that were requested before and not refused are skipped.
+    /// `refused` is the index of the refused item in `instance.works`.
     pub(super) fn retry_refused<I, O>(
         &self,
         now: Now,

@@ -145,6 +145,7 @@ impl Sagas {
         instance: &Instance,
         cx: &mut Cx<'_, I, O>,
     ) -> Result<Arc<SagaDef>, Halt> {
+        // Injected fault: the current definition is used instead of the instance's own.
         if self.config.faults.has(faults::SAGA_FOLLOWS_MANIFEST)
             && let Some(current) = self.config.definitions.get(saga)
         {
@@ -249,6 +250,7 @@ impl Sagas {
         check_definition_is_stored(txn, &instance.definition)
     }
 
+    /// INV-SAGA-4: if the instance is cached, the cached copy equals its row.
     fn check_cached(&self, key: &[u8], instance: &Instance) -> Result<(), Halt> {
         let cached = self.cache.get(key);
         let agrees = cached.is_none_or(|cached| cached == instance);

@@ -109,6 +109,7 @@ impl Sagas {
     }
 
     /// Finishes a rebuilt instance, because a trace was found.
+    /// `None` if there is no such open instance, or it is not being rebuilt.
     ///
     /// # Errors
     /// When a table cannot be read.

@@ -98,6 +98,7 @@ pub fn list(
     Ok(page)
 }
 
+/// Describes an instance for the list, with what the ledger knows about each of its effects. `key` is that of its row.
 fn affected(txn: &dyn ReadTxn, key: &[u8], instance: Instance) -> Result<AffectedInstance, Halt> {
     let corrupt =
         || Halt::Corrupt { table: Table::Saga, detail: "a key is not the key of an instance".to_owned() };

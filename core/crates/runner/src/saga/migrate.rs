@@ -59,6 +59,7 @@ impl Sagas {
 }
 
 /// Why an instance that uses the definition `old` cannot be migrated to `current`.
+/// `None` if it can.
 ///
 /// # Errors
 /// When a table cannot be read.

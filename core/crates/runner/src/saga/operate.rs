@@ -161,6 +161,7 @@ impl Sagas {
         Ok(CommandResult::Done { operated, asked: Box::new(requests), released })
     }
 
+    /// Ends the pause, if there is one, and takes the held messages out of their table. They are returned, not applied.
     fn resume<I, O>(
         &self,
         transition: &Transition<'_>,
@@ -218,6 +219,7 @@ impl Sagas {
         self.resume(transition, instance, cx)?;
 
         let mut timers = Vec::new();
+        // Injected fault: the timers are not cancelled.
         if !self.config.faults.has(faults::SAGA_KILL_LEAVES_TIMERS) {
             instance.cancel_all_timers(transition, &mut timers);
         }

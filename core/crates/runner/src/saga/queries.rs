@@ -122,6 +122,8 @@ impl Status {
     }
 }
 
+/// Reads the row of an instance; `None` if there is none.
+///
 /// # Errors
 /// When the row cannot be read.
 pub fn show(

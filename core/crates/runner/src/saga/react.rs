@@ -84,6 +84,7 @@ impl Sagas {
         trigger: &Trigger,
         event: &Value,
     ) -> Result<(), Cause> {
+        // Injected fault: the state stays as it is.
         if self.config.faults.has(faults::SAGA_IGNORE_WHILE_UNDOING) {
             return Ok(());
         }
@@ -148,6 +149,7 @@ impl Sagas {
 
         let mut timers =
             instance.change_timers(now, transition, &reaction.cancel, reaction.timers, self.config.faults)?;
+        // `false`: these work items compensate nothing.
         let mut work = self.request_work(now, transition, instance, reaction.work, false)?;
         let mut next = None;
 
@@ -168,6 +170,7 @@ impl Sagas {
     }
 
     /// Adds work items to the instance, and turns them into outbox entries and effects.
+    /// `compensates` is set if a compensation program requested them.
     pub(super) fn request_work(
         &self,
         now: Now,

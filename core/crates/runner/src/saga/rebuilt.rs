@@ -54,6 +54,7 @@ impl Sagas {
         let is_new = match happened.stream_seq {
             Some(seq) => seq > before.seen,
             // Signals and occurrences have no sequence in the event stream.
+            // One without a time does not count as new.
             None => at > Some(before.at),
         };
         if is_new {
@@ -73,6 +74,7 @@ impl Sagas {
     ) -> Result<Now, Halt> {
         let (true, Some(before)) = (instance.remade, self.before) else { return Ok(now) };
         let is_new_command = ended.brought().is_some_and(|seq| seq > before.stored);
+        // Injected fault: every outcome counts as new.
         if is_new_command || self.config.faults.has(faults::SAGA_OLD_OUTCOME_IS_NEW) {
             return Ok(now);
         }

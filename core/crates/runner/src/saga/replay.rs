@@ -111,6 +111,7 @@ impl Sagas {
         let Some(instance) = row.map(Instance::decode).transpose()? else {
             let forgotten = txn.get(Table::SagaForgotten, &keys::saga_removed_up_to(tenant, saga))?;
             let forgotten = forgotten.and_then(keys::parse_position);
+            // Injected fault: removed instances are disregarded, as with `may_repeat`.
             let may_be_forgotten = forgotten.zip(*stream_seq).is_some_and(|(removed, seq)| seq <= removed)
                 && !may_repeat
                 && !self.config.faults.has(faults::SAGA_REPLAY_FORGETS);

@@ -144,6 +144,7 @@ impl Sagas {
         // The instance leaves the index of finished rows, and is stored like a new one.
         let cause_key = keys::saga_cause(tenant, saga, correlation, &happened.cause);
         cx.delete(Table::Ended, &retention::finished(FinishedKind::Instance, ended_at, &key));
+        // Injected fault: the marker of the cause is not stored.
         if !self.config.faults.has(faults::SAGA_RESTART_OMITS_CAUSE) {
             cx.put(Table::SagaCause, &cause_key, b"");
         }

@@ -51,6 +51,8 @@ impl Instance {
     }
 
     /// Takes over what an earlier row knew about start events. `cause` is the one with which this row starts.
+    /// If this run starts no later than an earlier one, the time does not tell their ids apart, so `cause` becomes part of
+    /// them.
     pub(super) fn inherit(&mut self, starts: Starts, cause: &str) {
         if self.began_at <= starts.latest_start
             && let Some(steps) = &mut self.steps
@@ -165,6 +167,7 @@ impl Sagas {
     ) -> Result<ReactionOutcome, Halt> {
         let InstanceEvent { tenant, saga, correlation, cause, trigger, event, .. } = happened;
         let mut starts = finished.starts_for_next_run(cause);
+        // Injected fault: the time of earlier runs is forgotten, so two runs can get the same ids.
         if self.config.faults.has(faults::SAGA_RUNS_SHARE_IDS) {
             starts.latest_start = None;
         }
@@ -214,6 +217,7 @@ impl Sagas {
             let is_later = last.is_some() && happened.stream_seq > last;
             return (starts && is_later).then_some(ReplayResult::Begins);
         }
+        // An event up to the start of the open run belongs to an earlier run, which has ended.
         (happened.stream_seq <= earlier.max(instance.first_seq())).then_some(ReplayResult::Ended)
     }
 }

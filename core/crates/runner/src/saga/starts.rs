@@ -88,6 +88,8 @@ impl Starts {
         self.released.extend(starts.map(|happened| happened.cause));
     }
 
+    /// Records that a start event was received. It replaces earlier versions of its aggregate; at the limit, the oldest is
+    /// dropped.
     pub(super) fn remember(&mut self, cause: &str) {
         self.released.remove(cause);
         if self.received.iter().any(|known| covers(known, cause)) {
@@ -152,6 +154,7 @@ impl Sagas {
         let is_new_start = (happened.starts || current.is_some()) && !finished.has_received_start(cause);
 
         cx.mark(marks::SAGA_ABSORBED);
+        // Injected fault: a new start event is ignored without a report.
         if !is_new_start || self.config.faults.has(faults::SAGA_HIDES_IGNORED_START) {
             return Ok(ReactionOutcome::Applied(Requests::default()));
         }

@@ -88,6 +88,7 @@ impl Instance {
         faults: InjectedFaults,
     ) -> CommandId {
         let Transition { tenant, saga, correlation, cause, undoes, .. } = *transition;
+        // Injected fault: restarts are not counted, so the ids repeat after one.
         let restarts = if faults.has(faults::SAGA_RESTART_REPEATS) { 0 } else { self.restarts };
         let Some(steps) = &mut self.steps else {
             return self.id_by_cause(transition, step, at, restarts);

@@ -79,6 +79,7 @@ impl Sagas {
             Some(at) => {
                 instance.timers.remove(at);
             }
+            // Injected fault: the instance reacts to a timer that is no longer pending.
             None if self.config.faults.has(faults::SAGA_SKIP_DEDUPE) && !instance.status.is_final() => {}
             // The timer was cancelled, moved or already handled.
             None => {
@@ -156,6 +157,7 @@ impl Instance {
         self.cancel_timers(transition.tenant, |_| true, changes);
     }
 
+    /// Removes the matching timers from the instance, and updates `changes`, the changes to the schedule of this reaction.
     fn cancel_timers(
         &mut self,
         tenant: &TenantId,

@@ -219,6 +219,7 @@ impl Sagas {
         };
 
         let prior = if is_new { PriorState::Missing } else { PriorState::of(&instance) };
+        // Injected fault: a finished instance reacts like an open one.
         if prior == PriorState::Finished && !self.config.faults.has(faults::SAGA_REACT_WHEN_FINISHED) {
             return self.on_event_after_end(now, happened, &key, instance, cx);
         }

@@ -184,6 +184,7 @@ impl Timers {
         let Some(row) = cx.txn().get(Table::Timer, &by_id)? else { return Ok(()) };
         let due = read_due(row)?;
         cx.delete(Table::Timer, &by_id);
+        // Injected fault: the timer stays in the index by due time.
         if !self.config.faults.has(faults::SCHEDULE_HALF_CANCELLED) {
             cx.delete(Table::TimerDue, &keys::timer_due(due, tenant, id));
         }
@@ -266,6 +267,8 @@ impl Timers {
         Ok(scanned)
     }
 
+    /// Sets the times of the next check, and of the next visit of the skipped timers. `next_due` is the time of the first
+    /// timer that was neither fired nor skipped; `until` is the time up to which timers could fire in this step.
     fn plan_next_tick(&mut self, now: Now, until: Wall, next_due: Option<Wall>) {
         let pause_ms = self.config.limits.clock_check_ms_max;
         self.next_due = next_due;

@@ -76,6 +76,7 @@ struct TenantLookup {
 }
 
 impl TenantLookup {
+    /// `token` is a tenant as it is written in keys. Text that is no such token counts as not erased.
     fn is_erased(&mut self, token: &str) -> bool {
         if let Some(known) = self.known.get(token) {
             return *known;

@@ -177,6 +177,7 @@ impl Journal {
 /// The record at a position, if it is complete and has the expected epoch and number.
 fn record_at(bytes: &[u8], position: Position) -> Option<&[u8]> {
     let rest = bytes.get(position.offset..)?;
+    // The offsets are those of the record layout in the module documentation.
     let length = u32::from_be_bytes(*rest.first_chunk::<4>()?);
     let record = rest.get(..usize::try_from(length).ok()?).filter(|record| record.len() >= HEADER_BYTES)?;
     let number = |at: usize| u64::from_be_bytes(record[at..at + 8].try_into().expect("eight bytes"));

@@ -57,6 +57,7 @@ pub(super) fn if_requested(directory: &Path, map_bytes: usize) {
     }
 }
 
+/// Copies all rows into a new file, which then replaces the old one. `map_bytes` is the size of the map for both.
 fn rewrite(directory: &Path, map_bytes: usize) -> Result<(), Error> {
     let fresh = directory.join(NEW_DIRECTORY);
 

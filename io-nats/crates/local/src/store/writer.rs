@@ -150,6 +150,7 @@ impl<'s> Writer<'s> {
         let mut epoch = position.epoch;
 
         // A new epoch makes the records in the journal invalid, also one that may have been written in spite of an error.
+        // Records are numbered from one, so a next number above one means that the journal has records.
         if position.number > 1 || self.is_uncertain {
             epoch += 1;
             let write = Write::Put { table: Table::Meta, key: EPOCH, value: &epoch.to_be_bytes() };

@@ -71,6 +71,7 @@ impl Chunk {
         }
     }
 
+    /// Removes the row in a slot and returns its position; `None` if the slot is empty. A packed chunk stays packed.
     pub(super) fn remove(&mut self, slot: usize) -> Option<LogPosition> {
         let packed = match self {
             Self::Packed(packed) => packed,

@@ -49,6 +49,7 @@ impl Aggregates {
         let AggregateKey { tenant, kind, id } = key;
         let Inspection { record, error, .. } = inspection;
         let has_gap = record.behind.is_some();
+        // A gap in the events and an error of reading are shown as one text, together with the state that could be read.
         let problems = record.behind.map(|after_gaps| after_gaps.to_string()).into_iter().chain(error);
         let problem = problems.reduce(|gap, error| format!("{gap}; {error}"));
         if record.version == 0 && problem.is_none() {

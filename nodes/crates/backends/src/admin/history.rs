@@ -36,6 +36,8 @@ impl Sagas {
         })
     }
 
+    /// Compares the recorded history of an instance with what the current definition would decide. It changes nothing.
+    ///
     /// # Errors
     /// When the instance or its saga does not exist, or the rows cannot be read.
     pub async fn preview_migration(&self, key: &Key) -> Result<MigrationPreview, AdminError> {

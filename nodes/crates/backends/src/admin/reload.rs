@@ -150,6 +150,7 @@ pub struct DrainResult {
     pub in_flight: usize,
 }
 
+/// The manifests of one kind that were added, changed or removed. `kind` only labels the results.
 fn differences<D: PartialEq>(
     kind: &'static str,
     old: &BTreeMap<Name, Arc<D>>,
@@ -335,6 +336,7 @@ impl ReloadContext {
         let old = Arc::clone(&self.current.borrow().app);
         let (changed, elsewhere) = self.compare(&old, &new);
 
+        // Only removals in this list are refused for open instances or calls. So an empty list allows all of them.
         let must_be_finished = match removable {
             Removable::Finished => &changed[..],
             Removable::All => &[],

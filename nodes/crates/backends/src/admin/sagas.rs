@@ -227,6 +227,8 @@ impl Sagas {
         Ok(Page { items: instances, next: rows::next(next) })
     }
 
+    /// An instance, with what it waits for and its blocked key, if it has dead letters.
+    ///
     /// # Errors
     /// When the instance does not exist, or the rows cannot be read.
     pub fn show(&self, key: Key) -> Result<InstanceDetails, AdminError> {

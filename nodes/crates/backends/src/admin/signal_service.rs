@@ -34,6 +34,7 @@ fn invalid(field: &str, error: impl Display) -> AdminError {
 }
 
 impl Signals {
+    /// Stores the signal of a request for the instance `key`. Unlike an operator, the sender must give the signal an id.
     async fn store(
         &self,
         key: Key,

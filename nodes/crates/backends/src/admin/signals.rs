@@ -59,6 +59,7 @@ impl Sagas {
         let Signal { name, payload, id, context } = signal;
         let signal = fields::name("signal", name)?;
         let payload = read_payload(payload)?;
+        // Only an id that the caller has chosen can belong to an earlier attempt.
         let is_repeatable = id.is_some();
         let signal_id = match id {
             Some(id) => id,
@@ -167,6 +168,7 @@ fn id_in_stream(key: &Key, signal_id: &CommandId) -> CommandId {
     WorkflowEvent::signal_id(&key.correlation, signal_id, InjectedFaults::NONE)
 }
 
+/// Checks the size, the depth and the numbers of a signal's payload, and parses it. An empty payload is `null`.
 fn read_payload(payload: &[u8]) -> Result<Value, AdminError> {
     if payload.len() > PAYLOAD_BYTES_MAX {
         return Err(AdminError::too_large("payload", payload.len(), PAYLOAD_BYTES_MAX));

@@ -135,6 +135,7 @@ fn in_order_of_time(steps: Vec<Step>) -> Vec<Step> {
     let mut latest = Wall::from_ms(0);
     let mut timed = Vec::new();
     for step in steps {
+        // Steps from the ledger have the id of their work item. Of the steps from the history, only outcomes have one.
         let is_transition = step.work_id.is_none() || step.kind == "outcome";
         if is_transition {
             latest = latest.max(step.at);

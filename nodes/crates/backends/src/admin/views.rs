@@ -24,11 +24,13 @@ impl ViewsHandle {
         })
     }
 
+    /// Describes one version for operators: its state, its lag, and the progress of its build.
     fn show(&self, txn: &dyn ReadTxn, view: Name, version: &VersionRecord) -> Result<ShownVersion, Halt> {
         let status = self.shared.status(&version.name);
         let lag = self.shared.lag(&version.name);
         let checkpoint = version.checkpoint(txn)?.seq;
 
+        // The number of sequences from the version's first one up to `seq`. A build is complete at the sequence `until`.
         let events_up_to = |seq: u64| (seq + 1).saturating_sub(version.from_seq);
         let percent = match ViewState::read(txn, &version.name)? {
             Some(ViewState::Building { until, .. }) => {
@@ -115,6 +117,7 @@ impl ViewsHandle {
         let caller = operator::caller();
         tracing::info!(subject = view.as_str(), operation = ?verb, reason, caller, "operator request");
 
+        // Returns false if the partition has stopped, or its channel is full.
         let submit = |ticket| {
             self.inputs
                 .upgrade()

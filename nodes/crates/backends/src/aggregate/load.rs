@@ -27,6 +27,7 @@ pub(crate) async fn tail(
     let stream = PlatformStream::AggregateEvents;
     let mut reader = TailReader::new(from_seq, messages_max);
     loop {
+        // After a few single requests, a consumer reads the next `batch` messages. If it cannot be opened, requests go on.
         if let Some(batch) = reader.consumer_batch()
             && let Some(subject_reader) =
                 SubjectReader::open(broker, stream, subject, reader.next_seq()).await

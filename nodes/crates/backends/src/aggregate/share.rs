@@ -78,6 +78,7 @@ impl Shares {
         }
 
         let counts = self.sample.count(&self.broker, &info).await?;
+        // The limit does not apply to a tenant that is alone in the stream.
         if counts.len() == 1 {
             // A sample misses small tenants. The store knows those whose commands this node has carried out.
             let tenant = counts.keys().next()?.clone();

@@ -36,6 +36,7 @@ impl Kind {
     /// The kind that a node has given to its error. `None` for other errors, such as those of the connection.
     pub fn of(status: &Status) -> Option<Self> {
         let code = status.metadata().get(CODE_METADATA);
+        // `INCOMPLETE` is recognised below by its own metadata, which earlier releases send too.
         let all = [HIDDEN, BLOCKED, CHANGED, OTHER_STREAM, NOT_INDEXED, OVERLOADED, DECLINED, BEHIND];
         let found = all.into_iter().find(|kind| code.is_some_and(|code| code == kind.code));
         found.or_else(|| status.metadata().contains_key(INCOMPLETE_METADATA).then_some(INCOMPLETE))
@@ -76,6 +77,7 @@ pub(super) fn of_query(error: QueryError) -> Status {
     }
 }
 
+/// The HTTP problem for the error of a projection node, or of the call to it.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "all other gRPC codes mean that the node is not available"

@@ -100,6 +100,7 @@ impl Meter<'_> {
                 continue;
             }
             telemetry::consumer("projection", version.consumer.as_str(), 0, 0);
+            // No lag, and `true` for "bound": the values of a healthy view.
             metrics::lag(view, 0, 0, true);
             self.shared.lags.send_modify(|lags| _ = lags.remove(&version.name));
         }
@@ -162,6 +163,7 @@ impl Meter<'_> {
         let deferred_messages = if deferred.is_some() { status.deferred.max(1) } else { 0 };
         let messages = unread + deferred_messages;
 
+        // The version has all its events up to this sequence. While new tenants catch up, no sequence is certain.
         let complete_up_to = match previous {
             _ if members.catch_up.is_some() => 0,
             // The broker counts a new message a moment after it has stored it. So only the earlier end is certain.

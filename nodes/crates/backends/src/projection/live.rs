@@ -96,6 +96,7 @@ fn scope(query: &ListRequest) -> String {
     format!("{hash:.12}")
 }
 
+/// A live query uses the message of a query for a page. This refuses the arguments that apply only to pages.
 fn refuse_page_arguments(query: &ListRequest) -> Result<(), Status> {
     let arguments = [
         ("after", !query.after.is_empty()),
@@ -141,6 +142,7 @@ impl Queries {
         loop {
             let (unread, appended) = service.unread_changes(&parsed, freshness, resume.take()).await?;
             let was_live = unread.from.phase == Phase::Live;
+            // Tells a reader that has rows already to discard them, because the pages begin again.
             let refetch = unread.starts_over && !is_first_call;
             let rows_expire = unread.rows_expire;
             let Some((response, next)) = self.advance(&parsed, unread).await? else { continue };

@@ -73,6 +73,7 @@ impl ParsedQuery {
 }
 
 impl Service {
+    /// Checks the tenant and the view of a request, and parses its arguments. An empty argument is absent.
     pub(super) fn parse(
         &self,
         tenant: &str,
@@ -161,6 +162,7 @@ impl Service {
         Ok(page)
     }
 
+    /// Reads one page, with the count and the explanation if requested. `stale` says that the view lacks `at_least`.
     fn list(&self, parsed: &ParsedQuery, request: &ListRequest, stale: bool) -> Result<ListResponse, Status> {
         self.search(parsed, |search| {
             let limit = if request.limit == 0 { LIMIT_DEFAULT } else { request.limit as usize };
@@ -202,6 +204,7 @@ impl Queries {
             erased,
             status,
             shared,
+            // The zeros turn the rate limits off. Only the number of waiting queries is limited.
             waiting: Limits::new(0, 0, WAITING_MAX),
             lookups: Lookups::new(broker),
             rules: CompiledRules::default(),
@@ -211,6 +214,7 @@ impl Queries {
         }))
     }
 
+    /// Reads one row, after waiting for the position that the request names. A hidden row is answered like a missing one.
     pub(crate) async fn row(&self, request: &GetRequest) -> Result<GetResponse, Status> {
         let GetRequest { tenant_id, view, id, fields, at_least, wait_ms, stale_ok, row_rules, routing } =
             request;
@@ -275,6 +279,7 @@ impl QueryService for Queries {
             return Err(DECLINED.status("another replica made the cursor"));
         }
         let (known, _) = self.0.cursors.open(&parsed.scope(), &request.after);
+        // A plain cursor is the position itself. A sealed one hides it, with a key that only one process has.
         let is_sealed = known != request.after;
         if is_sealed {
             // Only this replica can continue, even if it is behind.

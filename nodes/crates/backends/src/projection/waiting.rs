@@ -76,6 +76,7 @@ impl Service {
         request: &ParsedQuery,
         freshness: Freshness<'_>,
     ) -> Result<bool, Status> {
+        // An absent `wait_ms` passes, because `None` is less than every `Some`.
         if freshness.wait_ms > Some(WAIT_MS_MAX) {
             return Err(invalid("wait_ms", format!("at most {WAIT_MS_MAX} is allowed")));
         }
@@ -127,6 +128,7 @@ impl Service {
         Ok(())
     }
 
+    /// Whether the view has reached a position now. It does not wait, and does not ask the broker.
     fn has_reached(&self, request: &ParsedQuery, position: &Position) -> Result<PositionStatus, Status> {
         self.read(request, |txn, view| {
             // The position of another view can be that of an event which this one never gets.
@@ -171,6 +173,8 @@ impl Service {
         let mut first_missing = 0;
         loop {
             let reached = self.has_reached(request, position)?;
+            // The checkpoint may never reach the position of another view. It is enough that no own event up to
+            // it is missing.
             if reached == PositionStatus::NotYet && may_be_of_other_view {
                 first_missing = Box::pin(self.first_missing(request, first_missing)).await?;
                 if first_missing > position.seq {

@@ -143,6 +143,7 @@ pub(super) async fn over_http2(
     head: Request<()>,
     body: Bytes,
 ) -> Result<Reply, Failure> {
+    // The flags say whether the request ends: not with its head (`false`), but with its body (`true`).
     let (response, mut stream) =
         connection.send_request(head, false).map_err(|error| Failure::NotSent(error.to_string()))?;
     // If the node has ended the stream already, the response says why.
@@ -168,6 +169,7 @@ pub(super) async fn over_http2(
     reply(head.status, &chunks.trailers().await.map_err(lost)?.unwrap_or_default(), body.freeze())
 }
 
+/// Makes one call to the router of this process, without a socket. `body` is the framed message.
 pub(super) async fn in_process(router: &Router, path: &'static str, body: Bytes, call: Call<'_>) -> Reply {
     let request = head(Uri::from_static(path), call).map(|()| Body::from(body));
     let Ok(response) =

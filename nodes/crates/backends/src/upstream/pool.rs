@@ -188,6 +188,7 @@ impl Pool {
     }
 }
 
+/// Begins HTTP/2 on a stream, and waits for the answer to a first ping.
 async fn handshake(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> io::Result<Opened> {
     let mut builder = h2::client::Builder::new();
     builder

@@ -70,6 +70,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Remote {
+    /// Checks the URL, but does not connect yet. For a host name, it starts the task that resolves it. `name` is for logs.
     pub(super) fn start(name: String, url: &str, pool: &Arc<Pool>) -> Result<Arc<Self>, UpstreamError> {
         let uri = url.parse::<Uri>().ok().filter(|uri| uri.scheme().is_some());
         let uri = uri.ok_or_else(|| UpstreamError::Address(url.into()))?;
@@ -176,6 +177,7 @@ impl Remote {
         })
     }
 
+    /// Makes one attempt at one address. The outer error means that the node has not answered.
     async fn attempt(
         &self,
         target: &Target,
@@ -249,6 +251,7 @@ impl Remote {
                 reply.map_err(|failure| self.log(failure.to_string())).ok()?.and_then(exchange::decode);
             Some(health.is_ok_and(|health: HealthCheckResponse| health.status() == ServingStatus::Serving))
         });
+        // `true` is greater than `false`, so one ready endpoint is enough.
         join_all(probes).await.into_iter().flatten().max()
     }
 }

@@ -91,6 +91,7 @@ pub struct BenchGatewayArguments {
     pub json: bool,
 }
 
+/// Compares the setups and then measures overload. With `soak_minutes`, it only measures one setup, with a row per minute.
 pub async fn run(plan: &BenchGatewayArguments, mut report: impl FnMut(Row)) -> Result<(), BenchError> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     // Each connection needs a file descriptor, and the servers inherit this limit. If it cannot be raised, it may still be
@@ -196,6 +197,7 @@ async fn send_requests(
     Ok(answers)
 }
 
+/// Runs a load for `time`. The `ratio` of the row is 1; a caller that compares rows replaces it.
 async fn measure(server: &Running, load: Load, time: Duration) -> Result<Row, BenchError> {
     let mut clients = Vec::new();
     for _ in 0..load.connections {

@@ -74,6 +74,7 @@ fn application() -> io::Result<(TempDir, String)> {
 }
 
 impl Setup {
+    /// Starts the processes of this setup, and waits until they answer a command and a query.
     pub(super) async fn start(self) -> Result<Running, BenchError> {
         let (dir, token) = application().map_err(BenchError::system("a temporary application"))?;
         let app = &*dir.path().to_string_lossy();

@@ -127,6 +127,7 @@ struct Reading {
 }
 
 impl Meters {
+    /// Reads all meters now. `entry` decides whether the CPU time of this thread is left out.
     fn read(&self, entry: &Entry) -> Reading {
         let cpu = match entry {
             Entry::Aggregate(_) => clock_gettime(ClockId::ProcessCPUTime),
@@ -292,6 +293,7 @@ enum Caller<'c> {
     Http(Client),
 }
 
+/// Places an order, and returns the time until its saga has finished.
 async fn run_saga(
     caller: &mut Caller<'_>,
     waiting: &Waiting,

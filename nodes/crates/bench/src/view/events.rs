@@ -38,6 +38,7 @@ fn message(nth: u64) -> EventMessage {
     }
 }
 
+/// Publishes this number of event messages, and waits until the broker has acknowledged all of them.
 pub(super) async fn publish(client: &Client, events: u64) -> Result<(), BenchError> {
     let jetstream = &async_nats::jetstream::new(client.clone());
     let sent = stream::iter(0..events).map(message).then(|message| async move {

@@ -127,6 +127,7 @@ pub struct BenchViewArguments {
     pub json: bool,
 }
 
+/// Publishes the events once. Each round then measures the pull loops, the builds of the view, and the queries.
 pub async fn run(arguments: &BenchViewArguments) -> Result<Vec<Row>, BenchError> {
     let BenchViewArguments { events, queries, rounds, .. } = *arguments;
     let dir = tempfile::tempdir().map_err(BenchError::system("a temporary directory"))?;
@@ -184,6 +185,7 @@ fn medians(rounds: &[[Option<Duration>; MEASURED.len()]], events: u64, queries: 
     let mut rows = Vec::new();
     for (at, (load, measured)) in MEASURED.into_iter().enumerate() {
         let Some(own) = median_seconds(at) else { continue };
+        // The yardstick is the first entry with the same load. A ratio above 1 means faster than that.
         let yardstick = MEASURED.iter().position(|(other, _)| *other == load).and_then(median_seconds);
         let count = if load == "events" { events } else { queries };
         rows.push(Row {

@@ -21,6 +21,7 @@ const FILTER: &str = "status == 'shipped' && cents > 1000";
 const SORT: &str = "-cents";
 const SELECT: &str = "SELECT * FROM v WHERE row ->> 'status' = 'shipped' AND row ->> 'cents' > 1000 ORDER BY row ->> 'cents' DESC, id LIMIT 100;\n";
 
+/// Returns the total time for this number of queries, sent one after the other.
 pub(super) async fn over_grpc(url: &str, queries: u64) -> Result<Duration, async_nats::Error> {
     let mut client = QueryServiceClient::new(Endpoint::try_from(url.to_owned())?.connect().await?);
     let request =
@@ -88,6 +89,7 @@ fn sql_with_rows(store: &Snapshots) -> Result<String, BenchError> {
     let mut sql = "BEGIN; CREATE TABLE v (id TEXT PRIMARY KEY, seq INTEGER, row TEXT);\n".to_owned();
     let mut next = Some(String::new());
     while let Some(after) = next {
+        // No filter and no order: the pages together contain all rows.
         let page = page(store, ["", "", &after], LIMIT_MAX)?;
         // The benchmark has made the rows, and they contain no quotes of SQL.
         sql.extend(page.rows.iter().map(|row| {

@@ -57,6 +57,7 @@ impl VerifiedTokens {
 }
 
 impl Policy {
+    /// The rights of a JWT. It is verified only if it is not remembered.
     pub(super) async fn rights_of_token(&self, token: &str) -> Result<Arc<Rights>, AuthenticationError> {
         let id = digest(token);
         if let Some(rights) = self.verified.get(&id) {
@@ -69,6 +70,7 @@ impl Policy {
         Ok(rights)
     }
 
+    /// Checks the issuer, signature, times, audience and subject of a token, and finds its rights. It may wait for keys.
     async fn verify(&self, token: &str) -> Result<VerifiedToken, AuthenticationError> {
         // Unverified, these only select the issuer and the key.
         let TokenData::<Value> { header, claims } =

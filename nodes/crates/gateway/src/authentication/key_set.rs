@@ -271,6 +271,7 @@ impl KeySet {
         Ok(waiting.loads)
     }
 
+    /// Adds the state of these keys to what `/ready` reports.
     pub(super) fn report(&self, findings: &mut Findings) {
         let state = self.state.borrow();
         if state.keys.is_none() && self.is_required {

@@ -77,6 +77,7 @@ struct Loader {
 }
 
 impl Loader {
+    /// Loads the keys once, and says when to load them again.
     async fn load(&self) -> Loaded {
         let mut client = self.client.lock().await;
         let json = match &self.source {

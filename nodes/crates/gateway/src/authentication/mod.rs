@@ -96,6 +96,7 @@ struct Policy {
 }
 
 impl Policy {
+    /// Reads the grants file. `previous` is the version in use, whose loaded keys are kept; `None` when the gateway starts.
     fn load(path: &Path, roles: &Roles, previous: Option<&Self>) -> Result<Self, ApplicationError> {
         // A role can be granted before it is deployed. That must not block the removal of a key in the same file.
         let grants = read_grants(path, None)?;
@@ -178,6 +179,7 @@ impl Authenticator {
         };
 
         let has_several_headers = values.next().is_some();
+        // It is not clear which header counts, so none of them is used.
         if has_several_headers {
             return Err(AuthenticationError::Missing);
         }

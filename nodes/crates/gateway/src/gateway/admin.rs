@@ -95,6 +95,7 @@ pub(super) async fn locate(
         }
     }
 
+    // A node that did not answer may be the right one, so its error is returned instead of a guess.
     if search.is_incomplete(kind, tenant.is_some())
         && let Some(problem) = search.failure
     {
@@ -108,6 +109,7 @@ pub(super) async fn locate(
 
 /// The nodes to ask. `None` if the aggregate node serves the request.
 fn candidates(nodes: &Nodes, kind: NodeKind) -> Option<Vec<Upstream>> {
+    // A node without a name is in this process, as in `dev`. Its router serves the operations of all nodes.
     let has_all_nodes = nodes.aggregate.name().is_none();
     if has_all_nodes {
         return None;
@@ -215,6 +217,7 @@ pub(super) async fn forward(
     let answer = node.call("/node.admin.v1.NodeAdmin/Operate", &message, retry, permit.call).await;
     let mut answer: OperateResponse = answer.map_err(|status| no_answer(&status))?;
 
+    // The cause of a dead letter can quote its payload, which only callers with `dlq.show` may see.
     if redact::lists_causes(right) && !permit.allows(AdminVerb::DlqShow) {
         answer.body = redact::causes_in_json(answer.body);
     }

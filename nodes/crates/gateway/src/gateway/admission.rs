@@ -272,6 +272,7 @@ impl Incoming {
         }
     }
 
+    /// Finds out who the caller is. Without rules everyone is `Anonymous`, also an operator who has passed the guard.
     async fn authenticate(&self, request: &Parts) -> Result<Identity, Problem> {
         let problem = match &self.gateway.access {
             Access::Open(_) if !self.route.is_for_operators => return Ok(Identity::Anonymous),
@@ -367,6 +368,7 @@ impl Incoming {
         action: &Action<'_>,
         ids: Ids<'_>,
     ) -> Result<Authorization, Problem> {
+        // The named tenant. If there is none, an action that needs a tenant gets the default one; others are for all.
         let tenant_without_rules = || {
             requested.cloned().or_else(|| (action.scope() == Scope::Tenant).then(TenantId::default_tenant))
         };
@@ -411,6 +413,7 @@ impl Incoming {
         })
     }
 
+    /// Which limit and which deadline apply to an action, and whether it is audited when it is allowed.
     fn treatment(&self, action: &Action<'_>) -> Treatment {
         let gateway = &*self.gateway;
         match *action {

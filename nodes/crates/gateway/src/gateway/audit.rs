@@ -54,6 +54,7 @@ fn cut(text: &str) -> &str {
 }
 
 impl Audit {
+    /// Logs a record, and queues it for the stream if there is one. A denial is counted too, also if it is only reported.
     pub(super) fn write(&self, record: &Record<'_>, decision: Decision<'_>) {
         let Record { request, caller, tenant, action, subject, ids } = *record;
         let (decision, rule, reason, detail) = match decision {

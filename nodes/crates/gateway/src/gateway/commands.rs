@@ -78,6 +78,7 @@ pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Resp
         }),
     };
 
+    // If the call to the node has failed, the command may have been executed. `None` stands for that unknown outcome.
     let outcome = match forward(incoming, tenant, message).await? {
         Ok(response) => response.outcome,
         Err(status) => {
@@ -119,6 +120,7 @@ pub(super) async fn forward(
     // The context is in the message, so the call needs none.
     let call = Call { context: None, ..permit.call };
     let mut answer = permit.nodes().aggregate.submit(message, call).await;
+    // The command was certainly not executed, so the client gets "busy" and not an unknown outcome.
     if answer.as_ref().is_err_and(was_not_sent) {
         let busy = wire::Busy { reason: "aggregate_unreachable".to_owned() };
         return Ok(Ok(SubmitResponse { outcome: Some(Outcome::Busy(busy)) }));

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
+/// Asks a node for its report. If that fails, the result is one report that contains the error.
 async fn ask<R: Report + DeserializeOwned>(node: Upstream, call: Call<'_>) -> Vec<R> {
     let request = OperateRequest { target: R::OPERATION.route().to_owned(), ..OperateRequest::default() };
     // A node that is slow to report must not open the circuit for commands and queries.
@@ -37,6 +38,7 @@ async fn ask<R: Report + DeserializeOwned>(node: Upstream, call: Call<'_>) -> Ve
     vec![R::missing(node.name().unwrap_or_default().to_owned(), error)]
 }
 
+/// Answers with the report `R` of this process, followed by those of the nodes in other processes.
 pub(super) async fn list<R>(permit: &Permit<'_>, probes: &Probes) -> Response
 where
     R: Report + Serialize + DeserializeOwned,

@@ -55,6 +55,7 @@ pub(super) async fn of_page(request: &Parts, body: Body) -> Result<ListRequest, 
     read(pairs.into_iter())
 }
 
+/// Makes a request from the names and texts of arguments. An unknown or repeated name is an error.
 fn read(pairs: impl Iterator<Item = (String, String)>) -> Result<ListRequest, Problem> {
     let mut request = ListRequest::default();
     let mut seen = BTreeSet::new();

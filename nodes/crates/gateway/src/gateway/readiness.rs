@@ -30,6 +30,7 @@ pub(super) fn follow(upstreams: Upstreams) -> watch::Receiver<Findings> {
     receiver
 }
 
+/// Probes each node once, and returns the findings for `/ready`. `is_ready` is `None` for a node that does not answer.
 async fn probe(upstreams: Upstreams) -> Findings {
     let Upstreams { aggregate, projections, runners } = upstreams;
     // The aggregate node and the projection nodes come first in the results.

@@ -74,6 +74,7 @@ pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     OWN_ROUTES.iter().copied().chain(for_operators).collect()
 });
 
+/// The gateway's routes for an operation: none if it does not offer it, and two if the path has `{node}`.
 fn routes_of(operation: Operation) -> Vec<Route> {
     let method = if operation.method() == Method::GET { GET } else { POST };
 

@@ -88,6 +88,7 @@ impl Placed {
 }
 
 impl Diagram {
+    /// Places the parts of a graph in columns, and computes the paths of its edges.
     pub fn of(graph: &Graph) -> Self {
         let widths = column_widths(graph);
         let place = |part: &Part| {

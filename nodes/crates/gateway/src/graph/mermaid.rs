@@ -25,6 +25,7 @@ pub fn write(graph: &Graph) -> String {
         }
     }
 
+    // An edge to a command is dotted; all others are solid.
     lines.extend(graph.edges.iter().map(|(from, to)| {
         format!("  n{} {} n{}", ids[from], if to.kind == Kind::Command { "-.->" } else { "-->" }, ids[to])
     }));

@@ -113,6 +113,7 @@ fn arguments() -> Value {
     json!({ "type": "object", "additionalProperties": false, "properties": fields.collect::<Map<_, _>>() })
 }
 
+/// The responses of a query. `found` names the schema of its result; `not_found` has the codes of status 404.
 fn responses(found: &str, not_found: &[&str]) -> Value {
     json!({
         "200": {

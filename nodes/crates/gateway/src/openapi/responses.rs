@@ -61,6 +61,7 @@ pub(super) fn header(description: &str) -> Value {
     json!({ "description": description, "schema": { "type": "string" } })
 }
 
+/// The shared error responses, by the names of their components.
 pub(super) fn problems() -> Value {
     let mut problems = Map::new();
     for (name, meaning, codes) in PROBLEMS {

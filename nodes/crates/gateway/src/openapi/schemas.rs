@@ -260,6 +260,7 @@ impl<'a> Components<'a> {
             // A boolean is a keyword of draft 4.
             ("exclusiveMinimum" | "exclusiveMaximum", Value::Bool(_)) => return Err(Unsupported),
             ("additionalProperties", Value::Bool(_)) => (keyword, value.clone()),
+            // An `enum` with one value means the same as `const`. A list in `items` is the old form of `prefixItems`.
             ("const", Value::Object(_) | Value::Array(_)) => ("enum", json!([value])),
             ("items", Value::Array(items)) => ("prefixItems", self.convert_all(source, items)?),
             (_, Value::Array(schemas)) if LIST.contains(&keyword) => {
@@ -305,6 +306,7 @@ fn is_valid(value: &Value, schema: &Map<String, Value>) -> bool {
     schema.is_ok_and(|schema| schema.errors(value).is_empty())
 }
 
+/// Decodes the `%XX` escapes in the fragment of a reference. `None` if one is malformed, or the result is not UTF-8.
 fn percent_decoded(text: &str) -> Option<String> {
     let mut decoded = Vec::with_capacity(text.len());
     let mut bytes = text.bytes();

@@ -299,6 +299,7 @@ impl Flags {
         self.apply_tls_to(&mut options.tls, *allow_non_tls)
     }
 
+    /// Applies the TLS flags to `tls`. If they create it, `optional` says whether clients without TLS are accepted, too.
     fn apply_tls_to(&self, tls: &mut Option<TlsOptions>, optional: bool) -> Result<(), String> {
         let is_on = self.tls == Some(true);
         let verify = self.tls_verify == Some(true);

@@ -83,6 +83,7 @@ async fn healthz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response
     Ok(Json(json!({ "status": "ok" })))
 }
 
+/// Answers `/varz`: the settings and totals of the server. It needs no stream details. Numeric durations are nanoseconds.
 async fn varz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> {
     let statistics = monitor.statistics(false).await?;
     let Shared { options, server_id, server_name, port, started, start, .. } = &*monitor.shared;
@@ -140,6 +141,7 @@ fn is_on(parameter: Option<&String>) -> bool {
 /// The default number of connections in one response.
 const PAGE: usize = 1024;
 
+/// Answers `/connz`: one page of the open connections, or only the one with the id `cid`. It needs no stream details.
 async fn connz(
     State(monitor): State<Monitor>,
     Query(query): Query<QueryOptions>,
@@ -211,6 +213,7 @@ async fn subsz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> 
     Ok(Json(json!({ "server_id": id, "now": now(), "num_subscriptions": statistics.subscriptions })))
 }
 
+/// Answers `/jsz`: the totals of JetStream and, if the query asks for them, the details of the one account that has it.
 async fn jsz(
     State(monitor): State<Monitor>,
     Query(query): Query<QueryOptions>,
@@ -288,6 +291,7 @@ fn accounts(monitor: &Monitor, statistics: &Statistics) -> BTreeMap<String, Vec<
     out
 }
 
+/// Answers `/accountz`: the names of all accounts, or the details of the account `acc`. It needs no stream details.
 async fn accountz(
     State(monitor): State<Monitor>,
     Query(query): Query<QueryOptions>,
@@ -313,6 +317,7 @@ async fn accountz(
     Ok(Json(out))
 }
 
+/// Answers `/accstatz`: the traffic of the connected clients, summed for each account. It needs no stream details.
 async fn accstatz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> {
     let statistics = monitor.statistics(false).await?;
     let stats: Vec<Value> = accounts(&monitor, &statistics)

@@ -120,6 +120,7 @@ impl PendingConnection {
             HandshakeFirst::No => false,
             HandshakeFirst::Yes => true,
             HandshakeFirst::Within(time_limit) => {
+                // A client that sends nothing in time is taken to wait for `INFO`.
                 begins_handshake(&stream, time_limit).await.unwrap_or(false)
             }
         };

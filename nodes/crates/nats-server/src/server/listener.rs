@@ -62,6 +62,7 @@ impl Listeners {
 }
 
 impl Listener {
+    /// Binds the socket. `handshake` is what each of its clients must perform before it is served.
     async fn open(listen: &Listen, handshake: Handshake) -> Result<Self, StartError> {
         let bind = async {
             let listener = if listen.host == ANY_ADDRESS {

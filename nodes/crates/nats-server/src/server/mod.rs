@@ -278,6 +278,7 @@ async fn prepare<S: Revive>(
     Ok((listeners, shell))
 }
 
+/// The configuration of the broker machine. `address` is the bound one, so `INFO` has the real port even for port 0.
 fn config(options: &Options, address: SocketAddr) -> Config {
     let server_id = options.server_id.clone().unwrap_or_else(identity::server_id);
     let info = Info {

@@ -172,6 +172,7 @@ impl<S: Revive> Shell<S> {
         }
     }
 
+    /// Starts the task of a new connection. Far beyond the limit of connections, the socket is closed without an answer.
     fn accept(&mut self, client: AcceptedClient) {
         // Connections during their handshake count, too. Only a limited number of connections beyond the limit is
         // accepted, to tell them the error.
@@ -192,6 +193,7 @@ impl<S: Revive> Shell<S> {
         tokio::task::spawn_local(pending.run(stream, handshake));
     }
 
+    /// The current statistics. They describe every stream only if `has_streams`.
     fn statistics(&self, has_streams: bool) -> Statistics {
         let pending_bytes = self.outboxes.iter().map(|(id, outbox)| (*id, outbox.pending_bytes())).collect();
         let statistics = Statistics::of(

@@ -46,6 +46,7 @@ pub struct JetStreamStatistics {
 }
 
 impl Statistics {
+    /// Describes every stream only if `has_streams`. The caller must set `is_lame_duck_mode`.
     pub(super) fn of(
         broker: &NatsServer,
         pending_bytes: BTreeMap<ConnectionId, usize>,

@@ -63,6 +63,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocketBytes<S> {
                 Some(Ok(Message::Text(text))) => this.unread = text.into(),
                 // The WebSocket library answers pings itself.
                 Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => {}
+                // A read without bytes signals the end of the stream.
                 Some(Ok(Message::Close(_)) | Err(Error::ConnectionClosed)) | None => {
                     return Poll::Ready(Ok(()));
                 }

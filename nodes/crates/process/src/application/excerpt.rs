@@ -137,6 +137,7 @@ impl Window {
 }
 
 impl SourceCode for Excerpt {
+    /// Gives miette the whole excerpt if it asks for lines of context, and otherwise only the span.
     fn read_span<'a>(
         &'a self,
         span: &SourceSpan,

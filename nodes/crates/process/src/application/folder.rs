@@ -284,6 +284,7 @@ impl Found {
         }
     }
 
+    /// Adds the file, or reports the position of its first byte that is not valid UTF-8.
     fn add_if_utf8(&mut self, path: String, bytes: Vec<u8>) {
         match String::from_utf8(bytes) {
             Ok(text) => self.files.push(SourceFile { path, text }),

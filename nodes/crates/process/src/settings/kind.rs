@@ -84,6 +84,7 @@ impl Kind {
         })
     }
 
+    /// Whether the value has this type, and is within its limits.
     #[must_use]
     pub fn allows(self, value: &Value) -> bool {
         match self {

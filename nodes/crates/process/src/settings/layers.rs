@@ -128,6 +128,7 @@ impl Provider for File {
 }
 
 impl File {
+    /// Reads a file of settings in the format of its extension, and gives renamed settings their current names.
     fn read(path: &Path) -> Result<Self, SettingsError> {
         let io_error = |source| SettingsError::Io { path: path.to_owned(), source };
         // The message may contain lines of the file, and these may contain passwords.
@@ -310,6 +311,7 @@ pub(super) fn duplicate_variables(node: NodeKind, sources: &SettingSources) -> V
         // The diagnostic is reported for the variable that does not have the canonical name.
         let canonical = key.variable(node);
         let (kept, other) = if second.variable == canonical { (second, first) } else { (first, second) };
+        // The address of the broker may contain a password.
         let value = if key == Key::Broker {
             Value::from(Address::HIDDEN)
         } else {

@@ -28,6 +28,7 @@ pub(super) fn from_environment(default: &str) -> EnvFilter {
     parsed.unwrap_or_else(|| EnvFilter::new(default))
 }
 
+/// Extends the filter: a directive for a target in `ALIASES` is repeated for each target that was split from it.
 fn with_aliases(filter: &str) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',') {

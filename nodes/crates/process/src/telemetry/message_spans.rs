@@ -60,6 +60,7 @@ impl UnsettledSpans {
         match output {
             Output::Ack { ack } => self.settled(ack, "acked"),
             Output::Term { ack, .. } => self.settled(ack, "terminated"),
+            // The consumer is positioned again, so the open spans end without an outcome.
             Output::Position { .. } => self.locked().clear(),
             Output::Inspect { .. } | Output::Remove { .. } | Output::Fetch { .. } => {}
         }

@@ -334,6 +334,7 @@ pub fn throttled(queued: usize) {
     gauge!("cloudlysis_effects_queued").set(queued as f64);
 }
 
+/// Counts an attempt to call a service by its outcome, and records its duration.
 pub fn effect_attempt(effect: &str, outcome: &Outcome<Answered, NotSent>, took: Duration) {
     let outcome = match outcome {
         Outcome::Done(Answered { status, .. }) => match status / 100 {

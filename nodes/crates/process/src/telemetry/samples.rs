@@ -116,9 +116,11 @@ impl Figure {
             *count -= earlier;
         }
 
+        // Buckets are cumulative, so the last one counts all values.
         let total = |buckets: &[(f64, f64)]| buckets.last().map(|(_, count)| *count);
         let value = match self.method {
             Method::Rate => total(&increase)? / elapsed.as_secs_f64(),
+            // From seconds to milliseconds.
             Method::Percentile => percentile(&increase)? * 1_000.0,
             Method::Sum => total(&current)?,
         };

@@ -50,6 +50,7 @@ fn definitions_if<T: Clone>(is_run: bool, definitions: &BTreeMap<Name, T>) -> BT
     if is_run { definitions.clone() } else { BTreeMap::new() }
 }
 
+/// Returns the function that creates `/info`. It lists only the definitions that the runner uses in its mode.
 pub(super) fn info(common: &Common, store: &HeedStore, application: watch::Receiver<Application>) -> Info {
     let mode = common.settings.mode();
     let mode_name = common.settings.text(Key::Mode).to_owned();

@@ -46,6 +46,7 @@ impl Cluster {
         if fault == Some(NodeFault::Disconnect) {
             return self.disconnect(id);
         }
+        // Messages keep their order: after one is late, all later ones wait behind it until the node recovers.
         if fault == Some(NodeFault::Lag) || !outage.delayed.is_empty() {
             return outage.delayed.push(output);
         }

@@ -103,6 +103,7 @@ impl Cluster {
         tenants: &[TenantId],
         faults: InjectedFaults,
     ) -> Result<Self, Halt> {
+        // Simulated time begins at 0. This offset makes the wall clocks show `at` then.
         let offset_ms = i64::try_from(i128::from(at.as_ms()) - i128::from(EPOCH_MS)).unwrap_or_default();
         let mut cluster = Self {
             app: Arc::clone(app),

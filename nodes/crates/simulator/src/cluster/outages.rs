@@ -75,6 +75,7 @@ impl Cluster {
         self.on_connection_lost(id, inboxes);
     }
 
+    /// Breaks the connection of a node to the broker. Its process keeps running, and is told of the loss.
     pub(super) fn disconnect(&mut self, id: NodeId) {
         if !self.is_connected(id) {
             return;

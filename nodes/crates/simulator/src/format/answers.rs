@@ -45,6 +45,7 @@ pub(crate) fn read(node: &Node, app: &App, reader: &mut Reader<'_>) -> BTreeMap<
     all
 }
 
+/// Reads one answer in one of the three forms in the header. `None` after an error, which `reader` has.
 fn answer(node: &Node, def: &EffectDef, reader: &mut Reader<'_>) -> Option<Answered> {
     let mut fields = Fields::of(node, "answer", reader);
     let succeeded = fields.optional("succeeded");

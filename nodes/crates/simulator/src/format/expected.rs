@@ -263,6 +263,7 @@ fn saga(node: &Node, reader: &mut Reader<'_>) {
     }
 }
 
+/// Checks that some saga reacts to a timer with this name.
 fn timer(node: &Node, app: &App, reader: &mut Reader<'_>) {
     let Some(text) = reader.text(node) else { return };
     let triggers = app.sagas.values().flat_map(|saga| saga.on_event.keys());

@@ -251,6 +251,7 @@ impl Step {
         }
 
         let mut parts = Parts { id, payload, ..Parts::default() };
+        // The other actions stay empty. `read` reports it if both of these are written.
         parts.actions[0] = ("command", command);
         parts.actions[1] = ("event", event);
         parts.read(node, app, reader)

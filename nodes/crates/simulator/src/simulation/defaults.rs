@@ -59,6 +59,7 @@ impl Simulation {
         simulation
     }
 
+    /// The schema of the payload of a message, if its aggregate declares one. Signals have none.
     pub(super) fn schema_of(&self, message: &MessageType) -> Option<&PayloadSchema> {
         let MessageType { kind, owner, name } = message;
         let schemas = &self.app.aggregates.get(owner)?.schemas;

@@ -59,6 +59,7 @@ impl RequestFaults {
         // Only a refusal makes a saga take another path.
         let is_refusal = possible.contains(&RequestFault::Refused) && rng.one_in(4);
         let fault = if is_refusal { RequestFault::Refused } else { *rng.pick(possible) };
+        // `true`: the fault of a request may be a long one.
         Some((fault, if fault.has_duration() { simulation.outage_ms(true, rng) } else { 0 }))
     }
 }
@@ -84,6 +85,7 @@ impl Simulation {
             self.recording.as_ref().map_or(workload.requests, |recording| recording.requests.clone());
 
         let faults = self.outages(&requests, profile, &rng);
+        // One of this many first attempts gets a fault; 0 means none.
         let rarity = if profile == Profile::None { 0 } else { *rng.fork("rarity").pick(&[0, 20, 10, 6, 4]) };
         Ok((Scenario { requests, faults }, RequestFaults { rng: rng.fork("requests"), rarity }))
     }

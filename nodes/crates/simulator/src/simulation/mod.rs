@@ -102,6 +102,7 @@ impl Simulation {
         if errors.is_empty() { Ok(all) } else { Err(Invalid { errors, files: files.to_vec() }) }
     }
 
+    /// Reads one simulation from each file. Problems are added to `errors`, where warnings become errors too.
     pub(crate) fn read_all(
         app: &Arc<App>,
         sources: &Arc<Sources>,

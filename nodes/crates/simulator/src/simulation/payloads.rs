@@ -105,6 +105,7 @@ impl Generator<'_> {
         (0..count).map(|at| self.value(item(at), root, depth + 1)).collect()
     }
 
+    /// An object with all required fields and some optional ones. A map without fixed fields has `WORDS` as keys.
     fn object(&mut self, schema: &Value, root: &Value, depth: usize) -> Value {
         let mut names: Vec<&str> =
             schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
@@ -154,6 +155,7 @@ impl Generator<'_> {
         if number.fract() == 0.0 { json!(number as i64) } else { json!(number) }
     }
 
+    /// A text in the `format` of the schema; or else one for its `pattern`; or else a word, repeated to the least length.
     fn text(&mut self, schema: &Value) -> String {
         let word = *self.rng.pick(&WORDS);
         let number = self.rng.within(1, 3);

@@ -137,6 +137,7 @@ fn read_request(node: &Node, start: Start, requests: &mut Vec<Request>, app: &Ap
     then.iter().for_each(|node| read_request(node, accepted, requests, app, reader));
 }
 
+/// Reads one item of `faults`. Its name tells whether it hits a request, a node or the broker, and so which fields it has.
 fn read_fault(node: &Node, reader: &mut Reader<'_>) -> Option<Fault> {
     let mut fields = Fields::of(node, "fault", reader);
     let name = text_field("fault", &mut fields, reader)?;

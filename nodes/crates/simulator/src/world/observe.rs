@@ -117,6 +117,7 @@ impl World {
         unreadable.chain(dead_letters).chain(manual_action).collect()
     }
 
+    /// The events that the tenant has got in this step, in the order of the stream.
     fn events(&self) -> Value {
         let mut out = Vec::new();
         for message in self.log() {
@@ -215,6 +216,7 @@ impl World {
         Some(((true, position), self.outbox_item(after)?))
     }
 
+    /// The work item in a row of the outbox. `None` if the row is no command or effect of a saga of this tenant.
     fn outbox_item(&self, row: &[u8]) -> Option<Value> {
         let Entry { origin, body } = Row::decode(row).ok()?.entry;
         let (Origin::Command(work) | Origin::EffectCommand(work)) = origin else { return None };

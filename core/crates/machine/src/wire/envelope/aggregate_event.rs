@@ -165,6 +165,7 @@ impl EventMessage {
         })
     }
 
+    /// Parses a message and checks it against its subject. `context` makes the context from the parsed body.
     fn decode_with(
         subject: &str,
         body: &[u8],

@@ -64,6 +64,7 @@ impl WorkflowEvent {
     /// to one instance (INV-SAGA-14).
     #[must_use]
     pub fn signal_id(correlation: &EntityId, chosen: &CommandId, faults: InjectedFaults) -> CommandId {
+        // Injected fault: the id does not depend on the instance.
         let instance = if faults.has(faults::SAGA_SIGNAL_ID_SHARED) { "" } else { correlation.as_str() };
         CommandId::derive(&["signal", instance, chosen.as_str()])
     }

@@ -32,6 +32,7 @@ impl Expr {
     }
 }
 
+/// Appends the pieces of the text that `node` gives. A node that cannot be split is evaluated, and is one inserted piece.
 fn split(
     node: &IdedExpr,
     scope: &Context<'_, '_>,
@@ -70,7 +71,8 @@ fn split(
                     return Ok(());
                 }
 
-                // At the beginning, the result is a base URL or a whole address.
+                // A computed list that is joined with `/` or `.` gives one value for each segment or token. But at the
+                // beginning of the text it stays one value: there it is a base URL or a whole address.
                 if let Some(separator @ ("/" | ".")) = separator
                     && !pieces.is_empty()
                     && let Value::Array(items) = evaluate(list, scope, gas)?

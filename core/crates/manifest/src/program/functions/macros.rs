@@ -28,6 +28,7 @@ struct OverPairs {
 
 /// Adds the macros of the table above. `transformList` and `transformMap` can have a condition before `x`.
 pub(in crate::program) fn register(env: &mut Env) -> Result<(), DeclarationError> {
+    // `operands` is the number of arguments. `keeps_keys` is true only for the macro that builds an object.
     let over_pairs = |name: &str, operands, then, keeps_keys| {
         let kind = OverPairs { then, keeps_keys };
         Macro::receiver(name, operands, move |helper, target, args| expand(kind, helper, target, args))

@@ -99,6 +99,7 @@ pub(super) fn formatted<'b, 'v>(operands: Operands<'b, 'v>) -> Answer<'b, 'v> {
 }
 
 /// Rounds a number to a whole one. A whole number stays the same, a decimal stays a decimal.
+/// `mode` rounds an exact decimal, and `round` rounds a double in the same way.
 fn rounded<'b, 'v>(
     function: &str,
     operands: Operands<'b, 'v>,

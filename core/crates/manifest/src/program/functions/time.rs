@@ -233,6 +233,7 @@ pub(super) fn get_days<'b, 'v>(operands: Operands<'b, 'v>) -> Answer<'b, 'v> {
     days.unwrap_or_else(|| Err(wrong_type("getDays", "a duration", operands[0].as_ref())))
 }
 
+/// For a duration, its length in whole hours. For a time, its hour of the day.
 pub(super) fn get_hours<'b, 'v>(operands: Operands<'b, 'v>) -> Answer<'b, 'v> {
     let hours = whole_units(&operands, 3_600_000);
     hours.unwrap_or_else(|| part("getHours", &operands, |time| time.hour().into()))

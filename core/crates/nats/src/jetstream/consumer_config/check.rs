@@ -89,6 +89,7 @@ fn check_stream_limits(config: &ConsumerConfig, stream: &StreamConfig) -> Result
     Ok(())
 }
 
+/// Checks the settings of a push consumer. `subject` is its deliver subject.
 fn check_push(config: &ConsumerConfig, subject: &str, stream: &StreamConfig) -> Result<(), ApiError> {
     let parsed = Filter::parse(subject).ok();
     if subject.split('.').any(|token| token == "*" || token == ">") {

@@ -131,6 +131,7 @@ impl Run {
         Self::new(id, entries, blocks, bloom)
     }
 
+    /// A run from which nothing was removed yet; `None` if there are no entries.
     fn new(id: u64, entries: &[(u64, Entry)], blocks: usize, bloom: Bloom) -> Option<Self> {
         let first = entries.first()?.0;
         let last = entries.last()?.0;

@@ -321,6 +321,7 @@ impl Runs {
         self.is_changed.set(true);
 
         let loaded = &self.removals.messages;
+        // If the last message of the subject is known and still stored, the search by `last_on` below is not needed.
         let (subject, has_later) = match loaded.binary_search_by_key(&seq, |(seq, ..)| *seq) {
             Ok(at) => {
                 let (_, subject, last_on_subject) = &loaded[at];

@@ -165,6 +165,7 @@ impl JetStream {
         Ok(())
     }
 
+    /// Checks the head of a message entry before its body is read. `target` is the stream that the restore has created.
     fn check_message(
         &self,
         head: &Head,
@@ -224,6 +225,8 @@ impl JetStream {
         if let Some(ttl) = headers.text(TTL) {
             let ttl = parse_ttl(ttl)
                 .ok_or_else(|| failed("failed to parse message TTL: invalid per-message TTL (10165)"))?;
+            // `ends` is `None` for `never`, and `None` is less than any `Some`, so only a TTL in seconds is compared.
+            // The `false` is `is_marker`, which has no effect on `ends`.
             let is_over = matches!(ttl, Ttl::Seconds(_)) && ttl.from(stored_at, false).ends < Some(now.wall);
             if is_over {
                 return Ok(());

@@ -110,6 +110,7 @@ fn check_mirror(config: &mut StreamConfig, pedantic: bool, known: &KnownStreams<
     Ok(())
 }
 
+/// Checks a mirror or one source. `errors` has the error numbers and texts, which differ between the two.
 fn check_origin(
     config: &StreamConfig,
     source: &StreamSource,

@@ -153,6 +153,8 @@ impl Creation {
     }
 }
 
+/// Parses the body of a request that creates or updates a consumer. The error for an unsupported setting is returned
+/// inside the result, because errors in the replicas or the stream are reported before it.
 fn creation(stream: &str, body: &[u8]) -> Result<Creation, ApiError> {
     let mut fields = match body.trim_ascii_start().first() {
         Some(b'{' | b'[') => parse(body)?,
@@ -257,6 +259,7 @@ fn take_unsupported(config: &mut Map<String, Value>) -> Option<ApiError> {
     first
 }
 
+/// Decodes a `CREATE` request. `consumer` and `filter` come from the request's subject, and are compared with the body.
 fn create(stream: &str, consumer: Option<&str>, filter: Option<String>, body: &[u8]) -> Decoded {
     let mut creation = creation(stream, body)?;
     let config = &mut creation.config;

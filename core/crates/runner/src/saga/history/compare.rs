@@ -165,6 +165,8 @@ impl Rerun<'_> {
     }
 
     /// Applies a message; `None` if it would not reach the instance.
+    /// `nth` is the position of its entry in the history. It stands in for the sequence or the cause, which are not
+    /// recorded.
     fn receive(
         &mut self,
         now: Now,

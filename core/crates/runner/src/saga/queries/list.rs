@@ -224,6 +224,7 @@ impl PageReader<'_> {
         Ok(())
     }
 
+    /// Whether no program reacted to the end of a step, and the instance waits for no work item, timer or operator.
     fn is_stuck(
         &mut self,
         tenant: &TenantId,
@@ -248,6 +249,7 @@ impl PageReader<'_> {
         Ok(waits.iter().any(|wait| matches!(wait, WaitsFor::Cancel { .. })))
     }
 
+    /// Adds the matching instances in the order of their keys, starting at the key `from`.
     fn all(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
         let mut next = None;
         try_scan(&OfTenant(self.txn, self.which.tenant.as_ref()), Table::Saga, from, &mut |key, _| {

@@ -74,6 +74,7 @@ fn unexpected_result() -> AdminError {
     )
 }
 
+/// Performs an operation whose result is a selection. Without `tenant_id`, it is for all tenants.
 async fn change_selection(
     redrive: &Redrive,
     tenant_id: Option<String>,
@@ -89,6 +90,7 @@ async fn change_selection(
     }
 }
 
+/// Performs an operation on one message of a blocked key: a skip or an edit. Without `tenant_id`, it is for all tenants.
 async fn change_key(
     redrive: &Redrive,
     tenant_id: Option<String>,

@@ -192,6 +192,7 @@ pub(super) async fn signal(
     Ok(wire::SignalSagaResponse { signal_id: signal_id.to_string(), stream_seq, duplicate })
 }
 
+/// Performs an operation that needs only a reason. `verb` makes the operation from the checked reason.
 pub(super) async fn change(
     sagas: &Sagas,
     request: wire::ChangeSagaRequest,

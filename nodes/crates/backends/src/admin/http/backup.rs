@@ -49,6 +49,7 @@ impl Source {
     }
 }
 
+/// Copies the store to a temporary file, and streams that file as the response.
 pub(super) async fn send(State(source): State<Source>) -> Result<Response, AdminError> {
     let failed = |error: String| {
         AdminError::new(Kind::Failed, "copy_failed", format!("the store cannot be copied: {error}"))

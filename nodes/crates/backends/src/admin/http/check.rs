@@ -27,6 +27,7 @@ pub fn router(node: &str, snapshots: Snapshots) -> Router {
     Handlers { node, checked: Some(snapshots), ..Handlers::default() }.router()
 }
 
+/// Checks the next rows of the store, and lists the damaged ones. An empty `after` begins with the first row.
 pub(super) async fn page(
     State(snapshots): State<Snapshots>,
     request: Result<Query<CheckQuery>, QueryRejection>,

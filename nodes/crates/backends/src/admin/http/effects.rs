@@ -106,6 +106,7 @@ pub(super) async fn show(
     Ok(Sorted(shown_effect(effects.show(key)?)))
 }
 
+/// The operation that `name`, the last segment of the path, asks for. Its arguments are in the body.
 fn verb(name: &str, body: &Bytes) -> Result<Verb, AdminError> {
     let OperationBody { reason, may_repeat, outcome, payload } = parse_body(body)?;
     let reason = || fields::reason(&reason);
@@ -134,6 +135,7 @@ pub(super) async fn post_verb(
     let EffectAfterCommand { effect, outcome, changed, warning } =
         effects.change_effect(key, verb(&name, &body)?).await?;
 
+    // Only a settled effect has an outcome. After a retry the effect is open again.
     let stage = if outcome.is_some() { Stage::Settled } else { Stage::Open };
     Ok(Sorted(ChangedEffect { effect, stage, outcome, changed, warning }))
 }

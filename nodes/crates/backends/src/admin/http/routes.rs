@@ -45,6 +45,7 @@ pub(super) struct Handlers<'n> {
 }
 
 impl Handlers<'_> {
+    /// The routes of all operations whose state is present.
     pub(super) fn router(&self) -> Router {
         let mut router = Router::new();
         for &operation in Operation::ALL {
@@ -66,6 +67,7 @@ impl Handlers<'_> {
         route.replace(NODE_PARAMETER, self.node).replace("{type}", "{kind}")
     }
 
+    /// The handler of an operation. `None` if this process does not serve it, or if its object's handler does.
     fn of_operation(&self, operation: Operation) -> Option<MethodRouter> {
         let method = operation.method();
         match operation {

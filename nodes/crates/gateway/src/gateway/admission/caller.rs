@@ -34,6 +34,7 @@ struct AdminTokenCheck {
 }
 
 impl Incoming {
+    /// Checks the admin token, which counts only without access rules. A missing token is no error, but a wrong one is.
     fn check_admin_token(&self, request: &Parts) -> Result<AdminTokenCheck, Problem> {
         match &self.gateway.access {
             Access::Open(None) => Ok(AdminTokenCheck { is_operator: false, accepts_token: false }),
@@ -49,6 +50,7 @@ impl Incoming {
         }
     }
 
+    /// The answer to `GET /v1/me`: who the caller is, and which verbs, commands and views they may use.
     pub(in crate::gateway) fn describe_caller(&self, request: &Parts) -> Result<Response, Problem> {
         let gateway = &*self.gateway;
         let requested = context::tenant(&request.headers)?;

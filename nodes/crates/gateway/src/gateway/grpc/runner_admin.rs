@@ -166,6 +166,7 @@ impl Method {
         Self { path, right, node, decode }
     }
 
+    /// Checks an operator's gRPC call, and forwards it to the one runner that it is for.
     async fn forward(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
         let incoming = incoming(&mut request);
         let (metadata, _, message) = request.into_parts();

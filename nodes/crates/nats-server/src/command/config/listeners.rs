@@ -29,6 +29,7 @@ pub(super) fn address(node: &Node, listen: &mut Listen) -> Result<(), Problem> {
     let invalid = || node.problem(format!("could not parse address string {text:?}"));
     let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    // -1 means any free port, which is port 0 for the operating system.
     listen.port = if port == "-1" { 0 } else { port.parse().map_err(|_| invalid())? };
     if !host.is_empty() {
         host.clone_into(&mut listen.host);
@@ -36,6 +37,7 @@ pub(super) fn address(node: &Node, listen: &mut Listen) -> Result<(), Problem> {
     Ok(())
 }
 
+/// Reads a `tls` map. Errors of single fields go to `problems`; a missing certificate or key is returned as the error.
 pub(super) fn tls(node: &Node, problems: &mut Vec<Problem>) -> Result<TlsOptions, Problem> {
     let mut certificates = None;
     let mut key_file = None;
@@ -88,6 +90,7 @@ pub(super) fn tls(node: &Node, problems: &mut Vec<Problem>) -> Result<TlsOptions
     })
 }
 
+/// Reads whether the TLS handshake comes before `INFO`: a switch, or how long to wait for the client to begin it.
 fn handshake_first(node: &Node) -> Result<HandshakeFirst, Problem> {
     let word = match &node.value {
         Value::Bool(true) => return Ok(HandshakeFirst::Yes),
@@ -130,6 +133,7 @@ pub(super) fn websocket(
             "handshake_timeout" => handshake_timeout = node.duration()?,
             // Compression is optional for a server, so the value is only checked.
             "compression" => drop(node.bool()?),
+            // `false` asks for no check, so only `true` is unsupported.
             "same_origin" if !node.bool()? => {}
             "advertise" | "same_origin" | "allowed_origins" | "allowed_origin" | "authorization"
             | "no_auth_user" | "jwt_cookie" | "user_cookie" | "pass_cookie" | "token_cookie" | "headers"

@@ -62,6 +62,7 @@ struct Parser<'p> {
 }
 
 impl<'p> Parser<'p> {
+    /// A parser at the start of `text`. `includes` is the depth of included files. Entries go to the last of `open_maps`.
     fn new(
         path: &Path,
         text: &'p str,
@@ -153,6 +154,7 @@ impl<'p> Parser<'p> {
             self.skip(|letter| matches!(letter, '\n' | ',' | ';'));
             let at = self.place();
             match self.peek() {
+                // A map without a closing character ends with the file.
                 None if end.is_none() => return Ok(()),
                 None => return self.fail("a map is not closed"),
                 Some(letter) if Some(letter) == end => {
@@ -369,6 +371,7 @@ impl<'p> Parser<'p> {
         // The text of an environment variable is parsed like a value in a file, so it can be a number or a map.
         let file = PathBuf::from(format!("${name}"));
         let mut open_maps = Vec::new();
+        // These arguments keep the text from reading other environment variables or including files.
         let mut parser = Parser::new(&file, &text, &EmptyEnvironment, INCLUDES_MAX, &mut open_maps);
         let node = parser.value()?;
         parser.expect_end_of_value()?;

@@ -104,6 +104,7 @@ struct Schema {
     lame_duck_node: Option<Node>,
 }
 
+/// Converts the entries at the top level of a file to settings, or returns all their problems.
 pub(super) fn settings(entries: &[Entry]) -> Result<Settings, Problems> {
     let mut problems = Vec::new();
     let mut schema = Schema {

@@ -189,6 +189,7 @@ pub(super) fn accounts(
     Ok(())
 }
 
+/// Reads the field `jetstream` of an account: whether JetStream is enabled for it.
 fn has_jetstream(node: &Node) -> Result<bool, Problem> {
     match &node.value {
         Value::Bool(on) => Ok(*on),
@@ -222,6 +223,7 @@ fn add_users(
     Ok(())
 }
 
+/// Reads one entry of `users`: a name with a password, or an nkey. Its permissions are `None` if it has none of its own.
 fn user(node: &Node, account: &str, problems: &mut Vec<Problem>) -> Result<User, Problem> {
     let mut name = None;
     let mut password = None;
@@ -269,6 +271,7 @@ fn secret(node: &Node) -> Result<String, Problem> {
     Ok(text)
 }
 
+/// Reads a `permissions` map. Only subjects for subscriptions may name a queue group: that is the flag of `lists`.
 fn permissions(node: &Node, problems: &mut Vec<Problem>) -> Result<Permissions, Problem> {
     let mut out = Permissions::default();
     read_fields(node.map()?, problems, |key, node, problems| {

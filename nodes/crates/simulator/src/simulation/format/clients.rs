@@ -82,6 +82,7 @@ pub(super) fn read(
         .collect()
 }
 
+/// Reads one client with its followers. `inherited` is `None` at the top level, where only `VARIABLES` are known.
 fn read_client(
     node: &Node,
     inherited: Option<&[&str]>,

@@ -71,6 +71,7 @@ pub(super) fn read(
     }
 }
 
+/// Reads `keys`: how long the service remembers an idempotency key, in milliseconds. `None` after an error.
 fn read_keys(node: &Node, reader: &mut Reader<'_>) -> Option<u64> {
     match node.to_json().as_str() {
         Some("remembered") => Some(u64::MAX),

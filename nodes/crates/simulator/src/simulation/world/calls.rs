@@ -330,6 +330,7 @@ impl World<'_> {
 
     /// The answer of a service that has no fault: the recorded one, that of the simulation's program, or a made-up one.
     fn decide(&self, call: &Call, def: &EffectDef) -> CheckResult<Answered> {
+        // The flag says whether the step was done. The payload of a failure holds the status and the body of the answer.
         match self.recorded_outcome(&call.key) {
             Some((true, body)) => return Ok(Answered::new(success_status(def), body)),
             Some((false, result)) => {

@@ -93,6 +93,7 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Gives a command to the aggregate node. It stays open until the node replies or crashes.
     fn on_arrived(&mut self, sent: SentCommand) {
         // A simulation of a recorded instance has no aggregates.
         if self.simulation.recording.is_some() {
@@ -109,6 +110,7 @@ impl World<'_> {
         self.commands.open.insert(request, sent);
     }
 
+    /// A reply has reached its caller. A client repeats its command after a reply that is not definite.
     fn on_answered(&mut self, sent: SentCommand, reply: Reply) -> CheckResult {
         let at = match sent.caller {
             Caller::Client(at) => at,

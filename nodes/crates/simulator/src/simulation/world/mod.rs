@@ -351,6 +351,7 @@ impl<'s> World<'s> {
         if let Some(mut story) = self.story.take() {
             let (location, text) = describe(self);
             let line = StoryLine { at_ms: self.elapsed_ms(), tenant: tenant.cloned(), location, text };
+            // `false`: the line is not about a view. `on_row` marks those that are.
             story.push((line, false));
             self.story = Some(story);
         }

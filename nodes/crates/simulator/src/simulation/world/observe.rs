@@ -81,6 +81,7 @@ impl World<'_> {
         Ok(())
     }
 
+    /// The messages in the stream of events from `seq` on, each with its sequence.
     fn events_from(&self, seq: u64) -> CheckResult<Vec<(u64, EventMessage)>> {
         let mut events = Vec::new();
         for stored in self.cluster.broker.log(PlatformStream::AggregateEvents.name(), seq)? {
@@ -280,6 +281,7 @@ impl World<'_> {
     fn follow_steps(&mut self, key: &Key, instance: &Instance) -> CheckResult {
         let (tenant, saga, correlation) = key;
         let undone: Vec<u64> = instance.works.iter().filter_map(|work| Some(work.undoes?.nth)).collect();
+        // `undone` has the numbers of the undone steps in the order of their compensations, so it must descend.
         if !undone.iter().rev().is_sorted() {
             return Err(Violation::of_platform(
                 "steps are undone in the wrong order",

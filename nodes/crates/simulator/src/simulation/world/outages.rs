@@ -106,6 +106,7 @@ impl World<'_> {
                 self.after(for_ms, Event::Outage(OutageEvent::BrokerReverts(Box::new(backup))));
             }
             OutageEvent::BrokerReverts(backup) => self.revert_broker(*backup)?,
+            // Another outage has restarted the broker already. `NoticeEnds` comes only after a loss, and is handled above.
             OutageEvent::BrokerRestarts | OutageEvent::NoticeEnds => {}
         }
         Ok(())

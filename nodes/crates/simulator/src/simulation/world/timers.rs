@@ -22,6 +22,7 @@ impl World<'_> {
             );
         }
 
+        // `fired` is the count before this commit. `limit` is the number of occurrences at which the schedule is paused.
         let before = self.observed.schedules.get(&key).map(|(row, limit)| (row.counts.fired, *limit));
         let (fired, limit) = before.unwrap_or((0, self.simulation.limits.occurrences));
         if row.counts.fired > fired {
