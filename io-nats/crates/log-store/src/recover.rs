@@ -90,7 +90,7 @@ fn list(directory: &Path) -> io::Result<Vec<u32>> {
     Ok(present)
 }
 
-/// Reads the header of each segment in `present`. A damaged header is no error, but one of a later release is.
+/// Reads the header of each segment in `present`. Accepts a damaged header. Fails on a newer format.
 fn read_headers(directory: &Path, present: &[u32]) -> Result<Headers, OpenError> {
     let read = |segment: u32| {
         let file = segments::path(directory, segment);

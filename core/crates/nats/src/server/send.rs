@@ -44,7 +44,7 @@ impl NatsServer {
         }
     }
 
-    /// Sends a consumer's message to its inbox. If no subscriber or stream receives it, JetStream is told so.
+    /// Sends a consumer's message to its inbox. Tells JetStream if the inbox has no receiver.
     fn send_delivery(&mut self, delivery: jetstream::Delivery, cx: &mut Cx<'_, Input, Output>) {
         let ack = delivery.ack.to_string();
         let message = HostMessage {

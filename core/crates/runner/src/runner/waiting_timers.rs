@@ -202,6 +202,7 @@ impl Runner {
         for pending in instance.timers.iter().filter(|pending| pending.due <= until) {
             if let Some(timer) = schedule::find(cx.txn(), tenant, &pending.id)?
                 && !obstacles.awaits_dead_letter(&timer)?
+                && !obstacles.awaits_old_outcome(&timer)?
             {
                 self.schedule.cancel(tenant, &timer.id, cx)?;
                 timers.push(timer);

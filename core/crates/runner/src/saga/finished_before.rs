@@ -136,7 +136,7 @@ impl Sagas {
             Status::Running | Status::Completed | Status::Killed => Status::Completed,
         };
 
-        // These effects will not be called, and nobody knows how they ended.
+        // These effects are not called again. Their outcome is unknown.
         let mut effects = Vec::new();
         for work in
             instance.works.iter_mut().filter(|work| work.handed_over && work.state == WorkState::InFlight)

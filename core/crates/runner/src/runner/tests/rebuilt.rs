@@ -118,3 +118,20 @@ fn an_old_timer_waits_for_the_decision_about_a_call() {
     assert_eq!(status(&world), Status::Completed);
     assert_eq!(world.services.log_of("acme/o-1"), ["send_receipt"]);
 }
+
+#[test]
+fn the_answer_to_a_command_does_not_release_an_old_timer() {
+    let hold = "cents: 1 } } }, { name: hold, command: { aggregate: stock, id: o-1, name: add } }]";
+    let mut world = finished_and_lost(&TIMEOUT.replace("cents: 1 } } }]", hold), |_| {});
+
+    // The stream does not show the outcome of the command, so it is sent again. Its answer comes after the timer was due.
+    let seq = *world.command_events.values().next().expect("a command");
+    world.stream(super::Source::Events).lose(seq);
+    world.services.aggregates_are_down = true;
+    world.live(2_000);
+    world.services.aggregates_are_down = false;
+    world.live(2_000);
+
+    assert_eq!(status(&world), Status::Running);
+    assert!(!world.services.log_of("acme/o-1").contains(&"cancel"));
+}

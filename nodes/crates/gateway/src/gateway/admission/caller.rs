@@ -34,7 +34,7 @@ struct AdminTokenCheck {
 }
 
 impl Incoming {
-    /// Checks the admin token, which counts only without access rules. A missing token is no error, but a wrong one is.
+    /// Checks the admin token, which counts only without access rules. Accepts a missing token, and refuses a wrong one.
     fn check_admin_token(&self, request: &Parts) -> Result<AdminTokenCheck, Problem> {
         match &self.gateway.access {
             Access::Open(None) => Ok(AdminTokenCheck { is_operator: false, accepts_token: false }),
