@@ -174,7 +174,7 @@ impl Effects {
         let retry_after_ms = self.retry_after_ms(outcome);
         match outcome {
             Outcome::Done(Answered { status, .. }) => match definition.meaning(*status) {
-                Meaning::Succeeded | Meaning::Failed => self.on_upstream_answered(now, upstream),
+                Meaning::Succeeded | Meaning::Failed => self.on_upstream_answered(now, upstream, token),
                 Meaning::NotNow | Meaning::Unclear if retry_after_ms > 0 && OVERLOADED.contains(status) => {
                     self.on_pause_requested(now, upstream, effect, token, retry_after_ms, cx);
                 }
@@ -184,7 +184,9 @@ impl Effects {
                     self.on_upstream_failed(now, upstream, effect, token, failure, cx);
                 }
                 // The service is busy with this request only.
-                Meaning::NotNow if !OVERLOADED.contains(status) => self.on_upstream_answered(now, upstream),
+                Meaning::NotNow if !OVERLOADED.contains(status) => {
+                    self.on_upstream_answered(now, upstream, token)
+                }
                 Meaning::NotNow | Meaning::Unclear => {
                     self.on_upstream_failed(now, upstream, effect, token, failure, cx)
                 }

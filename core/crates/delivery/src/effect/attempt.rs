@@ -340,7 +340,7 @@ impl Effects {
         let token = self.attempts.start(position, give_up_at);
         tracked.state = State::InFlight { token, throttle };
         if let Some(upstream) = self.upstream_at(position) {
-            self.on_call_started(&upstream, token, position, cx);
+            self.on_call_started(now, &upstream, token, position, cx);
         }
         if let Some(throttle) = throttle {
             self.throttles.on_started(now.mono, throttle);

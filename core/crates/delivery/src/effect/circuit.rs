@@ -17,6 +17,9 @@
 //! so first attempts have a pause of their own. It begins again only when a first attempt fails, and doubles only if that
 //! [`Failure`] is one of the whole upstream.
 //!
+//! A probe may hang until its timeout. So after a pause without its result, a first attempt may start as another probe.
+//! That pause doubles with each probe in flight. A retry is a probe only if no other probe is in flight.
+//!
 //! Nothing is stored, on purpose: after a restart all circuit breakers are closed.
 
 use cloudlysis_machine::outcome::Token;
@@ -57,7 +60,7 @@ pub(super) enum Failure {
 pub enum CircuitState {
     /// All calls are allowed.
     Closed,
-    /// One call is allowed, as a probe.
+    /// Single calls are allowed, as probes.
     HalfOpen,
     /// No calls are allowed.
     Open,
@@ -70,6 +73,8 @@ pub(super) struct Circuit {
     first_attempt_pauses: u32,
     /// From this time on, a first attempt may be the probe.
     first_attempt_at: Mono,
+    /// The calls in flight that started since it opened.
+    probes: Vec<Token>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -87,14 +92,15 @@ enum State {
     HalfOpen {
         last_before: Token,
         pauses: u32,
-        /// The probe, if it has started.
-        probe: Option<Token>,
+        /// If a probe has started: when a first attempt may follow it, although it has no result yet.
+        next_probe_at: Option<Mono>,
     },
 }
 
 impl Circuit {
     pub(super) const fn new() -> Self {
-        Self { state: State::Closed { failures: 0 }, first_attempt_pauses: 0, first_attempt_at: Mono::ZERO }
+        let state = State::Closed { failures: 0 };
+        Self { state, first_attempt_pauses: 0, first_attempt_at: Mono::ZERO, probes: Vec::new() }
     }
 
     pub(super) const fn state(&self) -> CircuitState {
@@ -120,6 +126,7 @@ impl Circuit {
                 Some(until.min(self.first_attempt_at))
             }
             State::Open { until, .. } => Some(until),
+            State::HalfOpen { next_probe_at, .. } if is_first_attempt => next_probe_at,
             State::Closed { .. } | State::HalfOpen { .. } => None,
         }
     }
@@ -128,40 +135,48 @@ impl Circuit {
     pub(super) fn wake(&mut self, now: Mono, is_first_attempt: bool) -> bool {
         let is_over = self.until(is_first_attempt).is_some_and(|until| until <= now);
         match self.state {
-            State::Open { last_before, pauses, .. } if is_over => {
-                self.state = State::HalfOpen { last_before, pauses, probe: None };
+            State::Open { last_before, pauses, .. } | State::HalfOpen { last_before, pauses, .. }
+                if is_over =>
+            {
+                self.state = State::HalfOpen { last_before, pauses, next_probe_at: None };
                 true
             }
             State::Open { .. } | State::Closed { .. } | State::HalfOpen { .. } => false,
         }
     }
 
-    /// Whether the probe is in flight.
-    pub(super) const fn is_probing(&self) -> bool {
-        matches!(self.state, State::HalfOpen { probe: Some(_), .. })
+    /// The number of probes in flight.
+    pub(super) const fn probes(&self) -> usize {
+        self.probes.len()
     }
 
-    /// Whether a call may start.
-    pub(super) const fn admits(&self) -> bool {
-        matches!(self.state, State::Closed { .. } | State::HalfOpen { probe: None, .. })
+    /// Whether a first attempt, or a retry, may start.
+    pub(super) const fn admits(&self, is_first_attempt: bool) -> bool {
+        let may_probe = is_first_attempt || self.probes.is_empty();
+        matches!(self.state, State::Closed { .. }) || (self.needs_probe() && may_probe)
     }
 
-    /// Whether the next call is the probe.
+    /// Whether the next call is a probe.
     pub(super) const fn needs_probe(&self) -> bool {
-        matches!(self.state, State::HalfOpen { probe: None, .. })
+        matches!(self.state, State::HalfOpen { next_probe_at: None, .. })
     }
 
-    /// Records the start of a call. Returns whether it is the probe.
-    pub(super) const fn on_started(&mut self, token: Token) -> bool {
-        if let State::HalfOpen { probe: probe @ None, .. } = &mut self.state {
-            *probe = Some(token);
-            return true;
-        }
-        false
+    /// Records the start of a call. Returns whether it is a probe.
+    pub(super) fn on_started(&mut self, now: Mono, token: Token, limits: CircuitLimits) -> bool {
+        let State::HalfOpen { next_probe_at: next_probe_at @ None, .. } = &mut self.state else {
+            return false;
+        };
+        self.probes.push(token);
+
+        let in_flight = u32::try_from(self.probes.len()).unwrap_or(u32::MAX);
+        let pause_ms = limits.nth_pause_ms(in_flight.max(self.first_attempt_pauses));
+        *next_probe_at = Some(now.plus_ms(pause_ms));
+        true
     }
 
     /// Records an answer of the upstream. Returns whether it closed the circuit breaker.
-    pub(super) fn on_answered(&mut self, now: Mono) -> bool {
+    pub(super) fn on_answered(&mut self, now: Mono, token: Token) -> bool {
+        self.end_probe(token);
         if matches!(self.state, State::Open { until, requested: true, .. } if until > now) {
             return false;
         }
@@ -179,6 +194,7 @@ impl Circuit {
         failure: Failure,
         limits: CircuitLimits,
     ) -> bool {
+        let was_probe = self.end_probe(token);
         let (last_before, pauses) = match &mut self.state {
             State::Closed { failures } => {
                 *failures += 1;
@@ -187,10 +203,8 @@ impl Circuit {
                 }
                 (last, 1)
             }
-            State::HalfOpen { last_before, pauses, probe } if *probe == Some(token) => {
-                (*last_before, *pauses + 1)
-            }
-            // The call started before the circuit breaker opened, so its failure is nothing new.
+            State::HalfOpen { last_before, pauses, .. } if was_probe => (*last_before, *pauses + 1),
+            // The call started before the circuit breaker last opened, so its failure is nothing new.
             State::Open { .. } | State::HalfOpen { .. } => return false,
         };
 
@@ -208,26 +222,31 @@ impl Circuit {
 
     /// Opens the circuit breaker because the upstream asked to wait. `last` is the last call that started.
     pub(super) fn on_pause_requested(&mut self, now: Mono, token: Token, last: Token, retry_after_ms: u64) {
+        self.end_probe(token);
         let requested_until = now.plus_ms(retry_after_ms);
         let (last_before, pauses, until) = match self.state {
             State::Closed { .. } => (last, 1, requested_until),
             State::Open { last_before, pauses, until, requested: _ } => {
                 (last_before, pauses, until.max(requested_until))
             }
-            // The probe is in flight, and its result decides.
-            State::HalfOpen { probe: Some(probe), .. } if probe != token => return,
             State::HalfOpen { last_before, pauses, .. } => (last_before, pauses, requested_until),
         };
         self.state = State::Open { last_before, pauses, until, requested: true };
     }
 
-    /// Records that a call was not sent for a reason that says nothing about the upstream. If it was the probe, another one
+    /// Records that a call was not sent for a reason that says nothing about the upstream. If it was a probe, another one
     /// is needed.
     pub(super) fn on_not_sent(&mut self, token: Token) {
-        if let State::HalfOpen { probe, .. } = &mut self.state
-            && *probe == Some(token)
-        {
-            *probe = None;
+        let was_probe = self.end_probe(token);
+        if was_probe && let State::HalfOpen { next_probe_at, .. } = &mut self.state {
+            *next_probe_at = None;
         }
+    }
+
+    /// Forgets a call that has ended. Returns whether it was a probe.
+    fn end_probe(&mut self, token: Token) -> bool {
+        let was_probe = self.probes.contains(&token);
+        self.probes.retain(|probe| *probe != token);
+        was_probe
     }
 }

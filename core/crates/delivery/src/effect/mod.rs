@@ -37,14 +37,14 @@
 //! - INV-EFF-5: an attempt without an answer is recorded, also if a crash interrupted it. An at-most-once effect is not
 //!   repeated after such an attempt, unless an operator says so.
 //! - INV-EFF-6: no attempt starts after the time limit of its effect.
-//! - INV-EFF-7: after a circuit breaker opens, calls to its upstream start one at a time until the upstream answers.
+//! - INV-EFF-7: after a circuit breaker opens, each call to its upstream waits for a pause, until the upstream answers.
 //! - INV-EFF-8: the calls in flight, and the calls that start within a second, do not exceed the limits of their key.
 //! - INV-EFF-9: a refusal after an attempt without an answer is not a definite refusal. The saga learns that the effect may
 //!   have been carried out, or an operator decides.
 //! - INV-EFF-10: if a service asks to wait, no attempt starts before that time is over.
 //! - INV-EFF-12: a slow commit does not use up the time of an attempt.
 //! - INV-EFF-13: an upstream that fails does not delay the first attempt of an effect with another upstream.
-//! - INV-EFF-14: retries that fail do not delay a first attempt beyond the first pause of the circuit breaker.
+//! - INV-EFF-14: retries that fail or hang do not delay a first attempt beyond the first pause of the circuit breaker.
 //!
 //! If the store of a runner was lost, the effects that it may have called need attention, unless a stream contains their
 //! result (`doubt`).

@@ -8,14 +8,14 @@ cloudlysis_machine::register! {
         EFF_4 = "INV-EFF-4", "an effect is settled once, and the same commit contains its result; an effect that needs attention changes only when an operator acts";
         EFF_5 = "INV-EFF-5", "an attempt without an answer is recorded, and an at-most-once effect is not repeated after it, unless an operator says so";
         EFF_6 = "INV-EFF-6", "no attempt starts after the time limit of its effect";
-        EFF_7 = "INV-EFF-7", "after a circuit breaker opens, calls to its upstream start one at a time until the upstream answers";
+        EFF_7 = "INV-EFF-7", "after a circuit breaker opens, each call to its upstream waits for a pause, until the upstream answers";
         EFF_8 = "INV-EFF-8", "the calls in flight, and the calls that start within a second, do not exceed the limits of their key";
         EFF_9 = "INV-EFF-9", "a refusal after an attempt without an answer is not a definite refusal: the saga learns that the effect may have been carried out, or an operator decides";
         EFF_10 = "INV-EFF-10", "if a service asks to wait, no attempt starts before that time is over";
         EFF_11 = "INV-EFF-11", "after a restore, an effect that may have been called since the backup is called only if an operator says so";
         EFF_12 = "INV-EFF-12", "a slow commit does not use up the time of an attempt";
         EFF_13 = "INV-EFF-13", "an upstream that fails does not delay the first attempt of an effect with another upstream";
-        EFF_14 = "INV-EFF-14", "retries that fail do not delay a first attempt beyond the first pause of the circuit breaker";
+        EFF_14 = "INV-EFF-14", "retries that fail or hang do not delay a first attempt beyond the first pause of the circuit breaker";
     }
 
     faults: InjectedFault {

@@ -76,7 +76,7 @@ impl Upstream {
     }
 
     fn is_in_use(&self) -> bool {
-        self.has_waiting() || self.circuit.is_probing()
+        self.has_waiting() || self.circuit.probes() > 0
     }
 
     fn can_be_removed(&self, now: Mono) -> bool {
@@ -222,7 +222,7 @@ impl Effects {
         let is_untried = self.is_untried(entry);
         let Some(upstream) = self.upstreams.by_name.get_mut(id) else { return true };
         upstream.circuit.wake(now.mono, is_untried);
-        upstream.circuit.admits() || self.config.faults.has(faults::EFFECT_IGNORE_CIRCUIT)
+        upstream.circuit.admits(is_untried) || self.config.faults.has(faults::EFFECT_IGNORE_CIRCUIT)
     }
 
     /// INV-EFF-14: an effect that was never called does not wait behind retries.
@@ -232,22 +232,23 @@ impl Effects {
 
     pub(super) fn on_call_started<I>(
         &mut self,
+        now: Now,
         id: &UpstreamId,
         token: Token,
         position: u64,
         cx: &mut Cx<'_, I, Output>,
     ) {
         let Some(upstream) = self.upstreams.by_name.get_mut(id) else { return };
-        if upstream.circuit.on_started(token) {
+        if upstream.circuit.on_started(now.mono, token, self.config.limits.circuit) {
             upstream.last_probe = position;
             cx.mark(marks::EFFECT_PROBED);
         }
     }
 
     /// Records an answer. If that closes the circuit breaker, all effects that wait for the upstream become ready.
-    pub(super) fn on_upstream_answered(&mut self, now: Now, id: &UpstreamId) {
+    pub(super) fn on_upstream_answered(&mut self, now: Now, id: &UpstreamId, token: Token) {
         let Some(upstream) = self.upstreams.by_name.get_mut(id) else { return };
-        let has_closed = upstream.circuit.on_answered(now.mono);
+        let has_closed = upstream.circuit.on_answered(now.mono, token);
         let is_obsolete = upstream.computed_by.is_some() && upstream.circuit.state() == CircuitState::Closed;
 
         if has_closed {
@@ -310,7 +311,7 @@ impl Effects {
     /// If the upstream needs a probe, chooses the newest effect that was never called, or else the next one in round robin.
     pub(super) fn choose_probe(&mut self, id: &UpstreamId) {
         let Some(upstream) = self.upstreams.by_name.get(id) else { return };
-        if !upstream.circuit.needs_probe() {
+        if !upstream.circuit.needs_probe() || !upstream.circuit.admits(!upstream.untried.is_empty()) {
             return;
         }
 
@@ -399,10 +400,11 @@ impl Effects {
             let Some(last_before) = upstream.circuit.last_before() else { continue };
             let started = self.attempts.started_after(last_before);
             let started = started.filter(|position| self.state_with(**position, id).is_some()).count();
+            let probes = upstream.circuit.probes();
             invariant!(
-                started <= 1,
+                started <= probes,
                 invariants::EFF_7,
-                "{started} calls to {id} started since its circuit breaker opened"
+                "{started} calls to {id} started since its circuit breaker opened, but {probes} are probes"
             );
         }
 

@@ -79,6 +79,37 @@ pub(super) fn calls_that_always_fail_do_not_delay_a_new_call() {
 }
 
 #[test]
+fn a_probe_that_hangs_delays_a_new_call_by_one_pause_at_most() {
+    let mut harness = harness_with(BY_HOST);
+    let calls = harness.turn([hook("host", "bad-1"), hook("host", "bad-2")]);
+    harness.turn(calls.iter().map(|call| answer(call, 500)));
+    next_probe(&mut harness);
+
+    assert_eq!(harness.turn([hook("host", "good")]), [], "INV-EFF-7");
+    let call = only(harness.advance(CIRCUIT.pause_ms));
+    assert_eq!(key(&call), "acme:good", "INV-EFF-14");
+    assert_eq!(harness.turn([answer(&call, 200)]).len(), 1, "the other retry starts");
+}
+
+#[test]
+fn only_first_attempts_follow_a_probe_that_hangs_and_their_pause_doubles() {
+    let mut harness = harness_with(BY_HOST);
+    let calls = harness.turn([hook("host", "bad-1"), hook("host", "bad-2")]);
+    harness.turn(calls.iter().map(|call| answer(call, 500)));
+    let hanging = next_probe(&mut harness);
+    assert_eq!(harness.advance(2 * CIRCUIT.pause_ms), [], "INV-EFF-7");
+
+    let second = only(harness.turn([hook("host", "new-1"), hook("host", "new-2")]));
+    assert_eq!(harness.advance(2 * CIRCUIT.pause_ms - 1), [], "INV-EFF-7");
+    let third = only(harness.advance(1));
+
+    // After all probes have ended, retries are probes again.
+    assert_eq!(harness.turn([&hanging, &second, &third].map(no_answer)), []);
+    let probe = next_probe(&mut harness);
+    assert_eq!(harness.turn([answer(&probe, 200)]).len(), 3);
+}
+
+#[test]
 fn the_pause_for_first_attempts_grows_only_if_the_whole_upstream_fails() {
     for (status, pauses_ms) in [(500, [1_000, 1_000, 1_000]), (503, [1_000, 2_000, 4_000])] {
         let mut harness = harness_with(BY_HOST);
