@@ -113,6 +113,18 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "calls_that_always_fail_do_not_delay_a_new_call",
     },
     Exemption {
+        invariant: invariants::EFF_15,
+        reason: "The services of a world check no credentials. The test catches `EffectFailUnauthorized`.",
+        file: "core/crates/delivery/src/effect/tests/circuit.rs",
+        test: "an_effect_waits_while_its_credentials_are_not_accepted",
+    },
+    Exemption {
+        invariant: invariants::EFF_16,
+        reason: "The services of a world check no credentials. The test catches `EffectShareCredentials`.",
+        file: "core/crates/delivery/src/effect/tests/credentials.rs",
+        test: "wrong_credentials_stop_only_one_effect_of_one_tenant",
+    },
+    Exemption {
         invariant: invariants::AGG_8,
         reason: "A world breaks it only in a disaster, and there the oracle reports the more general INV- \
                  DIV-1. It catches `AggregateTrustSequence` and `AggregateNeverAudit` in this way.",
@@ -166,6 +178,9 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::OUTBOX_RELEASE_MOVES_CURSOR,
     // See INV-AGG-11 above.
     faults::AGGREGATE_FAILURE_IS_REFUSAL,
+    // See INV-EFF-15 and INV-EFF-16 above.
+    faults::EFFECT_FAIL_UNAUTHORIZED,
+    faults::EFFECT_SHARE_CREDENTIALS,
     // No world runs `restore`, which records in the stream where its backup ends.
     faults::PROJECTION_IGNORES_RESTORE,
     // See INV-EFF-12, INV-EFF-13 and INV-EFF-14 above.

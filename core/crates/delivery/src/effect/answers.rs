@@ -17,7 +17,7 @@ use super::circuit::Failure;
 use super::ledger::{LedgerRow, Phase};
 use super::open_effects::Entry;
 use super::registry::{faults, marks};
-use super::upstreams::UpstreamId;
+use super::upstreams::Gates;
 use super::{Answered, Effects, Ended, NotSent, Output, State};
 use cloudlysis_machine::backoff::full_jitter_ms;
 use cloudlysis_machine::cx::Cx;
@@ -79,6 +79,37 @@ fn failure_of(outcome: &Outcome<Answered, NotSent>, row: &LedgerRow) -> Failure 
     }
 }
 
+/// What the end of a call says about its service.
+enum Finding {
+    Healthy,
+    /// It is healthy, and does not accept the credentials.
+    Unauthorized,
+    /// It asked all calls to wait.
+    PauseRequested,
+    Failing,
+    /// The request was not allowed.
+    Nothing,
+}
+
+impl Finding {
+    fn of(outcome: &Outcome<Answered, NotSent>, definition: &EffectDef, retry_after_ms: u64) -> Self {
+        match outcome {
+            Outcome::Done(Answered { status, .. }) => match definition.meaning(*status) {
+                Meaning::Succeeded | Meaning::Failed => Self::Healthy,
+                Meaning::NotNow | Meaning::Unclear if retry_after_ms > 0 && OVERLOADED.contains(status) => {
+                    Self::PauseRequested
+                }
+                Meaning::NotNow if UNAUTHORIZED_STATUSES.contains(status) => Self::Unauthorized,
+                // The service is busy with this request only.
+                Meaning::NotNow if !OVERLOADED.contains(status) => Self::Healthy,
+                Meaning::NotNow | Meaning::Unclear => Self::Failing,
+            },
+            Outcome::Refused(NotSent { forbidden: true, .. }) => Self::Nothing,
+            Outcome::Refused(NotSent { forbidden: false, .. }) | Outcome::Unknown => Self::Failing,
+        }
+    }
+}
+
 impl Effects {
     /// Handles the end of a call, as in the table above. Returns the end of the effect, if it is settled now.
     /// `why` tells operators why there was no answer, if that is known.
@@ -94,7 +125,7 @@ impl Effects {
             cx.mark(marks::EFFECT_STALE);
             return Ok(None);
         };
-        let upstream = self.on_call_ended(now, position);
+        let gates = self.on_call_ended(now, position);
         let Some(mut entry) = self.take_entry(position, cx.txn())? else { return Ok(None) };
         let Some(definition) = self.config.definitions.get(&entry.row.effect).cloned() else {
             return Ok(None);
@@ -102,12 +133,12 @@ impl Effects {
 
         entry.row.record_last(Some(now.wall), describe_failure(&outcome, why, &definition));
         let retry_after_ms = self.retry_after_ms(&outcome);
-        if let Some(upstream) = upstream {
-            self.update_circuit(now, &upstream, token, &outcome, &entry.row, cx);
+        if let Some(gates) = gates {
+            self.update_circuits(now, &gates, token, &outcome, &entry.row, cx);
         }
 
         Ok(match outcome {
-            Outcome::Done(Answered { status, body, .. }) => match definition.meaning(status) {
+            Outcome::Done(Answered { status, body, .. }) => match self.meaning(&definition, status) {
                 Meaning::Succeeded => {
                     Some(self.settle(now, position, entry, EffectOutcome::Succeeded, body, cx))
                 }
@@ -148,6 +179,16 @@ impl Effects {
         position
     }
 
+    /// INV-EFF-15: a status means what the definition says.
+    fn meaning(&self, definition: &EffectDef, status: u16) -> Meaning {
+        // Injected fault: credentials that are not accepted count as a refusal of the request.
+        if self.config.faults.has(faults::EFFECT_FAIL_UNAUTHORIZED) && UNAUTHORIZED_STATUSES.contains(&status)
+        {
+            return Meaning::Failed;
+        }
+        definition.meaning(status)
+    }
+
     /// How long the service asked to wait; 0 if it did not ask.
     fn retry_after_ms(&self, outcome: &Outcome<Answered, NotSent>) -> u64 {
         match outcome {
@@ -158,42 +199,48 @@ impl Effects {
         }
     }
 
-    /// Updates the circuit breaker with the result of a call.
-    fn update_circuit<I>(
+    /// Updates the circuit breakers of the service and of the credentials with the result of a call.
+    fn update_circuits<I>(
         &mut self,
         now: Now,
-        upstream: &UpstreamId,
+        gates: &Gates,
         token: Token,
         outcome: &Outcome<Answered, NotSent>,
         row: &LedgerRow,
         cx: &mut Cx<'_, I, Output>,
     ) {
+        let Gates { service, credentials } = gates;
         let effect = &row.effect;
         let Some(definition) = self.config.definitions.get(effect) else { return };
         let failure = failure_of(outcome, row);
         let retry_after_ms = self.retry_after_ms(outcome);
-        match outcome {
-            Outcome::Done(Answered { status, .. }) => match definition.meaning(*status) {
-                Meaning::Succeeded | Meaning::Failed => self.on_upstream_answered(now, upstream, token),
-                Meaning::NotNow | Meaning::Unclear if retry_after_ms > 0 && OVERLOADED.contains(status) => {
-                    self.on_pause_requested(now, upstream, effect, token, retry_after_ms, cx);
-                }
-                // Other calls probably have the same credentials. They wait too, and so use no attempts.
-                Meaning::NotNow if UNAUTHORIZED_STATUSES.contains(status) => {
-                    cx.mark(marks::EFFECT_UNAUTHORIZED);
-                    self.on_upstream_failed(now, upstream, effect, token, failure, cx);
-                }
-                // The service is busy with this request only.
-                Meaning::NotNow if !OVERLOADED.contains(status) => {
-                    self.on_upstream_answered(now, upstream, token)
-                }
-                Meaning::NotNow | Meaning::Unclear => {
-                    self.on_upstream_failed(now, upstream, effect, token, failure, cx)
-                }
-            },
-            Outcome::Refused(NotSent { forbidden: true, .. }) => self.on_call_not_sent(upstream, token),
-            Outcome::Refused(NotSent { forbidden: false, .. }) | Outcome::Unknown => {
-                self.on_upstream_failed(now, upstream, effect, token, failure, cx);
+
+        match Finding::of(outcome, definition, retry_after_ms) {
+            Finding::Healthy => {
+                self.on_upstream_answered(now, service, token);
+                self.on_upstream_answered(now, credentials, token);
+            }
+            // Injected fault: the whole service counts as failing.
+            Finding::Unauthorized if self.config.faults.has(faults::EFFECT_SHARE_CREDENTIALS) => {
+                self.on_upstream_failed(now, service, effect, token, failure, cx);
+            }
+            // INV-EFF-16: only the calls that probably have the same credentials wait too, and so use no attempts.
+            Finding::Unauthorized => {
+                cx.mark(marks::EFFECT_UNAUTHORIZED);
+                self.on_upstream_answered(now, service, token);
+                self.on_upstream_failed(now, credentials, effect, token, failure, cx);
+            }
+            Finding::PauseRequested => {
+                self.on_pause_requested(now, service, effect, token, retry_after_ms, cx);
+                self.on_inconclusive(credentials, token);
+            }
+            Finding::Failing => {
+                self.on_upstream_failed(now, service, effect, token, failure, cx);
+                self.on_inconclusive(credentials, token);
+            }
+            Finding::Nothing => {
+                self.on_inconclusive(service, token);
+                self.on_inconclusive(credentials, token);
             }
         }
     }

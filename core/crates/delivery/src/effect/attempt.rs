@@ -5,7 +5,7 @@ use super::ledger::{Call, LedgerRow, Phase};
 use super::open_effects::Entry;
 use super::registry::{faults, marks};
 use super::throttles::ThrottleId;
-use super::upstreams::UpstreamId;
+use super::upstreams::Gates;
 use super::{Arrival, Effects, Ended, Output, State, keys};
 use crate::retention::{self, FinishedKind};
 use cloudlysis_machine::cx::Cx;
@@ -73,8 +73,8 @@ impl Effects {
 
         let definition = Arc::clone(definition);
         // If the upstream cannot be computed, `start_ready` finds that too, and hands the effect to an operator.
-        let upstream = self.assign_upstream(now, position, entry, &definition).ok()?;
-        upstream.is_none_or(|upstream| self.admits(now, &upstream, entry)).then_some(definition)
+        let gates = self.assign_gates(now, position, entry, &definition).ok()?;
+        gates.is_none_or(|gates| self.blocking_upstream(now, &gates, entry).is_none()).then_some(definition)
     }
 
     /// When the time limit of an effect ends. The wall clock is read only the first time; the result is kept in memory.
@@ -232,16 +232,16 @@ impl Effects {
                 continue;
             };
 
-            let upstream = match self.assign_upstream(now, position, &entry, &definition) {
-                Ok(upstream) => upstream,
+            let gates = match self.assign_gates(now, position, &entry, &definition) {
+                Ok(gates) => gates,
                 Err(error) => {
                     let reason = format!("its upstream cannot be computed: {error}");
                     self.hand_to_operator(position, entry, &reason, cx);
                     continue;
                 }
             };
-            if let Some(upstream) = &upstream
-                && !self.admits(now, upstream, &entry)
+            if let Some(gates) = &gates
+                && let Some(upstream) = self.blocking_upstream(now, gates, &entry)
             {
                 // If its throttle had selected it, the throttle can select another effect.
                 let throttle = self.deselect(position);
@@ -250,6 +250,9 @@ impl Effects {
                 if let Some(throttle) = throttle {
                     self.update_throttle(now.mono, throttle);
                 }
+
+                // It may have been the probe of its other upstream.
+                self.choose_probes(gates);
                 continue;
             }
 
@@ -271,8 +274,8 @@ impl Effects {
             }
 
             // The effect was not called, and it may have been the probe of its upstream.
-            if let Some(upstream) = &upstream {
-                self.choose_probe(upstream);
+            if let Some(gates) = &gates {
+                self.choose_probes(gates);
             }
         }
         Ok(())
@@ -288,10 +291,10 @@ impl Effects {
         throttle: Option<ThrottleId>,
         cx: &mut Cx<'_, I, Output>,
     ) {
-        let upstream = self.upstream_at(position);
+        let gates = self.gates_at(position);
         self.start(now, position, entry, definition, throttle, cx);
-        if let Some(upstream) = &upstream {
-            self.choose_probe(upstream);
+        if let Some(gates) = &gates {
+            self.choose_probes(gates);
         }
     }
 
@@ -339,8 +342,8 @@ impl Effects {
         let Some(tracked) = self.tracked.get_mut(&position) else { return };
         let token = self.attempts.start(position, give_up_at);
         tracked.state = State::InFlight { token, throttle };
-        if let Some(upstream) = self.upstream_at(position) {
-            self.on_call_started(now, &upstream, token, position, cx);
+        if let Some(gates) = self.gates_at(position) {
+            self.on_call_started(now, &gates, token, position, cx);
         }
         if let Some(throttle) = throttle {
             self.throttles.on_started(now.mono, throttle);
@@ -379,8 +382,8 @@ impl Effects {
         if self.config.faults.has(faults::EFFECT_KEY_PER_ATTEMPT) { format!("{key}#{attempt}") } else { key }
     }
 
-    /// A call has ended: frees its place in its throttle. Returns its upstream.
-    pub(super) fn on_call_ended(&mut self, now: Now, position: u64) -> Option<UpstreamId> {
+    /// A call has ended: frees its place in its throttle. Returns its upstreams.
+    pub(super) fn on_call_ended(&mut self, now: Now, position: u64) -> Option<Gates> {
         let tracked = self.tracked.get_mut(&position)?;
         match tracked.state {
             State::InFlight { token: _, throttle } => {
@@ -389,7 +392,7 @@ impl Effects {
                     self.throttles.on_ended(throttle);
                     self.update_throttle(now.mono, throttle);
                 }
-                self.upstream_at(position)
+                self.gates_at(position)
             }
             State::Ready
             | State::AwaitingUpstream

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A failure is a call without an answer, a call that could not be sent now, or an answer that says that the upstream is
-//! overloaded or does not accept the credentials. Any other answer closes the circuit breaker, also the answer to a call
-//! that started before it opened. The failure of such a call changes nothing.
+//! overloaded. For credentials, it is an answer that does not accept them. Any other answer closes the circuit breaker,
+//! also the answer to a call that started before it opened. The failure of such a call changes nothing.
 //!
 //! An upstream may ask to wait. This opens the circuit breaker at once, for the requested time. Answers to earlier calls do
 //! not close it before that time is over.
@@ -234,9 +234,8 @@ impl Circuit {
         self.state = State::Open { last_before, pauses, until, requested: true };
     }
 
-    /// Records that a call was not sent for a reason that says nothing about the upstream. If it was a probe, another one
-    /// is needed.
-    pub(super) fn on_not_sent(&mut self, token: Token) {
+    /// Records the end of a call that says nothing about the upstream. If it was a probe, another one is needed.
+    pub(super) fn on_inconclusive(&mut self, token: Token) {
         let was_probe = self.end_probe(token);
         if was_probe && let State::HalfOpen { next_probe_at, .. } = &mut self.state {
             *next_probe_at = None;

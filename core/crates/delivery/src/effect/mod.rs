@@ -45,6 +45,8 @@
 //! - INV-EFF-12: a slow commit does not use up the time of an attempt.
 //! - INV-EFF-13: an upstream that fails does not delay the first attempt of an effect with another upstream.
 //! - INV-EFF-14: retries that fail or hang do not delay a first attempt beyond the first pause of the circuit breaker.
+//! - INV-EFF-15: by default, credentials that a service does not accept make an effect wait, and do not end it.
+//! - INV-EFF-16: such credentials do not delay the first attempt of another tenant, or of an effect with another name.
 //!
 //! If the store of a runner was lost, the effects that it may have called need attention, unless a stream contains their
 //! result (`doubt`).
@@ -98,7 +100,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use throttles::{ThrottleId, Throttles};
-use upstreams::{UpstreamId, Upstreams};
+use upstreams::{Gates, Upstreams};
 
 /// How often one tick reads more effects from disk and starts them.
 const LOOKS_MAX: usize = 16;
@@ -244,8 +246,8 @@ struct TrackedEffect {
     tenant: TenantId,
     command_id: CommandId,
     state: State,
-    /// The upstream of its current or next attempt. Set when it is about to start.
-    upstream: Option<UpstreamId>,
+    /// The upstreams of its current or next attempt. Set when it is about to start.
+    gates: Option<Gates>,
     /// When its time limit ends, if there is one. Set when the row is first needed.
     ends_at: Option<Mono>,
     /// Derived: its ledger row. Absent if the row is large, or while a step works on it.

@@ -86,7 +86,7 @@ impl Effects {
 
     pub(super) fn track(&mut self, position: u64, tenant: TenantId, command_id: CommandId) {
         let state = State::Ready;
-        let tracked = TrackedEffect { tenant, command_id, state, upstream: None, ends_at: None, row: None };
+        let tracked = TrackedEffect { tenant, command_id, state, gates: None, ends_at: None, row: None };
         self.tracked.insert(position, tracked);
     }
 

@@ -317,8 +317,8 @@ impl Effects {
         }
 
         // It may have been chosen as the probe of its upstream.
-        if let Some(upstream) = self.upstream_at(position) {
-            self.choose_probe(&upstream);
+        if let Some(gates) = self.gates_at(position) {
+            self.choose_probes(&gates);
         }
         true
     }

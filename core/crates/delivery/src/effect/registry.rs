@@ -16,6 +16,8 @@ cloudlysis_machine::register! {
         EFF_12 = "INV-EFF-12", "a slow commit does not use up the time of an attempt";
         EFF_13 = "INV-EFF-13", "an upstream that fails does not delay the first attempt of an effect with another upstream";
         EFF_14 = "INV-EFF-14", "retries that fail or hang do not delay a first attempt beyond the first pause of the circuit breaker";
+        EFF_15 = "INV-EFF-15", "by default, credentials that a service does not accept make an effect wait, and do not end it";
+        EFF_16 = "INV-EFF-16", "credentials that a service does not accept do not delay the first attempt of another tenant, or of an effect with another name";
     }
 
     faults: InjectedFault {
@@ -33,6 +35,8 @@ cloudlysis_machine::register! {
         EFFECT_IGNORE_CIRCUIT = "EffectIgnoreCircuit", "an upstream is called although its circuit breaker is open";
         EFFECT_SHARE_CIRCUIT = "EffectShareCircuit", "all computed upstreams of an effect share one circuit breaker";
         EFFECT_PROBE_WITH_RETRIES = "EffectProbeWithRetries", "an effect that was never called waits for its upstream behind retries";
+        EFFECT_FAIL_UNAUTHORIZED = "EffectFailUnauthorized", "an effect fails when its service does not accept its credentials";
+        EFFECT_SHARE_CREDENTIALS = "EffectShareCredentials", "credentials that are not accepted open the circuit breaker of the whole service";
         EFFECT_IGNORE_TIME = "EffectIgnoreTime", "an effect is retried after its time limit";
         EFFECT_NEVER_HELD = "EffectNeverHeld", "effects are called before the streams are verified";
         EFFECT_IGNORE_THROTTLE = "EffectIgnoreThrottle", "a call starts although the maximum number of calls is in flight for its key";

@@ -11,10 +11,14 @@
 //! An effect that always fails says nothing about the others. So the probe is the newest effect that was never called. If
 //! there is none, the others are chosen in round robin.
 //!
+//! A service that does not accept the credentials of a call is healthy, and other tenants or effects may have other
+//! credentials. So an attempt has two upstreams ([`Gates`]): its service, and its credentials for that service. The second
+//! one counts as computed.
+//!
 //! A computed upstream gets its circuit breaker with its first failure, and loses it with its next answer.
 //!
-//! Limit: [`COMPUTED_MAX`] computed upstreams have a circuit breaker. Beyond that, the retries of an effect to all further
-//! upstreams share one. Their first attempts do not wait.
+//! Limit: [`COMPUTED_MAX`] computed upstreams have a circuit breaker. Beyond that, the retries of an effect share one for
+//! all further services, and one for all further credentials. Their first attempts do not wait.
 
 use super::circuit::{Circuit, CircuitState, Failure};
 use super::open_effects::Entry;
@@ -25,7 +29,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
 use cloudlysis_machine::outcome::Token;
 use cloudlysis_machine::time::{Mono, Now};
-use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_manifest::manifest::EffectDef;
 use cloudlysis_manifest::program::{Gas, ProgramError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,10 +42,36 @@ pub(super) const COMPUTED_MAX: usize = 256;
 /// How long after its last failure an unused circuit breaker may make room for another, in milliseconds.
 const UNUSED_MS: u64 = 60_000;
 
-/// The name of an upstream.
-pub(super) type UpstreamId = Arc<str>;
+/// What a circuit breaker stands for.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum UpstreamId {
+    Service(Arc<str>),
+    /// The credentials with which an effect calls a service for a tenant.
+    Credentials {
+        service: Arc<str>,
+        effect: Name,
+        tenant: TenantId,
+    },
+    /// Those credentials of an effect for which there is no room.
+    OtherCredentials {
+        effect: Name,
+    },
+}
 
-/// A service that several effects may call, and the effects that wait for it.
+/// The upstreams of an attempt. It starts only if both admit it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Gates {
+    pub(super) service: UpstreamId,
+    pub(super) credentials: UpstreamId,
+}
+
+impl Gates {
+    const fn both(&self) -> [&UpstreamId; 2] {
+        [&self.service, &self.credentials]
+    }
+}
+
+/// The circuit breaker of an upstream, and the effects that wait for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Upstream {
     /// The effect that computed its name; `None` if a manifest has the name.
@@ -90,9 +120,9 @@ impl Upstream {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Upstreams {
     by_name: BTreeMap<UpstreamId, Upstream>,
-    /// The upstream of each effect. If it computes them, the one that its retries share when there are too many.
-    by_effect: BTreeMap<Name, UpstreamId>,
-    /// The largest size of `by_name`.
+    /// The service of each effect. If it computes them, the one that its retries share when there are too many.
+    by_effect: BTreeMap<Name, Arc<str>>,
+    /// The largest size of `by_name`, without [`UpstreamId::OtherCredentials`].
     capacity: usize,
     /// The number of waiting effects in memory, for all upstreams.
     waiting: usize,
@@ -100,12 +130,12 @@ pub(super) struct Upstreams {
 
 impl Upstreams {
     pub(super) fn of(definitions: &BTreeMap<Name, Arc<EffectDef>>) -> Self {
-        let by_effect: BTreeMap<Name, UpstreamId> = definitions
+        let by_effect: BTreeMap<Name, Arc<str>> = definitions
             .iter()
-            .filter_map(|(name, definition)| Some((name.clone(), UpstreamId::from(definition.upstream()?))))
+            .filter_map(|(name, definition)| Some((name.clone(), Arc::<str>::from(definition.upstream()?))))
             .collect();
         let by_name: BTreeMap<UpstreamId, Upstream> =
-            by_effect.values().map(|id| (Arc::clone(id), Upstream::new(None))).collect();
+            by_effect.values().map(|id| (UpstreamId::Service(Arc::clone(id)), Upstream::new(None))).collect();
         Self { capacity: by_name.len() + COMPUTED_MAX, by_name, by_effect, waiting: 0 }
     }
 
@@ -126,7 +156,7 @@ impl Upstreams {
 
     /// Whether an upstream has a circuit breaker, or can get one. Removes unused ones if that is necessary.
     fn make_room_for(&mut self, now: Mono, id: &UpstreamId) -> bool {
-        if self.by_name.contains_key(id) {
+        if self.by_name.contains_key(id) || matches!(id, UpstreamId::OtherCredentials { .. }) {
             return true;
         }
         if self.by_name.len() >= self.capacity {
@@ -140,8 +170,7 @@ impl Upstreams {
         if !self.make_room_for(now, id) {
             return None;
         }
-        let upstream =
-            self.by_name.entry(Arc::clone(id)).or_insert_with(|| Upstream::new(Some(effect.clone())));
+        let upstream = self.by_name.entry(id.clone()).or_insert_with(|| Upstream::new(Some(effect.clone())));
         upstream.failed_at = now;
         Some(&mut upstream.circuit)
     }
@@ -149,16 +178,19 @@ impl Upstreams {
 
 impl Effects {
     /// The states of the circuit breakers, by the name of the upstream. Computed upstreams have no limit on their names, so
-    /// they appear under the name of their effect: with the worst state of those for which effects wait.
+    /// they appear under the name of their effect, or of its fixed service: with the worst state of those for which effects
+    /// wait.
     pub fn circuits(&self) -> impl Iterator<Item = (&str, CircuitState)> {
         let mut states: BTreeMap<&str, CircuitState> = BTreeMap::new();
         for (id, upstream) in &self.upstreams.by_name {
-            let name: &str = match &upstream.computed_by {
-                None => id,
-                Some(effect) if upstream.is_in_use() => effect.as_str(),
-                Some(_) => continue,
+            let name = match (&upstream.computed_by, id) {
+                (None, UpstreamId::Service(name)) => Some(name),
+                (Some(effect), _) if upstream.is_in_use() => self.upstreams.by_effect.get(effect),
+                (..) => None,
             };
-            let worst = states.entry(name).or_insert(CircuitState::Closed);
+            let Some(name) = name else { continue };
+
+            let worst = states.entry(name.as_ref()).or_insert(CircuitState::Closed);
             *worst = upstream.circuit.state().max(*worst);
         }
         states.into_iter()
@@ -175,7 +207,7 @@ impl Effects {
         let mut woken = Vec::new();
         for (id, upstream) in &mut self.upstreams.by_name {
             if upstream.has_waiting() && upstream.circuit.wake(now.mono, !upstream.untried.is_empty()) {
-                woken.push(Arc::clone(id));
+                woken.push(id.clone());
             }
         }
         for id in &woken {
@@ -183,42 +215,69 @@ impl Effects {
         }
     }
 
-    /// Determines the upstream of the next attempt of an effect in memory; `None` if its definition has no upstream.
-    pub(super) fn assign_upstream(
+    /// Determines the upstreams of the next attempt of an effect in memory; `None` if its definition calls no service.
+    pub(super) fn assign_gates(
         &mut self,
         now: Now,
         position: u64,
         entry: &Entry,
         definition: &EffectDef,
-    ) -> Result<Option<UpstreamId>, ProgramError> {
-        let Some(mut id) = self.upstreams.by_effect.get(&definition.name).cloned() else { return Ok(None) };
+    ) -> Result<Option<Gates>, ProgramError> {
+        let effect = &definition.name;
+        let Some(shared) = self.upstreams.by_effect.get(effect).cloned() else { return Ok(None) };
+        let name = self.computed_service(entry, definition)?.map_or_else(|| Arc::clone(&shared), Arc::from);
+
+        let service = UpstreamId::Service(Arc::clone(&name));
+        let credentials =
+            UpstreamId::Credentials { service: name, effect: effect.clone(), tenant: entry.tenant.clone() };
+        let mut own_or = |own: UpstreamId, other: UpstreamId| {
+            let has_room = entry.row.attempts == 0 || self.upstreams.make_room_for(now.mono, &own);
+            if has_room { own } else { other }
+        };
+        let gates = Gates {
+            service: own_or(service, UpstreamId::Service(shared)),
+            credentials: own_or(credentials, UpstreamId::OtherCredentials { effect: effect.clone() }),
+        };
+
+        // It may have been chosen as the probe of an upstream that it leaves.
+        let earlier =
+            self.tracked.get_mut(&position).and_then(|tracked| tracked.gates.replace(gates.clone()));
+        if let Some(earlier) = earlier.filter(|earlier| *earlier != gates) {
+            self.choose_probes(&earlier);
+        }
+        Ok(Some(gates))
+    }
+
+    /// The name of the service of an attempt, if its definition computes it.
+    fn computed_service(
+        &self,
+        entry: &Entry,
+        definition: &EffectDef,
+    ) -> Result<Option<String>, ProgramError> {
         // Injected fault: with `EFFECT_SHARE_CIRCUIT`, no upstream is computed, so all share one circuit breaker.
-        if definition.computes_upstream() && !self.config.faults.has(faults::EFFECT_SHARE_CIRCUIT) {
-            let computed =
-                definition.computed_upstream(&entry.command(), &mut Gas::new(self.config.gas_max))?;
-            if let Some(computed) = computed.map(UpstreamId::from)
-                && (entry.row.attempts == 0 || self.upstreams.make_room_for(now.mono, &computed))
-            {
-                id = computed;
-            }
+        if !definition.computes_upstream() || self.config.faults.has(faults::EFFECT_SHARE_CIRCUIT) {
+            return Ok(None);
         }
-
-        // It may have been chosen as the probe of the upstream that it leaves.
-        let tracked = self.tracked.get_mut(&position);
-        let earlier = tracked.and_then(|tracked| tracked.upstream.replace(Arc::clone(&id)));
-        if let Some(earlier) = earlier.filter(|earlier| *earlier != id) {
-            self.choose_probe(&earlier);
-        }
-        Ok(Some(id))
+        definition.computed_upstream(&entry.command(), &mut Gas::new(self.config.gas_max))
     }
 
-    /// The upstream that was last assigned to an effect in memory.
-    pub(super) fn upstream_at(&self, position: u64) -> Option<UpstreamId> {
-        self.tracked.get(&position)?.upstream.clone()
+    /// The upstreams that were last assigned to an effect in memory.
+    pub(super) fn gates_at(&self, position: u64) -> Option<Gates> {
+        self.tracked.get(&position)?.gates.clone()
     }
 
-    /// Whether the next attempt of an effect may start. This also ends a pause that is over.
-    pub(super) fn admits(&mut self, now: Now, id: &UpstreamId, entry: &Entry) -> bool {
+    /// The upstream for which the next attempt of an effect must wait, if there is one.
+    pub(super) fn blocking_upstream<'g>(
+        &mut self,
+        now: Now,
+        gates: &'g Gates,
+        entry: &Entry,
+    ) -> Option<&'g UpstreamId> {
+        gates.both().into_iter().find(|id| !self.admits(now, id, entry))
+    }
+
+    /// Whether an upstream lets the next attempt of an effect start. This also ends a pause that is over.
+    fn admits(&mut self, now: Now, id: &UpstreamId, entry: &Entry) -> bool {
         let is_untried = self.is_untried(entry);
         let Some(upstream) = self.upstreams.by_name.get_mut(id) else { return true };
         upstream.circuit.wake(now.mono, is_untried);
@@ -233,15 +292,17 @@ impl Effects {
     pub(super) fn on_call_started<I>(
         &mut self,
         now: Now,
-        id: &UpstreamId,
+        gates: &Gates,
         token: Token,
         position: u64,
         cx: &mut Cx<'_, I, Output>,
     ) {
-        let Some(upstream) = self.upstreams.by_name.get_mut(id) else { return };
-        if upstream.circuit.on_started(now.mono, token, self.config.limits.circuit) {
-            upstream.last_probe = position;
-            cx.mark(marks::EFFECT_PROBED);
+        for id in gates.both() {
+            let Some(upstream) = self.upstreams.by_name.get_mut(id) else { continue };
+            if upstream.circuit.on_started(now.mono, token, self.config.limits.circuit) {
+                upstream.last_probe = position;
+                cx.mark(marks::EFFECT_PROBED);
+            }
         }
     }
 
@@ -301,15 +362,23 @@ impl Effects {
         }
     }
 
-    pub(super) fn on_call_not_sent(&mut self, id: &UpstreamId, token: Token) {
+    /// Records the end of a call that says nothing about this upstream.
+    pub(super) fn on_inconclusive(&mut self, id: &UpstreamId, token: Token) {
         if let Some(upstream) = self.upstreams.by_name.get_mut(id) {
-            upstream.circuit.on_not_sent(token);
+            upstream.circuit.on_inconclusive(token);
         }
         self.choose_probe(id);
     }
 
+    /// An effect with these upstreams may have been chosen as a probe, and is not called now: another one takes its place.
+    pub(super) fn choose_probes(&mut self, gates: &Gates) {
+        for id in gates.both() {
+            self.choose_probe(id);
+        }
+    }
+
     /// If the upstream needs a probe, chooses the newest effect that was never called, or else the next one in round robin.
-    pub(super) fn choose_probe(&mut self, id: &UpstreamId) {
+    fn choose_probe(&mut self, id: &UpstreamId) {
         let Some(upstream) = self.upstreams.by_name.get(id) else { return };
         if !upstream.circuit.needs_probe() || !upstream.circuit.admits(!upstream.untried.is_empty()) {
             return;
@@ -364,8 +433,9 @@ impl Effects {
     /// The effect does not wait for its upstream any more. The caller puts it into another queue.
     pub(super) fn leave_upstream(&mut self, position: u64) {
         let Some(tracked) = self.tracked.get_mut(&position) else { return };
-        let (State::AwaitingUpstream, Some(id)) = (&tracked.state, &tracked.upstream) else { return };
-        if let Some(upstream) = self.upstreams.by_name.get_mut(id) {
+        let (State::AwaitingUpstream, Some(gates)) = (&tracked.state, &tracked.gates) else { return };
+        for id in gates.both() {
+            let Some(upstream) = self.upstreams.by_name.get_mut(id) else { continue };
             upstream.waiting.remove(&position);
             upstream.untried.remove(&position);
         }
@@ -380,7 +450,7 @@ impl Effects {
     /// The state of an effect, if it is in memory and has this upstream.
     fn state_with(&self, position: u64, id: &UpstreamId) -> Option<&State> {
         let tracked = self.tracked.get(&position)?;
-        (tracked.upstream.as_ref() == Some(id)).then_some(&tracked.state)
+        tracked.gates.as_ref()?.both().contains(&id).then_some(&tracked.state)
     }
 
     /// Checks INV-EFF-7, and that the waiting effects are counted and in the right state.
@@ -393,7 +463,7 @@ impl Effects {
                 invariant!(
                     state == Some(&State::AwaitingUpstream),
                     invariants::EFF_3,
-                    "{position} waits for {id}, but its state is {state:?}"
+                    "{position} waits for {id:?}, but its state is {state:?}"
                 );
             }
 
@@ -404,7 +474,7 @@ impl Effects {
             invariant!(
                 started <= probes,
                 invariants::EFF_7,
-                "{started} calls to {id} started since its circuit breaker opened, but {probes} are probes"
+                "{started} calls to {id:?} started since its circuit breaker opened, but {probes} are probes"
             );
         }
 

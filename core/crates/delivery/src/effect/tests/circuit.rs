@@ -294,12 +294,13 @@ pub(super) fn closed_effects_behind_an_evicted_one_cause_no_further_reads() {
 }
 
 #[test]
-fn an_effect_waits_while_its_credentials_are_not_accepted() {
+pub(super) fn an_effect_waits_while_its_credentials_are_not_accepted() {
     for status in [401, 407] {
         let mut harness = harness_with(LIMITS);
         // An at-most-once effect may be repeated, because the service did nothing.
         let call = only(harness.turn([received(super::receipt("w-1"))]));
         harness.turn([answer(&call, status)]);
+        assert_eq!(phase(&harness, "w-1"), Phase::Open, "INV-EFF-15");
         let retried = only(harness.advance(CIRCUIT.pause_ms));
         harness.turn([answer(&retried, 200)]);
 
@@ -314,5 +315,6 @@ fn credentials_that_are_not_accepted_open_the_circuit_breaker() {
     let mut harness = harness_with(Limits { in_flight_max: 3, ..LIMITS });
     let calls = harness.turn(["w-1", "w-2", "w-3"].map(|id| received(charge(id))));
     harness.turn(calls.iter().map(|call| answer(call, 401)));
+    assert_eq!(harness.advance(CIRCUIT.pause_ms - 1), [], "INV-EFF-7");
     assert_eq!((circuit_state(&harness, SHOP), outcomes(&harness).len()), (CircuitState::Open, 0));
 }

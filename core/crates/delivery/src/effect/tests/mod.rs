@@ -3,6 +3,7 @@
 mod asked;
 mod audit;
 mod circuit;
+mod credentials;
 mod doubt;
 mod exhaustive;
 mod operate;
@@ -59,6 +60,8 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::EFFECT_IGNORE_CIRCUIT, circuit::an_upstream_that_fails_repeatedly_gets_no_calls),
     (faults::EFFECT_SHARE_CIRCUIT, upstreams::a_broken_upstream_does_not_delay_calls_to_another),
     (faults::EFFECT_PROBE_WITH_RETRIES, upstreams::calls_that_always_fail_do_not_delay_a_new_call),
+    (faults::EFFECT_FAIL_UNAUTHORIZED, circuit::an_effect_waits_while_its_credentials_are_not_accepted),
+    (faults::EFFECT_SHARE_CREDENTIALS, credentials::wrong_credentials_stop_only_one_effect_of_one_tenant),
     (faults::EFFECT_IGNORE_THROTTLE, throttles::calls_in_flight_do_not_exceed_the_limit_of_their_key),
     (faults::EFFECT_IGNORE_RATE, throttles::calls_per_second_do_not_exceed_the_limit_of_their_key),
     (faults::EFFECT_IGNORE_TIME, time::an_effect_needs_attention_after_its_time_limit),
