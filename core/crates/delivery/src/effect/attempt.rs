@@ -15,8 +15,8 @@ use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::{EffectCommand, EffectOutcome, EffectResult, PAYLOAD_BYTES_MAX};
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
-use cloudlysis_manifest::manifest::{Delivery, EffectDef, Retry};
-use cloudlysis_manifest::program::Gas;
+use cloudlysis_manifest::manifest::{Delivery, EffectDef, EffectRequest, Retry};
+use cloudlysis_manifest::program::{Gas, ProgramError};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ impl Effects {
         let row = Box::new(LedgerRow::open(command.effect.clone(), now.wall, call));
         let tenant = command.tenant.clone();
         let command_id = command.command_id.clone();
-        self.enqueue(now, Entry { key, tenant, command_id, row, bytes: 0 }, cx);
+        self.enqueue(now, Entry { key, tenant, command_id, row, bytes: 0, address: None }, cx);
         self.end_step();
         Ok(())
     }
@@ -61,7 +61,7 @@ impl Effects {
         &mut self,
         now: Now,
         position: u64,
-        entry: &Entry,
+        entry: &mut Entry,
     ) -> Option<Arc<EffectDef>> {
         if !self.ready.is_empty() || !self.can_call() {
             return None;
@@ -226,13 +226,13 @@ impl Effects {
     pub(super) fn start_ready<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
         while self.can_call() {
             let Some(position) = self.ready.pop_first() else { break };
-            let Some(entry) = self.take_entry(position, cx.txn())? else { continue };
+            let Some(mut entry) = self.take_entry(position, cx.txn())? else { continue };
             let Some(definition) = self.config.definitions.get(&entry.row.effect).cloned() else {
                 self.hand_to_operator(position, entry, "the application does not define this effect", cx);
                 continue;
             };
 
-            let gates = match self.assign_gates(now, position, &entry, &definition) {
+            let gates = match self.assign_gates(now, position, &mut entry, &definition) {
                 Ok(gates) => gates,
                 Err(error) => {
                     let reason = format!("its upstream cannot be computed: {error}");
@@ -322,7 +322,7 @@ impl Effects {
 
         let tenant = entry.tenant.clone();
         let command_id = entry.command_id.clone();
-        let request = match definition.request(&entry.command(), &mut Gas::new(self.config.gas_max)) {
+        let request = match self.build_request(&mut entry, definition) {
             Ok(request) => request,
             Err(error) => {
                 self.hand_to_operator(position, entry, &format!("the request cannot be built: {error}"), cx);
@@ -360,6 +360,23 @@ impl Effects {
             context: entry.row.call.as_ref().map(|call| call.context.clone()),
         });
         self.put_back(position, entry);
+    }
+
+    /// The request of the next attempt. Its address is computed only if the step has not done that yet.
+    fn build_request(
+        &self,
+        entry: &mut Entry,
+        definition: &EffectDef,
+    ) -> Result<EffectRequest, ProgramError> {
+        let command = entry.command();
+        let mut gas = Gas::new(self.config.gas_max);
+        let address = match entry.address.take() {
+            Some(address) => address,
+            None => definition.address(&command, &mut gas)?,
+        };
+
+        definition.check_address(&address)?;
+        definition.request_to(address, &command, &mut gas)
     }
 
     /// Why an effect must not be called again after an interrupted attempt, if so.

@@ -11,6 +11,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
+use cloudlysis_manifest::manifest::Address;
 use serde_json::{Value, json};
 use std::ops::ControlFlow;
 
@@ -28,6 +29,8 @@ pub(super) struct Entry {
     pub(super) row: Box<LedgerRow>,
     /// The size of the row when it was last written.
     pub(super) bytes: usize,
+    /// The address of its next call, if this step has computed it already.
+    pub(super) address: Option<Address>,
 }
 
 impl Entry {
@@ -73,7 +76,7 @@ impl Effects {
 
         self.cursor = self.tail;
         self.track(position, entry.tenant.clone(), entry.command_id.clone());
-        match self.starts_at_once(now, position, &entry) {
+        match self.starts_at_once(now, position, &mut entry) {
             Some(definition) => self.call(now, position, entry, &definition, None, cx),
             // The tick at the end of this turn starts it, in the same commit.
             None => {
@@ -107,7 +110,14 @@ impl Effects {
                 (Box::new(LedgerRow::decode(row)?), row.len())
             }
         };
-        Ok(Some(Entry { key, tenant: tenant.clone(), command_id: command_id.clone(), row, bytes }))
+        Ok(Some(Entry {
+            key,
+            tenant: tenant.clone(),
+            command_id: command_id.clone(),
+            row,
+            bytes,
+            address: None,
+        }))
     }
 
     /// Keeps the row in memory, so that it need not be read again. Large rows are read again.

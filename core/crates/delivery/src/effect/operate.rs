@@ -140,7 +140,8 @@ impl Effects {
 
         let bytes = row.len();
         let row = Box::new(LedgerRow::decode(row)?);
-        let entry = Entry { key, tenant: tenant.clone(), command_id: command_id.clone(), row, bytes };
+        let entry =
+            Entry { key, tenant: tenant.clone(), command_id: command_id.clone(), row, bytes, address: None };
         let result = match verb {
             Verb::Retry { may_repeat, reason } => self.retry(now, entry, *may_repeat, reason, cx),
             Verb::Settle { outcome, payload, reason } => {

@@ -220,7 +220,7 @@ impl Effects {
         &mut self,
         now: Now,
         position: u64,
-        entry: &Entry,
+        entry: &mut Entry,
         definition: &EffectDef,
     ) -> Result<Option<Gates>, ProgramError> {
         let effect = &definition.name;
@@ -248,17 +248,21 @@ impl Effects {
         Ok(Some(gates))
     }
 
-    /// The name of the service of an attempt, if its definition computes it.
+    /// The name of the service of an attempt, if its definition computes it. The entry keeps the address for the call.
     fn computed_service(
         &self,
-        entry: &Entry,
+        entry: &mut Entry,
         definition: &EffectDef,
     ) -> Result<Option<String>, ProgramError> {
         // Injected fault: with `EFFECT_SHARE_CIRCUIT`, no upstream is computed, so all share one circuit breaker.
         if !definition.computes_upstream() || self.config.faults.has(faults::EFFECT_SHARE_CIRCUIT) {
             return Ok(None);
         }
-        definition.computed_upstream(&entry.command(), &mut Gas::new(self.config.gas_max))
+
+        // If the address cannot be computed, the start of the attempt finds that too, and reports it.
+        let command = entry.command();
+        entry.address = definition.address(&command, &mut Gas::new(self.config.gas_max)).ok();
+        definition.computed_upstream(entry.address.as_ref(), &command, &mut Gas::new(self.config.gas_max))
     }
 
     /// The upstreams that were last assigned to an effect in memory.

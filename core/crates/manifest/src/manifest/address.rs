@@ -15,6 +15,13 @@ const SLASHES: [char; 2] = ['/', '\\'];
 /// The characters that end the path of a URL.
 const PATH_ENDS: [char; 2] = ['?', '#'];
 
+/// The URL or the subject of one call, not checked yet. It is empty for `builtin`.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Address {
+    pub(super) text: String,
+    pub(super) pieces: Vec<Piece>,
+}
+
 /// Checks a URL and the pieces from which it was built. A literal URL has no pieces.
 pub(super) fn check_url(url: &str, pieces: &[Piece]) -> Result<(), ProgramError> {
     if pieces.is_empty() {
@@ -29,7 +36,7 @@ pub(super) fn check_url(url: &str, pieces: &[Piece]) -> Result<(), ProgramError>
     let mut before = String::new();
     let mut has_value_in_path = false;
     for (at, piece) in pieces.iter().enumerate() {
-        let (Piece::Written(text) | Piece::Inserted(text)) = piece;
+        let text = piece.text();
         let after = &pieces[at + 1..];
         let is_value = matches!(piece, Piece::Inserted(_));
         let is_in_query = before.contains(PATH_ENDS) || begins_query(&before, text, after);

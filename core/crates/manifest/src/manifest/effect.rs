@@ -26,6 +26,7 @@
 //! [`limits`](super::limits) apply to all calls, including retries. `${var:NAME}` is replaced by a variable of the
 //! application.
 
+use super::address::Address;
 use super::limits::{EffectLimits, KEY_BYTES_MAX, computed_key};
 use super::provider::{EffectRequest, INPUTS, Provider};
 use super::secret::SecretHeader;
@@ -161,7 +162,38 @@ impl EffectDef {
     /// # Errors
     /// [`ProgramError`] when an expression fails or gives a value of the wrong type.
     pub fn request(&self, command: &Value, gas: &mut Gas) -> Result<EffectRequest, ProgramError> {
-        self.provider.fill(command, gas)
+        let address = self.address(command, gas)?;
+        self.check_address(&address)?;
+        self.request_to(address, command, gas)
+    }
+
+    /// Computes the URL or the subject for a command: the first step of [`request`](Self::request).
+    ///
+    /// # Errors
+    /// [`ProgramError`] when its expression fails, or does not give one line of text.
+    pub fn address(&self, command: &Value, gas: &mut Gas) -> Result<Address, ProgramError> {
+        self.provider.address(command, gas)
+    }
+
+    /// Checks the values in an address: the second step.
+    ///
+    /// # Errors
+    /// [`ProgramError`] when a value would move the call to another host, path or subject.
+    pub fn check_address(&self, address: &Address) -> Result<(), ProgramError> {
+        self.provider.check_address(address)
+    }
+
+    /// Builds the request to an address: the last step.
+    ///
+    /// # Errors
+    /// [`ProgramError`] when an expression fails or gives a value of the wrong type.
+    pub fn request_to(
+        &self,
+        address: Address,
+        command: &Value,
+        gas: &mut Gas,
+    ) -> Result<EffectRequest, ProgramError> {
+        self.provider.fill(address, command, gas)
     }
 
     /// The name of the upstream for operators: the name of the effect if it is computed, and `None` for `builtin`.
@@ -180,15 +212,21 @@ impl EffectDef {
         matches!(self.upstream, Upstream::OfTarget | Upstream::Computed(_))
     }
 
-    /// The upstream of one call, at most 256 bytes. `None` if it is not computed, or if the target gives none.
+    /// The upstream of one call, at most 256 bytes. `None` if it is not computed, or if there is no address with a host.
     ///
     /// # Errors
     /// [`ProgramError`] when the expression of `upstream` fails, or does not give a short text or a number.
-    pub fn computed_upstream(&self, command: &Value, gas: &mut Gas) -> Result<Option<String>, ProgramError> {
+    pub fn computed_upstream(
+        &self,
+        address: Option<&Address>,
+        command: &Value,
+        gas: &mut Gas,
+    ) -> Result<Option<String>, ProgramError> {
         match &self.upstream {
             Upstream::Builtin | Upstream::Fixed(_) => Ok(None),
             Upstream::OfTarget => {
-                Ok(self.provider.upstream_for(command, gas).filter(|name| name.len() <= KEY_BYTES_MAX))
+                let name = address.and_then(|address| self.provider.upstream_of(address));
+                Ok(name.filter(|name| name.len() <= KEY_BYTES_MAX))
             }
             Upstream::Computed(expression) => computed_key(expression, command, gas).map(Some),
         }

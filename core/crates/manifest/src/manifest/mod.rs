@@ -48,6 +48,7 @@ mod tests;
 
 pub use crate::program::shared_definitions::SharedDefinitions;
 pub use crate::source::{Diagnostic, SourceFile};
+pub use address::Address;
 pub use aggregate::AggregateDef;
 pub use app::{App, DevService};
 pub use effect::{

@@ -22,7 +22,7 @@
 //!
 //! Not here: the meaning of a status, and the list of allowed targets ([`Egress`](super::Egress)).
 
-use super::address;
+use super::address::{self, Address};
 use super::egress::{self, Egress, NATS, TargetError};
 use super::secret::SecretHeader;
 use crate::program::dag::ValueTemplate;
@@ -221,14 +221,11 @@ impl Provider {
         }
     }
 
-    /// The default upstream of one call. `None` if its target cannot be computed, or has no host.
-    pub(super) fn upstream_for(&self, command: &Value, gas: &mut Gas) -> Option<String> {
-        let inputs: &Inputs<'_> = &[("command", command)];
+    /// The default upstream of one call. `None` if its address has no host.
+    pub(super) fn upstream_of(&self, address: &Address) -> Option<String> {
         match self {
-            Self::Http { url, .. } => authority(&line(url, "the URL", inputs, gas).ok()?),
-            Self::Nats { subject, .. } => {
-                Some(format!("{NATS}{}", line(subject, "the subject", inputs, gas).ok()?))
-            }
+            Self::Http { .. } => authority(&address.text),
+            Self::Nats { .. } => Some(format!("{NATS}{}", address.text)),
             Self::Builtin { .. } => None,
         }
     }
@@ -268,22 +265,44 @@ impl Provider {
         }
     }
 
-    pub(super) fn fill(&self, command: &Value, gas: &mut Gas) -> Result<EffectRequest, ProgramError> {
+    pub(super) fn address(&self, command: &Value, gas: &mut Gas) -> Result<Address, ProgramError> {
+        let (template, what) = match self {
+            Self::Http { url, .. } => (url, "the URL"),
+            Self::Nats { subject, .. } => (subject, "the subject"),
+            Self::Builtin { .. } => return Ok(Address::default()),
+        };
+        let (value, pieces) = template.run_in_pieces(&[("command", command)], gas)?;
+        Ok(Address { text: one_line(&value, what)?, pieces })
+    }
+
+    pub(super) fn check_address(&self, address: &Address) -> Result<(), ProgramError> {
+        let Address { text, pieces } = address;
+        match self {
+            Self::Http { .. } => address::check_url(text, pieces),
+            Self::Nats { .. } => address::check_subject(text, pieces),
+            Self::Builtin { .. } => Ok(()),
+        }
+    }
+
+    pub(super) fn fill(
+        &self,
+        address: Address,
+        command: &Value,
+        gas: &mut Gas,
+    ) -> Result<EffectRequest, ProgramError> {
         let inputs: &Inputs<'_> = &[("command", command)];
         match self {
-            Self::Http { method, url, message } => {
+            Self::Http { method, url: _, message } => {
                 let Filled { headers, body } = message.fill(inputs, gas)?;
                 let secret_headers = Arc::clone(&message.secret_headers);
-                let text = line(url, "the URL", inputs, gas)?;
-                address::check_url(&text, &url.pieces(inputs, gas)?)?;
-                Ok(EffectRequest::Http(HttpRequest { method, url: text, headers, secret_headers, body }))
+                let url = address.text;
+                Ok(EffectRequest::Http(HttpRequest { method, url, headers, secret_headers, body }))
             }
-            Self::Nats { subject, message } => {
+            Self::Nats { subject: _, message } => {
                 let Filled { headers, body } = message.fill(inputs, gas)?;
                 let secret_headers = Arc::clone(&message.secret_headers);
-                let text = line(subject, "the subject", inputs, gas)?;
-                address::check_subject(&text, &subject.pieces(inputs, gas)?)?;
-                Ok(EffectRequest::Nats(NatsRequest { subject: text, headers, secret_headers, body }))
+                let subject = address.text;
+                Ok(EffectRequest::Nats(NatsRequest { subject, headers, secret_headers, body }))
             }
             Self::Builtin { status, body, delay_ms } => {
                 let status = match status {
@@ -347,7 +366,10 @@ fn line(
     inputs: &Inputs<'_>,
     gas: &mut Gas,
 ) -> Result<String, ProgramError> {
-    let value = template.run(inputs, gas)?;
+    one_line(&template.run(inputs, gas)?, what)
+}
+
+fn one_line(value: &Value, what: &str) -> Result<String, ProgramError> {
     match value.as_str() {
         Some(text) if !text.contains(['\r', '\n']) => Ok(text.to_owned()),
         Some(_) | None => {

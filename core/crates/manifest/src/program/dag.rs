@@ -291,15 +291,15 @@ impl ValueTemplate {
         self.template.fill(inputs, &scope, gas)
     }
 
-    /// The pieces from which an expression builds its text; none if the template is not an expression.
-    pub(crate) fn pieces(
+    /// As [`run`](Self::run), with the pieces from which an expression builds its text; none for other templates.
+    pub(crate) fn run_in_pieces(
         &self,
         inputs: &[(&str, &Value)],
         gas: &mut Gas,
-    ) -> Result<Vec<Piece>, ProgramError> {
-        let Template::Expr(expr) = &self.template else { return Ok(Vec::new()) };
+    ) -> Result<(Value, Vec<Piece>), ProgramError> {
+        let Template::Expr(expr) = &self.template else { return Ok((self.run(inputs, gas)?, Vec::new())) };
         let scope = bind(inputs, &self.zones);
-        expr.pieces(&scope, gas)
+        expr.eval_in_pieces(&scope, gas)
     }
 }
 

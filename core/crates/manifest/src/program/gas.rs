@@ -19,6 +19,9 @@ use std::cell::Cell;
 /// The default budget of one run. In the worst case, it allows some milliseconds.
 pub const GAS_MAX_DEFAULT: u64 = 1_000_000;
 
+/// The bytes of text that cost one unit.
+const TEXT_BYTES: u64 = 64;
+
 thread_local! {
     /// The rest of the budget of the expression that this thread evaluates; `None` if it is used up.
     static REST: Cell<Option<u64>> = const { Cell::new(None) };
@@ -59,6 +62,11 @@ impl Gas {
         }
     }
 
+    /// Takes gas for text that is created outside the evaluator.
+    pub(super) fn charge_text(&mut self, bytes: usize) -> Result<(), ProgramError> {
+        self.charge(bytes as u64 / TEXT_BYTES)
+    }
+
     /// Evaluates an expression whose functions take gas from this budget.
     ///
     /// Operators can hide the error of an operand: `x || true` is true. So the budget itself says whether it was enough.
@@ -87,7 +95,7 @@ pub(super) fn spend(gas: u64) -> Result<(), ExecutionError> {
 
 /// Takes gas for text that is read or created.
 pub(super) fn spend_text(bytes: usize) -> Result<(), ExecutionError> {
-    spend(bytes as u64 / 64)
+    spend(bytes as u64 / TEXT_BYTES)
 }
 
 #[cfg(test)]

@@ -1,6 +1,14 @@
 //! No value moves a call to another path or subject.
 
-use super::request_of;
+use super::{App, BTreeMap, Gas, file, json, request_of, shop_files};
+
+/// The shop with the effect `e`, which calls a URL in which `ID` stands for the value.
+fn app_with(url: &str) -> App {
+    let url = url.replace("ID", "command.payload.order");
+    let mut files = shop_files();
+    files.push(file("effects/e.yaml", &format!("effect: e\nhttp: {{ method: DELETE, url: \"= {url}\" }}")));
+    App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"))
+}
 
 /// The request or the error for a URL, in which `ID` stands for the value.
 fn http(url: &str, id: &str) -> String {
@@ -82,4 +90,35 @@ fn a_value_stays_in_its_token_of_a_subject() {
     for subject in ["ID", "'' + ID", "ID + ''", "string('' + ID + '')"] {
         assert!(nats(subject, "orders.a").contains("subject: \"orders.a\""), "{subject}");
     }
+}
+
+#[test]
+fn a_url_is_evaluated_once() {
+    let app = app_with("'http://h/' + string(size(ID.map(n, n)))");
+    let effect = app.effects.values().find(|effect| effect.name.as_str() == "e").expect("the effect");
+    let command = json!({ "payload": { "order": vec![0; 100] } });
+    let mut whole = Gas::new(100_000);
+    effect.request(&command, &mut whole).expect("a request");
+
+    let mut once = Gas::new(100_000);
+    let list = app_with("string(size(ID.map(n, n)))");
+    let only_list = list.effects.values().find(|effect| effect.name.as_str() == "e").expect("the effect");
+    only_list.address(&command, &mut once).expect("a text");
+    assert!(whole.used() < once.used() + 100, "{whole:?}, {once:?}");
+
+    // The later steps do not read the payload.
+    let address = effect.address(&command, &mut whole).expect("an address");
+    let upstream = effect.computed_upstream(Some(&address), &json!({}), &mut whole);
+    assert_eq!(upstream, Ok(Some("h:80".to_owned())));
+    let request = effect.request_to(address, &json!({}), &mut whole).expect("a request");
+    assert_eq!(request.target(), "http://h/100");
+}
+
+#[test]
+fn only_texts_are_joined_to_a_url() {
+    for value in ["size(ID)", "timestamp('2030-01-01T00:00:00Z')", "(ID ? 'a' : 'b')"] {
+        let result = http(&format!("'http://h/' + {value}"), "a");
+        assert!(!result.contains("HttpRequest"), "{result}");
+    }
+    assert!(http("'http://h/%d'.format([size(ID)])", "a").contains("http://h/1"));
 }

@@ -1,10 +1,11 @@
 //! Splits the text that an expression builds into what its author wrote, and the values that it inserts.
 //!
 //! It follows `+`, `?:`, `format` and `join` with a written list, and a `join` of segments or tokens. The result of anything
-//! else is one value. The pieces are for checks only: a number in `format` may have other digits than in the real text.
+//! else is one value. If `+` and `?:` alone join texts, the pieces are the result, and nothing is evaluated twice. Otherwise
+//! they are for checks only: a number in `format` may have other digits than in the real text.
 
 use super::{Expr, describe};
-use crate::program::value::from_cel;
+use crate::program::value::{as_text, from_cel};
 use crate::program::{Gas, ProgramError, operations};
 use cel::common::ast::{Expr as Node, IdedExpr, LiteralValue, operators};
 use cel::{Context, Value as CelValue};
@@ -19,16 +20,37 @@ pub(crate) enum Piece {
     Inserted(String),
 }
 
+impl Piece {
+    pub(crate) fn text(&self) -> &str {
+        let (Self::Written(text) | Self::Inserted(text)) = self;
+        text
+    }
+}
+
+/// The pieces that were found so far.
+struct Pieces {
+    list: Vec<Piece>,
+    /// Whether the pieces together are the result of the expression.
+    are_exact: bool,
+}
+
 impl Expr {
-    /// The pieces of the result, in order. The expression must be known to give a text.
-    pub(in crate::program) fn pieces(
+    /// The result, and its pieces in order. The pieces mean nothing unless the result is a text.
+    pub(in crate::program) fn eval_in_pieces(
         &self,
         scope: &Context<'_, '_>,
         gas: &mut Gas,
-    ) -> Result<Vec<Piece>, ProgramError> {
-        let mut pieces = Vec::new();
+    ) -> Result<(Value, Vec<Piece>), ProgramError> {
+        gas.charge(self.cost)?;
+        let mut pieces = Pieces { list: Vec::new(), are_exact: true };
         split(&self.ast, scope, gas, &mut pieces)?;
-        Ok(pieces)
+
+        let result = if pieces.are_exact {
+            Value::String(pieces.list.iter().map(Piece::text).collect())
+        } else {
+            self.eval_json(scope, gas)?
+        };
+        Ok((result, pieces.list))
     }
 }
 
@@ -37,7 +59,7 @@ fn split(
     node: &IdedExpr,
     scope: &Context<'_, '_>,
     gas: &mut Gas,
-    pieces: &mut Vec<Piece>,
+    pieces: &mut Pieces,
 ) -> Result<(), ProgramError> {
     if let Some(text) = written_text(node) {
         push_written(text, pieces);
@@ -53,17 +75,25 @@ fn split(
                 return split(right, scope, gas, pieces);
             }
             (operators::CONDITIONAL, [condition, then, otherwise]) => {
-                let holds = evaluate(condition, scope, gas)? == Value::Bool(true);
-                return split(if holds { then } else { otherwise }, scope, gas, pieces);
+                let (condition, _) = evaluate(condition, scope, gas)?;
+                pieces.are_exact &= condition.is_boolean();
+                return split(
+                    if condition == Value::Bool(true) { then } else { otherwise },
+                    scope,
+                    gas,
+                    pieces,
+                );
             }
             ("format", [pattern, list]) => {
                 if let (Some(pattern), Some(items)) = (written_text(pattern), written_list(list)) {
+                    pieces.are_exact = false;
                     return split_format(pattern, items, scope, gas, pieces);
                 }
             }
             ("@join", [list, rest @ ..]) => {
                 let separator = rest.first().copied().map_or(Some(""), written_text);
                 if let (Some(separator), Some(items)) = (separator, written_list(list)) {
+                    pieces.are_exact = false;
                     for (at, item) in items.iter().enumerate() {
                         push_written(if at == 0 { "" } else { separator }, pieces);
                         split(item, scope, gas, pieces)?;
@@ -74,10 +104,11 @@ fn split(
                 // A computed list that is joined with `/` or `.` gives one value for each segment or token. But at the
                 // beginning of the text it stays one value: there it is a base URL or a whole address.
                 if let Some(separator @ ("/" | ".")) = separator
-                    && !pieces.is_empty()
-                    && let Value::Array(items) = evaluate(list, scope, gas)?
+                    && !pieces.list.is_empty()
+                    && let (Value::Array(items), _) = evaluate(list, scope, gas)?
                     && !items.is_empty()
                 {
+                    pieces.are_exact = false;
                     for (at, item) in items.iter().enumerate() {
                         push_written(if at == 0 { "" } else { separator }, pieces);
                         push_inserted(item, pieces);
@@ -89,7 +120,8 @@ fn split(
         }
     }
 
-    let value = evaluate(node, scope, gas)?;
+    let (value, is_text) = evaluate(node, scope, gas)?;
+    pieces.are_exact &= is_text;
     push_inserted(&value, pieces);
     Ok(())
 }
@@ -100,7 +132,7 @@ fn split_format(
     items: &[IdedExpr],
     scope: &Context<'_, '_>,
     gas: &mut Gas,
-    pieces: &mut Vec<Piece>,
+    pieces: &mut Pieces,
 ) -> Result<(), ProgramError> {
     let mut items = items.iter();
     let mut rest = pattern;
@@ -119,14 +151,14 @@ fn split_format(
     Ok(())
 }
 
-fn push_written(text: &str, pieces: &mut Vec<Piece>) {
+fn push_written(text: &str, pieces: &mut Pieces) {
     if !text.is_empty() {
-        pieces.push(Piece::Written(text.to_owned()));
+        pieces.list.push(Piece::Written(text.to_owned()));
     }
 }
 
-fn push_inserted(value: &Value, pieces: &mut Vec<Piece>) {
-    pieces.push(Piece::Inserted(value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
+fn push_inserted(value: &Value, pieces: &mut Pieces) {
+    pieces.list.push(Piece::Inserted(value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
 }
 
 fn written_text(node: &IdedExpr) -> Option<&str> {
@@ -148,8 +180,13 @@ fn without_read(node: &IdedExpr) -> &IdedExpr {
     }
 }
 
-fn evaluate(node: &IdedExpr, scope: &Context<'_, '_>, gas: &mut Gas) -> Result<Value, ProgramError> {
+/// The value of a node, and whether it is a text. A time, for example, is a text only as JSON.
+fn evaluate(node: &IdedExpr, scope: &Context<'_, '_>, gas: &mut Gas) -> Result<(Value, bool), ProgramError> {
     let result = gas.evaluate(|| CelValue::resolve_val(node, scope))?;
     let value = result.map_err(|error| ProgramError::Evaluation { detail: describe(&error) })?;
-    from_cel(value.as_ref())
+
+    // A piece is a copy, so it costs gas like any text that is created.
+    let bytes = as_text(value.as_ref()).map(str::len);
+    gas.charge_text(bytes.unwrap_or(0))?;
+    Ok((from_cel(value.as_ref())?, bytes.is_some()))
 }
