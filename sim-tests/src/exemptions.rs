@@ -125,6 +125,12 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "wrong_credentials_stop_only_one_effect_of_one_tenant",
     },
     Exemption {
+        invariant: invariants::EFF_17,
+        reason: "No effect of a world computes its address. The test catches `EffectTrustAddress`.",
+        file: "core/crates/delivery/src/effect/tests/upstreams.rs",
+        test: "a_value_does_not_move_a_call_to_another_address",
+    },
+    Exemption {
         invariant: invariants::AGG_8,
         reason: "A world breaks it only in a disaster, and there the oracle reports the more general INV- \
                  DIV-1. It catches `AggregateTrustSequence` and `AggregateNeverAudit` in this way.",
@@ -178,9 +184,10 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::OUTBOX_RELEASE_MOVES_CURSOR,
     // See INV-AGG-11 above.
     faults::AGGREGATE_FAILURE_IS_REFUSAL,
-    // See INV-EFF-15 and INV-EFF-16 above.
+    // See INV-EFF-15, INV-EFF-16 and INV-EFF-17 above.
     faults::EFFECT_FAIL_UNAUTHORIZED,
     faults::EFFECT_SHARE_CREDENTIALS,
+    faults::EFFECT_TRUST_ADDRESS,
     // No world runs `restore`, which records in the stream where its backup ends.
     faults::PROJECTION_IGNORES_RESTORE,
     // See INV-EFF-12, INV-EFF-13 and INV-EFF-14 above.

@@ -375,7 +375,10 @@ impl Effects {
             None => definition.address(&command, &mut gas)?,
         };
 
-        definition.check_address(&address)?;
+        // INV-EFF-17. Injected fault: the values in the address are not checked.
+        if !self.config.faults.has(faults::EFFECT_TRUST_ADDRESS) {
+            definition.check_address(&address)?;
+        }
         definition.request_to(address, &command, &mut gas)
     }
 

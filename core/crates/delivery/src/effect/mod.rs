@@ -47,6 +47,7 @@
 //! - INV-EFF-14: retries that fail or hang do not delay a first attempt beyond the first pause of the circuit breaker.
 //! - INV-EFF-15: by default, credentials that a service does not accept make an effect wait, and do not end it.
 //! - INV-EFF-16: such credentials do not delay the first attempt of another tenant, or of an effect with another name.
+//! - INV-EFF-17: no value moves a call to another path or subject: the effect needs attention instead.
 //!
 //! If the store of a runner was lost, the effects that it may have called need attention, unless a stream contains their
 //! result (`doubt`).

@@ -18,6 +18,7 @@ cloudlysis_machine::register! {
         EFF_14 = "INV-EFF-14", "retries that fail or hang do not delay a first attempt beyond the first pause of the circuit breaker";
         EFF_15 = "INV-EFF-15", "by default, credentials that a service does not accept make an effect wait, and do not end it";
         EFF_16 = "INV-EFF-16", "credentials that a service does not accept do not delay the first attempt of another tenant, or of an effect with another name";
+        EFF_17 = "INV-EFF-17", "no value moves a call to another path or subject: the effect needs attention instead";
     }
 
     faults: InjectedFault {
@@ -37,6 +38,7 @@ cloudlysis_machine::register! {
         EFFECT_PROBE_WITH_RETRIES = "EffectProbeWithRetries", "an effect that was never called waits for its upstream behind retries";
         EFFECT_FAIL_UNAUTHORIZED = "EffectFailUnauthorized", "an effect fails when its service does not accept its credentials";
         EFFECT_SHARE_CREDENTIALS = "EffectShareCredentials", "credentials that are not accepted open the circuit breaker of the whole service";
+        EFFECT_TRUST_ADDRESS = "EffectTrustAddress", "a call is made although a value has moved it to another path or subject";
         EFFECT_IGNORE_TIME = "EffectIgnoreTime", "an effect is retried after its time limit";
         EFFECT_NEVER_HELD = "EffectNeverHeld", "effects are called before the streams are verified";
         EFFECT_IGNORE_THROTTLE = "EffectIgnoreThrottle", "a call starts although the maximum number of calls is in flight for its key";

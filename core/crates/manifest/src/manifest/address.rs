@@ -2,7 +2,9 @@
 //!
 //! A value that is inserted into a path stays within one segment, and a value in a subject within one token. A value at the
 //! beginning or the end of the address may have several: manifests use it for a base URL, a prefix, or the rest of a path.
-//! No computed URL has a segment `.` or `..`.
+//! No computed URL has a segment `.` or `..`, and a value that is a part of a host stays within that host.
+//!
+//! An id at the end of a URL cannot be told from the rest of a path. So a field without `urlEncode` gets a warning.
 //!
 //! Errors do not repeat the value. Not here: which hosts and subjects may be called ([`Egress`](super::Egress)).
 
@@ -14,6 +16,9 @@ const SLASHES: [char; 2] = ['/', '\\'];
 
 /// The characters that end the path of a URL.
 const PATH_ENDS: [char; 2] = ['?', '#'];
+
+/// The characters that end a host, or turn it into the name of a user.
+const HOST_ENDS: [char; 5] = ['/', '\\', '?', '#', '@'];
 
 /// The URL or the subject of one call, not checked yet. It is empty for `builtin`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -39,6 +44,11 @@ pub(super) fn check_url(url: &str, pieces: &[Piece]) -> Result<(), ProgramError>
         let text = piece.text();
         let after = &pieces[at + 1..];
         let is_value = matches!(piece, Piece::Inserted(_));
+        // Clients do not send what follows `#`.
+        if is_value && text.contains('#') && (has_path(&before) || before.contains('?')) {
+            return Err(moved("url", "needs `urlEncode`"));
+        }
+
         let is_in_query = before.contains(PATH_ENDS) || begins_query(&before, text, after);
         // A value may be a whole path after a base URL, but not after another value in the path, such as an id.
         let is_own_path = !has_value_in_path && continues_base(&before, text, after);
@@ -53,6 +63,28 @@ pub(super) fn check_url(url: &str, pieces: &[Piece]) -> Result<(), ProgramError>
         before.push_str(text);
     }
     Ok(())
+}
+
+/// The first field of the payload that the outline of a URL puts into a segment or a query as it is.
+pub(super) fn unencoded_field(outline: &[Piece]) -> Option<&str> {
+    let mut before = String::new();
+    for piece in outline {
+        let text = match piece {
+            Piece::Written(text) => text.as_str(),
+            Piece::Inserted(field) if field.starts_with("command.payload.") && expects_id(&before) => {
+                return Some(field);
+            }
+            Piece::Inserted(_) => "value",
+        };
+        before.push_str(text);
+    }
+    None
+}
+
+/// Whether the next value is in a path or a query. Directly after a word, it is a path or a query of its own.
+fn expects_id(before: &str) -> bool {
+    let from_host = before.split_once("://").map_or(before, |(_, rest)| rest);
+    from_host.contains(['/', '?']) && !before.ends_with(char::is_alphanumeric)
 }
 
 /// Checks a subject and the pieces from which it was built.
@@ -111,7 +143,20 @@ fn check_before_path(before: &str, value: &str, after: &[Piece]) -> Result<(), P
     if is_path_written && (value.contains(PATH_ENDS) || (is_host && value.contains(SLASHES))) {
         return Err(moved("url", "stands before the path and contains `/`, `\\`, `?` or `#`"));
     }
+    if is_part_of_host(before, value, after) && value.contains(HOST_ENDS) {
+        return Err(moved("url", "is a part of the host and contains `/`, `\\`, `?`, `#` or `@`"));
+    }
     Ok(())
+}
+
+/// Whether a value before the path stands next to other parts of the host, as in `'https://' + region + '.example.com'`.
+fn is_part_of_host(before: &str, value: &str, after: &[Piece]) -> bool {
+    let Some((_, host)) = before.split_once("://") else { return false };
+    let follows_host =
+        host.ends_with(|c: char| c.is_alphanumeric() || c == ']') && value.starts_with(['/', '?']);
+    let host_goes_on =
+        matches!(after.first(), Some(Piece::Written(text)) if !text.starts_with(['/', '?', '&', '#']));
+    !follows_host && (!host.is_empty() || host_goes_on)
 }
 
 /// Checks that a value in the path stays within its segment. Only the last piece of a URL may be the whole rest of it.
@@ -119,7 +164,7 @@ fn check_before_path(before: &str, value: &str, after: &[Piece]) -> Result<(), P
 fn check_in_path(before: &str, value: &str, after: &[Piece]) -> Result<(), ProgramError> {
     // Clients drop tabs, and spaces at the end of a URL.
     let is_shortened = value.contains(char::is_control) || value.ends_with(' ');
-    let is_rest = after.is_empty() && !value.starts_with(SLASHES) && !value.starts_with(PATH_ENDS);
+    let is_rest = after.is_empty() && !value.starts_with(['/', '?']) && !value.contains('\\');
     let leaves_segment = value.contains(SLASHES) || value.contains(PATH_ENDS);
     if is_shortened || (leaves_segment && !is_rest) {
         return Err(moved("url", "needs `urlEncode`"));

@@ -184,7 +184,7 @@ impl Provider {
     fn read_http(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut fields = Fields::of(node, "http request", reader);
         let method = fields.required("method", reader).and_then(|node| read_method(node, reader));
-        let url = fields.required("url", reader).and_then(|node| read_target(node, check_url, reader));
+        let url = fields.required("url", reader).and_then(|node| read_url(node, reader));
         let message = Message::read(&mut fields, Protocol::Http, reader);
         fields.finish(reader);
         Some(Self::Http { method: method?, url: url?, message })
@@ -417,6 +417,18 @@ fn check_header(node: &Node, protocol: Protocol, reader: &mut Reader<'_>) -> boo
     };
     reader.error(node.span, message, Some(help));
     false
+}
+
+/// Reads the URL, and warns if it joins a field of the payload without `urlEncode`.
+fn read_url(node: &Node, reader: &mut Reader<'_>) -> Option<ValueTemplate> {
+    let url = read_target(node, check_url, reader)?;
+    if let Some(field) = address::unencoded_field(&url.outline()) {
+        let message = format!("`{field}` is joined to the URL without `urlEncode`");
+        let help =
+            format!("write `urlEncode({field})`, or `string({field})` if it is a path or is encoded already");
+        reader.warning(node.span, message, Some(help));
+    }
+    Some(url)
 }
 
 /// Reads the URL or the subject. A literal is checked.

@@ -301,6 +301,12 @@ impl ValueTemplate {
         let scope = bind(inputs, &self.zones);
         expr.eval_in_pieces(&scope, gas)
     }
+
+    /// The texts and the names of the fields that an expression joins; none for other templates.
+    pub(crate) fn outline(&self) -> Vec<Piece> {
+        let Template::Expr(expr) = &self.template else { return Vec::new() };
+        expr.outline()
+    }
 }
 
 /// Compiles the section `steps`. Returns no steps at all if the expression of one is invalid.

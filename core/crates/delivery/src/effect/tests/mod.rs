@@ -62,6 +62,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::EFFECT_PROBE_WITH_RETRIES, upstreams::calls_that_always_fail_do_not_delay_a_new_call),
     (faults::EFFECT_FAIL_UNAUTHORIZED, circuit::an_effect_waits_while_its_credentials_are_not_accepted),
     (faults::EFFECT_SHARE_CREDENTIALS, credentials::wrong_credentials_stop_only_one_effect_of_one_tenant),
+    (faults::EFFECT_TRUST_ADDRESS, upstreams::a_value_does_not_move_a_call_to_another_address),
     (faults::EFFECT_IGNORE_THROTTLE, throttles::calls_in_flight_do_not_exceed_the_limit_of_their_key),
     (faults::EFFECT_IGNORE_RATE, throttles::calls_per_second_do_not_exceed_the_limit_of_their_key),
     (faults::EFFECT_IGNORE_TIME, time::an_effect_needs_attention_after_its_time_limit),

@@ -149,3 +149,19 @@ fn an_effect_needs_attention_if_its_upstream_cannot_be_computed() {
     };
     assert!(reason.contains("its upstream cannot be computed"), "{reason}");
 }
+
+#[test]
+pub(super) fn a_value_does_not_move_a_call_to_another_address() {
+    let by_path = "http: { method: DELETE, url: \"= 'http://outside/a/' + urlEncode(command.payload.to)\" }";
+    let with_fixed_upstream = format!("{by_path}\nupstream: orders");
+    let with_computed_upstream = format!("{by_path}\nupstream: = command.tenant_id");
+
+    for provider in [by_path, with_fixed_upstream.as_str(), with_computed_upstream.as_str(), BY_SUBJECT] {
+        let mut harness = harness_with(provider);
+        for (id, to) in [("w-1", ".."), ("w-2", "."), ("w-3", "")] {
+            assert_eq!(harness.turn([hook(to, id)]), [], "INV-EFF-17");
+            assert!(matches!(phase(&harness, id), Phase::NeedsAttention { .. }), "INV-EFF-17");
+        }
+        assert_eq!(harness.turn([hook("a", "w-4")]).len(), 1);
+    }
+}

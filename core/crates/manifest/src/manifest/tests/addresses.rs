@@ -122,3 +122,56 @@ fn only_texts_are_joined_to_a_url() {
     }
     assert!(http("'http://h/%d'.format([size(ID)])", "a").contains("http://h/1"));
 }
+
+#[test]
+fn a_value_next_to_a_host_cannot_begin_another_one() {
+    for value in ["@other", "@other/a", ":81/a", ".other/a", "\\a", "#"] {
+        assert_refused(&http("'http://h' + ID", value));
+    }
+    assert_refused(&http("'http://h' + ID + '/orders'", "@other"));
+    for value in ["other/", "other?", "other#", "other\\", "a@b"] {
+        assert_refused(&http("'http://' + ID + '.example.com'", value));
+    }
+
+    for (url, value, expected) in [
+        ("'http://' + ID + '.example.com/a'", "eu", "http://eu.example.com/a"),
+        ("'http://h:' + ID + '/a'", "81", "http://h:81/a"),
+        ("'http://h' + ID", "/a@b", "http://h/a@b"),
+        ("'http://[::1]' + ID + '.json'", "/a", "http://[::1]/a.json"),
+        ("'http://' + ID", "h/a", "http://h/a"),
+    ] {
+        let request = http(url, value);
+        assert!(request.contains(&format!("url: \"{expected}\"")), "{request}");
+    }
+}
+
+#[test]
+fn a_value_at_the_end_of_a_url_is_not_cut_off_or_changed() {
+    for id in ["a#b", "#", "a\\b", "?a", "/a", "", ".", "%2e%2e", "a/%2e%2e"] {
+        assert_refused(&http("'http://h/orders/' + ID", id));
+    }
+    assert_refused(&http("'http://h/v1' + ID", "/a#b"));
+    assert_refused(&http("'http://h?id=' + ID + '&force=0'", "a#"));
+
+    for (id, encoded) in [("%2e%2e", "%252e%252e"), ("a\\b?c#d@e", "a%5Cb%3Fc%23d%40e")] {
+        let request = http("'http://h/orders/' + urlEncode(ID)", id);
+        assert!(request.contains(&format!("url: \"http://h/orders/{encoded}\"")), "{request}");
+    }
+}
+
+#[test]
+fn a_field_in_a_url_without_url_encode_gets_a_warning() {
+    for (url, warnings) in [
+        ("'http://h/orders/' + ID", 1),
+        ("'http://h/orders/o-' + ID + '/cancel'", 1),
+        ("ID + '/orders?id=' + ID", 1),
+        ("'http://h/orders/' + urlEncode(ID) + ID", 0),
+        ("'http://h/files/' + string(ID)", 0),
+        ("'http://h/' + command.tenant_id", 0),
+        ("'http://h/v1' + ID", 0),
+        ("'http://' + ID + '/hook'", 0),
+        ("ID", 0),
+    ] {
+        assert_eq!(app_with(url).warnings.len(), warnings, "{url}");
+    }
+}

@@ -5,6 +5,7 @@
 //! they are for checks only: a number in `format` may have other digits than in the real text.
 
 use super::{Expr, describe};
+use crate::program::syntax::Simple;
 use crate::program::value::{as_text, from_cel};
 use crate::program::{Gas, ProgramError, operations};
 use cel::common::ast::{Expr as Node, IdedExpr, LiteralValue, operators};
@@ -52,6 +53,26 @@ impl Expr {
         };
         Ok((result, pieces.list))
     }
+
+    /// The operands of `+`, not evaluated. A field is inserted as its name, such as `command.payload.id`, and any other
+    /// value as an empty text.
+    pub(in crate::program) fn outline(&self) -> Vec<Piece> {
+        outline_of(&self.ast)
+    }
+}
+
+fn outline_of(node: &IdedExpr) -> Vec<Piece> {
+    if let Node::Call(call) = &node.expr
+        && call.func_name == operations::ADD
+    {
+        return call.args.iter().map(without_read).flat_map(outline_of).collect();
+    }
+
+    vec![match (written_text(node), Simple::of(node)) {
+        (Some(text), _) => Piece::Written(text.to_owned()),
+        (None, Some(Simple::Path(names))) => Piece::Inserted(names.join(".")),
+        (None, Some(Simple::Equal(..)) | None) => Piece::Inserted(String::new()),
+    }]
 }
 
 /// Appends the pieces of the text that `node` gives. A node that cannot be split is evaluated, and is one inserted piece.
