@@ -99,7 +99,8 @@ tests:
       - { expr: 'count(ALERTS{alertname="CloudlysisEffectsUnanswered", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
   - interval: 1m
     input_series:
-      - { series: 'cloudlysis_marks_total{mark="effect_unauthorized"}', values: 0+1x60 }
+      - { series: 'cloudlysis_marks_total{node="runner", mark="effect_unauthorized"}', values: 0x55 1x5 }
+      - { series: 'cloudlysis_marks_total{node="aggregate", mark="effect_unauthorized"}', values: 0x60 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="CloudlysisEffectsUnauthorized", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
   - interval: 1m

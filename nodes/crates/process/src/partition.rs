@@ -367,7 +367,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
 
     /// Exports the coverage marks, and logs new ones that need manual action.
     fn report_marks(&self, driver: &Driver<M>, reported: &mut MarkCounts) {
-        telemetry::marks(self.name, driver.marks());
+        telemetry::marks(self.name, reported, driver.marks());
         attention::needs_manual_action(self.name, reported, driver.marks());
         reported.clone_from(driver.marks());
     }

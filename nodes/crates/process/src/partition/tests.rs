@@ -139,6 +139,33 @@ async fn a_panic_halts_the_partition_and_its_message_is_reported() {
 }
 
 #[test]
+fn the_counter_of_a_mark_keeps_growing_with_a_new_machine() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = HeedStore::open(dir.path(), MapSize::default()).expect("opens");
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    for _ in 0..2 {
+        let mut driver =
+            Driver::<TestMachine>::recover((), &mut store, Checks::EveryTurn, InjectedFaults::NONE)
+                .expect("recovers");
+        drop(driver.turn(&mut store, Clock::default().now(), [Command::NeedAttention]).expect("a turn"));
+        metrics::with_local_recorder(&recorder, || {
+            telemetry::marks("test", &MarkCounts::default(), driver.marks());
+            telemetry::marks("test", driver.marks(), driver.marks());
+        });
+    }
+
+    let text = recorder.handle().render();
+    assert!(text.contains(r#"cloudlysis_marks_total{node="test",mark="effect_parked"} 2"#), "{text}");
+
+    // An alert notices the first hit only if its mark is exported before.
+    let rules = include_str!("../../../../../deploy/alerts.yaml");
+    for rule in rules.split("cloudlysis_marks_total{").skip(1) {
+        let (label, _) = rule.split_once('}').expect("a label");
+        assert!(text.contains(&format!("{label}}} ")), "no node exports {label}");
+    }
+}
+
+#[test]
 fn marks_that_need_manual_action_are_logged_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut store = HeedStore::open(dir.path(), MapSize::default()).expect("opens");

@@ -195,10 +195,12 @@ pub(crate) fn partition_recovered(node: &'static str) {
     counter!("cloudlysis_partition_recoveries_total", "node" => node).increment(1);
 }
 
-pub(crate) fn marks(node: &'static str, marks: &MarkCounts) {
+/// Adds the hits since the last report. After a reload or a recovery, the counts of the new machine begin at zero.
+pub(crate) fn marks(node: &'static str, reported: &MarkCounts, marks: &MarkCounts) {
     // Marks that were never hit are exported too, so that an alert notices their first increase.
     for mark in registry::marks::all() {
-        counter!("cloudlysis_marks_total", "node" => node, "mark" => mark.id()).absolute(marks.count(mark));
+        let hits = marks.count(mark).saturating_sub(reported.count(mark));
+        counter!("cloudlysis_marks_total", "node" => node, "mark" => mark.id()).increment(hits);
     }
 }
 
