@@ -67,6 +67,13 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "each_run_has_its_own_ids_whenever_the_earlier_ones_finish",
     },
     Exemption {
+        invariant: invariants::RENEW_3,
+        reason: "No instance of a world is blocked while start events wait for it. The test catches \
+                 `SagaWaitingComeLast`.",
+        file: "core/crates/runner/src/runner/tests/runs.rs",
+        test: "waiting_start_events_come_before_dead_letters",
+    },
+    Exemption {
         invariant: invariants::SAGA_17,
         reason: "No saga of a world has an effect behind a timer. The test catches `SagaOldOutcomeIsNew`.",
         file: "core/crates/runner/src/runner/tests/rebuilt.rs",
@@ -200,6 +207,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     // No saga of a world has both timers and commands, and no unreadable message of a world ever becomes readable.
     faults::TIMER_OVERTAKES_OUTCOME,
     faults::TIMER_OVERTAKES_DEAD_LETTER,
+    // See INV-RENEW-3 above.
+    faults::SAGA_WAITING_COME_LAST,
     // See INV-SAGA-17 above.
     faults::SAGA_OLD_OUTCOME_IS_NEW,
     // See INV-SAGA-14, INV-SAGA-15 and INV-EFF-11 above.

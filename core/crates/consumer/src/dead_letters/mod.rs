@@ -262,6 +262,33 @@ impl DeadLetters {
         Ok(())
     }
 
+    /// Moves the messages that a key had before this step behind the `added` ones that this step has stored for it. They
+    /// get new positions, so a request that names an old position cannot reach another message.
+    ///
+    /// # Errors
+    /// When a row cannot be read.
+    pub fn move_behind_added<I, O>(
+        key: &DeadLetterKey,
+        added: u64,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<(), Halt> {
+        // A step does not see its own writes, so this row does not count the added messages.
+        let Some(mut row) = Self::key_row(cx.txn(), key)? else { return Ok(()) };
+        let positions = row.first()..row.next;
+        row.next += added;
+        row.messages += added;
+
+        for position in positions {
+            if let Some(message) = cx.txn().get(Table::DeadLetter, &key.row(position))? {
+                cx.put(Table::DeadLetter, &key.row(row.next), message);
+            }
+            cx.delete(Table::DeadLetter, &key.row(position));
+            row.next += 1;
+        }
+        cx.put(Table::DeadLetterKey, &key.0, &row.encode());
+        Ok(())
+    }
+
     /// Adds to the counts of the group of this key.
     fn add_to_group<I, O>(
         now: Now,

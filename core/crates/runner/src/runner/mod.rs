@@ -39,6 +39,7 @@ mod deferred;
 mod discarded;
 mod erased;
 mod given_up;
+mod next_run;
 mod occurrence;
 pub mod operate;
 mod order;
@@ -137,6 +138,8 @@ pub enum Input {
         /// How many may be applied in this turn.
         remaining: u32,
     },
+    /// A run has finished: its instance receives the messages that have waited for that, oldest first.
+    RunFinished(Vec<Incoming>),
     /// A step could not be compensated.
     CompensationFailed {
         undoing: Box<CompensationStep>,
@@ -496,6 +499,7 @@ impl Runner {
             Input::SagaReceived(incoming) => self.on_received(now, &incoming, cx),
             Input::SagaMessageArrived(incoming) => self.on_saga_message_arrived(now, &incoming, cx),
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
+            Input::RunFinished(waiting) => self.on_run_finished(now, waiting, cx),
             Input::CompensationFailed { undoing, cause } => {
                 self.on_compensation_failed(now, undoing, cause, cx)
             }

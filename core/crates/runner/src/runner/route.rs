@@ -264,9 +264,7 @@ impl Runner {
             cx.emit(Output::StartIgnored(ignored));
         }
         if let Some(mut finished) = finished {
-            for happened in std::mem::take(&mut finished.waiting) {
-                cx.then(Input::SagaReceived(Incoming::Happened(Box::new(happened))));
-            }
+            self.release_waiting(std::mem::take(&mut finished.waiting), cx);
             self.recurring.on_instance_ended(now);
             self.schedule_retention_check(now);
             cx.emit(Output::Finished(finished));

@@ -4,6 +4,7 @@ cloudlysis_machine::register! {
     invariants: Invariant {
         RENEW_1 = "INV-RENEW-1", "a finished instance reports each new start event that it ignores, and no repeated one";
         RENEW_2 = "INV-RENEW-2", "with `runs: many`, each start event begins one run, whose ids are its own and do not depend on when earlier runs finish";
+        RENEW_3 = "INV-RENEW-3", "with `runs: many`, start events begin their runs in the order in which they arrived";
         SAGA_1 = "INV-SAGA-1", "a cause is applied to an instance at most once";
         SAGA_2 = "INV-SAGA-2", "a finished instance ignores every later event";
         SAGA_3 = "INV-SAGA-3", "compensation starts with the last step, covers every step that was done or may have been done, and waits until nothing is in flight";
@@ -41,6 +42,7 @@ cloudlysis_machine::register! {
         SAGA_RESTART_OMITS_CAUSE = "SagaRestartOmitsCause", "a restarted instance has no row in `saga_cause`, so lists of open instances omit it";
         SAGA_HIDES_IGNORED_START = "SagaHidesIgnoredStart", "a finished instance ignores a new start event, and does not report it";
         SAGA_RUNS_SHARE_IDS = "SagaRunsShareIds", "runs whose start events have the same time request work with the same ids";
+        SAGA_WAITING_COME_LAST = "SagaWaitingComeLast", "start events that have waited for the end of a run come after later messages and dead letters";
         SAGA_UNPINS_TOO_SOON = "SagaUnpinsTooSoon", "a definition is deleted when the first of its instances finishes";
         SAGA_DISPATCH_AHEAD = "SagaDispatchAhead", "an effect is dispatched while a command of its instance is still in the outbox";
         SAGA_STATE_ONLY_CACHED = "SagaStateOnlyCached", "the work of a running instance is committed, but its new state is only cached";

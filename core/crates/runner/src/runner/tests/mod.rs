@@ -16,6 +16,7 @@ mod redrive;
 mod replay;
 mod restore;
 mod retention;
+mod runs;
 mod script;
 mod signals;
 
@@ -24,7 +25,7 @@ use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
 use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
     SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS,
-    SAGA_REPLAY_OVERTAKES, SAGA_STATE_ONLY_CACHED,
+    SAGA_REPLAY_OVERTAKES, SAGA_STATE_ONLY_CACHED, SAGA_WAITING_COME_LAST,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
@@ -62,6 +63,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_FORGET_DROPPED, dropped::discarded_work_is_compensated_when_its_saga_is_cancelled),
     (SAGA_REPLAY_FORGETS, replay::a_removed_instance_does_not_start_again),
     (SAGA_REPLAY_OVERTAKES, replay::a_blocked_subject_stays_blocked_in_a_replay),
+    (SAGA_WAITING_COME_LAST, runs::waiting_start_events_come_before_dead_letters),
     (faults::DRAIN_CALLS_ON, occurrence::a_stopped_runner_starts_no_call),
     (faults::DRAIN_SENDS_ON, occurrence::nothing_is_sent_after_the_report_of_a_drain),
     (EFFECT_NEVER_HELD, occurrence::no_effect_is_called_before_the_consumers_are_bound),
