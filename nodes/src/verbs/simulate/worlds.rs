@@ -113,7 +113,9 @@ fn replay_command(simulation: &Simulation, seed: u64, arguments: &SimulateArgume
     }
 
     let faults = arguments.faults.and_then(|profile| profile.to_possible_value());
+    let time_zones = &arguments.application.time_zones.source;
     let options = [
+        ("--time-zones", (time_zones != "bundled").then(|| time_zones.clone())),
         ("--simulation", name_to_select(simulation, arguments)),
         ("--from", arguments.from.as_ref().map(path_text)),
         ("--plant", arguments.plant.clone()),
