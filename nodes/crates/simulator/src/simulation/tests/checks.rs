@@ -103,6 +103,14 @@ fn a_saga_with_many_runs_ignores_no_start_event() {
 }
 
 #[test]
+fn a_finished_instance_that_continues_is_found() {
+    let injected = InjectedFaults::planted(faults::SAGA_REACT_WHEN_FINISHED);
+    let simulation = Simulation { injected, ..rounds_with_one_id().simulation() };
+    let story = simulation.tell_seed(1, Profile::None).to_string();
+    assert!(story.contains("failed: a finished instance continues"), "{story}");
+}
+
+#[test]
 fn injected_faults_of_the_platform_are_found() {
     for (fault, profile, title) in [
         (faults::EFFECT_RETRY_AT_MOST_ONCE, Profile::Contract, "an at-most-once effect is carried out twice"),

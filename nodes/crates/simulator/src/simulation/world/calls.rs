@@ -103,6 +103,8 @@ impl World<'_> {
         };
 
         let key = (tenant, id);
+        self.check_may_be_sent(&key)?;
+
         let fault = self.fault_of_call(&key, &effect);
         let timeout_at_ms = self.now_ms() + timeout_ms;
         self.send_call(Call { key, token, effect, payload: stored.payload, request, fault, timeout_at_ms });

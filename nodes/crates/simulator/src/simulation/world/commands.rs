@@ -228,8 +228,10 @@ impl World<'_> {
         Ok(())
     }
 
-    pub(super) fn send_for_runner(&mut self, token: Token, command: Command) {
+    pub(super) fn send_for_runner(&mut self, token: Token, command: Command) -> CheckResult {
+        self.check_may_be_sent(&key(&command))?;
         self.send(Caller::Runner(token), Arc::new(command));
+        Ok(())
     }
 
     /// Sends one attempt of a command, which a fault may lose or delay.

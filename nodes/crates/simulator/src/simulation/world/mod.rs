@@ -12,7 +12,7 @@
 //! - `observe`, `data`: what was stored, and the rules over it
 //! - `timers`: how long the world waits for timers and schedules
 //! - `recording`: the messages and answers of a recorded instance
-//! - `checks`: the built-in checks
+//! - `checks`, `finished`: the built-in checks
 //!
 //! Limits: [`TURNS_MAX`], [`IN_A_ROW_MAX`] and [`TIME_MS_MAX`].
 
@@ -20,6 +20,7 @@ mod calls;
 mod checks;
 mod commands;
 mod data;
+mod finished;
 mod observe;
 mod outages;
 mod recording;
@@ -248,7 +249,7 @@ impl<'s> World<'s> {
         match output {
             Observation::Committed(changes) => self.on_committed(&changes)?,
             Observation::Published => self.on_published()?,
-            Observation::Command { token, command } => self.send_for_runner(token, *command),
+            Observation::Command { token, command } => self.send_for_runner(token, *command)?,
             Observation::Reply { request, reply } => self.on_reply(request, reply)?,
             Observation::Call(call) => self.call(*call)?,
             Observation::Faulted(node, fault) => self.on_faulted(node, fault),

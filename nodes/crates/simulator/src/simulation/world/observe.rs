@@ -259,6 +259,7 @@ impl World<'_> {
     /// Follows a stored saga instance: its steps, the data of the rules, and a recording that waits for it.
     fn on_instance(&mut self, key: Key, instance: Instance) -> CheckResult {
         let (tenant, saga, correlation) = &key;
+        self.check_stays_finished(&key, &instance)?;
         self.follow_steps(&key, &instance)?;
         self.check_ignored_starts(&key, &instance)?;
 
