@@ -39,7 +39,7 @@ pub(crate) use saved::SavedScenario;
 pub use story::{Story, StoryLine, Violation, duration_text};
 
 use crate::sources::{Invalid, Sources};
-use cloudlysis_core::manifest::{App, Diagnostic, SourceFile};
+use cloudlysis_core::manifest::{App, Diagnostic, SourceFile, Trigger};
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{InjectedFaults, Wall};
 use format::{Allowed, Client, Limits, Rule, Service};
@@ -129,5 +129,10 @@ impl Simulation {
             .values()
             .any(|def| def.tenants.iter().any(|tenant| self.tenants.contains(tenant)));
         has_schedule || !self.clients.is_empty() || self.recording.is_some()
+    }
+
+    fn has_saga_with_timers(&self) -> bool {
+        let mut triggers = self.app.sagas.values().flat_map(|def| def.on_event.keys());
+        triggers.any(|trigger| matches!(trigger, Trigger::Timer { .. }))
     }
 }

@@ -3,6 +3,7 @@
 mod checks;
 mod files;
 mod histories;
+mod order;
 mod payloads;
 
 use super::world::World;

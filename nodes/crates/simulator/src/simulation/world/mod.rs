@@ -12,7 +12,7 @@
 //! - `observe`, `data`: what was stored, and the rules over it
 //! - `timers`: how long the world waits for timers and schedules
 //! - `recording`: the messages and answers of a recorded instance
-//! - `checks`, `finished`: the built-in checks
+//! - `checks`, `finished`, `order`, `timeline`: the built-in checks
 //!
 //! Limits: [`TURNS_MAX`], [`IN_A_ROW_MAX`] and [`TIME_MS_MAX`].
 
@@ -22,8 +22,10 @@ mod commands;
 mod data;
 mod finished;
 mod observe;
+mod order;
 mod outages;
 mod recording;
+mod timeline;
 mod timers;
 
 use super::Simulation;
@@ -40,6 +42,7 @@ use cloudlysis_core::wire::id::{CommandId, TenantId};
 use commands::{CommandEvent, Commands};
 use data::Data;
 use observe::Observations;
+use order::Order;
 use outages::{OutageEvent, Outages};
 use std::collections::BTreeMap;
 
@@ -83,6 +86,7 @@ pub(super) struct World<'s> {
     executions: BTreeMap<WorkKey, Execution>,
     outages: Outages,
     observed: Observations,
+    order: Order,
     data: Data,
     /// `None` if nobody reads it. Lines about views are marked.
     story: Option<Vec<(StoryLine, bool)>>,
@@ -105,6 +109,7 @@ impl<'s> World<'s> {
             executions: BTreeMap::new(),
             outages: Outages::default(),
             observed: Observations::default(),
+            order: Order::default(),
             data: Data::new(simulation),
             story: None,
         };

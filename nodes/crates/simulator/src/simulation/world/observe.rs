@@ -78,7 +78,7 @@ impl World<'_> {
             self.observed.last_event = seq;
             self.on_events(&message)?;
         }
-        Ok(())
+        self.note_stored_times()
     }
 
     /// The messages in the stream of events from `seq` on, each with its sequence.
@@ -213,7 +213,7 @@ impl World<'_> {
         if !self.has_lost_messages() && written(Table::DeadLetterKey).next().is_some() {
             self.check_dead_letters()?;
         }
-        Ok(())
+        written(Table::SagaHistory).try_for_each(|(key, row)| self.check_order(key, row))
     }
 
     /// Adds new entries of saga histories to the story. Each is a key and a row.

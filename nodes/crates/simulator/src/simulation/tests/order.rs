@@ -1,0 +1,67 @@
+//! The order of timers and messages during outages that are longer than a deadline.
+
+use super::Example;
+use crate::cluster::{NodeFault, NodeId};
+use crate::simulation::Simulation;
+use crate::simulation::scenario::{
+    Attempt, Fault, FaultKind, Message, MessageKind, MessageType, Request, RequestFault, Scenario, Start,
+};
+use cloudlysis_core::InjectedFaults;
+use cloudlysis_core::registry::faults;
+use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
+use serde_json::{Value, json};
+
+const HOUR_MS: u64 = 3_600_000;
+const TIMER_OVERTAKES: &str = "failed: a timer overtakes a message that was stored in time";
+
+/// A payment is released if it is not captured within 168 hours.
+fn payments() -> Simulation {
+    Example::named("../nodes/templates/payment").simulation()
+}
+
+fn command(name: &str, payload: Value, start: Start, after_ms: u64) -> Request {
+    let owner = Name::parse("payment").expect("a name");
+    let of = MessageType { kind: MessageKind::Command, owner, name: Name::parse(name).expect("a name") };
+    let message = Message { of, id: EntityId::parse("p-1").expect("an id"), payload };
+    Request { tenant: TenantId::default_tenant(), message, start, after_ms }
+}
+
+/// One payment, and a fault that lasts beyond its deadline.
+fn scenario(capture_ms: u64, kind: FaultKind) -> Scenario {
+    let request = command("request", json!({ "amount": "1.00", "card": "visa" }), Start::Beginning, 0);
+    let capture = command("capture", Value::Null, Start::Accepted(0), capture_ms);
+    Scenario { requests: vec![request, capture], faults: vec![Fault { kind, for_ms: 192 * HOUR_MS }] }
+}
+
+fn runner_crash() -> FaultKind {
+    FaultKind::Node { at_ms: HOUR_MS, node: NodeId::Runner, fault: NodeFault::CrashBeforeCommit }
+}
+
+fn late_answer() -> FaultKind {
+    let request = "collect/p-1/authorise".to_owned();
+    let attempt = Attempt { tenant: TenantId::default_tenant(), request, nth: 1 };
+    FaultKind::Request { attempt, fault: RequestFault::AnswerLate }
+}
+
+#[test]
+fn the_order_holds_for_early_and_late_messages() {
+    let simulation = payments();
+    for kind in [runner_crash(), late_answer()] {
+        for capture_hours in [2, 170, 200] {
+            let story = simulation.tell(&scenario(capture_hours * HOUR_MS, kind.clone()));
+            assert!(story.violation.is_none(), "{story}");
+        }
+    }
+}
+
+#[test]
+fn a_timer_that_overtakes_an_event_or_an_outcome_is_found() {
+    for (fault, scenario) in [
+        (faults::TIMER_OVERTAKES_STREAM, scenario(2 * HOUR_MS, runner_crash())),
+        (faults::TIMER_OVERTAKES_OUTCOME, scenario(200 * HOUR_MS, late_answer())),
+    ] {
+        let simulation = Simulation { injected: InjectedFaults::planted(fault), ..payments() };
+        let story = simulation.tell(&scenario).to_string();
+        assert!(story.contains(TIMER_OVERTAKES), "{fault:?}: {story}");
+    }
+}
