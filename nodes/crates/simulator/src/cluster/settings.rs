@@ -90,7 +90,12 @@ pub(super) fn runner(app: &App, tenants: &[TenantId], faults: InjectedFaults) ->
         store_id: "runner".to_owned(),
         adopt: false,
         consumer_limits: CONSUMER,
-        outbox_limits: outbox::Limits { attempt_timeout_ms: NEVER_MS, ..defaults::OUTBOX },
+        outbox_limits: outbox::Limits {
+            attempt_timeout_ms: NEVER_MS,
+            // An outage of days is no mistake of the application, and must not make a command a dead letter.
+            retry_ms_max: NEVER_MS,
+            ..defaults::OUTBOX
+        },
         effect_limits: effect::Limits {
             // A call without an answer stays in flight.
             answer_slack_ms: NEVER_MS,

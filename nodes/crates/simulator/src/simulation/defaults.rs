@@ -17,6 +17,9 @@ use cloudlysis_core::wire::id::{Name, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Longer than a week, in which generated times lie, and much shorter than the 30 days for which streams keep signals.
+const DEADLINE_OUTAGE_MS: u64 = 8 * 24 * 3_600_000;
+
 impl Simulation {
     pub(crate) fn generated(app: &Arc<App>, sources: &Arc<Sources>) -> Self {
         let mut tenants: BTreeSet<_> =
@@ -47,7 +50,12 @@ impl Simulation {
                 .collect(),
             rules: Vec::new(),
             allowed: Allowed::default(),
-            limits: Limits { outage_ms: 2 * 3_600_000, occurrences: 2, timers: 100 },
+            limits: Limits {
+                outage_ms: 2 * 3_600_000,
+                deadline_outage_ms: DEADLINE_OUTAGE_MS,
+                occurrences: 2,
+                timers: 100,
+            },
             timers_ms: timers_ms.into_iter().collect(),
             recording: None,
             injected: InjectedFaults::NONE,

@@ -107,6 +107,11 @@ impl Simulation {
             faults.push(self.outage(&times, &mut rng.fork(&format!("outage {nth}"))));
         }
 
+        let deadline_rng = &mut rng.fork("missed deadlines");
+        if profile != Profile::None && self.has_saga_with_timers() && deadline_rng.one_in(8) {
+            faults.push(self.deadline_outage(&times, deadline_rng));
+        }
+
         if profile == Profile::Disaster {
             let rng = &mut rng.fork("disaster");
             let at_ms = rng.pick(&times).saturating_add(rng.below(REACTION_MS / 4));
@@ -132,18 +137,37 @@ impl Simulation {
         } else {
             FaultKind::Node { at_ms, node, fault }
         };
-        // Long outages of the other kinds would be hours of retries, and show nothing more than slow requests do.
+        // Long outages of the other nodes would be hours of retries. For the broker, see `deadline_outage`.
         let may_be_long = !hits_broker && node != NodeId::Aggregate && fault != NodeFault::Disconnect;
         Fault { kind, for_ms: self.outage_ms(may_be_long, rng) }
     }
 
-    /// The duration of a fault. A long one ends just after a timer, or after a service has forgotten a key.
+    /// An outage of the runner or of the broker that begins at one of these times, and outlasts timers.
+    fn deadline_outage(&self, times: &[u64], rng: &mut Rng) -> Fault {
+        // Without a delay, it meets the request of that time: the message is stored, and the runner does not apply it.
+        let delay_ms = if rng.one_in(2) { 0 } else { rng.below(REACTION_MS) };
+        let at_ms = rng.pick(times).saturating_add(delay_ms);
+
+        let kinds = [
+            FaultKind::Node { at_ms, node: NodeId::Runner, fault: NodeFault::CrashBeforeCommit },
+            FaultKind::Node { at_ms, node: NodeId::Runner, fault: NodeFault::Lag },
+            FaultKind::Broker { at_ms, fault: BrokerFault::Crash },
+        ];
+        let kind = rng.pick(&kinds).clone();
+        Fault { kind, for_ms: self.long_outage_ms(self.limits.deadline_outage_ms, rng) }
+    }
+
+    /// The duration of a fault.
     fn outage_ms(&self, may_be_long: bool, rng: &mut Rng) -> u64 {
         let limit = self.limits.outage_ms;
         if !may_be_long || !rng.one_in(3) {
             return limit.min(*rng.pick(&DURATIONS_MS));
         }
+        self.long_outage_ms(limit, rng)
+    }
 
+    /// A duration that ends just after a timer, after a service has forgotten a key, or at the limit.
+    fn long_outage_ms(&self, limit: u64, rng: &mut Rng) -> u64 {
         let known =
             self.timers_ms.iter().copied().chain(self.services.values().map(|service| service.keys_ms));
         let long: Vec<u64> = known.filter(|ms| *ms < limit).map(|ms| ms + 1_000).chain([limit]).collect();

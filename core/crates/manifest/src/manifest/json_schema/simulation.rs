@@ -34,7 +34,7 @@ pub(super) fn simulation() -> Value {
         field("repeated", "none", "effects that may be carried out twice", list(name())),
     ];
     let limits = vec![
-        field("outage", "`2h`", "the longest fault", text()),
+        field("outage", "`2h`, and 8 days for outages that outlast timers", "the longest fault", text()),
         field(
             "occurrences",
             "2",

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const TENANTS_MAX: usize = 100;
-/// The outbox gives a command up after a day, and an effect after 23 hours.
+/// An effect is retried for 23 hours, and a slow call must end before that.
 const OUTAGE_MS_MAX: u64 = 12 * 3_600_000;
 
 /// Exceptions from the built-in checks.
@@ -41,8 +41,10 @@ pub(super) struct Allowed {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// The longest fault.
+    /// The longest fault, apart from the next one.
     pub(super) outage_ms: u64,
+    /// The longest outage of the runner or of the broker that is meant to outlast timers.
+    pub(super) deadline_outage_ms: u64,
     /// How often each schedule fires at the beginning of a world, and again at its end.
     pub(super) occurrences: u64,
     /// A world does not wait for more timers than this for each instance.
@@ -174,7 +176,10 @@ fn known_names<D>(
 
 fn read_limits(node: &Node, limits: &mut Limits, reader: &mut Reader<'_>) {
     let mut fields = Fields::of(node, "`limits`", reader);
-    limits.outage_ms = duration_field("outage", &mut fields, reader).unwrap_or(limits.outage_ms);
+    if let Some(outage_ms) = duration_field("outage", &mut fields, reader) {
+        limits.outage_ms = outage_ms;
+        limits.deadline_outage_ms = outage_ms;
+    }
     if limits.outage_ms > OUTAGE_MS_MAX {
         reader.error(node.field("outage").unwrap_or(node).span, "`outage` can be at most 12h".into(), None);
     }

@@ -1,11 +1,12 @@
 //! The order of timers and messages during outages that are longer than a deadline.
 
-use super::Example;
+use super::{Example, passes};
 use crate::cluster::{NodeFault, NodeId};
-use crate::simulation::Simulation;
 use crate::simulation::scenario::{
-    Attempt, Fault, FaultKind, Message, MessageKind, MessageType, Request, RequestFault, Scenario, Start,
+    Attempt, BrokerFault, Fault, FaultKind, Message, MessageKind, MessageType, Request, RequestFault,
+    Scenario, Start,
 };
+use crate::simulation::{Profile, Simulation};
 use cloudlysis_core::InjectedFaults;
 use cloudlysis_core::registry::faults;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
@@ -46,7 +47,8 @@ fn late_answer() -> FaultKind {
 #[test]
 fn the_order_holds_for_early_and_late_messages() {
     let simulation = payments();
-    for kind in [runner_crash(), late_answer()] {
+    let broker_crash = FaultKind::Broker { at_ms: HOUR_MS, fault: BrokerFault::Crash };
+    for kind in [runner_crash(), broker_crash, late_answer()] {
         for capture_hours in [2, 170, 200] {
             let story = simulation.tell(&scenario(capture_hours * HOUR_MS, kind.clone()));
             assert!(story.violation.is_none(), "{story}");
@@ -64,4 +66,27 @@ fn a_timer_that_overtakes_an_event_or_an_outcome_is_found() {
         let story = simulation.tell(&scenario).to_string();
         assert!(story.contains(TIMER_OVERTAKES), "{fault:?}: {story}");
     }
+}
+
+/// The faults of the first seeds that are longer than this.
+fn faults_longer_than(simulation: &Simulation, ms: u64) -> Vec<FaultKind> {
+    let scenarios = (1..=200).map(|seed| simulation.scenario(seed, Profile::Contract).expect("a scenario").0);
+    let all = scenarios.flat_map(|scenario| scenario.faults);
+    all.filter(|fault| fault.for_ms > ms).map(|fault| fault.kind).collect()
+}
+
+#[test]
+fn outages_of_the_runner_and_of_the_broker_outlast_the_deadline() {
+    let simulation = payments();
+    let long = faults_longer_than(&simulation, 168 * HOUR_MS);
+    assert!(long.iter().any(|kind| matches!(kind, FaultKind::Node { node: NodeId::Runner, .. })));
+    assert!(long.iter().any(|kind| matches!(kind, FaultKind::Broker { .. })));
+    passes(&simulation, 200, Profile::Contract);
+}
+
+#[test]
+fn a_written_limit_applies_to_all_outages() {
+    let example =
+        Example::named("booking").with("simulation/stays.yaml", "values:", "limits: { outage: 2h }\nvalues:");
+    assert!(faults_longer_than(&example.simulation(), 2 * HOUR_MS).is_empty());
 }

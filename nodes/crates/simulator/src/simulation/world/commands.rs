@@ -21,6 +21,8 @@ use std::sync::Arc;
 const LATENCY_MS: u64 = 1;
 /// After this time a caller notices a lost message, and a client tries again.
 const RETRY_MS: u64 = 1_000;
+/// If the broker is away for longer than this, a client waits for it. Days of attempts would show nothing.
+const RETRYING_MS_MAX: u64 = 30_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Caller {
@@ -129,7 +131,10 @@ impl World<'_> {
             | Reply::PreconditionFailed { .. } => {
                 // A node that never answers would keep a client busy without any turn.
                 self.cluster.turns += 1;
-                self.after(RETRY_MS, Event::Command(CommandEvent::Repeated(sent)));
+
+                let away_ms = self.broker_away_ms();
+                let pause_ms = if away_ms > RETRYING_MS_MAX { away_ms } else { RETRY_MS };
+                self.after(pause_ms, Event::Command(CommandEvent::Repeated(sent)));
                 Ok(())
             }
         }

@@ -56,6 +56,17 @@ impl World<'_> {
         self.outages.loss.is_some()
     }
 
+    /// The time until the broker restarts; zero if it runs.
+    pub(super) fn broker_away_ms(&self) -> u64 {
+        if self.cluster.broker.is_up() {
+            return 0;
+        }
+
+        let restart =
+            self.queue.iter().find(|(_, event)| matches!(event, Event::Outage(OutageEvent::BrokerRestarts)));
+        restart.map_or(0, |((at_ms, _), _)| at_ms.saturating_sub(self.now_ms()))
+    }
+
     pub(super) fn schedule_outages(&mut self) {
         for fault in self.scenario.faults.clone() {
             let for_ms = fault.for_ms;
