@@ -256,16 +256,23 @@ impl Bucket {
     /// Whether a tenant is placed.
     ///
     /// # Errors
-    /// If the broker does not answer.
+    /// If the broker refuses the request or does not answer.
     pub async fn has(&self, tenant: &TenantId) -> Result<bool, ErasureError> {
         let subject = format!("{PREFIX}{}", tenant.token());
-        match self.broker.message(STREAM, MessageSelector::LastOn(&subject)).await {
-            // The marker of a deleted key has no payload.
-            ApiAnswer::Ok(message) => Ok(message.is_some_and(|message| !message.payload.is_empty())),
-            // The bucket does not exist.
-            ApiAnswer::Error(_) => Ok(false),
-            ApiAnswer::NoAnswer => Err(ErasureError::NoAnswer),
+        is_placed(self.broker.message(STREAM, MessageSelector::LastOn(&subject)).await)
+    }
+}
+
+/// Reads the answer to a request for the last revision of a key.
+fn is_placed(answer: ApiAnswer<Option<StoredMessage>>) -> Result<bool, ErasureError> {
+    match answer {
+        // The marker of a deleted key has no payload.
+        ApiAnswer::Ok(message) => Ok(message.is_some_and(|message| !message.payload.is_empty())),
+        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(false),
+        ApiAnswer::Error(error) => {
+            Err(ErasureError::Refused { what: format!("to read bucket {BUCKET}"), error })
         }
+        ApiAnswer::NoAnswer => Err(ErasureError::NoAnswer),
     }
 }
 
@@ -274,5 +281,21 @@ fn result_of<T>(answer: ApiAnswer<T>) -> Result<T, BucketError> {
         ApiAnswer::Ok(value) => Ok(value),
         ApiAnswer::Error(error) => Err(BucketError::Refused(error)),
         ApiAnswer::NoAnswer => Err(BucketError::NoAnswer),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_bucket_means_that_no_tenant_is_placed() {
+        let after = |err_code| {
+            is_placed(ApiAnswer::Error(ApiError { code: 503, err_code, description: String::new() }))
+        };
+        let unavailable = 10_008;
+
+        assert!(matches!(after(err_code::STREAM_NOT_FOUND), Ok(false)));
+        assert!(matches!(after(unavailable), Err(ErasureError::Refused { .. })));
     }
 }

@@ -89,7 +89,7 @@ impl Erasures {
             follower,
             bucket,
             reported_as_removed: BTreeSet::new(),
-            last_update_failed: false,
+            failures: Failures::default(),
         };
         tokio::spawn(task.run());
     }
@@ -101,23 +101,40 @@ struct ErasureTask {
     bucket: Bucket,
     /// Erasures for which the bucket contains the final report of this node.
     reported_as_removed: BTreeSet<ErasureId>,
-    /// Only the first of several failures in a row is logged.
-    last_update_failed: bool,
+    failures: Failures,
+}
+
+/// Decides which errors are logged: the first one since the last success. A missing answer is not logged, and does not count.
+#[derive(Default)]
+struct Failures {
+    is_logged: bool,
+}
+
+impl Failures {
+    fn error_to_log(&mut self, result: Result<(), ErasureError>) -> Option<ErasureError> {
+        match result {
+            Ok(()) => {
+                self.is_logged = false;
+                None
+            }
+            Err(ErasureError::NoAnswer) => None,
+            Err(_) if self.is_logged => None,
+            Err(error) => {
+                self.is_logged = true;
+                Some(error)
+            }
+        }
+    }
 }
 
 impl ErasureTask {
-    /// Updates every second until the partition ends. Of several errors in a row, at most the first is logged.
+    /// Updates every second until the partition ends.
     async fn run(mut self) {
         loop {
             let result = self.update().await;
-            match &result {
-                Ok(()) | Err(ErasureError::NoAnswer) => {}
-                Err(error) if !self.last_update_failed => {
-                    tracing::error!(node = self.follower.node, %error, "cannot process erasures; will retry");
-                }
-                Err(_) => {}
+            if let Some(error) = self.failures.error_to_log(result) {
+                tracing::error!(node = self.follower.node, %error, "cannot process erasures; will retry");
             }
-            self.last_update_failed = result.is_err();
 
             tokio::select! {
                 () = self.follower.reloads.closed() => return,
@@ -207,5 +224,23 @@ impl ErasureTask {
         if self.follower.reloads.send(reload).await.is_ok() && done_receiver.await.is_err() {
             tracing::info!(node = self.node(), "the erasure waits for another reload to finish");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_error_is_logged_also_after_a_missing_answer() {
+        let mut failures = Failures::default();
+        let mut is_logged = |result| failures.error_to_log(result).is_some();
+
+        assert!(!is_logged(Err(ErasureError::NoAnswer)));
+        assert!(is_logged(Err(ErasureError::Full)));
+        assert!(!is_logged(Err(ErasureError::NoAnswer)));
+        assert!(!is_logged(Err(ErasureError::Full)));
+        assert!(!is_logged(Ok(())));
+        assert!(is_logged(Err(ErasureError::Full)));
     }
 }
