@@ -26,6 +26,9 @@ pub(super) trait Revive: Store {
 
     /// Ends work in the background, so that it does not delay an orderly stop.
     fn stop_threads(&mut self) {}
+
+    /// Does a small step of the work that must go on while nothing is committed.
+    fn maintain(&mut self) {}
 }
 
 impl Revive for LogStore {
@@ -35,6 +38,13 @@ impl Revive for LogStore {
 
     fn stop_threads(&mut self) {
         self.stop_verification();
+    }
+
+    fn maintain(&mut self) {
+        // If the error has made the store unusable, the next turn fails too, and begins the outage.
+        if let Err(error) = Self::maintain(self) {
+            tracing::debug!(%error, "cannot maintain the broker's log");
+        }
     }
 }
 
@@ -217,8 +227,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn only_writers_are_affected_by_a_failing_store() {
+    fn options() -> Options {
         let jetstream = JetStream {
             store: JetStreamStatistics::Memory,
             account: GLOBAL_ACCOUNT.to_owned(),
@@ -228,7 +237,45 @@ mod tests {
             request_batch_max: None,
             strict: true,
         };
-        let options = Options { jetstream: Some(jetstream), ..Options::on(Listen::loopback()) };
+        Options { jetstream: Some(jetstream), ..Options::on(Listen::loopback()) }
+    }
+
+    /// A store that stops its broker when it is maintained.
+    struct Stopping(MemoryStore, mpsc::Sender<Command>);
+
+    impl Store for Stopping {
+        type Txn<'s> = <MemoryStore as Store>::Txn<'s>;
+
+        fn begin(&mut self) -> Result<Self::Txn<'_>, StoreError> {
+            self.0.begin()
+        }
+    }
+
+    impl Revive for Stopping {
+        fn revive(&mut self) -> Result<(), StoreError> {
+            Ok(())
+        }
+
+        fn maintain(&mut self) {
+            assert!(self.1.try_send(Command::Stop).is_ok());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_broker_without_clients_maintains_its_store() {
+        let options = options();
+        let (started_sender, _started_receiver) = oneshot::channel();
+        let (commands, command_receiver) = mpsc::channel(1);
+        let store = Stopping(MemoryStore::default(), commands);
+
+        let broker = serve(&options, Ok(store), started_sender, command_receiver);
+        let ended = tokio::time::timeout(Duration::from_secs(120), LocalSet::new().run_until(broker)).await;
+        assert!(matches!(ended, Ok(Ok(()))), "{ended:?}");
+    }
+
+    #[tokio::test]
+    async fn only_writers_are_affected_by_a_failing_store() {
+        let options = options();
         let fault = Fault::default();
         let (started_sender, started_receiver) = oneshot::channel::<Result<Addresses, StartError>>();
         let (commands, command_receiver) = mpsc::channel(1);

@@ -33,6 +33,9 @@ const REFUSED_AT_ONCE_MAX: usize = 64;
 /// The pause after a failed accept. An error such as "too many open files" would otherwise repeat in a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
+/// How often the store frees disk space and records what is synced, also without commits.
+const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
+
 /// Waits for the next client. Without listeners, in lame duck mode, it waits forever.
 async fn next_client(listeners: Option<&Listeners>) -> std::io::Result<AcceptedClient> {
     match listeners {
@@ -117,6 +120,7 @@ impl<S: Revive> Shell<S> {
         mut commands: mpsc::Receiver<Command>,
     ) -> Result<(), Halt> {
         let mut listeners = Some(listeners);
+        let mut maintenance = Box::pin(tokio::time::sleep(MAINTAIN_EVERY));
         loop {
             let deadline = self.driver.deadline().map_or(Mono::from_ns(u64::MAX), |(at, _)| at);
             tokio::select! {
@@ -146,6 +150,11 @@ impl<S: Revive> Shell<S> {
                 () = tokio::time::sleep_until(self.clock.instant_of(deadline).into()) => {}
                 () = Outage::due(self.outage.as_ref()) => {
                     self.resume()?;
+                    continue;
+                }
+                () = &mut maintenance => {
+                    self.store.maintain();
+                    maintenance = Box::pin(tokio::time::sleep(MAINTAIN_EVERY));
                     continue;
                 }
                 () = Shutdown::due(self.shutdown.as_ref()) => {
