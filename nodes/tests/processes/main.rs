@@ -46,6 +46,7 @@
 //! | [`upgrade`] | a rolling upgrade from the last release, and back |
 //! | [`console`] | timelines, states of aggregates, and the list of nodes |
 //! | [`doctor`] | `cloudlysis doctor` and `cloudlysis health` |
+//! | [`leaf_links`] | two installations that a leaf link joins |
 //! | [`openapi`] | a client that is generated from `/v1/openapi.json` |
 //! | [`documentation`] | the tutorial, the README and the API page, executed as written |
 //! | [`on_broker`], [`slow`] | lists of tests that CI selects by these names |
@@ -77,6 +78,7 @@ mod erasing;
 mod foreign_data;
 mod ids;
 mod kill;
+mod leaf_links;
 mod manifests;
 mod manual_action;
 mod metrics;

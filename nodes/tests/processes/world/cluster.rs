@@ -121,7 +121,7 @@ impl Cluster {
 
 /// Free addresses. The servers must know each other's addresses before they start. The operating system chooses the ports
 /// and does not give them to another process soon.
-fn free_ports(count: usize) -> Vec<String> {
+pub(crate) fn free_ports(count: usize) -> Vec<String> {
     let listeners: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")).collect();
     listeners.iter().map(|listener| listener.local_addr().expect("an address").to_string()).collect()

@@ -42,6 +42,11 @@ impl World {
         Self::on(&needs::nats_server_or(OUR_SERVER)).await
     }
 
+    /// Starts the original `nats-server` as the broker.
+    pub(crate) async fn on_original_server() -> Self {
+        Self::on(&needs::original_nats_server()).await
+    }
+
     /// Starts our own server as the broker.
     pub(crate) async fn on_our_server() -> Self {
         Self::on(Path::new(OUR_SERVER)).await
