@@ -1,7 +1,8 @@
 //! Estimates how many messages each tenant has in the stream of events, from a sample.
 //!
 //! An exact count makes the broker read all subjects, and it stores nothing meanwhile. So the sequences are divided into
-//! ranges of equal length, and one message of each range is read. Messages never change, so each is read only once.
+//! ranges of equal length, and one message of each range is read. Messages never change, so the sample is kept.
+//! After a removal from the stream, each count reads only [`CONFIRMED_MAX`] of them again, to see whether they still exist.
 //!
 //! Limits: about [`MESSAGES_MAX`] messages, and at least half as many. A smaller stream is read completely. If more than
 //! seven eighths of the sequences were removed, the sample is smaller.
@@ -19,54 +20,91 @@ const MESSAGES_MAX: u64 = 1_024;
 const SEQUENCES_MAX: u64 = 8 * MESSAGES_MAX;
 /// The pause after a request, as a multiple of its duration. It leaves most of the broker's time to commands.
 const PAUSE_FACTOR: u32 = 4;
+/// The most messages that one count reads a second time.
+const CONFIRMED_MAX: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Sample {
-    /// The incarnation of the stream, the number of its removed messages, and the length of a range. If one of them
-    /// changes, the sample is taken again.
-    taken_of: (String, u64, u64),
-    /// By sequence; `None` if there is no message of a tenant.
-    tenants: BTreeMap<u64, Option<TenantId>>,
+    /// The sample of another incarnation of the stream is discarded.
+    incarnation: String,
+    /// By sequence.
+    entries: BTreeMap<u64, Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// `None` if there is no message of a tenant.
+    tenant: Option<TenantId>,
+    /// How many messages the stream had lost when this one was read.
+    removed: u64,
 }
 
 impl Sample {
-    /// Reads the messages that the sample lacks, and returns the number of messages of each tenant in it. `None` if the
-    /// broker does not answer; the next call continues.
+    /// Updates the sample, and returns the number of messages of each tenant in it. `None` if the broker does not answer;
+    /// the next call continues.
     pub(super) async fn count(
         &mut self,
         broker: &JetStreamClient,
         info: &StreamInfo,
     ) -> Option<BTreeMap<TenantId, u64>> {
-        let removed = info.state.last_seq.saturating_sub(info.state.messages);
-        let taken_of = (incarnation(info), removed, range_length(&info.state));
-        if self.taken_of != taken_of {
-            *self = Self { taken_of, tenants: BTreeMap::new() };
+        let incarnation = incarnation(info);
+        if self.incarnation != incarnation {
+            *self = Self { incarnation, entries: BTreeMap::new() };
         }
 
-        let mut counts = BTreeMap::<TenantId, u64>::new();
-        for seq in sequences(&info.state) {
-            let tenant = match self.tenants.get(&seq) {
-                Some(tenant) => tenant.clone(),
-                None => self.read(broker, seq).await?,
-            };
-            if let Some(tenant) = tenant {
-                *counts.entry(tenant).or_default() += 1;
+        let state = &info.state;
+        self.entries.retain(|seq, _| (state.first_seq..=state.last_seq).contains(seq));
+        for seq in self.sequences_to_read(state) {
+            let tenant = read_tenant(broker, seq).await?;
+            self.entries.insert(seq, Entry { tenant, removed: removed(state) });
+        }
+        Some(self.counts(state))
+    }
+
+    /// The sequences that the sample lacks, and a few of those that may have been removed since they were read.
+    fn sequences_to_read(&self, state: &StreamState) -> Vec<u64> {
+        let mut missing = Vec::new();
+        let mut doubtful = Vec::new();
+        for seq in sequences(state) {
+            match self.entries.get(&seq) {
+                None => missing.push(seq),
+                Some(entry) if entry.tenant.is_some() && entry.removed != removed(state) => {
+                    doubtful.push((entry.removed, seq));
+                }
+                Some(_) => {}
             }
         }
-        Some(counts)
+
+        // The oldest entries come first, so that each gets its turn while removals go on.
+        doubtful.sort_unstable();
+        missing.extend(doubtful.into_iter().take(CONFIRMED_MAX).map(|(_, seq)| seq));
+        missing
     }
 
-    /// Adds a message to the sample, and returns its tenant. The outer `None` means that the broker does not answer.
-    async fn read(&mut self, broker: &JetStreamClient, seq: u64) -> Option<Option<TenantId>> {
-        let asked_at = Instant::now();
-        let answer = broker.message(PlatformStream::AggregateEvents.name(), MessageSelector::At(seq)).await;
-        let ApiAnswer::Ok(message) = answer else { return None };
-
-        let tenant = message.and_then(|message| tenant_of(&message.subject));
-        self.tenants.insert(seq, tenant.clone());
-        tokio::time::sleep(asked_at.elapsed() * PAUSE_FACTOR).await;
-        Some(tenant)
+    fn counts(&self, state: &StreamState) -> BTreeMap<TenantId, u64> {
+        let mut counts = BTreeMap::<TenantId, u64>::new();
+        for seq in sequences(state) {
+            if let Some(Entry { tenant: Some(tenant), .. }) = self.entries.get(&seq) {
+                *counts.entry(tenant.clone()).or_default() += 1;
+            }
+        }
+        counts
     }
+}
+
+/// The tenant of a message. The outer `None` means that the broker does not answer.
+async fn read_tenant(broker: &JetStreamClient, seq: u64) -> Option<Option<TenantId>> {
+    let asked_at = Instant::now();
+    let answer = broker.message(PlatformStream::AggregateEvents.name(), MessageSelector::At(seq)).await;
+    let ApiAnswer::Ok(message) = answer else { return None };
+
+    tokio::time::sleep(asked_at.elapsed() * PAUSE_FACTOR).await;
+    Some(message.and_then(|message| tenant_of(&message.subject)))
+}
+
+/// The number of messages that were removed from the stream.
+const fn removed(state: &StreamState) -> u64 {
+    state.last_seq.saturating_sub(state.messages)
 }
 
 /// Whether the sample has every message of this stream.
@@ -119,6 +157,31 @@ mod tests {
             let percent = (of_first * 100 / sample.len()) as u64;
             assert!(percent.abs_diff(100 / tenants) <= 5, "{percent} % for one of {tenants}");
         }
+    }
+
+    /// Updates a sample from a stream in which every message has this tenant. Returns the number of requests.
+    fn update(sample: &mut Sample, state: &StreamState, tenant: Option<&TenantId>) -> usize {
+        let read = sample.sequences_to_read(state);
+        for seq in &read {
+            sample.entries.insert(*seq, Entry { tenant: tenant.cloned(), removed: removed(state) });
+        }
+        read.len()
+    }
+
+    #[test]
+    fn removals_cost_few_requests_and_are_all_noticed() {
+        let acme = TenantId::parse("acme").expect("a tenant");
+        let last_seq = 1_000_000;
+        let mut sample = Sample::default();
+        let size = update(&mut sample, &state(1, last_seq, last_seq), Some(&acme));
+        assert_eq!(update(&mut sample, &state(1, last_seq, last_seq), Some(&acme)), 0);
+
+        // The oldest message is removed before each count, and no message of the sample is found again.
+        for round in 1..=size.div_ceil(CONFIRMED_MAX) as u64 {
+            let requests = update(&mut sample, &state(1 + round, last_seq, last_seq - round), None);
+            assert!(requests <= CONFIRMED_MAX, "{requests}");
+        }
+        assert!(sample.counts(&state(100, last_seq, last_seq - 99)).is_empty());
     }
 
     proptest! {
