@@ -29,12 +29,20 @@ const RESULT_WITHIN: Duration = Duration::from_secs(6 * 3_600);
 pub struct Description {
     pub config: Value,
     pub state: Value,
+    /// When an existing stream was created or restored, by the clock of the broker. An archive has no such time.
+    #[serde(default, skip_serializing)]
+    pub created: String,
 }
 
 impl Description {
     #[must_use]
     pub fn last_seq(&self) -> u64 {
         self.state["last_seq"].as_u64().unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.state["bytes"].as_u64().unwrap_or_default()
     }
 
     #[must_use]
@@ -72,9 +80,10 @@ pub enum ArchiveError {
     )]
     NoAnswer,
     #[error(
-        "not all of its replicas have copied it; check that all NATS servers run, and repeat the command"
+        "after {waited_s} s, not all of its replicas have copied it; check that all NATS servers run and stay connected, \
+         and repeat the command"
     )]
-    NotReplicated,
+    NotReplicated { waited_s: u64 },
     #[error("{0}")]
     File(#[from] io::Error),
 }

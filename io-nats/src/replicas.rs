@@ -3,7 +3,8 @@
 //! A cluster answers a restore when one server has the stream, and the others copy it afterwards. Just before a follower
 //! begins to copy, it counts as current. So all followers must stay current for a while.
 //!
-//! Limit: the stream must be idle. While messages arrive, followers are often not current.
+//! Limits: the stream must be idle, because followers are often not current while messages arrive. The wait ends after two
+//! minutes without progress, and at the latest after ten minutes plus one second for each MiB of the stream.
 
 use crate::archive::ArchiveError;
 use crate::client::{ApiAnswer, JetStreamClient};
@@ -16,6 +17,8 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 const CURRENT_FOR: Duration = Duration::from_secs(2);
 /// How long the followers may make no progress.
 const STALLED_MAX: Duration = Duration::from_secs(120);
+/// How long the whole wait may take, besides one second for each MiB.
+const TOTAL_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Replication {
@@ -49,31 +52,62 @@ impl Replication {
     }
 }
 
-/// Returns when every replica has all messages.
+/// Decides when the wait ends. Times are measured from its beginning.
+struct Progress {
+    total_max: Duration,
+    last: Replication,
+    changed_at: Duration,
+    progressed_at: Duration,
+}
+
+impl Progress {
+    fn new(stream_bytes: u64) -> Self {
+        Self {
+            total_max: TOTAL_MAX + Duration::from_secs(stream_bytes >> 20),
+            last: Replication::Unknown,
+            changed_at: Duration::ZERO,
+            progressed_at: Duration::ZERO,
+        }
+    }
+
+    /// Returns `None` if the wait goes on.
+    fn observe(&mut self, replication: Replication, now: Duration) -> Option<Result<(), ArchiveError>> {
+        // Only a falling lag is progress. A follower that comes and goes causes other changes.
+        if let (Replication::Behind(before), Replication::Behind(lag)) = (self.last, replication)
+            && lag < before
+        {
+            self.progressed_at = now;
+        }
+        if replication != self.last {
+            self.last = replication;
+            self.changed_at = now;
+        }
+
+        let is_overdue = now >= self.progressed_at + STALLED_MAX || now >= self.total_max;
+        match replication {
+            Replication::Single => Some(Ok(())),
+            Replication::Current => (now >= self.changed_at + CURRENT_FOR).then_some(Ok(())),
+            Replication::Behind(_) | Replication::Unknown => {
+                is_overdue.then_some(Err(ArchiveError::NotReplicated { waited_s: now.as_secs() }))
+            }
+        }
+    }
+}
+
+/// Returns when every replica has all messages of a stream of this size.
 ///
 /// # Errors
-/// If the replicas make no progress for two minutes.
-pub async fn wait(broker: &JetStreamClient, stream: &str) -> Result<(), ArchiveError> {
-    let mut last = Replication::Unknown;
-    let mut since = Instant::now();
+/// If that takes longer than the limits allow.
+pub async fn wait(broker: &JetStreamClient, stream: &str, stream_bytes: u64) -> Result<(), ArchiveError> {
+    let began = Instant::now();
+    let mut progress = Progress::new(stream_bytes);
     loop {
         let replication = match broker.api::<Value>(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
             ApiAnswer::Ok(info) => Replication::of(&info),
             ApiAnswer::Error(_) | ApiAnswer::NoAnswer => Replication::Unknown,
         };
-        // Any change counts as progress, and restarts both waiting times.
-        if replication != last {
-            last = replication;
-            since = Instant::now();
-        }
-
-        match replication {
-            Replication::Single => return Ok(()),
-            Replication::Current if since.elapsed() >= CURRENT_FOR => return Ok(()),
-            Replication::Behind(_) | Replication::Unknown if since.elapsed() >= STALLED_MAX => {
-                return Err(ArchiveError::NotReplicated);
-            }
-            Replication::Current | Replication::Behind(_) | Replication::Unknown => {}
+        if let Some(result) = progress.observe(replication, began.elapsed()) {
+            return result;
         }
         tokio::time::sleep(ASK_EVERY).await;
     }
@@ -83,6 +117,30 @@ pub async fn wait(broker: &JetStreamClient, stream: &str) -> Result<(), ArchiveE
 mod tests {
     use super::*;
     use serde_json::json;
+
+    /// The second at which the wait for 100 MiB ends, and whether it succeeds. `at` gives the state in each second.
+    fn end_of(at: impl Fn(u64) -> Replication) -> Option<(u64, bool)> {
+        let mut progress = Progress::new(100 << 20);
+        (0..10_000).find_map(|second| {
+            let result = progress.observe(at(second), Duration::from_secs(second))?;
+            Some((second, result.is_ok()))
+        })
+    }
+
+    #[test]
+    fn the_wait_ends_whatever_the_followers_do() {
+        use Replication::{Behind, Current, Unknown};
+
+        let copies_slowly =
+            |second: u64| if (1..500).contains(&second) { Behind(500 - second) } else { Current };
+        assert_eq!(end_of(copies_slowly), Some((502, true)));
+
+        let comes_and_goes = |second: u64| [Behind(0), Current, Unknown][second as usize % 3];
+        assert_eq!(end_of(comes_and_goes), Some((120, false)));
+
+        let begins_again_and_again = |second: u64| Behind(50 - second % 50);
+        assert_eq!(end_of(begins_again_and_again), Some((700, false)));
+    }
 
     #[test]
     fn a_stream_is_replicated_only_if_every_follower_is_current() {

@@ -78,7 +78,7 @@ impl BackupError {
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
             Self::Node { source, .. } => source.exit_code(),
-            Self::Stream { source: ArchiveError::NoAnswer | ArchiveError::NotReplicated, .. } => {
+            Self::Stream { source: ArchiveError::NoAnswer | ArchiveError::NotReplicated { .. }, .. } => {
                 exit::UNAVAILABLE
             }
             Self::File { .. } | Self::Stream { .. } | Self::Store { .. } => exit::FAILED,

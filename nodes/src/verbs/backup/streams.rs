@@ -44,11 +44,12 @@ impl Target {
             return Self::Other;
         }
 
-        if let Some(began) = found.metadata(RESTORING_METADATA) {
-            // Nodes of earlier releases do not know the mark, and may have added messages.
-            let last_stored = found.state["last_ts"].as_str().and_then(ns_of_rfc3339);
-            // The mark holds the time at which that restore began. A message that was stored later is not from the backup.
-            let has_new_messages = found.last_seq() > 0 && last_stored > ns_of_rfc3339(began);
+        if found.metadata(RESTORING_METADATA).is_some() {
+            // Nodes of earlier releases do not know the mark, and may have added messages. Such a message is later than the
+            // restore, and later than the end of the backup. All these times are from brokers.
+            let last_stored = |stream: &Description| stream.state["last_ts"].as_str().and_then(ns_of_rfc3339);
+            let backup_until = last_stored(saved).max(ns_of_rfc3339(&found.created));
+            let has_new_messages = found.last_seq() > 0 && last_stored(found) > backup_until;
             return if has_new_messages { Self::Other } else { Self::Unfinished };
         }
 
@@ -134,7 +135,7 @@ async fn create(
     description.set_metadata(RESTORING_METADATA, Some(began));
 
     archive::restore(broker, name, &description, file).await?;
-    replicas::wait(broker, name).await?;
+    replicas::wait(broker, name, description.bytes()).await?;
 
     let mut restored = archive::describe(broker, name).await?.ok_or(ArchiveError::NoAnswer)?;
     let last_seq = restored.last_seq();
@@ -154,7 +155,7 @@ mod tests {
 
     fn stream(id: &str, last_seq: u64, last_ts: &str, mark: Option<&str>) -> Description {
         let state = json!({ "last_seq": last_seq, "last_ts": last_ts });
-        let mut description = Description { config: json!({}), state };
+        let mut description = Description { config: json!({}), state, created: BEGAN.to_owned() };
         description.set_metadata(INCARNATION_METADATA, Some(id.to_owned()));
         description.set_metadata(RESTORING_METADATA, mark.map(str::to_owned));
         description
@@ -176,5 +177,18 @@ mod tests {
         ] {
             assert_eq!(Target::of(&found, &saved), target, "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_wrong_clock_does_not_change_what_is_replaced() {
+        let saved = stream("a", 10, BEFORE, None);
+        for local_time in ["2020-01-01T00:00:00.000Z", "2040-01-01T00:00:00.000Z"] {
+            assert_eq!(Target::of(&stream("a", 10, BEFORE, Some(local_time)), &saved), Target::Unfinished);
+            assert_eq!(Target::of(&stream("a", 12, AFTER, Some(local_time)), &saved), Target::Other);
+        }
+
+        // The clock of the lost broker was ahead.
+        let saved = stream("a", 10, AFTER, None);
+        assert_eq!(Target::of(&stream("a", 10, AFTER, Some(BEGAN)), &saved), Target::Unfinished);
     }
 }
