@@ -10,7 +10,7 @@
 //! | [`links`] | finds another installation that receives our messages over a leaf link |
 //! | [`archive`] | saves and restores whole streams |
 //! | [`replicas`] | waits until all replicas have a restored stream |
-//! | [`restored`] | keeps a runner with an empty store away from restored streams |
+//! | [`restored`] | keeps a runner with an empty store away from streams on which another runner has worked |
 //! | [`consumer`] | the requests of a consumer: inspecting, positioning, pulling, acknowledging |
 //! | [`store`] | LMDB through heed: one environment per partition, durable commits |
 //! | [`clock`] | the wall clock and a monotonic clock |

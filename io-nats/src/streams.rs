@@ -51,6 +51,13 @@ pub enum StreamsError {
          `cloudlysis restore --data`; if no backup has it, start once with --adopt: see docs/operations/recovery.md"
     )]
     RunnerNotRestored(PlatformStream),
+    /// A runner with an empty store would do the work of an earlier runner again.
+    #[error(
+        "stream {0} has messages of an earlier runner, but the data directory of this runner is empty, so it would call \
+         the services for all old sagas again; check --data, or delete the empty folder of the runner and restore it with \
+         `cloudlysis restore --data`; if no backup has it, start once with --adopt: see docs/operations/recovery.md"
+    )]
+    RunnerLost(PlatformStream),
     /// A stream is missing, and bootstrap was not requested.
     #[error("stream {0} does not exist; create it with --bootstrap")]
     Missing(PlatformStream),

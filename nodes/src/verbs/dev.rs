@@ -55,7 +55,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
     let broker = Broker::start(&arguments).await?;
     broker.ensure_streams(&app, stores.has_checkpoints).await?;
     if stores.is_runner_empty() && !arguments.adopt {
-        broker.check_empty_runner(&app).await?;
+        broker.check_empty_runner(&app, &settings.runner).await?;
     }
 
     let common = Common {

@@ -298,6 +298,7 @@ impl VerbError {
                 | StreamsError::Joined(_)
                 | StreamsError::Restoring(_)
                 | StreamsError::RunnerNotRestored(_)
+                | StreamsError::RunnerLost(_)
                 | StreamsError::AnotherApplication { .. }
                 | StreamsError::Refused { .. } => exit::CONFLICT,
             },

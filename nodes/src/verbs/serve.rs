@@ -12,7 +12,7 @@ use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
 use cloudlysis_io_nats::links;
-use cloudlysis_io_nats::restored;
+use cloudlysis_io_nats::restored::{self, EmptyRunner};
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::streams::{self, Application, IfMissing, StreamsError};
@@ -241,7 +241,7 @@ async fn prepare(
         NodeKind::Aggregate | NodeKind::Gateway => PartitionTenants::all(),
     };
     if settings.node() == NodeKind::Runner && !has_checkpoints && !settings.is_on(Key::Adopt) {
-        check_empty_runner(&broker, app, &placed).await?;
+        check_empty_runner(&broker, app, settings, &placed).await?;
     }
 
     let erased = erasure::find(&broker).await;
@@ -261,11 +261,13 @@ const fn streams_written_by(node: NodeKind) -> &'static [PlatformStream] {
 async fn check_empty_runner(
     broker: &JetStreamClient,
     app: &App,
+    settings: &Settings,
     placed: &PartitionTenants,
 ) -> Result<(), StreamsError> {
     let tenants = placed.tenants().borrow().clone();
+    let runner = EmptyRunner { mode: settings.mode(), partition: placed.partition(), tenants: &tenants };
     loop {
-        match restored::check_empty_runner(broker, app, &tenants).await {
+        match restored::check_empty_runner(broker, app, runner).await {
             Err(StreamsError::NoAnswer(stream)) => {
                 tracing::info!(%stream, "waiting for the broker");
                 tokio::time::sleep(STREAMS_PAUSE).await;

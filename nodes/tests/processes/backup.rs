@@ -221,7 +221,7 @@ async fn lose_the_streams(world: &mut World) -> String {
 }
 
 /// Starts a node with an empty data directory, and expects that it exits with this error.
-async fn expect_refusal(world: &World, verb: &[&str], error: &str) {
+pub(crate) async fn expect_refusal(world: &World, verb: &[&str], error: &str) {
     let data = world.data("empty").display().to_string();
     let arguments =
         world.with_addresses(&[verb, &[SHOP, "--data", &data, "--listen", "127.0.0.1:0"]].concat());

@@ -1,11 +1,12 @@
 //! Two installations on two real NATS servers, and a leaf link that comes up after both have started.
 
-use crate::backup::run;
+use crate::backup::{expect_refusal, run};
 use crate::world::cluster::free_ports;
-use crate::world::{Node, SHOP, World};
+use crate::world::{Node, World};
 use cloudlysis_testkit::eventually;
 
 const FINDING: &str = "another installation receives the messages";
+const ERROR: &str = "two streams named";
 
 /// Restarts the server of a world in a JetStream domain, with these options for leaf links.
 async fn configure(world: &mut World, domain: &str, leaf_options: &str) {
@@ -24,16 +25,6 @@ async fn wait_for_doctor(world: &World, node: &Node, finds_link: bool) {
     .await;
 }
 
-async fn expect_refused_start(world: &World, verb: &[&str]) {
-    let data = world.data("refused").display().to_string();
-    let arguments =
-        world.with_addresses(&[verb, &[SHOP, "--data", &data, "--listen", "127.0.0.1:0"]].concat());
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-
-    let (code, output) = run(world, &arguments).await;
-    assert!(code == 4 && output.contains("two streams named"), "{verb:?}: {output}");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn a_leaf_link_is_found_on_both_sides_unless_it_denies_our_subjects() {
@@ -50,9 +41,9 @@ async fn a_leaf_link_is_found_on_both_sides_unless_it_denies_our_subjects() {
     configure(&mut edge, "edge", &format!("remotes: [{{ {url} }}]")).await;
     for (world, node) in [(&hub, &at_hub), (&edge, &at_edge)] {
         wait_for_doctor(world, node, true).await;
-        expect_refused_start(world, &["serve", "aggregate"]).await;
-        expect_refused_start(world, &["serve", "runner", "--gateway", &node.url()]).await;
-        expect_refused_start(world, &["dev"]).await;
+        expect_refusal(world, &["serve", "aggregate"], ERROR).await;
+        expect_refusal(world, &["serve", "runner", "--gateway", &node.url()], ERROR).await;
+        expect_refusal(world, &["dev"], ERROR).await;
     }
 
     // This is the advice of the error.

@@ -49,6 +49,8 @@ tests_with_broker!(
     ids::invalid_ids_are_refused,
     ids::a_payload_over_the_limit_is_refused,
     restored_streams::nodes_continue_with_restored_streams,
+    restored_streams::an_empty_runner_refuses_streams_that_another_program_restored,
+    restored_streams::an_empty_runner_refuses_the_work_of_a_runner_without_consumers,
     recovery::a_runner_that_lost_its_disk_repeats_nothing,
     recovery::a_halted_node_lists_what_lost_events_had_caused,
     foreign_data::a_stream_that_can_lose_messages_is_refused_and_not_changed,

@@ -1,11 +1,13 @@
 //! Streams are lost and restored from a backup. Nodes recognise them by their content and continue.
 
+use crate::backup::expect_refusal;
 use crate::world::World;
 use async_nats::Client;
+use cloudlysis_core::ns_of_rfc3339;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
-use cloudlysis_testkit::PATIENCE;
 use cloudlysis_testkit::shop::Command;
+use cloudlysis_testkit::{PATIENCE, eventually};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 
@@ -82,4 +84,47 @@ pub(crate) async fn nodes_continue_with_restored_streams(world: World) {
     let charges =
         world.services.operations().await.iter().filter(|operation| operation.kind == "charge").count();
     assert_eq!(charges, 2, "no charge is repeated");
+}
+
+pub(crate) async fn an_empty_runner_refuses_streams_that_another_program_restored(world: World) {
+    // No saga reacts to this event, so only its age shows that it is from a backup.
+    let node = world.dev("data").await;
+    node.shop().accepted(&Command::add_stock("acme", "tea", 10)).await;
+    drop(node);
+
+    let stream = PlatformStream::AggregateEvents;
+    let broker = world.broker().await;
+    eventually("the event is a second old", async || {
+        let info = api(&broker, &format!("STREAM.INFO.{stream}"), &Value::Null).await;
+        let ns = |time: &Value| time.as_str().and_then(ns_of_rfc3339).expect("a time");
+        let is_old = ns(&info["ts"]) > ns(&info["state"]["first_ts"]) + 1_000_000_000;
+        if is_old { Ok(()) } else { Err(info.to_string()) }
+    })
+    .await;
+
+    let client = async_nats::connect(world.broker_url()).await.expect("the broker is there");
+    let saved = backup(&broker, &client, stream).await;
+    api(&broker, &format!("STREAM.DELETE.{stream}"), &Value::Null).await;
+    restore(&broker, &client, stream, saved).await;
+    expect_refusal(&world, &["dev"], "was restored from a backup").await;
+}
+
+pub(crate) async fn an_empty_runner_refuses_the_work_of_a_runner_without_consumers(world: World) {
+    let mut node = world.dev("data").await;
+    let shop = node.shop();
+    shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
+    shop.accepted(&Command::place("acme", "o-1")).await;
+    shop.order_becomes("acme", "o-1", "shipped").await;
+    node.terminate();
+    assert!(node.exit().await.success(), "{}", node.log());
+
+    api(&world.broker().await, "CONSUMER.DELETE.AGGREGATE_EVENTS.saga_events-p0", &Value::Null).await;
+    expect_refusal(&world, &["dev"], "has messages of an earlier runner").await;
+
+    // These start: a partition whose tenants are new, and a runner that adopts. Neither needs an answer of its gateway.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let gateway = format!("http://{}", silent.local_addr().expect("an address"));
+    let of_globex = ["--gateway", &gateway, "--placement", "acme=0,globex=1", "--partition", "1"];
+    drop(world.serve("runner", "new", &of_globex).await);
+    drop(world.serve("runner", "adopted", &["--gateway", &gateway, "--adopt"]).await);
 }

@@ -18,7 +18,7 @@ use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
 use cloudlysis_io_nats::links;
-use cloudlysis_io_nats::restored;
+use cloudlysis_io_nats::restored::{self, EmptyRunner};
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::streams::{self, Application, IfMissing};
 use cloudlysis_nats_server::server::Running;
@@ -57,7 +57,7 @@ impl Stores {
 
 pub(super) struct NodeSettings {
     projection: Settings,
-    runner: Settings,
+    pub(super) runner: Settings,
     pub(super) gateway: Settings,
     pub(super) aggregate: Settings,
 }
@@ -142,8 +142,10 @@ impl Broker {
     }
 
     /// Checks that the runner may begin with an empty store.
-    pub(super) async fn check_empty_runner(&self, app: &App) -> Result<(), VerbError> {
-        Ok(restored::check_empty_runner(&self.client, app, &Tenants::All).await?)
+    pub(super) async fn check_empty_runner(&self, app: &App, settings: &Settings) -> Result<(), VerbError> {
+        let tenants = Tenants::All;
+        let runner = EmptyRunner { mode: settings.mode(), partition: 0, tenants: &tenants };
+        Ok(restored::check_empty_runner(&self.client, app, runner).await?)
     }
 
     pub(super) async fn stop(self) -> Result<(), VerbError> {

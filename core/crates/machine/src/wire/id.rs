@@ -268,6 +268,14 @@ impl CommandId {
             None => Self::derive(parts),
         }
     }
+
+    /// Whether a text has the form of a derived id.
+    #[must_use]
+    pub fn is_derived(text: &str) -> bool {
+        let is_hash =
+            |digits: &str| digits.len() >= 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        text.strip_prefix("w-").is_some_and(is_hash)
+    }
 }
 
 #[cfg(test)]
@@ -319,6 +327,8 @@ mod tests {
         assert!(in_order.is_sorted(), "{in_order:?}");
         assert!(in_order.iter().all(|id| CommandId::parse(id.as_str()).is_ok()));
         assert_eq!(CommandId::derive_at(None, &["a"]), CommandId::derive(&["a"]));
+        assert!(CommandId::is_derived(CommandId::derive_at(Some(Wall::from_ms(7)), &["a"]).as_str()));
+        assert!(CommandId::is_derived(CommandId::derive(&["a"]).as_str()) && !CommandId::is_derived("w-1"));
         assert_ne!(at(7), CommandId::derive_at(Some(Wall::from_ms(7)), &["b"]));
     }
 
