@@ -45,6 +45,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
 
     let settings = NodeSettings::load(&arguments)?;
     let (guard, listener) = bind_gateway(&arguments, &settings.gateway, &app).await?;
+    let listener = listener.with_admin_routes(stores.check_routes(), &guard);
     let (starting, listener) = listener.answer_while_starting(&settings.gateway)?;
 
     let dev_services = if arguments.services { &app.dev_services[..] } else { &[] };

@@ -2,6 +2,7 @@
 
 use super::{VerbError, print};
 use crate::cli::NodeFlags;
+use axum::Router;
 use cloudlysis_backends::upstream::{Bearer, Pool, PoolOptions, Upstream};
 use cloudlysis_core::manifest::App;
 use cloudlysis_gateway::gateway::{AuditStream, Gateway, Upstreams, console, routes};
@@ -31,6 +32,8 @@ pub(super) struct GatewayListener {
     pub(super) address: SocketAddr,
     tls: Option<ServerTls>,
     access: ListenerAccess,
+    /// Served beside the routes of the gateway, and not checked by it.
+    other_routes: Router,
 }
 
 impl GatewayListener {
@@ -47,7 +50,14 @@ impl GatewayListener {
 
         let (listener, address) = super::serve::bind(settings, &access).await?;
         warn_if_open(settings);
-        Ok(Self { listener, address, tls: tls::server(settings)?, access })
+        Ok(Self { listener, address, tls: tls::server(settings)?, access, other_routes: Router::new() })
+    }
+
+    /// Adds routes that only need the admin token, like those of other nodes. With access rules, the listener may be open to
+    /// other machines without a token; then they are left out.
+    pub(super) fn with_admin_routes(self, routes: Router, guard: &Guard) -> Self {
+        let is_protected = self.access.admin.is_some() || guard.requires_credentials();
+        if is_protected { Self { other_routes: guard.around(routes), ..self } } else { self }
     }
 
     pub(super) fn url(&self) -> String {
@@ -69,7 +79,7 @@ impl GatewayListener {
         settings: &Settings,
         stop: watch::Receiver<bool>,
     ) -> JoinHandle<()> {
-        let router = routes::router(gateway, probes, settings);
+        let router = routes::router(gateway, probes, settings).merge(self.other_routes);
         server::serve(self.listener, self.tls, self.access.check_origin(self.address, router), stop)
     }
 }

@@ -5,6 +5,7 @@ use crate::backup::run;
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Fleet, World};
 use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::Command;
 use serde_json::Value;
 
 pub(crate) async fn doctor_finds_the_nodes_behind_a_gateway_and_their_problems(world: World) {
@@ -62,4 +63,16 @@ pub(crate) async fn doctor_finds_the_nodes_behind_a_gateway_and_their_problems(w
         .serve("projection", "other", &[&["--adopt", "--listen", &listen][..], &STREAM_SIZES].concat())
         .await;
     finds(0, &["streams", "certificates", "settings"]).await;
+}
+
+pub(crate) async fn doctor_checks_the_stores_of_dev(world: World) {
+    let node = world.dev("data").await;
+    let shop = node.shop();
+    shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
+    shop.accepted(&Command::place("acme", "o-1")).await;
+    shop.order_becomes("acme", "o-1", "shipped").await;
+
+    // A store that cannot be checked is a finding too.
+    let (_, output) = run(&world, &["doctor", "--stores", "--json", "--node", &node.url()]).await;
+    assert!(output.contains(r#""findings""#) && !output.contains(r#""check":"stores""#), "{output}");
 }

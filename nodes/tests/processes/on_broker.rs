@@ -21,6 +21,7 @@ tests_with_broker!(
     console::a_gateway_lists_its_nodes_and_shows_current_aggregates,
     #[ignore = "needs openssl"]
     doctor::doctor_finds_the_nodes_behind_a_gateway_and_their_problems,
+    doctor::doctor_checks_the_stores_of_dev,
     orders::an_order_is_placed_and_shipped,
     orders::an_order_cancelled_while_its_card_is_charged_is_refunded,
     orders::refused_commands_get_a_problem_with_a_code,

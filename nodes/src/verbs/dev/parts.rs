@@ -5,6 +5,8 @@
 use crate::cli::DevArguments;
 use crate::verbs::embedded;
 use crate::verbs::{VerbError, info, print};
+use axum::Router;
+use cloudlysis_backends::admin::http::store_check;
 use cloudlysis_backends::admin::reload::Reloader;
 use cloudlysis_backends::aggregate::Commands;
 use cloudlysis_backends::projection::Queries;
@@ -48,6 +50,12 @@ impl Stores {
         let runner = node_store::open(data, "runner", app)?;
         let has_checkpoints = [&aggregate, &projection, &runner].into_iter().any(node_store::has_checkpoints);
         Ok(Self { aggregate, projection, runner, has_checkpoints })
+    }
+
+    /// The routes for `doctor --stores`, which a gateway does not forward.
+    pub(super) fn check_routes(&self) -> Router {
+        let of_runner = store_check("runner", self.runner.snapshots());
+        of_runner.merge(store_check("projection", self.projection.snapshots()))
     }
 
     pub(super) fn is_runner_empty(&self) -> bool {

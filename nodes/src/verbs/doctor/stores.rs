@@ -11,7 +11,11 @@ use crate::verbs::exit;
 use crate::verbs::request::{self, RequestError};
 use cloudlysis_backends::admin::messages::process::{CheckPage, CheckQuery, DamagedRow};
 use cloudlysis_backends::admin::verbs::Operation;
+use reqwest::RequestBuilder;
+use std::time::Duration;
 
+/// The last page counts whole tables.
+const PAGE_WITHIN: Duration = Duration::from_secs(1_800);
 const LISTED_MAX: usize = 10;
 const REPAIR: &str =
     "Keep a copy of the data directory, and report this. Then see docs/operations/recovery.md.";
@@ -51,7 +55,8 @@ async fn check_store(name: &str, at: &NodeArguments, kind: &str) -> Vec<Finding>
 
     let mut findings = Vec::new();
     for DamagedRow { table, key, problem } in damage.listed {
-        findings.push(finding(format!("row `{key}` of table `{table}` is damaged: {problem}"), REPAIR));
+        let row = if key.is_empty() { String::new() } else { format!("row `{key}` of ") };
+        findings.push(finding(format!("{row}table `{table}` is damaged: {problem}"), REPAIR));
     }
     if damage.others > 0 {
         findings.push(finding(format!("{} more row(s) are damaged", damage.others), REPAIR));
@@ -68,7 +73,10 @@ async fn read_pages(at: &NodeArguments, kind: &str, damage: &mut Damage) -> Resu
     let mut next = Some(String::new());
     while let Some(after) = next {
         let query = CheckQuery { after };
-        let page = request::call::<CheckPage>(at, Operation::NodeCheck, &[kind], &query).await?.read()?;
+        let with_time = |request: RequestBuilder| request.timeout(PAGE_WITHIN);
+        let answer =
+            request::call_with::<CheckPage>(at, Operation::NodeCheck, &[kind], &query, with_time).await?;
+        let page = answer.read()?;
         for row in page.damaged {
             if damage.listed.len() < LISTED_MAX {
                 damage.listed.push(row);
@@ -85,7 +93,7 @@ fn advice_for(error: &RequestError) -> &'static str {
     match error.exit_code() {
         exit::DENIED => "Name this node with --node, and use its admin token.",
         exit::NOT_FOUND => {
-            "Run the node with `serve` of this release. `dev` and earlier releases lack this check."
+            "Earlier releases lack this check. `dev` with access rules has it only with --admin-token-file."
         }
         _ => "Read the log of the node, and try again.",
     }

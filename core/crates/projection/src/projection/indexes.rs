@@ -10,10 +10,10 @@
 //!
 //! - INV-PRJ-5: an index that queries use has exactly one entry for each row.
 
-use super::ViewRow;
 use super::registry::{faults, invariants};
 use super::walk::Walk;
-use crate::projection::keys::{ViewMeta, id_of};
+use super::{ViewRow, ViewState, stored_names};
+use crate::projection::keys::{ViewMeta, id_of, parse_view};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
@@ -22,7 +22,7 @@ use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::keys;
 use cloudlysis_machine::{invariant, json};
 use cloudlysis_manifest::query::field::{RowRef, SortField};
-use cloudlysis_manifest::query::index::{Index, Stage};
+use cloudlysis_manifest::query::index::{Index, SPACE, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -177,6 +177,53 @@ pub fn check_indexes(txn: &dyn ReadTxn, version: &Name) -> Result<(), Halt> {
             "{} of {version} lacks entries",
             index.name
         );
+    }
+    Ok(())
+}
+
+/// Checks that a row of a view can be read, and has an entry in each index that queries use (INV-PRJ-5).
+///
+/// # Errors
+/// If it does not.
+pub fn check_row(txn: &dyn ReadTxn, key: &[u8], row: &[u8]) -> Result<(), Halt> {
+    let corrupt = || Halt::Corrupt { table: Table::View, detail: "a key is not the key of a row".into() };
+    let (tenant, version, id) = parse_view(key).ok_or_else(corrupt)?;
+    let row = ViewRow::decode(row)?;
+
+    // A removal deletes the entries before the rows.
+    if ViewState::read(txn, &version)? == Some(ViewState::Clearing) {
+        return Ok(());
+    }
+
+    for index in stored(txn, &version)?.iter().filter(|index| index.stage == Stage::Ready) {
+        let (entry, _) = index.entry(&tenant.token(), row.with_id(&id));
+        let is_found = txn.get(Table::ViewIndex, &entry)?.is_some();
+        invariant!(is_found, invariants::PRJ_5, "{} of {version} lacks the entry of this row", index.name);
+    }
+    Ok(())
+}
+
+/// Checks that an entry of an index matches its row (INV-PRJ-5), unless the index is being cleared or dropped.
+///
+/// # Errors
+/// If it does not.
+pub fn check_entry(txn: &dyn ReadTxn, key: &[u8], value: &[u8]) -> Result<(), Halt> {
+    let tenant = keys::tenant_token(key, SPACE).unwrap_or_default();
+    let has_entry = |index: &Index| key.starts_with(&keys::of_view(SPACE, &tenant, &index.id));
+
+    for version in stored_names(txn, ViewMeta::Indexes)? {
+        let Some(index) = stored(txn, &version)?.into_iter().find(has_entry) else { continue };
+        if !index.is_updated() {
+            return Ok(());
+        }
+
+        let mut row_key = keys::of_view("view:", &tenant, &version);
+        row_key.extend_from_slice(Index::row_of(key, value));
+        let is_right = match txn.get(Table::View, &row_key)? {
+            Some(row) => entry_of(&index, &tenant, &row_key, row)?.0 == key,
+            None => false,
+        };
+        invariant!(is_right, invariants::PRJ_5, "this entry of {} of {version} matches no row", index.name);
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ mod version_state;
 mod walk;
 
 pub use catalog::{Catalog, Role, VersionRecord};
-pub use indexes::check_indexes;
+pub use indexes::{check_entry, check_indexes, check_row};
 pub use rows::ViewRow;
 pub use source::Source;
 pub use status::VersionStatus;

@@ -104,6 +104,6 @@ fn is_finished(txn: &dyn ReadTxn, kind: FinishedKind, key: &[u8]) -> Result<bool
     }
 }
 
-fn is_settled(ledger_row: &[u8]) -> Result<bool, Halt> {
+pub(super) fn is_settled(ledger_row: &[u8]) -> Result<bool, Halt> {
     Ok(matches!(LedgerRow::decode(ledger_row)?.phase, Phase::Settled { .. }))
 }

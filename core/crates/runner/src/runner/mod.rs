@@ -53,6 +53,7 @@ mod retention;
 mod route;
 mod source;
 pub mod store_check;
+mod store_counts;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tick;

@@ -1,14 +1,14 @@
 //! Checks a store beside its running machine, one page at a time: its rows can be read, and agree with their indexes.
 //!
 //! Each row is compared only with rows of the same snapshot. So every page can have a short snapshot of its own, and the
-//! machine can commit between two pages. Counts of whole tables would need one long snapshot, and are not checked.
+//! machine can commit between two pages. Only the last page needs a long snapshot: it compares the counts of whole tables.
 //!
-//! The store of a projection node has only the tables of dead letters among those that are checked here.
+//! The store of a projection node has the tables of dead letters too. The caller adds the checks of its other tables.
 //!
 //! Limits: a page ends after the number of rows that its caller allows, or after 4 MiB.
 
-use super::Runner;
 use super::check::check_is_finished;
+use super::{Runner, store_counts};
 use crate::saga::{Incoming, Instance, Sagas, history, keys};
 use crate::schedule::{Timer, Timers};
 use cloudlysis_consumer::dead_letters::DeadLetters;
@@ -22,7 +22,7 @@ use std::ops::ControlFlow;
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// Checks one row, given its key and its value.
-type CheckRow = fn(&dyn ReadTxn, &[u8], &[u8]) -> Result<(), Halt>;
+pub type CheckRow = fn(&dyn ReadTxn, &[u8], &[u8]) -> Result<(), Halt>;
 
 /// The tables in the order in which they are checked. A start reads the definitions, schedules and deferred messages.
 const TABLES: [(Table, CheckRow); 11] = [
@@ -44,7 +44,7 @@ const TABLES: [(Table, CheckRow); 11] = [
 /// The row at which a page begins. The default is the beginning of the store.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Cursor {
-    /// An index into the list of tables.
+    /// An index into the list of tables. The index after the last table stands for the counts.
     table: u8,
     key: Vec<u8>,
 }
@@ -55,11 +55,12 @@ impl Cursor {
         [&[self.table][..], &self.key[..]].concat()
     }
 
-    /// Returns `None` if the bytes are not a cursor. No bytes are the beginning of the store.
+    /// Returns `None` if the bytes are not a cursor. No bytes are the beginning of the store. `further` is as for
+    /// [`page`].
     #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &[u8], further: &[(Table, CheckRow)]) -> Option<Self> {
         let Some((&table, key)) = bytes.split_first() else { return Some(Self::default()) };
-        let is_valid = usize::from(table) < TABLES.len() && key.len() <= KEY_BYTES_MAX;
+        let is_valid = usize::from(table) <= TABLES.len() + further.len() && key.len() <= KEY_BYTES_MAX;
         is_valid.then(|| Self { table, key: key.to_vec() })
     }
 }
@@ -68,6 +69,7 @@ impl Cursor {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DamagedRow {
     pub table: Table,
+    /// Empty if the counts of the whole table are wrong.
     pub key: Vec<u8>,
     pub why: Halt,
 }
@@ -81,14 +83,37 @@ pub struct Page {
     pub next: Option<Cursor>,
 }
 
-/// Checks up to `rows_max` rows.
+impl Page {
+    /// Adds the result of a check. Only a failure of the store is an error.
+    fn record(&mut self, table: Table, key: &[u8], result: Result<(), Halt>) -> Result<(), Halt> {
+        match result {
+            Ok(()) => {}
+            Err(Halt::Store(error)) => return Err(Halt::Store(error)),
+            Err(why) => self.damaged.push(DamagedRow { table, key: key.to_vec(), why }),
+        }
+        Ok(())
+    }
+}
+
+/// Checks up to `rows_max` rows, or the counts. `further` has the tables of other machines.
 ///
 /// # Errors
 /// When the store fails. A damaged row is not an error.
-pub fn page(txn: &dyn ReadTxn, from: &Cursor, rows_max: usize) -> Result<Page, Halt> {
+pub fn page(
+    txn: &dyn ReadTxn,
+    further: &[(Table, CheckRow)],
+    from: &Cursor,
+    rows_max: usize,
+) -> Result<Page, Halt> {
+    let tables: Vec<(Table, CheckRow)> = TABLES.into_iter().chain(further.iter().copied()).collect();
+    if usize::from(from.table) >= tables.len() {
+        return counts(txn);
+    }
+
     let mut page = Page::default();
     let mut bytes = 0;
-    for (nth, (table, check)) in (0_u8..).zip(TABLES).skip(usize::from(from.table)) {
+    let mut after_tables = from.table;
+    for (nth, (table, check)) in (0_u8..).zip(tables).skip(usize::from(from.table)) {
         let first: &[u8] = if nth == from.table { &from.key } else { &[] };
         try_scan(txn, table, first, &mut |key, row| {
             if page.rows == rows_max || bytes >= PAGE_BYTES_MAX {
@@ -98,17 +123,24 @@ pub fn page(txn: &dyn ReadTxn, from: &Cursor, rows_max: usize) -> Result<Page, H
             page.rows += 1;
             bytes += row.len();
 
-            match check(txn, key, row) {
-                Ok(()) => {}
-                Err(Halt::Store(error)) => return Err(Halt::Store(error)),
-                Err(why) => page.damaged.push(DamagedRow { table, key: key.to_vec(), why }),
-            }
+            page.record(table, key, check(txn, key, row))?;
             Ok(ControlFlow::Continue(()))
         })?;
 
         if page.next.is_some() {
-            break;
+            return Ok(page);
         }
+        after_tables = nth + 1;
+    }
+
+    page.next = Some(Cursor { table: after_tables, key: Vec::new() });
+    Ok(page)
+}
+
+fn counts(txn: &dyn ReadTxn) -> Result<Page, Halt> {
+    let mut page = Page::default();
+    for (table, check) in store_counts::CHECKS {
+        page.record(table, b"", check(txn))?;
     }
     Ok(page)
 }

@@ -206,14 +206,18 @@ impl Sagas {
         try_scan(txn, Table::SagaDone, b"", &mut |key, _| {
             Self::check_owner_of_stored_work(txn, key).map(ControlFlow::Continue)
         })?;
+        Self::check_users(txn, &running)
+    }
 
-        let mut pinned = BTreeMap::new();
+    /// INV-SAGA-8: the stored counts equal `running`, the number of open instances of each definition.
+    pub(crate) fn check_users(txn: &dyn ReadTxn, running: &BTreeMap<String, u64>) -> Result<(), Halt> {
+        let mut pinned = BTreeMap::<String, u64>::new();
         try_scan(txn, Table::SagaPinned, b"", &mut |key, row| {
             pinned.insert(text(key)?.to_owned(), user_count(Some(row)));
             Ok(ControlFlow::Continue(()))
         })?;
         invariant!(
-            running == pinned,
+            *running == pinned,
             invariants::SAGA_8,
             "used by running instances: {running:?}; counted: {pinned:?}"
         );

@@ -3,8 +3,10 @@
 use super::node::{Node, view};
 use super::{Config, blocked_keys, config_with, name};
 use crate::projection::keys::ViewMeta;
+use crate::projection::{check_entry, check_row};
 use crate::query::{Change, Count, Position, PositionStatus, QueryError, Search};
 use cloudlysis_machine::store::Table;
+use cloudlysis_machine::store::memory::MemoryStore;
 use cloudlysis_machine::wire::token;
 use cloudlysis_manifest::access::{RowRule, RowRules};
 use proptest::prelude::*;
@@ -46,6 +48,33 @@ pub(super) fn an_index_is_added_without_a_replay() {
     node.settle();
     assert_eq!(node.search("a == 1", "-b", |search| search.page(&next, 2)), Err(QueryError::IndexRemoved));
     assert_eq!(node.harness.store.table(Table::ViewIndex).count(), 19);
+}
+
+/// The numbers of damaged rows and of damaged entries.
+fn damage(store: &MemoryStore) -> (usize, usize) {
+    let rows = store.table(Table::View).filter(|&(key, row)| check_row(store, key, row).is_err());
+    let entries =
+        store.table(Table::ViewIndex).filter(|&(key, value)| check_entry(store, key, value).is_err());
+    (rows.count(), entries.count())
+}
+
+#[test]
+fn rows_and_entries_are_checked_against_each_other() {
+    let mut node = Node::new(copying("by_a: [a]"));
+    (0..3).for_each(|n| _ = node.add(&format!("r{n}"), json!({ "a": n })));
+    node.settle();
+    let healthy = &node.harness.store;
+    assert_eq!(damage(healthy), (0, 0));
+
+    for (lost, found) in [(Table::ViewIndex, (3, 0)), (Table::View, (0, 3))] {
+        let mut store = healthy.clone();
+        store.rows.retain(|(table, _), _| *table != lost);
+        assert_eq!(damage(&store), found, "{lost}");
+    }
+
+    let mut store = healthy.clone();
+    store.rows.insert((Table::View, b"view:acme:odd:r0".to_vec()), b"{".to_vec());
+    assert_eq!(damage(&store), (1, 1));
 }
 
 #[test]

@@ -159,11 +159,11 @@ fn check_store(store: &MemoryStore, rows_max: usize) -> (usize, Vec<Table>) {
     let mut damaged = Vec::new();
     let mut from = Some(Cursor::default());
     while let Some(cursor) = from {
-        let page = store_check::page(store, &cursor, rows_max).expect("reads");
+        let page = store_check::page(store, &[], &cursor, rows_max).expect("reads");
         assert!(page.rows <= rows_max);
         rows += page.rows;
         damaged.extend(page.damaged.iter().map(|row| row.table));
-        from = page.next.map(|next| Cursor::decode(&next.encode()).expect("a cursor"));
+        from = page.next.map(|next| Cursor::decode(&next.encode(), &[]).expect("a cursor"));
     }
     (rows, damaged)
 }
@@ -222,4 +222,22 @@ fn every_row_can_be_read_whatever_the_depth_of_a_message() {
             store.table(Table::SagaHeld).map(|(_, row)| json::depth(row)).fold(deepest_row, usize::max);
     }
     assert!(deepest_row > 127, "no row was deeper than the parser allows by default");
+}
+
+#[test]
+fn the_check_of_a_store_finds_wrong_counts() {
+    let healthy = world_with(2).harness.store.clone();
+
+    for (lost, reported) in [(Table::SagaPinned, Table::Saga), (Table::Ended, Table::Effect)] {
+        let mut store = healthy.clone();
+        store.rows.retain(|(table, _), _| *table != lost);
+        assert!(check_store(&store, 3).1.contains(&reported), "{lost}");
+    }
+
+    for (surplus, reported) in [(Table::Timer, Table::Timer), (Table::DeadLetterGroup, Table::DeadLetterKey)]
+    {
+        let mut store = healthy.clone();
+        store.rows.insert((surplus, b"surplus".to_vec()), b"{}".to_vec());
+        assert_eq!(check_store(&store, 3).1, [reported], "{surplus}");
+    }
 }

@@ -1,7 +1,7 @@
 //! The HTTP route that checks the store of a node, one page at a time. A gateway does not offer it, because its answers are
 //! about all tenants.
 //!
-//! Each page has a snapshot of its own. One long snapshot would keep the store from growing, and so stop the partition.
+//! Each page has a snapshot of its own, because a store cannot grow during a snapshot. Only that of the last page is long.
 //!
 //! Limits: a page has 1,000 rows.
 
@@ -13,7 +13,8 @@ use axum::extract::{Query, State};
 use axum::{Json, Router};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use cloudlysis_core::runner::store_check::{self, Cursor};
+use cloudlysis_core::runner::store_check::{self, CheckRow, Cursor};
+use cloudlysis_core::{Table, projection};
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_process::admin_error::AdminError;
 use tokio::task::spawn_blocking;
@@ -21,6 +22,10 @@ use tokio::task::spawn_blocking;
 const ROWS_MAX: usize = 1_000;
 /// The reason for a damaged row can contain the whole row, so it is shortened.
 const PROBLEM_CHARS_MAX: usize = 300;
+
+/// These tables are empty in the store of a runner.
+const VIEWS: [(Table, CheckRow); 2] =
+    [(Table::View, projection::check_row), (Table::ViewIndex, projection::check_entry)];
 
 /// `node` is `runner` or `projection`.
 pub fn router(node: &str, snapshots: Snapshots) -> Router {
@@ -33,11 +38,11 @@ pub(super) async fn page(
     request: Result<Query<CheckQuery>, QueryRejection>,
 ) -> Result<Json<CheckPage>, AdminError> {
     let CheckQuery { after } = query(request)?;
-    let from = URL_SAFE_NO_PAD.decode(after).ok().and_then(|bytes| Cursor::decode(&bytes));
+    let from = URL_SAFE_NO_PAD.decode(after).ok().and_then(|bytes| Cursor::decode(&bytes, &VIEWS));
     let from = from.ok_or_else(|| AdminError::invalid("after", "it is not the `next` of a page"))?;
 
     // Most of these rows are not in the cache of the system, so the check waits for the disk.
-    let check = move || rows::read(&snapshots, |txn| store_check::page(txn, &from, ROWS_MAX));
+    let check = move || rows::read(&snapshots, |txn| store_check::page(txn, &VIEWS, &from, ROWS_MAX));
     let checked = spawn_blocking(check).await.map_err(AdminError::unreadable)??;
 
     Ok(Json(CheckPage {

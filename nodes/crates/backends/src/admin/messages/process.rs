@@ -35,7 +35,7 @@ pub struct CheckPage {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DamagedRow {
     pub table: String,
-    /// Bytes that are not visible ASCII characters are escaped.
+    /// Bytes that are not visible ASCII characters are escaped. Empty if the counts of the whole table are wrong.
     pub key: String,
     pub problem: String,
 }
