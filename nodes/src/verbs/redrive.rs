@@ -127,6 +127,7 @@ impl<'n> Client<'n> {
         options: RunBody,
     ) -> Result<(), VerbError> {
         let SelectionArguments { selection, keys, reason, detach } = arguments;
+        let creates_selections = selection.is_none();
         let ids: Vec<String> = match selection {
             Some(id) => vec![id],
             None => {
@@ -137,21 +138,35 @@ impl<'n> Client<'n> {
         };
 
         let mut failed = 0;
-        for id in ids {
-            let started = match self.change_selection(operation, &id, &options).await {
+        for (index, id) in ids.iter().enumerate() {
+            let started = match self.change_selection(operation, id, &options).await {
                 Ok(selection) => selection,
                 // The selection has already ended. Its result is printed.
                 Err(RequestError::Refused { status: 409, code, .. }) if code == "already_finished" => {
-                    self.show_selection(&id).await?
+                    self.show_selection(id).await?
+                }
+                // After any other error, the selection may have started.
+                Err(error @ RequestError::Refused { status: 400..=499, .. }) if creates_selections => {
+                    self.give_back(&ids[index..]).await;
+                    return Err(error.into());
                 }
                 Err(error) => return Err(error.into()),
             };
 
-            let selection = if detach { started } else { self.wait_for_end(&id, started).await? };
+            let selection = if detach { started } else { self.wait_for_end(id, started).await? };
             selection.print(self.node, line)?;
             failed += selection.read()?.selection.failed;
         }
         if failed > 0 { Err(VerbError::FailedAgain { keys: failed }) } else { Ok(()) }
+    }
+
+    /// Ends selections that will not start, so that others can select their keys.
+    async fn give_back(&self, ids: &[String]) {
+        for id in ids {
+            if let Err(error) = self.change_selection(Operation::DlqUnselect, id, &RunBody::default()).await {
+                progress(&format!("selection {id} still has its keys; end it with `dlq unselect`: {error}"));
+            }
+        }
     }
 
     pub(super) async fn purge(&self, reason: String) -> Result<(), VerbError> {

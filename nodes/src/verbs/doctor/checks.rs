@@ -424,7 +424,11 @@ fn consumers(facts: &Facts, out: &mut Findings) {
         if consumer.paused {
             out.add(Error, subject, "it is paused", "Resume it with `nats consumer resume`.");
         } else if !is_known && consumer.num_waiting == 0 && facts.silent.is_empty() {
-            let advice = "Start its node. Delete the consumer only if it is of a projection node that you have removed.";
+            let advice = match facts.unready_node_for(&consumer.name) {
+                Some(node) => format!("Its node runs, but is not ready. First solve the error of {}.", node.name),
+                None => "Start its node. Delete the consumer only if it is of a projection node that you have removed."
+                    .to_owned(),
+            };
             out.add(Warning, subject, format!("no node reads it; {pending} message(s) wait"), advice);
         } else if pending > PENDING_WARNING {
             out.add(

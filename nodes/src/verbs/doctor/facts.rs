@@ -7,7 +7,7 @@ use crate::verbs::{VerbError, exit};
 use cloudlysis_core::Wall;
 use cloudlysis_core::placement::Placement;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
-use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_io_nats::clock::Clock;
@@ -156,6 +156,24 @@ async fn examine_node(at: &NodeArguments) -> Result<Node, RequestError> {
 }
 
 impl Facts {
+    /// A node that runs and should read this consumer, but has halted or is not ready for another reason.
+    pub(super) fn unready_node_for(&self, consumer: &str) -> Option<&Node> {
+        let (partition, _) = ConsumerName::node_of(consumer)?;
+        let role = ConsumerRole::ALL.into_iter().find(|role| role.is_of(consumer))?;
+        let (kind, other_mode) = match role {
+            ConsumerRole::Projection => ("projection", None),
+            ConsumerRole::SagaEvents | ConsumerRole::SagaResults => ("runner", Some("effect")),
+            ConsumerRole::EffectCommands => ("runner", Some("saga")),
+        };
+
+        self.nodes.iter().find(|node| {
+            let Some(store) = node.info.nodes.get(kind) else { return false };
+            let has_other_mode = other_mode.is_some() && store.mode.as_deref() == other_mode;
+            let is_unready = node.readiness.reasons.iter().any(|reason| reason.starts_with(kind));
+            store.partition == partition && !has_other_mode && is_unready
+        })
+    }
+
     /// Whether the process of a node has answered already, at another address.
     fn has_process_of(&self, node: &Node) -> bool {
         let Some(host) = &node.info.host else { return false };

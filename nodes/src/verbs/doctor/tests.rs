@@ -73,6 +73,19 @@ fn errors_come_first_and_causes_before_their_consequences() {
 }
 
 #[test]
+fn a_consumer_that_nobody_reads_may_belong_to_a_node_that_has_halted() {
+    let mut halted = runner("runner", "all");
+    halted.readiness.reasons = vec!["runner: halted: why".to_owned()];
+    let nodes = vec![halted];
+    let now = Wall::from_ms(0);
+    let facts = Facts { now, nodes, silent: Vec::new(), has_gateway: true, broker: Ok(Broker::default()) };
+
+    let node_for = |consumer: &str| facts.unready_node_for(consumer).map(|node| node.name.as_str());
+    assert_eq!(["saga_events-p0", "effect_commands-p0"].map(node_for), [Some("runner"); 2]);
+    assert_eq!(["saga_events-p1", "projection-orders-v1-p0"].map(node_for), [None; 2]);
+}
+
+#[test]
 fn each_partition_with_tenants_needs_its_nodes() {
     let found = findings(|nodes| {
         nodes[2].info.nodes.values_mut().for_each(|runner| runner.mode = Some("saga".to_owned()))
