@@ -91,7 +91,7 @@ const JSON: [(&str, &str); 58] = [
     ),
     (
         "saga ls",
-        "on each line `saga`, `correlation`, `tenant_id`, `status`, `paused`, `quarantined`, `started_at`, `ended_at`, `stuck`, `failing_effect`",
+        "on each line `saga`, `correlation`, `tenant_id`, `status`, `paused`, `quarantined`, `started_at`, `ended_at`, `stuck`, `failing_effect`, `run`",
     ),
     (
         "saga replay",

@@ -160,13 +160,19 @@ fn state(status: &str, is_paused: bool, is_quarantined: bool) -> String {
     format!("{status}{paused}{quarantined}")
 }
 
+/// The number of a run, as it follows the state. Empty for the first run.
+fn run_text(run: u64) -> String {
+    if run > 1 { format!(", run {run}") } else { String::new() }
+}
+
 fn columns(tenant: &str, saga: &str, id: &str, state: &str) -> String {
     format!("{tenant:<16} {saga:<20} {id:<32} {state}")
 }
 
 fn row(item: ListItem) -> String {
-    let ListedInstance { tenant_id, saga, correlation, status, paused, stuck, .. } = item.listed;
+    let ListedInstance { tenant_id, saga, correlation, status, paused, stuck, run, .. } = item.listed;
     let state = state(&status, paused, item.quarantined) + if stuck { ", stuck" } else { "" };
+    let state = state + &run_text(run.unwrap_or(1));
     columns(tenant(&tenant_id), saga.as_str(), &cell(correlation.as_str()), &state)
 }
 

@@ -908,6 +908,9 @@ pub struct ListedSaga {
     /// A step has ended, no program reacted to it, and nothing is in flight. `ShowSaga` gives the reason.
     #[prost(bool, tag = "9")]
     pub stuck: bool,
+    /// The number of its run, from the second one on.
+    #[prost(uint64, optional, tag = "10")]
+    pub run: ::core::option::Option<u64>,
 }
 /// Identifies an instance.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -971,6 +974,30 @@ pub struct ShowSagaResponse {
     /// For a finished instance: work items that are still carried out.
     #[prost(message, repeated, tag = "16")]
     pub still_open: ::prost::alloc::vec::Vec<WaitsFor>,
+    /// Whether its next start event begins a new run: its manifest has `runs: many`.
+    #[prost(bool, tag = "17")]
+    pub many_runs: bool,
+    /// The number of its run. It begins at 1, also after the retention has removed the instance.
+    #[prost(uint64, tag = "18")]
+    pub run: u64,
+    /// The start events that wait until this run has finished, in order.
+    #[prost(message, repeated, tag = "19")]
+    pub waiting_starts: ::prost::alloc::vec::Vec<WaitingStart>,
+    /// How many start events it has ignored after it had finished.
+    #[prost(uint64, tag = "20")]
+    pub ignored_starts: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitingStart {
+    /// As the manifest names it, such as `subscription.renewed`.
+    #[prost(string, tag = "1")]
+    pub trigger: ::prost::alloc::string::String,
+    /// The timestamp in its message.
+    #[prost(uint64, optional, tag = "2")]
+    pub at_ms: ::core::option::Option<u64>,
+    /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
+    #[prost(uint64, optional, tag = "3")]
+    pub stream_seq: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PausedSaga {

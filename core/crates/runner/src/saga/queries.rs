@@ -82,6 +82,17 @@ pub enum WaitsFor {
     },
 }
 
+/// A start event or an occurrence that begins its run when the earlier runs have finished.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct WaitingStart {
+    /// As the manifest names it, such as `subscription.renewed`.
+    pub trigger: String,
+    /// The timestamp in its message.
+    pub at: Option<Wall>,
+    /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
+    pub stream_seq: Option<u64>,
+}
+
 /// A command with which an operator can handle a dead letter.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Remedy {
@@ -133,6 +144,19 @@ pub fn show(
     correlation: &EntityId,
 ) -> Result<Option<Instance>, Halt> {
     txn.get(Table::Saga, &keys::saga(tenant, saga, correlation))?.map(Instance::decode).transpose()
+}
+
+/// The start events that wait until the open run of an instance has finished, in order.
+#[must_use]
+pub fn waiting_starts(instance: &Instance) -> Vec<WaitingStart> {
+    let starts = instance.starts.waiting.iter().filter(|waiting| waiting.starts);
+    starts
+        .map(|start| WaitingStart {
+            trigger: start.trigger.to_string(),
+            at: start.at,
+            stream_seq: start.stream_seq,
+        })
+        .collect()
 }
 
 /// What an instance waits for: first operators, then its work items, its timers, and the messages to which its

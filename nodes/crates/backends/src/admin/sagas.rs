@@ -81,6 +81,8 @@ pub struct InstanceDetails {
     pub instance: Instance,
     /// The hash of the current definition, if the application contains the saga.
     pub today: Option<String>,
+    /// Whether its next start event begins a new run.
+    pub has_many_runs: bool,
     pub waits_for: Vec<WaitsFor>,
     /// For a finished instance: work items that are still carried out.
     pub still_open: Vec<WaitsFor>,
@@ -238,6 +240,11 @@ impl Sagas {
             find_blocked_key(txn, tenant, saga, correlation)
         })?;
 
+        // A finished instance begins its next run by the current definition.
+        let current = self.current_definition(&key.saga);
+        let for_starts = if instance.status.is_final() { &current } else { &definition };
+        let has_many_runs = for_starts.as_ref().is_some_and(|definition| definition.has_many_runs);
+
         let waits_for = match definition {
             Some(definition) => rows::read(&self.snapshots, |txn| {
                 queries::waits_for(txn, (&key.tenant, &key.correlation), &definition, &instance)
@@ -250,8 +257,8 @@ impl Sagas {
             Vec::new()
         };
 
-        let today = self.current_definition(&key.saga).map(|definition| definition.hash.clone());
-        Ok(InstanceDetails { key, instance, today, waits_for, still_open, quarantined })
+        let today = current.map(|definition| definition.hash.clone());
+        Ok(InstanceDetails { key, instance, today, has_many_runs, waits_for, still_open, quarantined })
     }
 
     /// Performs an operation on an instance.

@@ -127,6 +127,9 @@ pub struct ListedInstance {
     pub started_at: Option<Wall>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Wall>,
+    /// The number of its run, from the second one on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<u64>,
 }
 
 /// A page of a list.
@@ -219,6 +222,7 @@ impl PageReader<'_> {
                 stuck,
                 started_at: instance.began_at,
                 ended_at: instance.ended_at,
+                run: (instance.earlier_runs() > 0).then(|| instance.earlier_runs() + 1),
             });
         }
         Ok(())

@@ -3,7 +3,7 @@
 use super::{
     Harness, Input, Instance, Reported, SagaConfig, TestMachine, ended, happened, instance, shop_with, tenant,
 };
-use crate::saga::{Dispatch, HELD_MAX, InstanceEvent, ReplayResult, history};
+use crate::saga::{Dispatch, HELD_MAX, InstanceEvent, ReplayResult, history, queries};
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::injected_faults;
 use cloudlysis_machine::time::Wall;
@@ -140,6 +140,24 @@ fn events_of_an_earlier_run_do_not_reach_a_later_one() {
 
     harness.turn([Input::Happened(Box::new(shipped))]);
     assert!(monthly(&harness).state["shipped"].is_null());
+}
+
+#[test]
+fn queries_show_the_run_and_the_start_events_that_wait_for_it() {
+    let shown = |harness: &Harness<TestMachine>| {
+        let all = queries::InstanceFilter::default();
+        let page = queries::list(&harness.store, &Natives::default(), &all, b"", 10).expect("a page");
+        (page.instances[0].run, queries::waiting_starts(&monthly(harness)))
+    };
+    let mut harness = with_many_runs();
+    harness.turn([start(1, 10)]);
+    assert_eq!(shown(&harness), (None, Vec::new()));
+
+    finish(&mut harness);
+    harness.turn([start(2, 20), start(3, 30)]);
+    let trigger = "order.order_placed".to_owned();
+    let waiting = queries::WaitingStart { trigger, at: Some(Wall::from_ms(30)), stream_seq: Some(3) };
+    assert_eq!(shown(&harness), (Some(2), vec![waiting]));
 }
 
 #[test]

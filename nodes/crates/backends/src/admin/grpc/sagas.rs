@@ -15,7 +15,7 @@ use crate::admin::timeline::{Request as RequestedWork, Step, Timeline};
 use cloudlysis_core::Wall;
 use cloudlysis_core::dead_letters::Cause;
 use cloudlysis_core::operator::Reason;
-use cloudlysis_core::saga::queries::{EffectWaited, ListedInstance, Remedy, WaitsFor};
+use cloudlysis_core::saga::queries::{self, EffectWaited, ListedInstance, Remedy, WaitingStart, WaitsFor};
 use cloudlysis_core::saga::{
     ForcedEnd, InstanceAfterCommand, Intervention, Paused, PendingTimer, ReplayCounts, Verb, Work, WorkState,
 };
@@ -59,7 +59,8 @@ pub(super) async fn list(
 
 fn wire_list_item(item: ListItem) -> wire::ListedSaga {
     let ListItem { listed, quarantined, failing_effect: _ } = item;
-    let ListedInstance { tenant_id, saga, correlation, status, paused, stuck, started_at, ended_at } = listed;
+    let ListedInstance { tenant_id, saga, correlation, status, paused, stuck, started_at, ended_at, run } =
+        listed;
     wire::ListedSaga {
         tenant_id: tenant_id.to_string(),
         saga: saga.to_string(),
@@ -70,6 +71,7 @@ fn wire_list_item(item: ListItem) -> wire::ListedSaga {
         stuck,
         started_at_ms: started_at.map(Wall::as_ms),
         ended_at_ms: ended_at.map(Wall::as_ms),
+        run,
     }
 }
 
@@ -77,9 +79,12 @@ pub(super) fn show(
     sagas: &Sagas,
     request: wire::ShowSagaRequest,
 ) -> Result<wire::ShowSagaResponse, AdminError> {
-    let InstanceDetails { key, instance, today, waits_for, still_open, quarantined } =
+    let InstanceDetails { key, instance, today, has_many_runs, waits_for, still_open, quarantined } =
         sagas.show(key(request.key)?)?;
     let earlier_works = instance.earlier_works();
+    let run = instance.earlier_runs() + 1;
+    let waiting_starts = queries::waiting_starts(&instance);
+    let ignored_starts = instance.ignored_starts();
 
     Ok(wire::ShowSagaResponse {
         key: Some(wire_key(&key)),
@@ -102,8 +107,16 @@ pub(super) fn show(
         still_open: still_open.into_iter().map(wire_waits_for).collect(),
         quarantined: quarantined.map(wire_blocked_key),
         restarts: instance.restarts,
+        many_runs: has_many_runs,
+        run,
+        waiting_starts: waiting_starts.into_iter().map(waiting_start).collect(),
+        ignored_starts,
         ended_at_ms: instance.ended_at.map(Wall::as_ms),
     })
+}
+
+fn waiting_start(WaitingStart { trigger, at, stream_seq }: WaitingStart) -> wire::WaitingStart {
+    wire::WaitingStart { trigger, at_ms: at.map(Wall::as_ms), stream_seq }
 }
 
 fn intervention(Intervention { verb, at, reason }: Intervention) -> wire::Intervention {

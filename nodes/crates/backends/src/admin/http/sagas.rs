@@ -20,7 +20,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use cloudlysis_core::saga::history::SagaHistory;
 use cloudlysis_core::saga::lost::AffectedInstance;
-use cloudlysis_core::saga::{InstanceAfterCommand, Verb};
+use cloudlysis_core::saga::{InstanceAfterCommand, Verb, queries};
 use cloudlysis_process::admin_error::AdminError;
 use cloudlysis_process::context;
 
@@ -50,10 +50,13 @@ pub(super) async fn show(
     headers: HeaderMap,
 ) -> Result<Sorted<ShownInstance>, AdminError> {
     let (saga, id) = path(params)?;
-    let InstanceDetails { key, instance, today, waits_for, still_open, quarantined } =
+    let InstanceDetails { key, instance, today, has_many_runs, waits_for, still_open, quarantined } =
         sagas.show(Key::parse(tenant_or_default(&headers)?, &saga, &id)?)?;
 
     let earlier_works = instance.earlier_works();
+    let run = instance.earlier_runs() + 1;
+    let waiting_starts = queries::waiting_starts(&instance);
+    let ignored_starts = instance.ignored_starts();
     Ok(Sorted(ShownInstance {
         tenant_id: key.tenant,
         saga: key.saga,
@@ -62,6 +65,10 @@ pub(super) async fn show(
         paused: instance.paused,
         intervention: instance.intervention,
         restarts: instance.restarts,
+        many_runs: has_many_runs,
+        run,
+        waiting_starts,
+        ignored_starts,
         started_at: instance.began_at,
         ended_at: instance.ended_at,
         definition: Definition { reacts_by: instance.definition, today },

@@ -9,7 +9,7 @@ pub use crate::admin::timeline::Timeline;
 use super::page;
 use cloudlysis_core::Wall;
 use cloudlysis_core::dead_letters::BlockedKey;
-use cloudlysis_core::saga::queries::{StatusFilter, WaitsFor};
+use cloudlysis_core::saga::queries::{StatusFilter, WaitingStart, WaitsFor};
 use cloudlysis_core::saga::{Intervention, Paused, PendingTimer, Work};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use serde::{Deserialize, Serialize};
@@ -68,6 +68,18 @@ pub struct ShownInstance {
     /// Present if an operator cancelled or killed it.
     pub intervention: Option<Intervention>,
     pub restarts: u32,
+    /// Whether its next start event begins a new run: its manifest has `runs: many`.
+    #[serde(default)]
+    pub many_runs: bool,
+    /// The number of its run. It begins at 1, also after the retention has removed the instance.
+    #[serde(default = "first_run")]
+    pub run: u64,
+    /// The start events that wait until this run has finished, in order.
+    #[serde(default)]
+    pub waiting_starts: Vec<WaitingStart>,
+    /// How many start events it has ignored after it had finished.
+    #[serde(default)]
+    pub ignored_starts: u64,
     /// The time of its first message, if that is known. Times are in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Wall>,
@@ -88,6 +100,10 @@ pub struct ShownInstance {
     pub still_open: Vec<WaitsFor>,
     /// The blocked key of the instance, if it has dead letters.
     pub quarantined: Option<BlockedKey>,
+}
+
+const fn first_run() -> u64 {
+    1
 }
 
 /// The definition of an instance.

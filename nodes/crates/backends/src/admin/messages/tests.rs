@@ -25,6 +25,8 @@ fn instance() -> Value {
         "state": { "sum": 0.1, "count": u64::MAX },
         "works": [{ "id": "w-1", "name": "charge", "nth": 0, "compensates": false, "state": "in_flight" }],
         "earlier_works": 3, "timers": [{ "id": "t-1", "name": "patience", "due": 4 }],
+        "many_runs": true, "run": 2, "ignored_starts": 1,
+        "waiting_starts": [{ "trigger": "order.paid", "at": 5, "stream_seq": null }],
         "correlation_id": "c-1",
         "waits_for": [
             { "kind": "resume", "reason": "why", "since": 1, "held": 2 },
@@ -161,6 +163,9 @@ fn fields_that_earlier_releases_did_not_send_have_defaults() {
         rewritten::<ShownInstance>(&old),
         with(instance(), json!({ "earlier_works": 0, "still_open": [] }))
     );
+    let old = without(instance(), &["many_runs", "run", "waiting_starts", "ignored_starts"]);
+    let defaults = json!({ "many_runs": false, "run": 1, "waiting_starts": [], "ignored_starts": 0 });
+    assert_eq!(rewritten::<ShownInstance>(&old), with(instance(), defaults));
     let old = json!({ "effects": [without(effect(), &["in_doubt"])], "next": null });
     let expected = with(effect(), json!({ "in_doubt": false, "abandoned": null }));
     assert_eq!(rewritten::<EffectsPage>(&old)["effects"][0], expected);
