@@ -107,7 +107,10 @@ const JSON: [(&str, &str); 58] = [
         "the instance with its state; also without `--json`. With `--history`: `truncated`, `steps` (each with `at`, `kind`, `name`, `detail`, `failed`, `work_id`, `event`, `requests`, `timers`, `status`)",
     ),
     ("saga signal", "`signal_id`, `stream_seq`, `duplicate`; also without `--json`"),
-    ("saga why", "`status`, `paused`, `intervention`, `quarantined`, `waits_for`, `still_open`"),
+    (
+        "saga why",
+        "`status`, `paused`, `intervention`, `quarantined`, `waits_for`, `still_open`, `run`, `waiting_starts`, `ignored_starts`",
+    ),
     (
         "schedule ls",
         "on each line `schedule`, `tenant_id`, `when`, `overlap`, `next_at`, `fired`, `running`, `queued_at`, `paused`, `backfill`, `asked`, `counts`, `error`",

@@ -12,7 +12,7 @@ use cloudlysis_backends::admin::messages::sagas::{
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::dead_letters::Cause;
 use cloudlysis_core::effect::queries::Stage;
-use cloudlysis_core::saga::queries::{EffectWaited, ListedInstance, Remedy, WaitsFor};
+use cloudlysis_core::saga::queries::{EffectWaited, ListedInstance, Remedy, WaitingStart, WaitsFor};
 use cloudlysis_core::saga::{ForcedEnd, ReplayCounts};
 use cloudlysis_core::wire::id::CommandId;
 use serde_json::{Value, json};
@@ -247,18 +247,38 @@ fn print_replayed_events(sums: ReplayCounts) {
 async fn why(node: &NodeArguments, instance: &SagaInstance) -> Result<(), VerbError> {
     let shown = show(node, instance).await?;
     if node.json {
-        let fields = ["status", "paused", "intervention", "waits_for", "still_open", "quarantined"];
+        let fields = [
+            "status",
+            "paused",
+            "intervention",
+            "waits_for",
+            "still_open",
+            "quarantined",
+            "run",
+            "waiting_starts",
+            "ignored_starts",
+        ];
         let fields = fields.map(|field| (field, shown.json()[field].clone()));
         print(&Value::from_iter(fields).to_string());
         return Ok(());
     }
 
-    let ShownInstance { status, paused, intervention, quarantined, still_open, waits_for, .. } =
-        shown.read()?;
+    let ShownInstance {
+        status,
+        paused,
+        intervention,
+        quarantined,
+        still_open,
+        waits_for,
+        run,
+        waiting_starts,
+        ignored_starts,
+        ..
+    } = shown.read()?;
     let is_stuck = waits_for.iter().any(|item| matches!(item, WaitsFor::Cancel { .. }));
     let state =
         state(&status, paused.is_some(), quarantined.is_some()) + if is_stuck { ", stuck" } else { "" };
-    print(&format!("{} {} is {state}", instance.saga, instance.correlation));
+    print(&format!("{} {} is {state}{}", instance.saga, instance.correlation, run_text(run)));
 
     if let Some(intervention) = intervention {
         let verb = match intervention.verb {
@@ -275,6 +295,14 @@ async fn why(node: &NodeArguments, instance: &SagaInstance) -> Result<(), VerbEr
     print_still_open(&still_open);
     for item in &waits_for {
         print(&format!("  {}", waits_for_text(item)));
+    }
+
+    for WaitingStart { trigger, at, stream_seq: _ } in &waiting_starts {
+        let at = at.map_or(String::new(), |at| format!(" of {}", at.rfc3339()));
+        print(&format!("  start event {trigger}{at} waits until this run has finished"));
+    }
+    if ignored_starts > 0 {
+        print(&format!("  ignored {ignored_starts} start event(s) after it had finished"));
     }
     Ok(())
 }
@@ -298,7 +326,14 @@ fn waits_for_text(item: &WaitsFor) -> String {
         WaitsFor::Work { name, command_id, effect, compensates: _ } => {
             format!("waits for work item `{name}` ({command_id}){}", effect_text(effect.as_ref(), command_id))
         }
-        WaitsFor::Timer { name, due } => format!("waits for timer `{name}`, due {}", due.rfc3339()),
+        WaitsFor::Timer { name, due, overdue, blocked_by } => {
+            let delay = match blocked_by {
+                Some(key) => format!("; overdue: it waits for a dead letter, see `dlq show '{key}'`"),
+                None if *overdue => "; overdue: it waits for earlier messages and answers".to_owned(),
+                None => String::new(),
+            };
+            format!("waits for timer `{name}`, due {}{delay}", due.rfc3339())
+        }
         WaitsFor::Event { aggregate, event } => format!("reacts to event {aggregate}.{event}"),
         WaitsFor::Signal { signal } => format!("reacts to signal `{signal}`"),
         WaitsFor::Schedule { schedule } => format!("reacts to schedule `{schedule}`"),
@@ -321,7 +356,9 @@ fn print_still_open(works: &[WaitsFor]) {
 
 /// Describes the state of an effect, and the verbs that an operator can use.
 fn effect_text(effect: Option<&EffectWaited>, command_id: &CommandId) -> String {
-    let Some(EffectWaited { effect, stage, attempts, ambiguous, reason, last }) = effect else {
+    let Some(EffectWaited { effect, stage, attempts, ambiguous, reason, last, unauthorized, held_by }) =
+        effect
+    else {
         return String::new();
     };
     let last = last.as_ref().map_or(String::new(), |last| format!(", last: {last}"));
@@ -332,7 +369,15 @@ fn effect_text(effect: Option<&EffectWaited>, command_id: &CommandId) -> String 
             reason.as_deref().unwrap_or_default()
         ),
         Stage::Open => {
-            format!(": effect `{effect}`, {attempts} attempts, {ambiguous} without an answer{last}")
+            let mut text =
+                format!(": effect `{effect}`, {attempts} attempts, {ambiguous} without an answer{last}");
+            if *unauthorized {
+                text.push_str("; waits for new credentials: replace its secret");
+            }
+            if let Some(upstream) = held_by {
+                text.push_str(&format!("; held by the circuit breaker of {}", cell(upstream)));
+            }
+            text
         }
         Stage::Settled => String::new(),
     }

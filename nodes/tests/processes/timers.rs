@@ -54,8 +54,9 @@ pub(crate) async fn a_timer_survives_a_restart_and_a_signal_is_applied_once(worl
     let instance = eventually("the timers are set", async || alarm(&world, &node).await).await;
     // On a busy machine, `ring` has already fired. The first timer is then `patience`.
     let first = &instance["timers"][0];
-    let timer = json!({ "kind": "timer", "name": first["name"], "due": first["due"] });
-    assert!(instance["waits_for"].as_array().is_some_and(|waits| waits.contains(&timer)), "{instance}");
+    let timer = &instance["waits_for"][0];
+    let expected = json!(["timer", first["name"], first["due"]]);
+    assert_eq!(json!([timer["kind"], timer["name"], timer["due"]]), expected, "{instance}");
     node.kill();
     node.restart().await;
 

@@ -166,6 +166,7 @@ pub struct RunnerAdapter {
     runtime: Handle,
     consumers: BTreeMap<Source, (ConsumerAdapter<SourceSink>, UnsettledSpans)>,
     waiting: PendingRequests,
+    held_calls: watch::Sender<effect::HeldCalls>,
     drained: Option<Report>,
 }
 
@@ -179,6 +180,7 @@ impl RunnerAdapter {
             runtime,
             consumers: BTreeMap::new(),
             waiting: PendingRequests::default(),
+            held_calls: watch::channel(effect::HeldCalls::new()).0,
             drained: None,
         }
     }
@@ -187,6 +189,12 @@ impl RunnerAdapter {
     #[must_use]
     pub fn operator(&self) -> OperatorClient {
         OperatorClient::new(self.inputs.clone(), self.waiting.clone())
+    }
+
+    /// The calls that wait for a circuit breaker. They are updated together with the metrics.
+    #[must_use]
+    pub fn held_calls(&self) -> watch::Receiver<effect::HeldCalls> {
+        self.held_calls.subscribe()
     }
 
     fn spawn_and_report(&self, work: impl Future<Output = Input> + Send + 'static) {
@@ -407,6 +415,7 @@ impl Adapter<Runner> for RunnerAdapter {
         telemetry::schedules(machine.recurring());
         telemetry::circuits(effects.waiting_for_upstream(), effects.circuits());
         telemetry::throttled(effects.queued());
+        self.held_calls.send_replace(effects.held_calls());
 
         let dead_letters = machine.dead_letters();
         telemetry::dead_letters("runner", dead_letters.message_count(), dead_letters.keys());

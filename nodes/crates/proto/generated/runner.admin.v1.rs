@@ -1193,6 +1193,12 @@ pub mod waits_for {
         /// How the last attempt ended.
         #[prost(string, optional, tag = "6")]
         pub last: ::core::option::Option<::prost::alloc::string::String>,
+        /// The service did not accept the credentials of the last attempt, so the effect waits for new ones.
+        #[prost(bool, tag = "7")]
+        pub unauthorized: bool,
+        /// The upstream whose circuit breaker holds the next attempt.
+        #[prost(string, optional, tag = "8")]
+        pub held_by: ::core::option::Option<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Timer {
@@ -1200,6 +1206,12 @@ pub mod waits_for {
         pub name: ::prost::alloc::string::String,
         #[prost(uint64, tag = "2")]
         pub due_ms: u64,
+        /// It should have fired, but waits for earlier messages.
+        #[prost(bool, tag = "3")]
+        pub overdue: bool,
+        /// For an overdue timer: a blocked key with events that may be for its instance.
+        #[prost(string, optional, tag = "4")]
+        pub blocked_by: ::core::option::Option<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Event {

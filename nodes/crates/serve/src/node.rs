@@ -430,7 +430,7 @@ pub fn runner_watched(
 
     let snapshots = store.snapshots();
     let info = runner_parts::info(common, &store, application.clone());
-    let admin_runner = runner_parts::admin(common, &application, &snapshots, operator);
+    let admin_runner = runner_parts::admin(common, &application, &snapshots, operator, adapter.held_calls());
     let check = http::store_check("runner", snapshots.clone());
 
     let erasures = Erasures::of(&store, &common.erased);

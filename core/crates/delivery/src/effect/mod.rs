@@ -65,6 +65,7 @@ mod check;
 mod circuit;
 mod doubt;
 mod evicted;
+mod held;
 pub mod keys;
 mod ledger;
 mod open_effects;
@@ -80,6 +81,7 @@ pub use check::{check_is_open, check_needs_attention};
 pub use circuit::{CircuitLimits, CircuitState};
 pub use doubt::LedgerAnswer;
 pub use doubt::restore_row;
+pub use held::HeldCalls;
 pub use ledger::{Answer, Call, FailedAttempt, Intervention, LedgerRow, OperatorAction, Phase};
 
 use cloudlysis_machine::attempts::Attempts;

@@ -2,17 +2,20 @@
 //!
 //! Reads committed rows only, so it can run while the machine runs.
 
+mod explain;
 mod list;
 
+pub use explain::{explain, mark_held_calls};
 pub use list::{InstanceFilter, ListedInstance, Page, SCANNED_MAX, StatusFilter, list};
 
 use super::buffer::Incoming;
 use super::instance::{Instance, Status, Work, WorkState};
+use super::runs::TOO_MANY_RUNS;
 use super::{keys, stuck};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::effect::queries::Stage;
 use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
-use cloudlysis_delivery::outbox::lane_of_instance;
+use cloudlysis_delivery::outbox::{COMMAND_FAILED, lane_of_instance};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
@@ -67,6 +70,12 @@ pub enum WaitsFor {
         /// The name in the manifest.
         name: Name,
         due: Wall,
+        /// It should have fired, but waits for earlier messages. Only [`explain()`] sets it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        overdue: bool,
+        /// For an overdue timer: a blocked key with events that may be for its instance.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        blocked_by: Option<String>,
     },
     /// An event of an aggregate.
     Event {
@@ -117,6 +126,12 @@ pub struct EffectWaited {
     /// How the last attempt ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last: Option<String>,
+    /// The service did not accept the credentials of the last attempt, so the effect waits for new ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unauthorized: bool,
+    /// The upstream whose circuit breaker holds the next attempt. Only [`mark_held_calls`] sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_by: Option<String>,
 }
 
 impl Status {
@@ -188,7 +203,12 @@ pub fn waits_for(
 
     out.extend(in_flight(txn, tenant, instance)?);
     let timers = instance.timers.iter();
-    out.extend(timers.map(|timer| WaitsFor::Timer { name: timer.name.clone(), due: timer.due }));
+    out.extend(timers.map(|timer| WaitsFor::Timer {
+        name: timer.name.clone(),
+        due: timer.due,
+        overdue: false,
+        blocked_by: None,
+    }));
 
     // While it compensates, events and signals change its state, but it only waits for its work items.
     if instance.status == Status::Running {
@@ -237,7 +257,7 @@ fn dead_letters(
         let Some(first) = DeadLetters::messages(txn, &key, 0, 1)?.pop() else { continue };
 
         let incoming = serde_json::from_value::<Incoming>(first.payload).ok();
-        let (replayed, skipped) = remedies(incoming.as_ref(), instance);
+        let (replayed, skipped) = remedies(incoming.as_ref(), &blocked.cause, instance);
         // A program that failed fails again, until the instance gets the corrected definition.
         let needs_new_program =
             matches!(incoming, Some(Incoming::Undoing(_))) || blocked.cause.kind.starts_with("program_");
@@ -261,7 +281,7 @@ fn dead_letters(
 }
 
 /// What happens when this dead letter is replayed, and when it is skipped.
-fn remedies(first: Option<&Incoming>, instance: &Instance) -> (&'static str, &'static str) {
+fn remedies(first: Option<&Incoming>, cause: &Cause, instance: &Instance) -> (&'static str, &'static str) {
     let is_compensation =
         |id: &CommandId| instance.works.iter().any(|work| work.id == *id && work.compensates);
     match first {
@@ -277,24 +297,32 @@ fn remedies(first: Option<&Incoming>, instance: &Instance) -> (&'static str, &'s
             "the instance reacts to it again",
             "the instance records the result, but does not react to it; `saga cancel` then compensates it",
         ),
+        Some(Incoming::Happened(_)) if cause.kind == TOO_MANY_RUNS => {
+            ("it waits for the next run; `saga kill` the open run first", "the instance never receives it")
+        }
         Some(Incoming::Happened(_) | Incoming::TimerFired(_)) => {
             ("the instance reacts to it again", "the instance never receives it")
         }
 
         // It is no message for the instance, but an entry of its lane in the outbox.
-        None => (
-            "sends it again, and then the entries after it",
-            "it counts as work that may have been done; `saga cancel` then compensates it",
-        ),
+        None => {
+            let replayed = if cause.kind == COMMAND_FAILED {
+                "sends the command again; first correct its aggregate, or its payload with `dlq edit`"
+            } else {
+                "sends it again, and then the entries after it"
+            };
+            (replayed, "it counts as work that may have been done; `saga cancel` then compensates it")
+        }
     }
 }
 
 fn awaited_effect(row: LedgerRow) -> EffectWaited {
+    let unauthorized = row.is_unauthorized();
     let LedgerRow { effect, phase, attempts, ambiguous, last, .. } = row;
     let stage = phase.stage();
     let reason = match phase {
         Phase::NeedsAttention { reason } => Some(reason),
         Phase::Open | Phase::Started { .. } | Phase::Settled { .. } => None,
     };
-    EffectWaited { effect, stage, attempts, ambiguous, reason, last }
+    EffectWaited { effect, stage, attempts, ambiguous, reason, last, unauthorized, held_by: None }
 }

@@ -38,6 +38,9 @@ use std::sync::Arc;
 /// No further message can wait if those that wait already are larger than this.
 const WAITING_BYTES_MAX: usize = 256 << 10;
 
+/// The cause of the dead letter for a message that can no longer wait.
+pub(super) const TOO_MANY_RUNS: &str = "too_many_runs";
+
 /// The time that the program of a message reads.
 fn timestamp(happened: &InstanceEvent) -> Option<Wall> {
     happened.event["timestamp"].as_str().and_then(Wall::of_rfc3339)
@@ -148,7 +151,7 @@ impl Sagas {
         let waiting = &instance.starts.waiting;
         if waiting.len() >= HELD_MAX || json::encode(waiting).len() > WAITING_BYTES_MAX {
             let detail = format!("{} messages already wait until the current run finishes", waiting.len());
-            return Ok(ReactionOutcome::Poisoned(Cause { kind: "too_many_runs".into(), detail }));
+            return Ok(ReactionOutcome::Poisoned(Cause { kind: TOO_MANY_RUNS.into(), detail }));
         }
 
         instance.starts.waiting.push(InstanceEvent { starts, ..happened.clone() });

@@ -8,6 +8,7 @@ use super::rows::{self, PAGE, PageRequest};
 use super::{fields, streams};
 use crate::runner::Application;
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, Page};
+use cloudlysis_core::effect::HeldCalls;
 use cloudlysis_core::effect::queries::Stage;
 use cloudlysis_core::manifest::SagaDef;
 use cloudlysis_core::outbox::lane_of_instance;
@@ -18,6 +19,7 @@ use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Halt, ReadTxn};
 use cloudlysis_io_nats::client::{self, JetStreamClient, StoredMessage};
+use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_process::admin_error::{AdminError, Kind, tenant_hint};
 use cloudlysis_process::operator::OperatorClient;
@@ -37,6 +39,8 @@ pub struct Sagas {
     /// Publishes signals, and reads events.
     pub broker: JetStreamClient,
     pub operator: OperatorClient,
+    /// The calls that wait for a circuit breaker. Only the machine knows them.
+    pub held_calls: watch::Receiver<HeldCalls>,
 }
 
 /// Identifies an instance.
@@ -245,17 +249,21 @@ impl Sagas {
         let for_starts = if instance.status.is_final() { &current } else { &definition };
         let has_many_runs = for_starts.as_ref().is_some_and(|definition| definition.has_many_runs);
 
-        let waits_for = match definition {
+        let now = Clock::default().now().wall;
+        let mut waits_for = match definition {
             Some(definition) => rows::read(&self.snapshots, |txn| {
-                queries::waits_for(txn, (&key.tenant, &key.correlation), &definition, &instance)
+                queries::explain(txn, (&key.tenant, &key.correlation), &definition, &instance, now)
             })?,
             None => Vec::new(),
         };
-        let still_open = if instance.status.is_final() {
+        let mut still_open = if instance.status.is_final() {
             rows::read(&self.snapshots, |txn| queries::in_flight(txn, &key.tenant, &instance))?
         } else {
             Vec::new()
         };
+
+        queries::mark_held_calls(&mut waits_for, &key.tenant, &self.held_calls.borrow());
+        queries::mark_held_calls(&mut still_open, &key.tenant, &self.held_calls.borrow());
 
         let today = current.map(|definition| definition.hash.clone());
         Ok(InstanceDetails { key, instance, today, has_many_runs, waits_for, still_open, quarantined })

@@ -13,6 +13,7 @@ use cloudlysis_backends::admin::sagas::Sagas;
 use cloudlysis_backends::admin::schedules::Schedules;
 use cloudlysis_backends::admin::signal_service::Signals;
 use cloudlysis_backends::runner::Application;
+use cloudlysis_core::effect::HeldCalls;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::fairness;
 use cloudlysis_core::faults::InjectedFaults;
@@ -76,6 +77,7 @@ pub(super) fn admin(
     application: &watch::Receiver<Application>,
     snapshots: &Snapshots,
     operator: OperatorClient,
+    held_calls: watch::Receiver<HeldCalls>,
 ) -> admin::Runner {
     let mode = common.settings.mode();
     admin::Runner {
@@ -84,6 +86,7 @@ pub(super) fn admin(
             snapshots: snapshots.clone(),
             broker: common.broker.clone(),
             operator: operator.clone(),
+            held_calls,
         }),
         schedules: runs_sagas(mode).then(|| Schedules {
             application: application.clone(),

@@ -6,6 +6,7 @@ mod circuit;
 mod credentials;
 mod doubt;
 mod exhaustive;
+mod held;
 mod operate;
 mod ops;
 mod properties;

@@ -6,6 +6,7 @@ mod dead_letter;
 mod definitions;
 mod dropped;
 mod erasing;
+mod explain;
 mod occurrence;
 mod operating;
 mod order;

@@ -153,9 +153,18 @@ fn timer(PendingTimer { id, name, due }: PendingTimer) -> wire::PendingTimer {
 }
 
 fn wire_effect_waited(effect: EffectWaited) -> waits_for::EffectWaited {
-    let EffectWaited { effect, stage, attempts, ambiguous, reason, last } = effect;
+    let EffectWaited { effect, stage, attempts, ambiguous, reason, last, unauthorized, held_by } = effect;
     let stage = wire_stage(stage).into();
-    waits_for::EffectWaited { effect: effect.to_string(), stage, attempts, ambiguous, reason, last }
+    waits_for::EffectWaited {
+        effect: effect.to_string(),
+        stage,
+        attempts,
+        ambiguous,
+        reason,
+        last,
+        unauthorized,
+        held_by,
+    }
 }
 
 fn wire_waits_for(what: WaitsFor) -> wire::WaitsFor {
@@ -179,8 +188,8 @@ fn wire_waits_for(what: WaitsFor) -> wire::WaitsFor {
             compensates,
             effect: effect.map(wire_effect_waited),
         }),
-        WaitsFor::Timer { name, due } => {
-            What::Timer(waits_for::Timer { name: name.to_string(), due_ms: due.as_ms() })
+        WaitsFor::Timer { name, due, overdue, blocked_by } => {
+            What::Timer(waits_for::Timer { name: name.to_string(), due_ms: due.as_ms(), overdue, blocked_by })
         }
         WaitsFor::Event { aggregate, event } => {
             What::Event(waits_for::Event { aggregate: aggregate.to_string(), event: event.to_string() })
