@@ -220,6 +220,8 @@ pub(super) async fn forward(
     // The cause of a dead letter can quote its payload, which only callers with `dlq.show` may see.
     if redact::lists_causes(right) && !permit.allows(AdminVerb::DlqShow) {
         answer.body = redact::causes_in_json(answer.body);
+        // The node has given the length of the original body.
+        answer.headers.remove("content-length");
     }
     http_response(answer)
 }
