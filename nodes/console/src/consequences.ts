@@ -6,6 +6,7 @@
 // An arrow needs a matching id or version. Nothing is connected because it happened at the same time.
 
 import { subjectOf } from "./api/deadLetters";
+import { isIgnored } from "./api/types";
 import type { EventRecord, Graph, InstanceKey, Step, ViewVersion, WorkRequest } from "./api/types";
 import type { Parameters } from "./route";
 
@@ -105,7 +106,8 @@ export function findConsequences(first: EventRecord, { events, instances, versio
 
   function addStep(instance: Instance, step: Step, cause: number) {
     const { key, steps } = instance;
-    const caption = `${key.saga} ${key.correlation}${step.status ? `: ${step.status}` : ""}`;
+    const result = isIgnored(step) ? "ignored" : step.status;
+    const caption = `${key.saga} ${key.correlation}${result ? `: ${result}` : ""}`;
     const link: Consequence["link"] = ["saga", { saga: key.saga, id: key.correlation }];
     add(step, cause, { column: SAGAS, caption, name: step.name, link, isFailed: step.failed }, (at) => {
       step.requests.forEach((request) => addWork(instance, request, at));

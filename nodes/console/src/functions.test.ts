@@ -2,7 +2,7 @@
 
 import { execFileSync } from "node:child_process";
 import { expect, test } from "vitest";
-import { subjectOf } from "./api/deadLetters";
+import { isEditable, messageName, subjectOf } from "./api/deadLetters";
 import { address } from "./api/http";
 import { withPayload } from "./api/json";
 import { commandLine, formatDuration, formatTime } from "./format";
@@ -60,6 +60,14 @@ test("a blocked key names its instance or its aggregate", () => {
     id: ".",
   });
   expect(subjectOf("deadletter:source:c:tenant._.aggregate.order.=")).toBeUndefined();
+});
+
+test("a command that failed has its name, and is the only entry of the outbox that can be edited", () => {
+  const payload = { body: { command: { aggregate: "stock", name: "add" } } };
+  const letter = (kind: string) => ({ position: 0, subject: "s", parked_at: 0, payload, cause: { kind, detail: "" } });
+  const lane = "deadletter:outbox:s:acme:checkout:o-1";
+  expect(messageName(letter("command_failed"))).toBe("command stock.add");
+  expect(["command_failed", "given_up"].map((kind) => isEditable(lane, letter(kind)))).toEqual([true, false]);
 });
 
 test("rates of nodes are added, the slowest latency counts, and an incomplete point is left out", () => {

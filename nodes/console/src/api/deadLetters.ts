@@ -76,16 +76,23 @@ export function subjectOf(key: string): { page: "saga" | "aggregate"; name: stri
   }
 }
 
+/** Of the entries of the outbox, only a command that failed can be edited. */
+export function isEditable(key: string, { cause }: DeadLetter): boolean {
+  return !key.startsWith("deadletter:outbox:") || cause?.kind === "command_failed";
+}
+
 /** What a dead letter is, as a manifest names it: `signal.approve`, `charge.succeeded`. */
 export function messageName({ subject, payload }: DeadLetter): string {
-  const { happened, work_ended, timer_fired, undoing } = (payload ?? {}) as {
+  const { happened, work_ended, timer_fired, undoing, body } = (payload ?? {}) as {
     happened?: { event?: { type?: string } };
     work_ended?: { saga?: { work?: string }; outcome?: string };
     timer_fired?: { timer?: string };
     undoing?: unknown;
+    body?: { command?: { aggregate?: string; name?: string } };
   };
   if (happened?.event?.type) return happened.event.type;
   if (work_ended) return `${work_ended.saga?.work}.${work_ended.outcome}`;
   if (timer_fired) return `${timer_fired.timer}.fired`;
+  if (body?.command) return `command ${body.command.aggregate}.${body.command.name}`;
   return undoing ? "a step of the compensation" : subject;
 }

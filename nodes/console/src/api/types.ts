@@ -52,6 +52,8 @@ export interface ListedInstance extends InstanceKey {
   stuck?: boolean;
   started_at?: number;
   ended_at?: number;
+  /** From the second run on. */
+  run?: number;
   failing_effect?: { effect: string; parked: boolean };
 }
 
@@ -69,6 +71,8 @@ export interface AwaitedEffect {
   ambiguous: number;
   reason?: string | null;
   last?: string | null;
+  unauthorized?: boolean;
+  held_by?: string;
 }
 
 export type WaitsFor =
@@ -76,7 +80,7 @@ export type WaitsFor =
   | { kind: "operator"; key: string; position: number; cause: Cause; can: { command: string; outcome: string }[] }
   | { kind: "cancel"; name: string; why: string }
   | { kind: "work"; name: string; command_id: string; compensates: boolean; effect?: AwaitedEffect }
-  | { kind: "timer"; name: string; due: number }
+  | { kind: "timer"; name: string; due: number; overdue?: boolean; blocked_by?: string }
   | { kind: "event"; aggregate: string; event: string }
   | { kind: "signal"; signal: string }
   | { kind: "schedule"; schedule: string };
@@ -94,6 +98,11 @@ export interface Instance extends InstanceKey {
   paused: object | null;
   intervention: { verb: string; at: number; reason: string } | null;
   restarts: number;
+  /** Runners of earlier releases send none of these four. */
+  many_runs?: boolean;
+  run?: number;
+  waiting_starts?: { trigger: string; at: number | null }[];
+  ignored_starts?: number;
   started_at?: number;
   ended_at: number | null;
   definition: { reacts_by: string; today: string | null };
@@ -125,6 +134,11 @@ export interface Step {
   requests: WorkRequest[];
   timers: Record<string, number>;
   status: string | null;
+}
+
+/** Whether a finished instance has ignored this start event. No other event or occurrence has a detail. */
+export function isIgnored({ kind, detail }: Step): boolean {
+  return (kind === "event" || kind === "schedule") && detail !== null;
 }
 
 export interface Timeline {

@@ -1,7 +1,7 @@
 // Dead letters: the causes, the keys of one cause, and the messages of one key.
 
 import { editMessage, replayKey, selectGroup, skipMessage } from "../actions/deadLetters";
-import { dlq, findKey, loadGroups, messageName, OWNERS } from "../api/deadLetters";
+import { dlq, findKey, isEditable, loadGroups, messageName, OWNERS } from "../api/deadLetters";
 import { loadAll } from "../api/pages";
 import type { BlockedKey, Selection } from "../api/types";
 import { Actions } from "../components/Action";
@@ -130,6 +130,7 @@ export function GroupPage({ parameters: { id = "", of = "runner", node } }: Page
 export function BlockedKeyPage({ parameters: { id = "", of, node, from = "0" } }: PageProps) {
   const { tenant } = useSession();
   const shown = useResource([id, of, node, from], () => findKey(id, { of, node, tenant }, Number(from)));
+  const isOutgoing = id.startsWith("deadletter:outbox:");
   return (
     <>
       <Heading title="Blocked key" command={{ verb: "dlq show", arguments: [id], options: { of, target: node } }} />
@@ -140,6 +141,12 @@ export function BlockedKeyPage({ parameters: { id = "", of, node, from = "0" } }
               <p>
                 <code>{key.cause.kind}</code> <Message text={key.cause.detail} />
               </p>
+              {key.cause.kind === "command_failed" && (
+                <p>
+                  Before you replay it, correct the manifest of the aggregate, or edit <code>body.command.payload</code>
+                  .
+                </p>
+              )}
               {key.selection ? (
                 <p>
                   It is in the selection{" "}
@@ -152,12 +159,17 @@ export function BlockedKeyPage({ parameters: { id = "", of, node, from = "0" } }
                     replayKey(
                       place,
                       id,
-                      "it is applied again",
+                      isOutgoing ? "it is sent again" : "it is applied again",
                       id.startsWith("deadletter:saga:") && key.cause.kind.startsWith("program_"),
                     ),
                     from === "0" &&
                       messages[0] &&
-                      skipMessage(place, id, messages[0].position, "its receiver never reacts to it"),
+                      skipMessage(
+                        place,
+                        id,
+                        messages[0].position,
+                        isOutgoing ? "it is never sent again" : "its receiver never reacts to it",
+                      ),
                   ]}
                 />
               )}
@@ -182,12 +194,7 @@ export function BlockedKeyPage({ parameters: { id = "", of, node, from = "0" } }
                 ["Stored", ({ parked_at }) => <Time at={parked_at} />],
                 ["Message", (message) => <Id>{messageName(message)}</Id>],
                 ["Body", ({ payload }) => <Payload label="JSON" value={payload} />],
-                [
-                  "Actions",
-                  (message) => (
-                    <Actions of={[!id.startsWith("deadletter:outbox:") && editMessage(place, id, message)]} />
-                  ),
-                ],
+                ["Actions", (message) => <Actions of={[isEditable(id, message) && editMessage(place, id, message)]} />],
               ]}
             />
             {next !== null && <a href={href("key", { ...place, id, from: next })}>Later messages</a>}

@@ -82,6 +82,8 @@ export function SagaPage({ parameters }: PageProps) {
                   Tenant: <Tenant id={instance.tenant_id} />,
                   Started: <Time at={instance.started_at} />,
                   Finished: instance.ended_at && <Time at={instance.ended_at} />,
+                  Run: (instance.run ?? 1) > 1 || instance.many_runs ? instance.run : undefined,
+                  Runs: instance.many_runs && "many",
                   Restarts: instance.restarts > 0 && instance.restarts,
                   Manifest:
                     instance.definition.today === instance.definition.reacts_by ? "current" : "an earlier version",

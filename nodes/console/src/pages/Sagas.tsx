@@ -44,7 +44,15 @@ export function SagasPage({ parameters: { saga, status = "open" } }: PageProps) 
         compare={isFinished ? (a, b) => (b.ended_at ?? 0) - (a.ended_at ?? 0) : undefined}
         empty={isFinished ? "No finished instance matches." : "No open instance matches. Others may have finished."}
         columns={[
-          ["Instance", (instance) => <InstanceLink {...instance} />],
+          [
+            "Instance",
+            (instance) => (
+              <>
+                <InstanceLink {...instance} />
+                {instance.run && <span class="quiet"> run {instance.run}</span>}
+              </>
+            ),
+          ],
           tenant === undefined && ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
           ["Status", (instance) => <InstanceStatus {...instance} />],
           !isFinished && [

@@ -1,7 +1,7 @@
 // The timeline of a saga instance, oldest step first. The bar of a step shows how long the instance waited for it.
 
 import { useState } from "preact/hooks";
-import type { Step, Timeline, WorkRequest } from "../api/types";
+import { isIgnored, type Step, type Timeline, type WorkRequest } from "../api/types";
 import { Notice } from "../components/layout";
 import { AggregateLink, Payload, Sign, Status, Time } from "../components/values";
 import { count, formatDuration } from "../format";
@@ -39,9 +39,10 @@ function Wait({ ms, longest }: { ms?: number; longest: number }) {
 function Details({ step, tenant }: { step: Step; tenant: string }) {
   const { kind, name, detail, failed, event, requests, timers, status } = step;
   const payloads = requests.map((request) => [request.name, (request.command ?? request.effect)?.payload]);
+  const isUnusual = kind === "operator" || isIgnored(step);
   return (
     <div class="what">
-      <Sign tone={failed ? "bad" : kind === "outcome" ? "good" : kind === "operator" ? "warning" : "neutral"} />{" "}
+      <Sign tone={failed ? "bad" : kind === "outcome" ? "good" : isUnusual ? "warning" : "neutral"} />{" "}
       <strong>{name}</strong> <span class="quiet">{kind === "attempt" ? "failed" : kind}</span>{" "}
       {event?.aggregate_type && event.aggregate_id && (
         <AggregateLink tenant={tenant} type={event.aggregate_type} id={event.aggregate_id} />

@@ -7,13 +7,14 @@ import { findKey, messageName } from "../api/deadLetters";
 import type { Instance, WaitsFor } from "../api/types";
 import { Actions } from "../components/Action";
 import { Notice } from "../components/layout";
-import { Message, Time } from "../components/values";
+import { Id, Message, Time } from "../components/values";
 import { count } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
 import { useSession } from "../session";
 
 type Work = Extract<WaitsFor, { kind: "work" }>;
+type Timer = Extract<WaitsFor, { kind: "timer" }>;
 
 const ENDINGS: Partial<Record<string, string>> = {
   completed: "It has completed, and waits for nothing.",
@@ -32,14 +33,20 @@ function WorkReason({ tenant, work, isFinished }: { tenant: string; work: Work; 
   if (!effect || effect.stage === "settled") return <Notice tone="busy">{start}, which has no answer yet.</Notice>;
   const link = <a href={href("effect", { tenant, id: command_id })}>{effect.effect}</a>;
   const isParked = effect.stage === "parked";
-  const progress =
-    effect.attempts === 0 ? "has not been called yet" : effect.last ? "is being retried" : "is being called";
+  const retried = effect.unauthorized ? "waits for new credentials" : "is being retried";
+  const progress = effect.attempts === 0 ? "has not been called yet" : effect.last ? retried : "is being called";
   return (
-    <Notice tone={isParked ? "bad" : effect.last ? "warning" : "busy"}>
+    <Notice tone={isParked ? "bad" : effect.last || effect.held_by ? "warning" : "busy"}>
       <p class="lead">
         {start}. The effect {link} {isParked ? "needs manual action" : progress}.
       </p>
-      {!isParked && effect.attempts === 0 && (
+      {effect.unauthorized && <p>The service did not accept the last ones. Replace the secret of the effect.</p>}
+      {effect.held_by && (
+        <p>
+          The circuit breaker of <Id>{effect.held_by}</Id> holds the call, because other calls have failed.
+        </p>
+      )}
+      {!isParked && !effect.held_by && effect.attempts === 0 && (
         <p>Calls wait while their service is failing, or while their limits are reached.</p>
       )}
       {effect.reason && (
@@ -54,6 +61,57 @@ function WorkReason({ tenant, work, isFinished }: { tenant: string; work: Work; 
       )}
       {isParked && <Actions of={effectActions(tenant, command_id, effect)} suggested />}
     </Notice>
+  );
+}
+
+function TimerReason({ tenant, timer: { name, due, overdue, blocked_by } }: { tenant: string; timer: Timer }) {
+  if (!overdue) {
+    return (
+      <Notice tone="busy">
+        It waits for its timer <code>{name}</code>, which is due at <Time at={due} />.
+      </Notice>
+    );
+  }
+  return (
+    <Notice tone={blocked_by ? "bad" : "warning"}>
+      <p class="lead">
+        Its timer <code>{name}</code> was due at <Time at={due} />, and has not fired.
+      </p>
+      {blocked_by ? (
+        <p>
+          It waits for a <a href={href("key", { of: "runner", tenant, id: blocked_by })}>dead letter</a> that may be for
+          this instance. Replay or discard it.
+        </p>
+      ) : (
+        <p>A timer waits for earlier messages and answers, and while the NATS server is away.</p>
+      )}
+    </Notice>
+  );
+}
+
+/** The start events that did not begin a run: those that wait, and those that were ignored. */
+function Starts({ instance: { waiting_starts = [], ignored_starts = 0 } }: { instance: Instance }) {
+  return (
+    <>
+      {waiting_starts.length > 0 && (
+        <Notice tone="warning">
+          <p class="lead">Waiting until this run has finished: {count(waiting_starts.length, "start event")}.</p>
+          <ol>
+            {waiting_starts.map(({ trigger, at }, nth) => (
+              <li key={nth}>
+                <code>{trigger}</code> <Time at={at} />
+              </li>
+            ))}
+          </ol>
+        </Notice>
+      )}
+      {ignored_starts > 0 && (
+        <Notice tone="warning">
+          It has ignored {count(ignored_starts, "start event")} after it had finished. With <code>runs: many</code>,
+          each new one begins a run.
+        </Notice>
+      )}
+    </>
   );
 }
 
@@ -117,11 +175,7 @@ function Reason({ instance, reason }: { instance: Instance; reason: WaitsFor }) 
     case "work":
       return <WorkReason tenant={tenant} work={reason} isFinished={instance.status in ENDINGS} />;
     case "timer":
-      return (
-        <Notice tone="busy">
-          It waits for its timer <code>{reason.name}</code>, which is due at <Time at={reason.due} />.
-        </Notice>
-      );
+      return <TimerReason tenant={tenant} timer={reason} />;
     case "event":
     case "signal":
     case "schedule":
@@ -170,6 +224,7 @@ export function Why({ instance }: { instance: Instance }) {
             <Actions of={signals} />
           </div>
         ))}
+      <Starts instance={instance} />
     </section>
   );
 }
