@@ -34,9 +34,6 @@ const RETRY_AFTER_MS_MAX: u64 = 3_600_000;
 /// Statuses that are about the service as a whole, not about one request.
 const OVERLOADED: [u16; 2] = [429, 503];
 
-/// Statuses with which a proxy says that the service behind it does not answer.
-const UNREACHABLE: [u16; 2] = [502, 504];
-
 /// Reason for manual action: the effect was refused after an attempt without an answer.
 const REFUSED_IN_DOUBT: &str =
     "it was refused, but an earlier attempt had no answer and may have been carried out";
@@ -70,11 +67,8 @@ fn failure_of(outcome: &Outcome<Answered, NotSent>, row: &LedgerRow) -> Failure 
         return Failure::Repeated;
     }
     match outcome {
-        Outcome::Done(Answered { status, .. })
-            if !OVERLOADED.contains(status) && !UNREACHABLE.contains(status) =>
-        {
-            Failure::OfRequest
-        }
+        // Also 503 can be about one request. Only 429 asks for fewer calls.
+        Outcome::Done(Answered { status, .. }) if *status != 429 => Failure::OfRequest,
         Outcome::Done(_) | Outcome::Refused(_) | Outcome::Unknown => Failure::OfUpstream,
     }
 }

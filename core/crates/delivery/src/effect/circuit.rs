@@ -51,7 +51,7 @@ pub(super) enum Failure {
     Repeated,
     /// Little: the upstream answered a first attempt with an error that may be about this request only.
     OfRequest,
-    /// They will probably fail too: a first attempt had no answer, or the upstream is unavailable.
+    /// They will probably fail too: a first attempt had no answer, or the upstream asks for fewer calls.
     OfUpstream,
 }
 

@@ -37,7 +37,7 @@ fn open_circuit(harness: &mut Harness<TestRunner>) {
 #[test]
 pub(super) fn an_upstream_that_fails_repeatedly_gets_no_calls() {
     type Failure<'a> = &'a dyn Fn(&Output) -> Input;
-    let failures: [Failure<'_>; 3] = [&no_answer, &|call| answer(call, 503), &|call| not_sent(call, false)];
+    let failures: [Failure<'_>; 3] = [&no_answer, &|call| answer(call, 429), &|call| not_sent(call, false)];
     for failure in failures {
         let mut harness = harness_with(LIMITS);
         open_circuit(&mut harness);

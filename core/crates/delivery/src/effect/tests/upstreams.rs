@@ -111,7 +111,9 @@ fn only_first_attempts_follow_a_probe_that_hangs_and_their_pause_doubles() {
 
 #[test]
 fn the_pause_for_first_attempts_grows_only_if_the_whole_upstream_fails() {
-    for (status, pauses_ms) in [(500, [1_000, 1_000, 1_000]), (503, [1_000, 2_000, 4_000])] {
+    for (status, pauses_ms) in
+        [(500, [1_000, 1_000, 1_000]), (503, [1_000, 1_000, 1_000]), (429, [1_000, 2_000, 4_000])]
+    {
         let mut harness = harness_with(BY_HOST);
         let mut call = only(harness.turn([hook("host", "first")]));
         for (nth, pause_ms) in pauses_ms.into_iter().enumerate() {
