@@ -1,8 +1,10 @@
-//! The application that every simulated world runs: the example shop with short delays, and in addition an alarm clock, a
-//! bank, and recurring schedules.
+//! The applications of the simulated worlds. Every world has the example shop with short delays, an alarm clock, a bank, and
+//! recurring schedules. Some also run the sagas of the [club](crate::club).
 
-use cloudlysis_core::manifest::{App, SourceFile};
+use crate::club;
+use cloudlysis_core::manifest::{App, SagaDef, ScheduleDef, SourceFile};
 use cloudlysis_core::runner::Source;
+use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -17,6 +19,8 @@ const OPEN_ORDERS: &str = "projections/open_orders.yaml";
 const STOCK: &str = "aggregates/stock.yaml";
 /// The aggregate that gets an upcast in the edition of the views.
 const ORDER: &str = "aggregates/order.yaml";
+/// The aggregate whose constant a deployment changes.
+const MEMBER: &str = "aggregates/member.yaml";
 const VIEWS_EDITION: u8 = 3;
 
 /// Manifests of the simulator. They are added to those of the shop, or replace them.
@@ -35,6 +39,51 @@ const ADDED: [&str; 12] = [
     "effects/ship_parcel.yaml",
 ];
 
+/// What a world is mostly about.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Application {
+    /// Many orders and transfers.
+    Shop,
+    /// Deadlines, signals and renewals, beside a few orders.
+    Club,
+}
+
+impl Application {
+    pub const ALL: [Self; 2] = [Self::Shop, Self::Club];
+
+    /// The name on the command line and in scripts.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Shop => "shop",
+            Self::Club => "club",
+        }
+    }
+
+    /// Parses a name.
+    ///
+    /// # Errors
+    /// The list of valid names.
+    pub fn parse(name: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|application| application.name() == name);
+        found.ok_or_else(|| format!("there are: {}", Self::ALL.map(Self::name).join(", ")))
+    }
+
+    /// The sagas of an edition that such a world runs.
+    pub(crate) fn sagas(self, edition: &App) -> BTreeMap<Name, Arc<SagaDef>> {
+        let mut sagas = edition.sagas.clone();
+        sagas.retain(|name, _| self == Self::Club || !club::SAGAS.contains(&name.as_str()));
+        sagas
+    }
+
+    /// The schedules that such a world runs. The club has only one, which starts sagas.
+    pub(crate) fn schedules(self) -> BTreeMap<Name, Arc<ScheduleDef>> {
+        let mut schedules = SHOP.schedules.clone();
+        schedules.retain(|name, _| self == Self::Shop || name.as_str() == "rounds");
+        schedules
+    }
+}
+
 static SHOP: LazyLock<Arc<App>> = LazyLock::new(|| Arc::new(load(&shop_folder(), &ADDED, 1)));
 static NEXT_EDITION: LazyLock<Arc<App>> = LazyLock::new(|| Arc::new(load(&shop_folder(), &ADDED, 2)));
 static NEXT_VIEWS: LazyLock<Arc<App>> =
@@ -46,14 +95,14 @@ pub fn shop_folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/shop")
 }
 
-/// The shop. It is loaded only once.
+/// All definitions of the shop and the club. They are loaded only once.
 #[must_use]
 pub fn shop() -> Arc<App> {
     Arc::clone(&SHOP)
 }
 
 /// The shop after a deployment: the checkout saga, one view and the state of the stock have a new field `edition`, and
-/// another view is removed. The views have other indexes.
+/// another view is removed. The views have other indexes, and the club has another fee.
 #[must_use]
 pub fn next_edition() -> Arc<App> {
     Arc::clone(&NEXT_EDITION)
@@ -84,7 +133,12 @@ pub fn state_under(fold: &str, state: &Value) -> Option<Value> {
 /// # Panics
 /// If a manifest cannot be read or is invalid.
 fn load(folder: &Path, added: &[&str], edition: u8) -> App {
-    let mut files = read_manifests(folder);
+    let mut files = vec![read(&folder.join("app.yaml"), "app.yaml".into())];
+    files.extend(read_manifests(folder, &["aggregates", "projections", "sagas", "effects"]));
+    files.extend(read_manifests(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("club"),
+        &["aggregates", "sagas", "effects"],
+    ));
     files.retain(|file| !added.contains(&file.path.as_str()));
     for name in added {
         files.push(read(&Path::new(env!("CARGO_MANIFEST_DIR")).join(name), (*name).to_owned()));
@@ -101,9 +155,9 @@ fn load(folder: &Path, added: &[&str], edition: u8) -> App {
     App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"))
 }
 
-fn read_manifests(folder: &Path) -> Vec<SourceFile> {
-    let mut files = vec![read(&folder.join("app.yaml"), "app.yaml".into())];
-    for kind in ["aggregates", "projections", "sagas", "effects"] {
+fn read_manifests(folder: &Path, kinds: &[&str]) -> Vec<SourceFile> {
+    let mut files = Vec::new();
+    for kind in kinds {
         let entries = fs::read_dir(folder.join(kind)).unwrap_or_else(|error| panic!("{kind}: {error}"));
         for entry in entries {
             let path = entry.unwrap_or_else(|error| panic!("{kind}: {error}")).path();
@@ -135,6 +189,11 @@ fn upgrade(file: &mut SourceFile, edition: u8) {
         assert!(file.text.contains(shipped), "the order has changed");
         file.text = file.text.replacen(shipped, &format!("{shipped}{upcast}"), 1);
         file.text.push_str("define: { carrier: post }\n");
+    }
+
+    if file.path == MEMBER {
+        assert!(file.text.contains("fee: 10"), "the member has changed");
+        file.text = file.text.replacen("fee: 10", "fee: 12", 1);
     }
 
     if file.path == STOCK {

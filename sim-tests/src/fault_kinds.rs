@@ -89,4 +89,6 @@ fault_kinds! {
     TimerLate = timer_late;
     /// The broker's clock jumps.
     BrokerClock = broker_clock;
+    /// A commit of the runner takes longer than a call may. Only worlds with the club have this.
+    SlowCommit = slow_commit;
 }

@@ -23,7 +23,8 @@
 //! | [`grid`] | how each kind of node reacted to each disaster |
 //! | [`crashes`] | counts at which points processes crashed, and with which result |
 //! | [`report`] | the text output for `sim` and for the tests |
-//! | [`app`] | the application that every world runs: the example shop |
+//! | [`app`] | the applications that worlds run: the example shop, and the club |
+//! | [`club`] | the members, outages and troubles of a world with the club |
 //!
 //! The machines are those of production; `io-sim` replaces everything else. Clients send requests as long as faults are
 //! possible. Then the faults stop, and everything that was accepted must finish (INV-LIVE-1).
@@ -39,6 +40,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub mod action;
 pub mod app;
 pub mod chance;
+pub mod club;
 pub mod crashes;
 pub mod disaster;
 pub mod exemptions;

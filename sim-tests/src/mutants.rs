@@ -4,6 +4,7 @@
 //! scenario that triggers it. One of the listed invariants must fail. If another oracle fails first, this is reported but
 //! does not count.
 
+use crate::app::Application;
 use crate::plan::Scenario;
 use crate::run::Job;
 use crate::trace::Keep;
@@ -16,6 +17,7 @@ use std::collections::BTreeSet;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mutant {
     pub fault: InjectedFault,
+    pub application: Application,
     /// The scenario that triggers it.
     pub scenario: Scenario,
     /// The invariants that it breaks. One of them must fail.
@@ -43,7 +45,12 @@ pub fn run_mutant(mutant: &Mutant, first_seed: u64) -> MutantResult {
     // The known seed is number 0, so the numbers of the others do not depend on the table.
     let first_number: u64 = if known.is_some() { 0 } else { 1 };
     for (tried, seed) in (first_number..).zip(seeds) {
-        let job = Job { seed, scenario: mutant.scenario, fault: Some(mutant.fault) };
+        let job = Job {
+            application: mutant.application,
+            seed,
+            scenario: mutant.scenario,
+            fault: Some(mutant.fault),
+        };
         let Some(failure) = job.run(Keep::Nothing).0.failure else { continue };
         match failure.invariant() {
             Some(invariant) if mutant.killed_by.contains(&invariant) => {
@@ -128,6 +135,18 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::DRAIN_CLAIM_CLEAN, 64),
     (faults::DRAIN_IGNORE_DEADLINE, 4),
     (faults::DRAIN_STARTS_AGAIN, 3),
+    (faults::TIMER_OVERTAKES_OUTCOME, 5),
+    (faults::TIMER_OVERTAKES_DEAD_LETTER, 33),
+    (faults::SAGA_OLD_OUTCOME_IS_NEW, 19),
+    (faults::SAGA_TRUSTS_OLD_TIMER, 8),
+    (faults::SAGA_KEEPS_UNSENT_COMMANDS, 169),
+    (faults::RESTORE_TRUSTS_BACKUP, 29),
+    (faults::SAGA_HIDES_IGNORED_START, 5),
+    (faults::SAGA_RUN_TAKES_ALL, 6),
+    (faults::EFFECT_COUNTS_COMMIT, 13),
+    (faults::EFFECT_SHARE_CIRCUIT, 32),
+    (faults::EFFECT_PROBE_WITH_RETRIES, 22),
+    (faults::EFFECT_SHARE_CREDENTIALS, 49),
 ];
 
 const fn mutant(
@@ -136,7 +155,17 @@ const fn mutant(
     seeds_max: u64,
     killed_by: &'static [Invariant],
 ) -> Mutant {
-    Mutant { fault, scenario, killed_by, seeds_max }
+    Mutant { fault, application: Application::Shop, scenario, killed_by, seeds_max }
+}
+
+/// A fault that only a world with the club shows.
+const fn of_club(
+    fault: InjectedFault,
+    scenario: Scenario,
+    seeds_max: u64,
+    killed_by: &'static [Invariant],
+) -> Mutant {
+    Mutant { application: Application::Club, ..mutant(fault, scenario, seeds_max, killed_by) }
 }
 
 pub const MUTANTS: &[Mutant] = &[
@@ -273,4 +302,23 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(faults::DRAIN_CLAIM_CLEAN, Scenario::Operators, 300, &[invariants::DRN_2]),
     mutant(faults::DRAIN_IGNORE_DEADLINE, Scenario::Operators, 300, &[invariants::DRN_3]),
     mutant(faults::DRAIN_STARTS_AGAIN, Scenario::Operators, 300, &[invariants::DRN_4]),
+    of_club(faults::TIMER_OVERTAKES_OUTCOME, Scenario::Network, 500, &[invariants::TIME_1]),
+    of_club(faults::TIMER_OVERTAKES_DEAD_LETTER, Scenario::Calm, 500, &[invariants::TIME_1]),
+    of_club(faults::SAGA_LATE_COMES_FIRST, Scenario::Calm, 500, &[invariants::TIME_2]),
+    of_club(faults::SAGA_OLD_OUTCOME_IS_NEW, Scenario::Calm, 500, &[invariants::SAGA_17]),
+    of_club(faults::SAGA_TRUSTS_OLD_TIMER, Scenario::Calm, 500, &[invariants::SAGA_18]),
+    of_club(faults::SAGA_KEEPS_UNSENT_COMMANDS, Scenario::Calm, 500, &[invariants::SAGA_18]),
+    of_club(faults::RESTORE_TRUSTS_BACKUP, Scenario::Calm, 500, &[invariants::EFF_11]),
+    of_club(faults::SAGA_HIDES_IGNORED_START, Scenario::Calm, 500, &[invariants::RENEW_1]),
+    of_club(faults::SAGA_RUNS_SHARE_IDS, Scenario::Calm, 500, &[invariants::RENEW_2]),
+    of_club(faults::SAGA_RUNS_OUT_OF_ORDER, Scenario::Calm, 500, &[invariants::RENEW_3]),
+    of_club(faults::SAGA_RUN_TAKES_ALL, Scenario::Calm, 500, &[invariants::RENEW_4]),
+    of_club(faults::AGGREGATE_FAILURE_IS_REFUSAL, Scenario::Calm, 500, &[invariants::AGG_11]),
+    of_club(faults::EFFECT_COUNTS_COMMIT, Scenario::Services, 500, &[invariants::EFF_12]),
+    of_club(faults::EFFECT_SHARE_CIRCUIT, Scenario::Calm, 500, &[invariants::EFF_13]),
+    of_club(faults::EFFECT_PROBE_WITH_RETRIES, Scenario::Calm, 500, &[invariants::EFF_14]),
+    of_club(faults::EFFECT_FAIL_UNAUTHORIZED, Scenario::Calm, 500, &[invariants::EFF_15]),
+    of_club(faults::EFFECT_SHARE_CREDENTIALS, Scenario::Calm, 500, &[invariants::EFF_16]),
+    of_club(faults::EFFECT_TRUST_ADDRESS, Scenario::Calm, 500, &[invariants::EFF_17]),
+    of_club(faults::PROJECTION_IGNORES_RESTORE, Scenario::Calm, 500, &[invariants::PRJ_7]),
 ];

@@ -5,7 +5,9 @@
 //! long outage.
 
 use crate::action::Action;
+use crate::app::Application;
 use crate::chance::RandomFaults;
+use crate::club::{Club, Loss};
 use crate::disaster::Disaster;
 use crate::fault_kinds::{Faults, OneIn};
 use cloudlysis_core::faults::InjectedFaults;
@@ -119,6 +121,8 @@ pub const CONFIRM_MS: u64 = 12_000;
 pub struct Plan {
     pub seed: u64,
     pub scenario: Scenario,
+    pub application: Application,
+    pub club: Club,
     /// The fault rates.
     pub faults: Faults,
     /// Number of tenants, at least two.
@@ -181,7 +185,59 @@ pub struct Plan {
 impl Plan {
     /// The plan of a seed. The order of the draws is part of each seed; a value from a `fork` does not move the others.
     #[must_use]
-    pub fn draw(seed: u64, scenario: Scenario, injected: InjectedFaults) -> Self {
+    pub fn draw(application: Application, seed: u64, scenario: Scenario, injected: InjectedFaults) -> Self {
+        let shop = Self::draw_shop(seed, scenario, injected);
+        match application {
+            Application::Shop => shop,
+            Application::Club => shop.with_club(),
+        }
+    }
+
+    /// The same kind of run, with the club in place of most orders.
+    fn with_club(mut self) -> Self {
+        let mut rng = Rng::new(self.seed).fork("club");
+        self.application = Application::Club;
+        self.orders = 2;
+        self.transfers = 0;
+
+        // After a disaster no operator corrects a dead letter or settles an effect.
+        self.club = Club::draw(&mut rng, self.tenants, self.disaster.is_none());
+        if matches!(self.scenario, Scenario::Crashes | Scenario::Services | Scenario::Everything)
+            && rng.one_in(2)
+        {
+            self.faults.slow_commit = 8;
+        }
+        // With these limits, no call waits for a place, and the oracle can judge its delay.
+        if rng.one_in(2) {
+            self.effect.in_flight_max = 64;
+            self.effect.tracked_max = 256;
+        }
+
+        if self.can_lose_runner() && rng.one_in(2) { self.with_loss(Loss::draw(&mut rng)) } else { self }
+    }
+
+    /// The runbook for a lost runner relies on correct clocks, and on consumers that know how far it was.
+    const fn can_lose_runner(&self) -> bool {
+        matches!(
+            self.scenario,
+            Scenario::Calm | Scenario::Crashes | Scenario::Network | Scenario::Services | Scenario::Owners
+        )
+    }
+
+    /// Only the lost store has the decisions and corrections of operators, and the runbook demands the same manifests.
+    fn with_loss(mut self, loss: Loss) -> Self {
+        self.club.loss = Some(loss);
+        self.club.name_all_members();
+        self.operators = false;
+        self.deploys = false;
+        self.halves = false;
+        self.duplicate = None;
+        self.placement = false;
+        self.retention_ms = RETENTION_MS_LONG;
+        self
+    }
+
+    fn draw_shop(seed: u64, scenario: Scenario, injected: InjectedFaults) -> Self {
         let mut rng = Rng::new(seed).fork("plan");
         let disaster = (scenario == Scenario::Disaster)
             .then(|| (*rng.pick(&Disaster::ALL), *rng.pick(&PlatformStream::ALL)));
@@ -202,6 +258,8 @@ impl Plan {
         Self {
             seed,
             scenario,
+            application: Application::Shop,
+            club: Club::default(),
             faults,
             tenants: rng.within(2, 3),
             orders: rng.within(4, 24),
@@ -387,5 +445,6 @@ fn draw_faults(scenario: Scenario, replicas: u8, rng: &mut Rng) -> Faults {
         heartbeat_lost: family(servers, 10),
         timer_late: family(servers, 40),
         broker_clock: family(servers, 200),
+        slow_commit: 0,
     }
 }

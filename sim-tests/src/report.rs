@@ -162,6 +162,28 @@ pub fn replay(out: &mut impl Write, job: Job, lines: &Lines) -> io::Result<bool>
     Ok(failure.is_none())
 }
 
+/// Runs all jobs, also after a failure, and prints one line for each failure.
+///
+/// # Errors
+/// If `out` cannot be written.
+pub fn run_to_end(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<Summary> {
+    let started = Instant::now();
+    let mut summary = Summary::default();
+    let mut written = Ok(());
+
+    run::run_all(jobs, Keep::Nothing, |verdict| {
+        summary.add(&verdict);
+        if let Some(failure) = &verdict.failure {
+            written = writeln!(out, "{}: {failure}", verdict.job.arguments());
+        }
+        written.is_ok()
+    });
+    written?;
+
+    print_summary(out, &summary, started.elapsed())?;
+    Ok(summary)
+}
+
 /// Runs every job twice, and returns the jobs whose runs differ.
 ///
 /// # Errors
@@ -169,7 +191,7 @@ pub fn replay(out: &mut impl Write, job: Job, lines: &Lines) -> io::Result<bool>
 pub fn meta(out: &mut impl Write, jobs: &[Job]) -> io::Result<Vec<Job>> {
     let mut first = BTreeMap::new();
     let mut differing = Vec::new();
-    let key = |job: &Job| (job.seed, job.scenario);
+    let key = |job: &Job| (job.application, job.seed, job.scenario);
 
     run::run_all(jobs, Keep::Hash, |verdict| {
         first.insert(key(&verdict.job), verdict.hash);

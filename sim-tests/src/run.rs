@@ -1,5 +1,6 @@
 //! Runs one seed, or many seeds on all cores, and explains a failure.
 
+use crate::app::Application;
 use crate::oracles::Violation;
 use crate::plan::{Plan, Scenario};
 use crate::trace::Keep;
@@ -19,6 +20,7 @@ const TAIL_MAX: usize = 12;
 /// One run of the simulator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Job {
+    pub application: Application,
     pub seed: u64,
     pub scenario: Scenario,
     pub fault: Option<InjectedFault>,
@@ -83,16 +85,18 @@ impl Job {
         format!("cargo run --profile sim -p sim-tests --bin sim -- shrink {}", self.arguments())
     }
 
-    fn arguments(&self) -> String {
-        let Self { seed, scenario, fault } = self;
+    /// The arguments of `sim` that select this run.
+    pub(crate) fn arguments(&self) -> String {
+        let Self { application, seed, scenario, fault } = self;
         let fault = fault.map(|fault| format!(" --fault {fault:?}")).unwrap_or_default();
-        format!("--scenario {} --seed {seed}{fault}", scenario.name())
+        format!("--app {} --scenario {} --seed {seed}{fault}", application.name(), scenario.name())
     }
 
     /// Runs the job. Returns the final world too, unless it could not be created.
     #[must_use]
     pub fn run(self, keep: Keep) -> (Verdict, Option<World>) {
         let mut plan = Plan::draw(
+            self.application,
             self.seed,
             self.scenario,
             self.fault.map_or(InjectedFaults::NONE, InjectedFaults::planted),
@@ -169,11 +173,17 @@ pub fn on_all_cores<I: Sync, O: Send>(
 
 /// One job for each of the consecutive seeds. The scenarios are used in turn.
 #[must_use]
-pub fn jobs(first_seed: u64, seeds: u64, scenarios: &[Scenario], fault: Option<InjectedFault>) -> Vec<Job> {
+pub fn jobs(
+    application: Application,
+    first_seed: u64,
+    seeds: u64,
+    scenarios: &[Scenario],
+    fault: Option<InjectedFault>,
+) -> Vec<Job> {
     let all = (0..seeds).flat_map(|offset| {
         let at = usize::try_from(offset % scenarios.len() as u64).unwrap_or_default();
         let scenario = scenarios.get(at).copied()?;
-        Some(Job { seed: first_seed.wrapping_add(offset), scenario, fault })
+        Some(Job { application, seed: first_seed.wrapping_add(offset), scenario, fault })
     });
     all.collect()
 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! # why this script exists
+//! app club                           the application; the default is `shop`
 //! scenario calm                      which random faults are possible; `calm`: none
 //! seed 7                             determines everything that is drawn at random
 //! orders 3                           a setting, used instead of the drawn value; one line for each
@@ -27,7 +28,7 @@
 //! | `NODE clock -600s` | its wall clock jumps |
 //! | `broker dies` | the broker crashes, and restarts from its disk |
 //!
-//! Possible settings are `tenants`, `orders`, `transfers` and `owners`, and with the values 0 or 1 `halves`, `duplicate`,
+//! Possible settings are `tenants`, `orders`, `transfers`, `members`, `outages` and `owners`, and with the values 0 or 1 `halves`, `duplicate`,
 //! `operators`, `deploys` and `placement`. A comment needs its own line. The defaults are `scenario calm`, `seed 1` and
 //! `strikes all`. The disaster of `scenario disaster` always happens; `strikes` does not apply to it.
 //!
@@ -35,6 +36,7 @@
 //! and `sim shrink` writes one.
 
 use crate::action::{Action, DiesAt};
+use crate::app::Application;
 use crate::chance::{FaultId, RandomFaults};
 use crate::node_id::NodeId;
 use crate::plan::{Plan, Scenario};
@@ -51,6 +53,10 @@ pub enum Setting {
     Tenants,
     Orders,
     Transfers,
+    /// At most this many members of the club.
+    Members,
+    /// At most this many outages of the club.
+    Outages,
     /// The number of aggregate nodes.
     Owners,
     /// Whether sagas and effects run in two processes.
@@ -67,13 +73,15 @@ pub enum Setting {
 
 impl Setting {
     /// In the order in which `sim shrink` reduces them.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::DuplicateRunner,
         Self::Placement,
         Self::Deploys,
         Self::Operators,
         Self::Halves,
         Self::Transfers,
+        Self::Outages,
+        Self::Members,
         Self::Owners,
         Self::Tenants,
         Self::Orders,
@@ -86,6 +94,8 @@ impl Setting {
             Self::Tenants => "tenants",
             Self::Orders => "orders",
             Self::Transfers => "transfers",
+            Self::Members => "members",
+            Self::Outages => "outages",
             Self::Owners => "owners",
             Self::Halves => "halves",
             Self::DuplicateRunner => "duplicate",
@@ -101,7 +111,7 @@ impl Setting {
         match self {
             Self::Tenants => (2, 3),
             Self::Orders => (1, 64),
-            Self::Transfers => (0, 64),
+            Self::Transfers | Self::Members | Self::Outages => (0, 64),
             Self::Owners => (1, 2),
             Self::Halves | Self::DuplicateRunner | Self::Operators | Self::Deploys | Self::Placement => {
                 (0, 1)
@@ -116,6 +126,8 @@ impl Setting {
             Self::Tenants => plan.tenants,
             Self::Orders => plan.orders,
             Self::Transfers => plan.transfers,
+            Self::Members => plan.club.members.len() as u64,
+            Self::Outages => plan.club.outages.len() as u64,
             Self::Owners => plan.owners as u64,
             Self::Halves => plan.halves as u64,
             Self::DuplicateRunner => plan.duplicate.is_some() as u64,
@@ -130,6 +142,8 @@ impl Setting {
             Self::Tenants => plan.tenants = value,
             Self::Orders => plan.orders = value,
             Self::Transfers => plan.transfers = value,
+            Self::Members => plan.club.members.truncate(value.try_into().unwrap_or(usize::MAX)),
+            Self::Outages => plan.club.outages.truncate(value.try_into().unwrap_or(usize::MAX)),
             Self::Owners => plan.owners = u8::try_from(value).unwrap_or(1),
             Self::Halves => plan.halves = value > 0,
             Self::DuplicateRunner => plan.duplicate = (value > 0).then(|| plan.duplicate.unwrap_or(0)),
@@ -144,6 +158,7 @@ impl Setting {
 pub struct Script {
     /// The comments.
     pub comments: Vec<String>,
+    pub application: Application,
     /// Which random faults are possible.
     pub scenario: Scenario,
     /// Determines everything that is drawn at random.
@@ -234,6 +249,7 @@ impl Script {
     pub const fn of_seed(scenario: Scenario, seed: u64) -> Self {
         Self {
             comments: Vec::new(),
+            application: Application::Shop,
             scenario,
             seed,
             settings: Vec::new(),
@@ -266,6 +282,7 @@ impl Script {
     fn read(&mut self, words: &[&str]) -> Result<(), String> {
         match *words {
             [] => {}
+            ["app", name] => self.application = Application::parse(name)?,
             ["scenario", name] => {
                 let names = || Scenario::ALL.map(Scenario::name).join(", ");
                 self.scenario = Scenario::parse(name).ok_or_else(|| format!("there are: {}", names()))?;
@@ -293,8 +310,12 @@ impl Script {
     /// The plan of the script, with this injected fault.
     #[must_use]
     pub fn plan(&self, fault: Option<InjectedFault>) -> Plan {
-        let mut plan =
-            Plan::draw(self.seed, self.scenario, fault.map_or(InjectedFaults::NONE, InjectedFaults::planted));
+        let mut plan = Plan::draw(
+            self.application,
+            self.seed,
+            self.scenario,
+            fault.map_or(InjectedFaults::NONE, InjectedFaults::planted),
+        );
         for (setting, value) in &self.settings {
             setting.set(&mut plan, *value);
         }
@@ -330,6 +351,9 @@ impl fmt::Display for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for comment in &self.comments {
             writeln!(f, "# {comment}")?;
+        }
+        if self.application != Application::Shop {
+            writeln!(f, "app {}", self.application.name())?;
         }
         writeln!(f, "scenario {}\nseed {}", self.scenario.name(), self.seed)?;
         for (setting, value) in &self.settings {

@@ -2,7 +2,6 @@
 //!
 //! The world sends these as commands, and the oracles compare the results with them.
 
-use crate::plan::Plan;
 use cloudlysis_core::wire::id::{EntityId, TenantId};
 use cloudlysis_io_sim::rng::Rng;
 
@@ -79,21 +78,22 @@ pub struct Bank {
 }
 
 impl Bank {
+    /// Draws this number of transfers among the accounts of this number of tenants.
     #[must_use]
-    pub fn of(plan: &Plan) -> Self {
-        let mut rng = Rng::new(plan.seed).fork("bank");
-        let tenants = (0..plan.tenants).map(tenant);
+    pub fn draw(seed: u64, tenant_count: u64, transfer_count: u64) -> Self {
+        let mut rng = Rng::new(seed).fork("bank");
+        let tenants = (0..tenant_count).map(tenant);
         let deposits_of =
             |tenant: TenantId| ACCOUNTS.map(|account| Deposit { tenant: tenant.clone(), account });
-        let deposits = if plan.transfers == 0 { Vec::new() } else { tenants.flat_map(deposits_of).collect() };
+        let deposits = if transfer_count == 0 { Vec::new() } else { tenants.flat_map(deposits_of).collect() };
 
-        let transfers = (0..plan.transfers)
+        let transfers = (0..transfer_count)
             .map(|number| {
                 let from = *rng.pick(&ACCOUNTS);
                 let to = *rng.pick(&ACCOUNTS);
                 Transfer {
-                    tenant: tenant(number % plan.tenants),
-                    id: EntityId::parse(&format!("m.{}", number / plan.tenants)).expect("an id"),
+                    tenant: tenant(number % tenant_count),
+                    id: EntityId::parse(&format!("m.{}", number / tenant_count)).expect("an id"),
                     from,
                     to: if rng.one_in(5) { CLOSED } else { to },
                     cents: rng.within(1, DEPOSIT_CENTS),

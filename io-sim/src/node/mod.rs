@@ -215,6 +215,13 @@ impl<M: NodeMachine> SimNode<M> {
         Some(TurnReport { end, changes: self.store.take_changes(), commit_failed })
     }
 
+    /// Tells the machine that its last commit has blocked the node for this long.
+    pub fn was_blocked(&mut self, ms: u64) {
+        if let Some(driver) = &mut self.driver {
+            driver.was_blocked(ms);
+        }
+    }
+
     /// Translates a released output into what the simulator must do; `None` if nothing leaves the node.
     pub fn route(&mut self, output: M::Output) -> Option<Action> {
         M::route(output, &mut self.client, &self.views)

@@ -1,15 +1,15 @@
 //! `sim`: the command line of the simulator.
 //!
 //! ```text
-//! sim run [--profile contract|disaster|both] [--scenario NAME] [--seeds N] [--seed S] [--fault FAULT]
+//! sim run [--app shop|club] [--profile contract|disaster|both] [--scenario NAME] [--seeds N] [--seed S] [--fault FAULT]
 //!                                       many runs; a failure is explained
-//! sim replay --scenario NAME --seed S [--fault FAULT] [--last N] [--grep TEXT]
+//! sim replay [--app NAME] --scenario NAME --seed S [--fault FAULT] [--last N] [--grep TEXT]
 //!                                       one run with all its events
 //! sim grid [--seeds N]                  each disaster and kind of node: detected, halted, quarantined; fails if silent
 //! sim meta [--seeds N]                  runs every seed twice; fails if the hashes of the events differ
 //! sim crashes [--seeds N]               the results of process crashes: machine × crash point × outcome
 //! sim script FILE...                    scenarios from text files; each must hold, and catch the fault that it names
-//! sim shrink --scenario NAME --seed S [--fault FAULT] [--emit FILE]
+//! sim shrink [--app NAME] --scenario NAME --seed S [--fault FAULT] [--emit FILE]
 //!                                       reduces a failing run to a small script
 //! sim mutants [--only FAULT]            every injected fault; fails if its oracle does not catch it within its budget
 //! ```
@@ -17,6 +17,7 @@
 use clap::{Args, Parser, Subcommand};
 use cloudlysis_core::faults::InjectedFault;
 use cloudlysis_core::registry::faults;
+use sim_tests::app::Application;
 use sim_tests::plan::Scenario;
 use sim_tests::report::{self, Lines};
 use sim_tests::run::{Job, jobs};
@@ -44,6 +45,9 @@ enum Command {
         seeds: Seeds,
         #[command(flatten)]
         kind: Kind,
+        /// Continues after a violation, and lists all of them without an explanation.
+        #[arg(long)]
+        keep_going: bool,
     },
     /// Runs disasters and prints how each kind of node reacted.
     Grid {
@@ -119,6 +123,9 @@ struct Seeds {
 
 #[derive(Args)]
 struct Kind {
+    /// The application: `shop`, or `club` with its deadlines, signals and renewals.
+    #[arg(long = "app", value_parser = Application::parse, default_value = "shop")]
+    application: Application,
     /// Whether the broker keeps its contract, loses acknowledged messages, or both in turn.
     #[arg(long, value_enum, default_value = "both")]
     profile: Profile,
@@ -178,29 +185,32 @@ fn scripts(out: &mut impl Write, files: &[PathBuf]) -> io::Result<bool> {
 fn main() -> io::Result<ExitCode> {
     let mut out = io::stdout();
     let holds = match Arguments::parse().command {
-        Command::Run { seeds: Seeds { seed, seeds }, kind } => {
-            let jobs = jobs(seed, seeds, &kind.scenarios(), kind.fault);
-            report::run(&mut out, &jobs)?.failed.is_empty()
+        Command::Run { seeds: Seeds { seed, seeds }, kind, keep_going } => {
+            let jobs = jobs(kind.application, seed, seeds, &kind.scenarios(), kind.fault);
+            let run = if keep_going { report::run_to_end } else { report::run };
+            run(&mut out, &jobs)?.failed.is_empty()
         }
         Command::Grid { seeds: Seeds { seed, seeds } } => {
-            let jobs = jobs(seed, seeds, &[Scenario::Disaster], None);
+            let jobs = jobs(Application::Shop, seed, seeds, &[Scenario::Disaster], None);
             report::disasters(&mut out, &jobs)?.0.failed.is_empty()
         }
         Command::Crashes { seeds: Seeds { seed, seeds } } => {
-            let summary = report::run(&mut out, &jobs(seed, seeds, &Scenario::CONTRACT, None))?;
+            let summary =
+                report::run(&mut out, &jobs(Application::Shop, seed, seeds, &Scenario::CONTRACT, None))?;
             summary.print_crashes(&mut out)? && summary.failed.is_empty()
         }
-        Command::Replay { seed, kind: Kind { scenario, fault, .. }, last, grep } => {
-            let job = Job { seed, scenario: scenario.unwrap_or(Scenario::Everything), fault };
+        Command::Replay { seed, kind: Kind { application, scenario, fault, .. }, last, grep } => {
+            let job = Job { application, seed, scenario: scenario.unwrap_or(Scenario::Everything), fault };
             report::replay(&mut out, job, &Lines { last, containing: grep })?
         }
         Command::Meta { seeds: Seeds { seed, seeds }, kind } => {
-            let jobs = jobs(seed, seeds, &kind.scenarios(), kind.fault);
+            let jobs = jobs(kind.application, seed, seeds, &kind.scenarios(), kind.fault);
             report::meta(&mut out, &jobs)?.is_empty()
         }
         Command::Script { files } => scripts(&mut out, &files)?,
-        Command::Shrink { seed, kind: Kind { scenario, fault, .. }, budget_s, emit } => {
-            let script = Script::of_seed(scenario.unwrap_or(Scenario::Everything), seed);
+        Command::Shrink { seed, kind: Kind { application, scenario, fault, .. }, budget_s, emit } => {
+            let script =
+                Script { application, ..Script::of_seed(scenario.unwrap_or(Scenario::Everything), seed) };
             let Some(shrunk) = shrink(script, fault, Duration::from_secs(budget_s)) else {
                 writeln!(out, "it does not fail")?;
                 return Ok(ExitCode::FAILURE);

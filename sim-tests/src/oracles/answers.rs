@@ -171,8 +171,9 @@ impl Answers {
                     return Err(broken(invariants::AGG_2, command, &detail));
                 }
 
-                // A second owner knows only the recorded refusals, so it may still accept the command.
-                if self.single_owner || recorded {
+                // A second owner knows only the recorded refusals, so it may still accept the command. A command that has failed
+                // may be corrected.
+                if is_refused_by_program && (self.single_owner || recorded) {
                     self.refused.insert(name.clone(), refusal);
                 }
                 self.answered.insert(name);

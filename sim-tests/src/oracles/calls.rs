@@ -30,7 +30,7 @@ struct StartedCalls {
 pub struct Calls {
     /// By row of the ledger: when the effect was requested, or at the latest its first call.
     requested_ns: BTreeMap<Vec<u8>, u64>,
-    /// The sum of all jumps of the runner's wall clock.
+    /// The sum of all jumps of the runner's wall clock, and of its slow commits.
     jumped_ms: u64,
     started: BTreeMap<ThrottleKey, StartedCalls>,
     /// The last call of each effect, by row of the ledger.
@@ -47,7 +47,19 @@ struct LastCall {
     retry_at_ns: u64,
 }
 
+/// The row of the ledger that the idempotency key of a call names.
+pub(super) fn row_of_call(call: &Output) -> Option<Vec<u8>> {
+    let Output::Execute { tenant, idempotency_key, .. } = call;
+    let command = idempotency_key.strip_prefix(&format!("{}:", tenant.token()))?;
+    Some(keys::effect(tenant, &CommandId::from_token(command)?))
+}
+
 impl Calls {
+    /// A call leaves after its commit, so a slow commit may delay it beyond the time of its effect.
+    pub(super) const fn on_slow_commit(&mut self, took_ms: u64) {
+        self.jumped_ms += took_ms;
+    }
+
     pub(super) const fn on_clock_jump(&mut self, by_ms: i64) {
         self.jumped_ms = self.jumped_ms.saturating_add(by_ms.unsigned_abs());
     }
@@ -93,12 +105,11 @@ impl Calls {
         output: &Output,
         definition: &EffectDef,
     ) -> Result<(), Violation> {
-        let Output::Execute { tenant, idempotency_key, .. } = output;
-        let command = idempotency_key.strip_prefix(&format!("{}:", tenant.token()));
+        let Output::Execute { idempotency_key, .. } = output;
         // Another oracle checks keys without a command id.
-        let Some(command) = command.and_then(CommandId::from_token) else { return Ok(()) };
+        let Some(key) = row_of_call(output) else { return Ok(()) };
 
-        let requested_ns = *self.requested_ns.entry(keys::effect(tenant, &command)).or_insert(now_ns);
+        let requested_ns = *self.requested_ns.entry(key).or_insert(now_ns);
         let total_ms = definition.retry.total_ms_max;
         let passed_ms = (now_ns - requested_ns) / 1_000_000;
         if passed_ms <= total_ms + self.jumped_ms {
@@ -112,12 +123,11 @@ impl Calls {
 
     /// Checks INV-EFF-10 within one process. After a crash, the runner does not remember the `Retry-After`.
     fn check_retry_after(&mut self, now_ns: u64, output: &Output) -> Result<(), Violation> {
-        let Output::Execute { tenant, idempotency_key, token, timeout_ms, .. } = output;
-        let command = idempotency_key.strip_prefix(&format!("{}:", tenant.token()));
-        let Some(command) = command.and_then(CommandId::from_token) else { return Ok(()) };
+        let Output::Execute { idempotency_key, token, timeout_ms, .. } = output;
+        let Some(key) = row_of_call(output) else { return Ok(()) };
 
         let last = LastCall { token: *token, until_ns: now_ns + timeout_ms * 1_000_000, retry_at_ns: 0 };
-        match self.last.insert(keys::effect(tenant, &command), last) {
+        match self.last.insert(key, last) {
             Some(previous)
                 if previous.token.incarnation == token.incarnation && now_ns < previous.retry_at_ns =>
             {

@@ -2,6 +2,7 @@
 
 use super::logs::Logs;
 use super::{Turn, Violation};
+use crate::club;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, keys};
@@ -214,6 +215,8 @@ pub(super) fn check_blocked(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Re
     match DeadLetterKey::parse(&key).and_then(|key| key.subject()) {
         // The outbox itself gave up this lane.
         Some(Subject::Lane { .. }) => return Ok(()),
+        // A payment of the club may name no member.
+        Some(Subject::Events { saga, .. }) if club::SAGAS.contains(&saga.as_str()) => return Ok(()),
         Some(Subject::Source { subject, .. }) if logs.is_poisoned(&subject) => return Ok(()),
         Some(Subject::Instance { tenant, saga, correlation })
             if read(change.after.as_ref())["cause"]["kind"] == "compensation_refused"

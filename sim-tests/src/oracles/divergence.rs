@@ -11,6 +11,7 @@ use super::outbox::{dead_letters_of_lane, position_of};
 use super::views::Views;
 use super::{Turn, Violation};
 use crate::app::shop;
+use crate::club;
 use crate::node_id::NodeId;
 use crate::workload::OrderPlan;
 use cloudlysis_core::aggregate::{self, AggregateKey, CommandRow, Record};
@@ -256,9 +257,12 @@ impl CurrentLogs {
         let dispatched_in_commit = dispatched_in_commit(rows);
         first_problem(rows, Table::Effect, |key, row| {
             let (_, command) = keys::parse_effect(key)?;
-            // Effects that a schedule dispatches in its own commit are in no log.
-            let by_schedule = LedgerRow::decode(row).is_ok_and(|row| row.effect.as_str() == COUNT_EFFECT);
-            if by_schedule || dispatched_in_commit.contains(&command) {
+            // Effects that a schedule dispatches in its own commit are in no log. For the club, the run that could tell may have
+            // been replaced.
+            let effect = LedgerRow::decode(row).ok()?.effect;
+            let may_be_in_no_log =
+                effect.as_str() == COUNT_EFFECT || club::EFFECTS.contains(&effect.as_str());
+            if may_be_in_no_log || dispatched_in_commit.contains(&command) {
                 return None;
             }
 
@@ -287,6 +291,7 @@ impl CurrentLogs {
             was_draining: false,
             broker,
             rows,
+            aggregates: None,
             faults: cloudlysis_core::InjectedFaults::NONE,
         };
         Views::new().compare_all(&turn).err()

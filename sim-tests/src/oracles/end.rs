@@ -1,6 +1,7 @@
 //! The checks at the end of a run: money and stock are correct, and everything requested was carried out exactly once.
 
 use super::answers::Answers;
+use super::club::runs::Runs;
 use super::ledger::EffectRequests;
 use super::logs::{Logs, subject_of};
 use super::removed_rows::Forgotten;
@@ -71,12 +72,13 @@ pub(super) fn check(
     answers: &Answers,
     forgotten: &Forgotten,
     effect_requests: &EffectRequests,
+    runs: &Runs,
 ) -> Result<(), Violation> {
     answers.check_end(logs)?;
     let sagas = sagas(end, forgotten)?;
     let ledger = ledger(&end.effects, forgotten)?;
     check_outcomes(&sagas, &ledger, forgotten)?;
-    check_effects(end, logs, &sagas, ledger, effect_requests)?;
+    check_effects(end, logs, &sagas, ledger, effect_requests, runs)?;
     for order in end.orders {
         check_order(end, order, logs, &sagas)?;
     }
@@ -166,6 +168,7 @@ fn check_effects(
     sagas: &BTreeMap<Vec<u8>, Instance>,
     ledger: Ledger,
     effect_requests: &EffectRequests,
+    runs: &Runs,
 ) -> Result<(), Violation> {
     for subject in logs.effect_commands() {
         let Some(Route::Effect { tenant, command, .. }) = Route::parse(subject) else { continue };
@@ -190,7 +193,7 @@ fn check_effects(
         let is_discarded = row.attempts == 0 && row.is_settled_by_hand();
         if row.effect.as_str() == COUNT_EFFECT {
             *surplus.entry(tenant.clone()).or_default() += 1;
-        } else if !requested.contains(command.as_str()) && !is_discarded {
+        } else if !requested.contains(command.as_str()) && !runs.has_requested(&command) && !is_discarded {
             let detail =
                 format!("{} of {tenant:?} is in the ledger, and no saga asked for it", command.as_str());
             return Err(violation(invariants::ONCE_1, detail));

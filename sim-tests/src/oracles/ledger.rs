@@ -38,6 +38,10 @@ impl EffectRequests {
         }
     }
 
+    pub(super) fn was_retried(&self, key: &[u8]) -> bool {
+        self.0.get(key).is_some_and(|requests| requests.retried)
+    }
+
     /// Whether an operator allowed another execution, although the effect may already have been executed.
     pub(super) fn may_repeat(&self, key: &[u8]) -> bool {
         self.0.get(key).is_some_and(|requests| requests.may_repeat)

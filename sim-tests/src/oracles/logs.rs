@@ -3,15 +3,16 @@
 use super::Violation;
 use super::upcast::converted;
 use crate::app::shop;
+use crate::club::{MEMBER, Member};
 use cloudlysis_core::aggregate::{AggregateKey, keys};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, contract};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::headers::TENANT_ID;
-use cloudlysis_core::wire::id::CommandId;
+use cloudlysis_core::wire::id::{CommandId, Name};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
-use cloudlysis_core::{Halt, Invariant};
+use cloudlysis_core::{Halt, Invariant, Wall};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_nats_core::jetstream::StoredMessage;
 use serde_json::{Value, json};
@@ -61,6 +62,8 @@ pub struct Timeline {
     pub commands: BTreeMap<CommandId, (u64, u64)>,
     /// The sequences of recorded refusals.
     pub refused: BTreeMap<CommandId, u64>,
+    /// Each event that changes the state, with the input of its program.
+    pub events: Vec<(Name, Value)>,
     /// The sequence of the first unreadable message.
     pub poisoned_at: Option<u64>,
 }
@@ -78,6 +81,10 @@ pub struct Logs {
     injected: BTreeMap<(PlatformStream, u64), (Injected, String)>,
     last: BTreeMap<PlatformStream, u64>,
     last_of_kind: BTreeMap<String, u64>,
+    /// When each message of the event stream was stored, by sequence.
+    event_times: BTreeMap<u64, Wall>,
+    /// When each signal and each result was stored, by its id; `None` if it was published again.
+    workflow_times: BTreeMap<String, Option<Wall>>,
 }
 
 fn broken(invariant: Invariant, detail: String) -> Violation {
@@ -101,8 +108,17 @@ impl Logs {
 
     fn on_stored(&mut self, stream: PlatformStream, message: &StoredMessage) -> Result<(), Violation> {
         let subject = message.subject.to_string();
-        if let Some(Route::Aggregate { kind, .. }) = Route::parse(&subject) {
-            self.last_of_kind.insert(kind.to_string(), message.seq);
+        match Route::parse(&subject) {
+            Some(Route::Aggregate { kind, .. }) => {
+                self.last_of_kind.insert(kind.to_string(), message.seq);
+                self.event_times.insert(message.seq, message.stored_at);
+            }
+            Some(Route::EffectResult { command: id, .. } | Route::WorkflowEvent { id, .. }) => {
+                // A history does not say which of two copies it has.
+                let time = self.workflow_times.entry(id.to_string());
+                time.and_modify(|time| *time = None).or_insert(Some(message.stored_at));
+            }
+            Some(Route::Effect { .. }) | None => {}
         }
 
         // The messages of operators are recorded, but not checked. A copy changes no state.
@@ -158,6 +174,7 @@ impl Logs {
             points: vec![Point { seq: 0, version: 0, state: definition.initial_state.clone() }],
             commands: BTreeMap::new(),
             refused: BTreeMap::new(),
+            events: Vec::new(),
             poisoned_at: None,
         });
 
@@ -183,6 +200,7 @@ impl Logs {
             })?;
             point.state = contract::evolve(program, &point.state, &input, &mut Gas::new(GAS_MAX_DEFAULT))
                 .map_err(|error| broken(invariants::AGG_1, format!("{subject}: {error}")))?;
+            timeline.events.push((event.kind.clone(), input));
         }
 
         point.seq = message.seq;
@@ -206,6 +224,30 @@ impl Logs {
         timeline.commands.insert(command_id.clone(), stored_at);
         self.command_rows.insert(keys::command(&key.tenant, &key.kind, &key.id, &command_id), stored_at);
         Ok(())
+    }
+
+    /// When the message of the event stream with this sequence was stored.
+    pub(super) fn time_of_sequence(&self, seq: u64) -> Option<Wall> {
+        self.event_times.get(&seq).copied()
+    }
+
+    /// When the first event of this message was first stored.
+    pub(super) fn time_of_event(&self, event: &EventMessage) -> Option<Wall> {
+        let timeline = self.timeline(event.route().subject().as_str())?;
+        self.time_of_sequence(timeline.points.iter().find(|point| point.version >= event.version)?.seq)
+    }
+
+    /// When the signal or the result with this id was stored.
+    pub(super) fn time_of_workflow_event(&self, id: &str) -> Option<Wall> {
+        *self.workflow_times.get(id)?
+    }
+
+    /// What the sagas of the club have noted about a member, in order.
+    pub(super) fn notes_of(&self, member: &Member) -> Vec<&Value> {
+        let kind = Name::parse(MEMBER).expect("a name");
+        let key = AggregateKey { tenant: member.tenant.clone(), kind, id: member.id.clone() };
+        let events = self.timeline(&subject_of(&key)).into_iter().flat_map(|timeline| &timeline.events);
+        events.filter(|(kind, _)| kind.as_str() == "noted").map(|(_, event)| &event["payload"]).collect()
     }
 
     /// The timeline of an aggregate by subject.

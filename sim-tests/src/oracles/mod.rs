@@ -22,6 +22,7 @@
 //! | [`removed_rows`] | every finished instance or effect that is removed | INV-KEEP-1, INV-SAGA-10 |
 //! | [`bank`] | the balances of all accounts at the end | INV-CONS-1 |
 //! | [`ledger`] | every row of the effect ledger, compared with the operators' requests | INV-EFF-4 |
+//! | `club` | the histories, runs, calls and recoveries of the club | see its table |
 //! | [`end`] | everything at the end | INV-CONS-1, INV-ONCE-1, INV-EFF-5, INV-SAGA-3, INV-AGG-2 |
 //!
 //! In addition, every machine checks its own invariants, and a second machine is recovered from its disk and compared with
@@ -34,6 +35,7 @@
 pub mod answers;
 pub mod bank;
 pub mod calls;
+mod club;
 mod compensation;
 pub mod dead_letters;
 pub mod divergence;
@@ -61,27 +63,34 @@ pub use end::End;
 pub use logs::Injected;
 
 use crate::node_id::NodeId;
-use crate::plan::Plan;
+use crate::plan::{Plan, RETENTION_MS_LONG};
 use crate::trace::EventId;
 use answers::Answers;
 use calls::Calls;
 use cloudlysis_core::aggregate::{self, Reply};
 use cloudlysis_core::effect::operate::Verb;
 use cloudlysis_core::effect::{self, Answered, NotSent};
+use cloudlysis_core::manifest::AggregateDef;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::Command;
+use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Halt, Invariant, Outcome, Token};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
+use club::receivers::Receivers;
+use club::recovery::Recovery;
+use club::runs::Runs;
 use ledger::EffectRequests;
 use logs::Logs;
 use order::Order;
 use publishes::Publishes;
 use removed_rows::Forgotten;
 use rows::Rows;
+use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use timers::Timers;
 use views::Views;
 
@@ -147,6 +156,8 @@ pub struct Turn<'w> {
     pub broker: &'w SimulatedServer,
     /// The rows of the node after the turn.
     pub rows: Committed<'w>,
+    /// The definitions that the node runs, if it is an aggregate node.
+    pub aggregates: Option<&'w BTreeMap<Name, Arc<AggregateDef>>>,
     /// For the readers of the core that oracles call.
     pub faults: cloudlysis_core::InjectedFaults,
 }
@@ -177,6 +188,10 @@ pub struct Oracles {
     effect_requests: EffectRequests,
     views: Views,
     acknowledged: Acknowledged,
+    runs: Runs,
+    receivers: Receivers,
+    /// Set after the store of the runner was lost. Its rows no longer follow from the earlier ones.
+    recovery: Option<Recovery>,
     /// How long the outbox retries an entry, in milliseconds.
     retry_ms_max: u64,
     /// After a disaster the recorded logs are no longer valid, so only divergence can be checked.
@@ -193,11 +208,14 @@ impl Oracles {
             rows: Rows::new(),
             calls: Calls::default(),
             timers: Timers::default(),
-            order: Order::default(),
+            order: Order::of(plan),
             forgotten: Forgotten::new(plan.retention_ms),
             effect_requests: EffectRequests::default(),
             views: Views::new(),
             acknowledged: Acknowledged::default(),
+            runs: Runs::default(),
+            receivers: Receivers::of(plan),
+            recovery: None,
             retry_ms_max: plan.outbox.retry_ms_max,
             suspended: false,
         }
@@ -222,6 +240,10 @@ impl Oracles {
         }
 
         if turn.node.is_runner() {
+            if let Some(recovery) = &self.recovery {
+                return recovery.on_changes(changes, &self.runs);
+            }
+            self.check_club(turn, changes)?;
             self.calls.on_changes(turn.now_ns, changes);
             self.forgotten.on_changes(turn, changes)?;
         }
@@ -243,6 +265,26 @@ impl Oracles {
         compensation::on_changes(turn, changes, &self.logs)?;
         open_instances::on_changes(turn, changes)?;
         if turn.node == NodeId::Projection { self.views.on_changes(turn, changes) } else { Ok(()) }
+    }
+
+    fn check_club(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
+        for (change, instance) in club::written(changes) {
+            self.runs.on_written(turn, change, &instance)?;
+            club::histories::check(turn, change, &instance, &self.logs, self.order.has_true_times())?;
+        }
+        self.receivers.on_changes(turn.now_ns, changes)
+    }
+
+    /// Called before the store of the runner is replaced.
+    pub fn on_runner_lost(&mut self, lost: &Committed<'_>, has_backup: bool) {
+        self.recovery = Some(Recovery::of(lost, has_backup));
+        self.effect_requests = EffectRequests::default();
+    }
+
+    /// Called when a commit of a runner begins that takes this long.
+    pub const fn on_slow_commit(&mut self, now_ns: u64, took_ms: u64) {
+        self.calls.on_slow_commit(took_ms);
+        self.receivers.on_slow_commit(now_ns + took_ms * 1_000_000);
     }
 
     /// Called after the broker handled a publish.
@@ -297,6 +339,13 @@ impl Oracles {
         if self.suspended {
             return Ok(());
         }
+
+        // `rows` reports a key that names no effect.
+        let key = calls::row_of_call(output).unwrap_or_default();
+        if let Some(recovery) = &self.recovery {
+            return recovery.on_execute(&key, output, &self.effect_requests);
+        }
+        self.receivers.on_execute(now_ns, rows, &key, output)?;
         self.calls.on_execute(now_ns, output)?;
         self.rows.on_execute(rows, sagas, output, &self.effect_requests)
     }
@@ -309,9 +358,20 @@ impl Oracles {
         self.effect_requests.on_requested(key, verb);
     }
 
-    /// Called when the result of a call reaches its runner.
-    pub fn on_returned(&mut self, now_ns: u64, token: Token, outcome: &Outcome<Answered, NotSent>) {
+    /// Called when the result of a call reaches its process. `is_current` says whether the machine that made it still runs.
+    ///
+    /// # Errors
+    /// The invariant that does not hold.
+    pub fn on_returned(
+        &mut self,
+        now_ns: u64,
+        rows: &Committed<'_>,
+        token: Token,
+        outcome: &Outcome<Answered, NotSent>,
+        is_current: bool,
+    ) -> Result<(), Violation> {
         self.calls.on_returned(now_ns, token, outcome);
+        self.receivers.on_returned(now_ns, rows, token, outcome, is_current && self.recovery.is_none())
     }
 
     /// Called when the wall clock of a runner jumps.
@@ -356,7 +416,18 @@ impl Oracles {
     /// The invariant that does not hold.
     pub fn on_end(&self, end: &End<'_>) -> Result<(), Violation> {
         self.publishes.check_ids()?;
-        end::check(end, &self.logs, &self.answers, &self.forgotten, &self.effect_requests)
+        for member in &end.plan.club.members {
+            club::runs::check_months(member, &self.logs)?;
+        }
+        if self.recovery.is_some() {
+            return self.answers.check_end(&self.logs);
+        }
+
+        // After the retention, a bill starts the trial again.
+        if end.plan.retention_ms == RETENTION_MS_LONG {
+            end.plan.club.members.iter().try_for_each(|member| club::runs::check_ignored(member, end))?;
+        }
+        end::check(end, &self.logs, &self.answers, &self.forgotten, &self.effect_requests, &self.runs)
     }
 
     /// Whether a message was published by an operator, not by a node.

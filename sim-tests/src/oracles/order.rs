@@ -4,7 +4,10 @@
 
 use super::progress::checkpoint_seq;
 use super::{Turn, Violation};
+use crate::app::Application;
+use crate::club::MEMBER;
 use crate::node_id::NodeId;
+use crate::plan::Plan;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::schedule::Timer;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
@@ -22,14 +25,24 @@ const STREAMS: [(PlatformStream, ConsumerRole); 2] = [
     (PlatformStream::WorkflowEvents, ConsumerRole::SagaResults),
 ];
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Order {
     clock_has_jumped: bool,
-    /// Timers may wait for dead letters, and then later messages overtake them.
-    had_dead_letters: bool,
+    /// Single timers may wait for dead letters or for commands. The checkpoints then pass them, and only the history of an
+    /// instance shows the order (`club::histories`).
+    timers_may_wait: bool,
 }
 
 impl Order {
+    pub(super) fn of(plan: &Plan) -> Self {
+        Self { clock_has_jumped: false, timers_may_wait: plan.application == Application::Club }
+    }
+
+    /// Whether the timestamps of the broker can be compared with the times of timers.
+    pub(super) const fn has_true_times(&self) -> bool {
+        !self.clock_has_jumped
+    }
+
     pub(super) const fn on_clock_jump(&mut self, by_ms: i64) {
         self.clock_has_jumped |= by_ms != 0;
     }
@@ -47,8 +60,8 @@ impl Order {
             }
         }
 
-        self.had_dead_letters |= changes.iter().any(|change| change.table == Table::DeadLetterKey);
-        if self.had_dead_letters { Ok(()) } else { check_no_timer_is_overtaken(turn, changes) }
+        self.timers_may_wait |= changes.iter().any(|change| change.table == Table::DeadLetterKey);
+        if self.timers_may_wait { Ok(()) } else { check_no_timer_is_overtaken(turn, changes) }
     }
 }
 
@@ -71,10 +84,12 @@ fn has_fired(timer: &Timer, changes: &[Change]) -> bool {
     rows.any(|row| row.windows(trace.len()).any(|part| part == trace.as_bytes()))
 }
 
-/// INV-TIME-1: the checkpoints have passed all orders, results and signals of the tenant from before the timer was due.
+/// INV-TIME-1: the checkpoints have passed all events, results and signals of the tenant from before the timer was due.
 fn check_nothing_is_missing(turn: &Turn<'_>, timer: &Timer) -> Result<(), Violation> {
     let is_for_sagas = |message: &StoredMessage| match Route::parse(&message.subject) {
-        Some(Route::Aggregate { tenant, kind, .. }) => tenant == timer.tenant && kind.as_str() == "order",
+        Some(Route::Aggregate { tenant, kind, .. }) => {
+            tenant == timer.tenant && ["order", MEMBER].contains(&kind.as_str())
+        }
         Some(Route::EffectResult { tenant, .. } | Route::WorkflowEvent { tenant, .. }) => {
             tenant == timer.tenant
         }

@@ -25,7 +25,7 @@ fn contains_id(turn: &Turn<'_>, table: Table, prefix: &[u8], id: &CommandId) -> 
     Ok(is_found)
 }
 
-/// Whether the message with this id is stored for a paused instance, or deferred.
+/// Whether the message with this id is stored for a paused instance, is late, or is deferred.
 pub(super) fn is_postponed(
     turn: &Turn<'_>,
     tenant: &TenantId,
@@ -36,7 +36,11 @@ pub(super) fn is_postponed(
 ) -> Result<bool, Violation> {
     let prefix = saga::keys::saga_waiting_input_prefix(tenant, saga, correlation);
     let is_stored = instance.paused.is_some() && contains_id(turn, Table::SagaHeld, &prefix, id)?;
-    Ok(is_stored || contains_id(turn, Table::Deferred, &keys::deferred_prefix(tenant, saga), id)?)
+    let is_late = instance
+        .late
+        .iter()
+        .any(|late| String::from_utf8_lossy(&late.message.encode()).contains(id.as_str()));
+    Ok(is_stored || is_late || contains_id(turn, Table::Deferred, &keys::deferred_prefix(tenant, saga), id)?)
 }
 
 /// The sequences of the events that are deferred for a view.

@@ -1,5 +1,6 @@
 //! Records rows that the runner removed after their retention. They stay available for the oracles until the end of the run.
 
+use super::sagas::is_next_run;
 use super::{Turn, Violation};
 use cloudlysis_core::effect::{LedgerRow, Phase};
 use cloudlysis_core::registry::invariants;
@@ -56,7 +57,13 @@ impl Forgotten {
             self.finished.remove(&key);
         }
 
-        if self.removed.remove(&key).is_some() && change.table == Table::Saga {
+        // A later start event may begin a removed instance again.
+        let is_later_run = |removed: &[u8]| match (Instance::decode(removed), Instance::decode(row)) {
+            (Ok(removed), Ok(new)) => is_next_run(&removed, &new),
+            (Err(_), _) | (_, Err(_)) => false,
+        };
+        let removed = self.removed.remove(&key);
+        if change.table == Table::Saga && removed.is_some_and(|removed| !is_later_run(&removed)) {
             let key = String::from_utf8_lossy(&change.key);
             let detail = format!("{key} was there, ended and is forgotten, and begins again");
             return Err(Violation::new(invariants::SAGA_10, detail));

@@ -1,5 +1,6 @@
 //! Checks the rows that a node commits, against the logs and against its earlier rows.
 
+use super::club::members;
 use super::dead_letters::check_blocked;
 use super::ledger::{EffectRequests, check_ledger};
 use super::logs::Logs;
@@ -257,6 +258,11 @@ fn check_earlier_work(
     let key = keys::saga(tenant, &saga.saga, &saga.correlation);
     let Some(row) = rows.get(Table::Saga, &key).ok().flatten() else { return Ok(()) };
     let instance = Instance::decode(row).map_err(|halt| unreadable(&halt))?;
+
+    // The effect is of an earlier run.
+    if instance.works.iter().all(|work| work.id != *command) {
+        return Ok(());
+    }
     let earlier: Vec<&CommandId> =
         instance.works.iter().map(|work| &work.id).take_while(|id| *id != command).collect();
 
@@ -331,6 +337,10 @@ fn missing_reminder(
 
 /// Checks INV-AGG-6: the state and the version match the log at the sequence in the row, for the definition in the row.
 fn check_aggregate(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Result<(), Violation> {
+    if members::check(turn, change, logs)? {
+        return Ok(());
+    }
+
     let Some(row) = &change.after else { return Ok(()) };
     let record = Record::decode(row).map_err(|halt| unreadable(&halt))?;
     upcast::check(turn, change, &record.state)?;

@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// The compensations of all sagas, in the order in which they must be requested, each after the step that it undoes.
-const COMPENSATIONS: [(&str, &str); 3] =
-    [("charge", "refund"), ("reserve", "release"), ("withdraw", "give_back")];
+const COMPENSATIONS: [(&str, &str); 4] =
+    [("lent", "taken_back"), ("charge", "refund"), ("reserve", "release"), ("withdraw", "give_back")];
 
 /// Checks INV-SAGA-1, INV-SAGA-2, INV-SAGA-3, INV-SAGA-6 and INV-SAGA-7 in the rows of instances.
 pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, forgotten: &Forgotten) -> Result<(), Violation> {
@@ -47,9 +47,10 @@ pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, forgotten: &Forgotten
     check_compensations(turn, change, before.as_ref(), &after)
 }
 
-/// The earlier run may have finished in the same commit.
-fn is_next_run(before: &Instance, after: &Instance) -> bool {
-    after.earlier_runs() > before.earlier_runs()
+/// The earlier run may have finished in the same commit, or its retention may have ended in it.
+pub(super) fn is_next_run(before: &Instance, after: &Instance) -> bool {
+    let month = |instance: &Instance| instance.state["month"].as_u64();
+    after.earlier_runs() > before.earlier_runs() || month(after) > month(before)
 }
 
 fn is_restart(before: &Instance, after: &Instance) -> bool {

@@ -6,7 +6,7 @@
 
 use super::{Turn, Violation};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::saga::{Incoming, Instance, keys};
 use cloudlysis_core::schedule::{self, Timer};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_core::{Invariant, ReadTxn, Table};
@@ -90,7 +90,12 @@ fn check_removed(turn: &Turn<'_>, changes: &[Change], timer: &Timer) -> Result<(
             .filter_map(|change| change.after.as_ref())
             .any(|row| row.windows(id.len()).any(|part| part == id))
     };
-    if awaited_timers(row.as_ref()).contains(&timer.id) && !is_stored() {
+    let is_late = || {
+        let instance = row.as_ref().and_then(|row| Instance::decode(row).ok());
+        let mut late = instance.into_iter().flat_map(|instance| instance.late);
+        late.any(|late| matches!(late.message, Incoming::TimerFired(fired) if fired.id == timer.id))
+    };
+    if awaited_timers(row.as_ref()).contains(&timer.id) && !is_stored() && !is_late() {
         return Err(broken(invariants::SCH_2, timer, "vanishes while its saga waits for it"));
     }
     Ok(())

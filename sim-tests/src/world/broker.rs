@@ -3,12 +3,14 @@
 
 use super::event::Event;
 use super::{MS, World};
+use crate::app::Application;
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::trace::EventId;
 use cloudlysis_core::wire::jetstream::{ApiError, StreamConfig, err_code};
+use cloudlysis_core::wire::restores;
 use cloudlysis_core::wire::stream::{INCARNATION_METADATA, PlatformStream, StreamCapacity};
 use cloudlysis_io_sim::client::{Next, Outgoing, SimClient};
 use cloudlysis_io_sim::rng::Rng;
@@ -83,6 +85,12 @@ impl World {
         let room = StreamCapacity { replicas: self.plan.replicas, ..StreamCapacity::DEVELOPMENT };
         let mut config: StreamConfig = stream.policy(room);
         config.metadata.insert(INCARNATION_METADATA.to_owned(), format!("{id}-{stream}"));
+
+        // The streams of the club were restored from an empty backup, so all earlier positions are lost.
+        if self.plan.application == Application::Club {
+            config.metadata.insert(restores::RESTORES_METADATA.to_owned(), restores::record("", 0, "club"));
+        }
+
         let request = Request::StreamCreate { config: Box::new(config), pedantic: false };
         self.broker_turn(Input::Requested { reply: "nobody".to_owned(), request })
     }
@@ -341,6 +349,11 @@ impl World {
         if self.broker.is_up() {
             return Ok(());
         }
+        if self.now_ns < self.broker_starts_after_ns {
+            self.at(self.broker_starts_after_ns, Event::BrokerStarted);
+            return Ok(());
+        }
+
         self.broker.restart(self.now_ns).map_err(|halt| Violation::of_broker(&halt, self.now_ns))?;
         self.lose_unsynced_messages()?;
         self.wake_broker();

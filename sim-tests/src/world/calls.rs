@@ -4,6 +4,7 @@ use super::event::{CallFate, Event};
 use super::{MS, World};
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
+use crate::oracles::Violation;
 use cloudlysis_core::effect::{self, Answered, NotSent};
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::runner::{Input, Runner};
@@ -86,6 +87,10 @@ impl World {
     ) {
         let failed = |status| Outcome::Done(Answered::new(status, json!({ "error": "simulated" })));
         let answer_delay = self.call_delay();
+        if let Some(answer) = self.trouble_of(request) {
+            self.after(answer_delay, Event::CallReturned { life, token, outcome: Outcome::Done(answer) });
+            return;
+        }
         if let CallFate::Unavailable { status, retry_after_ms } = fate {
             let body = json!({ "error": "simulated" });
             let outcome = Outcome::Done(Answered { status, body, retry_after_ms });
@@ -109,14 +114,23 @@ impl World {
         }
     }
 
-    pub(super) fn on_call_returned(&mut self, life: u64, token: Token, outcome: Outcome<Answered, NotSent>) {
+    pub(super) fn on_call_returned(
+        &mut self,
+        life: u64,
+        token: Token,
+        outcome: Outcome<Answered, NotSent>,
+    ) -> Result<(), Violation> {
         let id = self.nodes.effects_id();
 
         // The result of a call of an earlier process reaches nobody.
         if self.hosts[id].deaths == life {
-            self.oracles.on_returned(self.now_ns, token, &outcome);
+            let node = self.nodes.runner_of(id);
+            let is_current = node.driver().is_some_and(|driver| driver.incarnation() == token.incarnation);
+            self.oracles.on_returned(self.now_ns, &node.store.committed(), token, &outcome, is_current)?;
+
             let input = Input::Effect(effect::Input::Returned { token, outcome, why: None });
             self.push::<Runner>(id, input);
         }
+        Ok(())
     }
 }

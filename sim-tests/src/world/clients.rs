@@ -4,6 +4,7 @@
 //! A client repeats a command with the same id until it gets a definite answer. It ignores answers to earlier attempts. Some
 //! clients repeat a command even after its answer.
 
+use super::club::{self, Signal};
 use super::event::{Caller, Event};
 use super::{MS, World};
 use crate::oracles::{Violation, of_definite};
@@ -43,6 +44,16 @@ pub enum Step {
     Transfer {
         transfer: usize,
     },
+    /// Bills this month of a member, and those that belong to the same bill.
+    Bill {
+        member: usize,
+        month: usize,
+    },
+    Pay {
+        member: usize,
+        month: usize,
+    },
+    Signal(Signal),
     /// Repeats a command that was already answered.
     Repeat {
         call: u64,
@@ -97,7 +108,9 @@ impl Clients {
                 repeated_after_ms: rng.one_in(4).then(|| rng.within(0, 20_000)),
             })
             .collect();
-        Self { goods, orders, bank: Bank::of(plan), calls: BTreeMap::new(), next_call: 1, scheduled_steps: 0 }
+
+        let bank = Bank::draw(plan.seed, plan.tenants, plan.transfers);
+        Self { goods, orders, bank, calls: BTreeMap::new(), next_call: 1, scheduled_steps: 0 }
     }
 
     /// A description of something that has not finished.
@@ -111,7 +124,7 @@ impl Clients {
     }
 }
 
-fn command(
+pub(super) fn command(
     tenant: &TenantId,
     kind: &str,
     id: &str,
@@ -147,6 +160,7 @@ impl World {
 
         let longest_ms = if self.plan.scenario == crate::plan::Scenario::Calm { 2_000 } else { 40_000 };
         let end_ns = at_ns + self.random.clients.within(1_000, longest_ms) * MS;
+        let end_ns = end_ns.max(self.plan.club.last_planned_ms() * MS);
 
         // A disaster ends the faults by itself.
         if self.plan.disaster.is_some() {
@@ -163,7 +177,7 @@ impl World {
     }
 
     /// A client takes its next step: it makes the command, and sends the first attempt.
-    pub(super) fn on_client(&mut self, step: Step) {
+    pub(super) fn on_client(&mut self, step: Step) -> Result<(), Violation> {
         self.clients.scheduled_steps -= 1;
         let command = match step {
             Step::Add { delivery } => {
@@ -189,9 +203,12 @@ impl World {
                 let payload = json!({ "from": from, "to": to, "cents": cents });
                 command(tenant, "transfer", id.as_str(), "ask", &format!("ask-{id}"), payload)
             }
+            Step::Bill { member, month } => club::bill(&self.plan.club.members[member], month),
+            Step::Pay { member, month } => club::payment(&self.plan.club.members[member], month),
+            Step::Signal(signal) => return self.send_signal(signal),
             Step::Repeat { call } => match self.clients.calls.get(&call) {
                 Some(call) => call.command.clone(),
-                None => return,
+                None => return Ok(()),
             },
         };
 
@@ -199,6 +216,7 @@ impl World {
         self.clients.next_call += 1;
         self.clients.calls.insert(number, Call { step, command, attempt: 0, done: false });
         self.send_call(number);
+        Ok(())
     }
 
     /// Sends the next attempt of a command, unless it has its definite answer.
@@ -262,7 +280,12 @@ impl World {
     fn may_be_unreadable(&self, step: Step) -> bool {
         let is_victim = match step {
             Step::Place { order } | Step::Cancel { order } => self.clients.orders[order].victim,
-            Step::Add { .. } | Step::Deposit { .. } | Step::Transfer { .. } => false,
+            Step::Add { .. }
+            | Step::Deposit { .. }
+            | Step::Transfer { .. }
+            | Step::Bill { .. }
+            | Step::Pay { .. }
+            | Step::Signal(_) => false,
             // The step does not say which order it repeats.
             Step::Repeat { .. } => true,
         };
@@ -274,7 +297,12 @@ impl World {
         let Some(pending) = self.clients.calls.get_mut(&call) else { return };
         pending.done = true;
 
-        let Step::Place { order } = pending.step else { return };
+        let step = pending.step;
+        if let Step::Bill { member, month } = step {
+            return self.on_billed(member, month);
+        }
+
+        let Step::Place { order } = step else { return };
         let OrderPlan { cancelled_after_ms, repeated_after_ms, .. } = self.clients.orders[order];
         if accepted && let Some(after_ms) = cancelled_after_ms {
             self.step_later(after_ms * MS, Step::Cancel { order });

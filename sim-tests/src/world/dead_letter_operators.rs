@@ -13,10 +13,13 @@
 //! Sometimes they discard a command that the outbox gave up, and cancel its saga, which compensates the finished steps. A
 //! step that was never carried out cannot be compensated. Then the compensation is refused, and the operators retry it or
 //! mark it as done by hand (INV-SAGA-11).
+//!
+//! They never discard a message of the club. They correct its failed commands and its payments without a member, and replay them.
 
 use super::event::Event;
 use super::operators::{IRREVERSIBLE, PendingRequest};
 use super::{MS, World};
+use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::RETRY_MS_LONG;
@@ -24,13 +27,14 @@ use cloudlysis_core::dead_letters::operate::{DeadLetterResult, Operation as Dead
 use cloudlysis_core::dead_letters::selection::{SelectionId, SelectionState};
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_core::operator::{Reason, Refusal};
-use cloudlysis_core::outbox::{Entry, Origin};
+use cloudlysis_core::outbox::{COMMAND_FAILED, Entry, Origin};
 use cloudlysis_core::projection::{self, Projection};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Operation, OperationResult};
 use cloudlysis_core::runner::{Input, Runner};
 use cloudlysis_core::saga::{self, Instance, Status, keys};
 use cloudlysis_core::{Halt, ReadTxn, Table};
+use serde_json::json;
 use std::collections::BTreeMap;
 
 /// The shortest and the longest time between two requests.
@@ -63,6 +67,35 @@ fn is_lane(blocked: &BlockedKey) -> bool {
 
 fn is_instance(blocked: &BlockedKey) -> bool {
     matches!(DeadLetterKey::parse(&blocked.key).and_then(|key| key.subject()), Some(Subject::Instance { .. }))
+}
+
+/// Whether the key has events that one saga could not correlate. Only the club has those.
+pub(super) fn is_uncorrelated(blocked: &BlockedKey) -> bool {
+    matches!(DeadLetterKey::parse(&blocked.key).and_then(|key| key.subject()), Some(Subject::Events { .. }))
+}
+
+/// Whether sagas wait until this key is replayed.
+fn must_be_replayed(blocked: &BlockedKey) -> bool {
+    is_lane(blocked) || is_uncorrelated(blocked)
+}
+
+/// The request that adds the missing field to the first message of a key: the level of a command, or the member of a payment.
+fn correction(blocked: &BlockedKey, rows: &dyn ReadTxn) -> Option<Verb> {
+    let key = DeadLetterKey::parse(&blocked.key)?;
+    let first = DeadLetters::messages(rows, &key, 0, 1).ok()?.pop()?;
+    let mut message = first.payload;
+
+    let (object, field, value) = if first.cause.is_some_and(|cause| cause.kind == COMMAND_FAILED) {
+        ("/body/command/payload/contact", "level", json!(1))
+    } else if is_uncorrelated(blocked) && message["event_type"] == "dues_paid" {
+        ("/payload", "member", message["aggregate_id"].clone())
+    } else {
+        return None;
+    };
+
+    let was_missing = message.pointer_mut(object)?.as_object_mut()?.insert(field.to_owned(), value).is_none();
+    let payload = message.to_string().into_bytes();
+    was_missing.then(|| Verb::Edit { key, position: first.position, payload, reason: reason() })
 }
 
 /// The request that marks a refused compensation as done by hand.
@@ -105,7 +138,7 @@ impl Overview {
         }
 
         // Other dead letters keep nothing from finishing, so they may stay.
-        if !self.keys.iter().any(|blocked| is_lane(blocked) || is_instance(blocked)) {
+        if !self.keys.iter().any(|blocked| must_be_replayed(blocked) || is_instance(blocked)) {
             return None;
         }
 
@@ -115,7 +148,7 @@ impl Overview {
         }
         let key = self
             .unselected()
-            .find(|blocked| is_lane(blocked))
+            .find(|blocked| must_be_replayed(blocked))
             .and_then(|blocked| DeadLetterKey::parse(&blocked.key))?;
         let which = KeyFilter { key: Some(key), ..KeyFilter::default() };
         Some(Verb::Select { which, after: String::new(), reason: reason() })
@@ -126,7 +159,8 @@ impl World {
     pub(super) fn begin_dead_letter_operators(&mut self) {
         // An outbox that gives up lanes needs these operators in every world: otherwise the sagas could not finish.
         let may_give_up_lanes = self.plan.outbox.retry_ms_max < RETRY_MS_LONG;
-        if self.plan.operators || may_give_up_lanes {
+        let has_mistakes = self.plan.application == Application::Club && self.plan.disaster.is_none();
+        if self.plan.operators || may_give_up_lanes || has_mistakes {
             self.wake_dead_letter_operator_later();
         }
     }
@@ -159,7 +193,7 @@ impl World {
             return Some(match random.below(8) {
                 0 => Verb::Unselect { selection },
                 // Lanes are never discarded as a whole: nobody would cancel the sagas of their commands.
-                1 | 2 if !overview.keys.iter().any(is_lane) => Verb::Discard { selection },
+                1 | 2 if !overview.keys.iter().any(must_be_replayed) => Verb::Discard { selection },
                 _ => Verb::Replay {
                     selection,
                     per_second: *random.pick(&PER_SECOND),
@@ -189,7 +223,7 @@ impl World {
             return Some(verb);
         }
 
-        if handles_first_message && !is_lane(blocked) {
+        if handles_first_message && !must_be_replayed(blocked) {
             let position = DeadLetters::messages(&self.rows_of(id), &key, 0, 1).ok()?.first()?.position;
             // An unreadable message becomes an event that no saga waits for.
             if choice < 2 && blocked.key.contains(".aggregate.order.") {
@@ -235,7 +269,9 @@ impl World {
     fn work_on_dead_letters(&mut self, id: NodeId) -> Result<(), Violation> {
         self.dead_letter_operators.discarding = None;
         let overview = self.dead_letters_of(id).map_err(|halt| Violation::of_halt(id, &halt))?;
+        let correction = overview.unselected().find_map(|blocked| correction(blocked, &self.rows_of(id)));
         let verb = match self.faults_ended_at {
+            _ if correction.is_some() => correction,
             None => self.draw_dead_letter_verb(id, &overview),
             Some(_) => overview.last_request(&self.rows_of(id)),
         };

@@ -115,8 +115,8 @@ impl World {
         Ok(())
     }
 
-    /// Keeps a node down during the disaster.
-    fn keep_down(&mut self, id: NodeId, until_ns: u64) -> Result<(), Violation> {
+    /// Kills a node, and keeps it down.
+    pub(super) fn keep_down(&mut self, id: NodeId, until_ns: u64) -> Result<(), Violation> {
         self.start_after.insert(id, until_ns);
         if self.is_up(id) { self.kill_between_turns(id) } else { Ok(()) }
     }

@@ -16,6 +16,7 @@
 use super::event::Event;
 use super::operators::PendingRequest;
 use super::{MS, World};
+use crate::club::MOVING_INBOX;
 use crate::oracles::Violation;
 use crate::oracles::end::COUNT_EFFECT;
 use cloudlysis_core::effect::operate::{Operation as EffectOperation, Verb};
@@ -100,7 +101,9 @@ impl World {
         let (tenant, command_id) = keys::parse_effect(key)?;
         let idempotency_key = format!("{}:{}", tenant.token(), command_id.token());
         let settle = |outcome, payload| Verb::Settle { outcome, payload, reason: reason() };
+        let has_no_address = row.call.is_some_and(|call| call.payload["inbox"] == MOVING_INBOX);
         let verb = match self.services.known(self.now_ns, &idempotency_key) {
+            Known::Nothing if has_no_address => settle(EffectOutcome::Failed, json!({})),
             Known::Busy => return None,
             Known::Nothing => Verb::Retry { may_repeat: true, reason: reason() },
             Known::Answered(Answered { status, body, .. }) if status < 300 => {

@@ -1,11 +1,13 @@
 //! Checks whether everything has finished after the faults ended, and if not, describes what is still open.
 
+use super::dead_letter_operators::is_uncorrelated;
 use super::event::Event;
 use super::{MS, World};
+use crate::club::MEMBER;
 use crate::node_id::NodeId;
 use crate::oracles::{End, Violation};
 use cloudlysis_core::consumer::ConsumerStatus;
-use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
+use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter};
 use cloudlysis_core::recurring::Row;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Runner, Source};
@@ -101,6 +103,9 @@ impl World {
         if let Ok([lane, ..]) = DeadLetters::blocked_lanes(&node.store.committed()).as_deref() {
             return Some(format!("lane {lane} of the outbox is a dead letter"));
         }
+        if let Some(key) = uncorrelated_events(&node.store.committed()) {
+            return Some(format!("{key} has dead letters"));
+        }
         if let messages @ 1.. = runner.fairness().messages() {
             return Some(format!("{messages} messages are deferred"));
         }
@@ -112,7 +117,9 @@ impl World {
             let last_of = |kind| self.oracles.last_seq(source.stream(), kind);
             let last = match source {
                 // The sagas read only these events, so their checkpoint need not pass any others.
-                Source::Events => last_of(Some("order")).max(last_of(Some("transfer"))),
+                Source::Events => {
+                    last_of(Some("order")).max(last_of(Some("transfer"))).max(last_of(Some(MEMBER)))
+                }
                 Source::Results | Source::Commands => last_of(None),
             };
             if let Some(late) = consumer.catch_up() {
@@ -159,6 +166,12 @@ impl World {
         }
         None
     }
+}
+
+/// A blocked key with events that a saga could not correlate. Start events may wait behind them.
+fn uncorrelated_events(rows: &dyn ReadTxn) -> Option<String> {
+    let blocked = DeadLetters::list(rows, &KeyFilter::default(), "", usize::MAX).ok()?.items;
+    blocked.into_iter().find(is_uncorrelated).map(|blocked| blocked.key)
 }
 
 /// Checks the invariants of a running machine against its store.

@@ -2,6 +2,7 @@
 
 use crate::action::Action;
 use crate::chance::Place;
+use crate::club::Outage;
 use crate::node_id::NodeId;
 use crate::world::clients::Step;
 use crate::world::placement::Placing;
@@ -10,7 +11,7 @@ use cloudlysis_core::effect::{Answered, NotSent};
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Outcome, Token};
+use cloudlysis_core::{Outcome, Token, runner};
 use cloudlysis_nats_core::jetstream;
 
 /// The sender of a command, who waits for its answer.
@@ -69,6 +70,19 @@ pub enum Event {
     },
     /// A step of a script.
     Scripted(Action),
+    OutageStarted(Outage),
+    /// A backup of the runner's store is made.
+    RunnerBackedUp,
+    /// The store of the runner is lost.
+    RunnerLost,
+    /// A slow commit of a runner has ended, and its outputs can leave.
+    CommitEnded {
+        node: NodeId,
+        /// The number of its crashes before.
+        life: u64,
+        took_ms: u64,
+        outputs: Vec<runner::Output>,
+    },
     /// The placement of tenants changes.
     Placing(Placing),
     /// A node is connected to the broker again.
@@ -82,7 +96,10 @@ pub enum Event {
     /// The process of the broker starts.
     BrokerStarted,
     /// It is decided what happens to the publishes that waited for their quorum.
-    QuorumDecided { stream: PlatformStream, is_lost: bool },
+    QuorumDecided {
+        stream: PlatformStream,
+        is_lost: bool,
+    },
     /// An input arrives at the broker.
     ToBroker {
         /// The sender; `None` for operators.
@@ -92,11 +109,23 @@ pub enum Event {
         input: Box<jetstream::Input>,
     },
     /// An output of the broker arrives at a node.
-    FromBroker { node: NodeId, connection: u64, output: Box<jetstream::Output> },
+    FromBroker {
+        node: NodeId,
+        connection: u64,
+        output: Box<jetstream::Output>,
+    },
     /// A request of a node to the broker reached its timeout.
-    RequestTimedOut { node: NodeId, connection: u64, conversation: u64 },
+    RequestTimedOut {
+        node: NodeId,
+        connection: u64,
+        conversation: u64,
+    },
     /// A command arrives at an aggregate node.
-    Submitted { caller: Caller, target: NodeId, command: Box<Command> },
+    Submitted {
+        caller: Caller,
+        target: NodeId,
+        command: Box<Command>,
+    },
     /// The answer to a command arrives at its sender.
     Replied {
         caller: Caller,

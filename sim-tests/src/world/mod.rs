@@ -15,6 +15,7 @@ pub mod bank;
 pub mod broker;
 pub mod calls;
 pub mod clients;
+pub mod club;
 pub mod cluster;
 pub mod dead_letter_operators;
 pub mod disaster;
@@ -22,6 +23,7 @@ pub mod duplicate;
 pub mod effect_operators;
 pub mod end_check;
 pub mod event;
+mod loss;
 pub mod node;
 pub mod operators;
 mod placement;
@@ -32,6 +34,7 @@ pub mod runner;
 pub mod schedule_operators;
 pub mod scripted;
 pub mod shell;
+mod slow_commit;
 pub mod submit;
 
 use crate::chance::Chance;
@@ -261,6 +264,9 @@ pub struct World {
     oracles: Oracles,
     /// An older copy of the projection's store.
     backup: Option<cloudlysis_io_sim::store::SimStore>,
+    runner_backup: Option<cloudlysis_io_sim::store::SimStore>,
+    /// An outage keeps the broker down until then.
+    broker_starts_after_ns: u64,
     disaster_state: Option<DisasterState>,
     aftermath: Option<Aftermath>,
     /// Nodes that must not start before a given time.
@@ -316,6 +322,8 @@ impl World {
             foreign_consumers: BTreeSet::new(),
             oracles: Oracles::of(&plan),
             backup: None,
+            runner_backup: None,
+            broker_starts_after_ns: 0,
             disaster_state: plan.disaster.map(|(disaster, stream)| DisasterState {
                 disaster,
                 stream,
@@ -345,6 +353,7 @@ impl World {
 
         self.begin_workload();
         self.begin_bank();
+        self.begin_club();
         self.begin_operators();
         self.begin_dead_letter_operators();
         self.begin_schedule_operators();
@@ -426,9 +435,9 @@ impl World {
             Event::CallArrived { life, token, key, request, fate, timeout_ms } => {
                 self.on_call_arrived(life, token, &key, &request, fate, timeout_ms);
             }
-            Event::CallReturned { life, token, outcome } => self.on_call_returned(life, token, outcome),
+            Event::CallReturned { life, token, outcome } => self.on_call_returned(life, token, outcome)?,
 
-            Event::Client(step) => self.on_client(step),
+            Event::Client(step) => self.on_client(step)?,
             Event::ClientRetried { call } => self.send_call(call),
             Event::OperatorActed => self.on_operator_acted(),
             Event::DeadLetterOperatorActed => self.on_dead_letter_operator_acted()?,
@@ -436,6 +445,12 @@ impl World {
             Event::EffectOperatorActed => self.on_effect_operator_acted(),
 
             Event::Scripted(action) => self.on_scripted(action)?,
+            Event::OutageStarted(outage) => self.on_outage_started(outage)?,
+            Event::RunnerBackedUp => self.on_runner_backed_up(),
+            Event::RunnerLost => self.on_runner_lost()?,
+            Event::CommitEnded { node, life, took_ms, outputs } => {
+                self.on_commit_ended(node, life, took_ms, outputs)?
+            }
             Event::Placing(placing) => self.on_placing(placing),
             Event::DuplicateStarted => self.on_duplicate_started()?,
             Event::DisasterStarted => self.on_disaster_started()?,

@@ -31,6 +31,8 @@ pub(super) struct Host {
     pub(super) commits: u64,
     /// The time of the next turn.
     pub(super) turn_at: Option<u64>,
+    /// The end of its last slow commit. It runs no turn before.
+    pub(super) blocked_until_ns: u64,
     /// Whether the machine was asked to drain.
     pub(super) draining: bool,
     /// Whether it has reported that the drain is finished.
@@ -52,6 +54,7 @@ impl Default for Host {
             deaths: 0,
             commits: 0,
             turn_at: None,
+            blocked_until_ns: 0,
             draining: false,
             drained: false,
             before_stop: None,
@@ -73,6 +76,7 @@ impl Host {
     pub(super) const fn on_machine_stopped(&mut self) {
         self.idle_turns = 0;
         self.turn_at = None;
+        self.blocked_until_ns = 0;
     }
 
     pub(super) const fn on_process_ended(&mut self) {

@@ -37,9 +37,11 @@ pub(super) fn duplicate(plan: &Plan, partition: u32) -> SimNode<Runner> {
 
 fn runner_node(plan: &Plan, id: NodeId, mode: Mode) -> SimNode<Runner> {
     let app = shop();
+    let sagas = plan.application.sagas(&app);
+    let schedules = plan.application.schedules();
     let (sagas, schedules, effects) = match mode {
-        Mode::Combined(_) => (app.sagas.clone(), app.schedules.clone(), app.effects.clone()),
-        Mode::Sagas => (app.sagas.clone(), app.schedules.clone(), BTreeMap::new()),
+        Mode::Combined(_) => (sagas, schedules, app.effects.clone()),
+        Mode::Sagas => (sagas, schedules, BTreeMap::new()),
         Mode::Effects => (BTreeMap::new(), BTreeMap::new(), app.effects.clone()),
     };
 
@@ -84,9 +86,13 @@ impl Shell for Runner {
 
     fn apply_deployment(config: &mut Config, random: &mut Rng) {
         let app = if random.one_in(2) { shop() } else { next_edition() };
-        if config.mode != Mode::Effects {
-            config.sagas.clone_from(&app.sagas);
+        for (name, saga) in &mut config.sagas {
+            saga.clone_from(&app.sagas[name]);
         }
+    }
+
+    fn delay_commit(world: &mut World, id: NodeId, outputs: &mut Vec<Output>) {
+        world.delay_commit(id, outputs);
     }
 
     fn set_tenants(config: &mut Config, tenants: &Tenants) {

@@ -96,10 +96,15 @@ impl World {
             Caller::Runner { life, token } => {
                 self.submits.remove(&token);
                 let unreadable = matches!(reply, Some(Reply::Unreadable { .. }));
+                let has_failed = matches!(reply, Some(Reply::Invalid(_)));
                 let outcome = reply.map_or(Outcome::Unknown, |reply| reply.outcome(self.plan.injected));
                 if unreadable && matches!(outcome, Outcome::Refused(_)) {
                     let detail = format!("a saga hears that a command was refused: {outcome:?}");
                     return Err(Violation::new(invariants::AGG_5, detail));
+                }
+                if has_failed && matches!(outcome, Outcome::Refused(CommandRefused::Refusal(_))) {
+                    let detail = format!("a saga hears that a command that failed was refused: {outcome:?}");
+                    return Err(Violation::new(invariants::AGG_11, detail));
                 }
                 self.on_runner_answered(life, token, outcome);
                 Ok(())

@@ -1,5 +1,6 @@
 //! Tests that a run is deterministic: two runs of one seed have the same trace, byte by byte.
 
+use sim_tests::app::Application;
 use sim_tests::plan::Scenario;
 use sim_tests::report;
 use sim_tests::run::{Job, jobs};
@@ -8,20 +9,32 @@ use std::io;
 
 #[test]
 fn one_seed_always_gives_the_same_run() {
-    let differing =
-        report::meta(&mut io::stdout(), &jobs(1, 48, &Scenario::ALL, None)).expect("standard output");
+    let differing = report::meta(&mut io::stdout(), &jobs(Application::Shop, 1, 48, &Scenario::ALL, None))
+        .expect("standard output");
+    assert_eq!(differing, []);
+}
+
+#[test]
+fn one_seed_always_gives_the_same_club() {
+    let differing = report::meta(&mut io::stdout(), &jobs(Application::Club, 1, 10, &Scenario::ALL, None))
+        .expect("standard output");
     assert_eq!(differing, []);
 }
 
 #[test]
 fn different_seeds_give_different_runs() {
-    let hash = |seed| Job { seed, scenario: Scenario::Everything, fault: None }.run(Keep::Hash).0.hash;
+    let hash = |seed| {
+        Job { application: Application::Shop, seed, scenario: Scenario::Everything, fault: None }
+            .run(Keep::Hash)
+            .0
+            .hash
+    };
     assert_ne!(hash(1), hash(2), "a hash that cannot differ compares nothing");
 }
 
 #[test]
 fn recording_a_trace_does_not_change_the_run() {
-    let job = Job { seed: 7, scenario: Scenario::Everything, fault: None };
+    let job = Job { application: Application::Shop, seed: 7, scenario: Scenario::Everything, fault: None };
     let (recorded, unrecorded) = (job.run(Keep::Lines).0, job.run(Keep::Nothing).0);
     assert_eq!(
         (recorded.simulated_ns, recorded.stats.turns),

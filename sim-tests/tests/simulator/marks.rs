@@ -3,6 +3,7 @@
 
 use cloudlysis_core::marks::Mark;
 use cloudlysis_core::registry::marks;
+use sim_tests::app::Application;
 use sim_tests::plan::Scenario;
 use sim_tests::report::{self, Summary};
 use sim_tests::run::{Job, jobs};
@@ -13,37 +14,30 @@ use std::io::{self, Write};
 /// node that reads the accepted gap. The core's tests have two nodes (`aggregate::tests::gap`).
 const NEEDS_TWO_NODES: Mark = marks::AGGREGATE_GAP_ACCEPTED;
 
-/// The services of a world check no credentials. The core's tests answer 401 and 407 (`effect::tests::circuit`).
-const NEEDS_CREDENTIALS: Mark = marks::EFFECT_UNAUTHORIZED;
-
 /// Worlds that together reached everything, each with its seed. They run first, to save time. When the machines change, worlds
 /// change too: then the test searches, and prints the worlds to add.
-const FIRST: &[(u64, Scenario)] = &[
-    (262, Scenario::Everything),
-    (669, Scenario::Crashes),
-    (215, Scenario::Cluster),
-    (693, Scenario::Operators),
-    (240, Scenario::Disaster),
-    (375, Scenario::Services),
-    (648, Scenario::Operators),
-    (76, Scenario::Disaster),
-    (93, Scenario::Crashes),
-    (259, Scenario::Owners),
-    (135, Scenario::Operators),
-    (522, Scenario::Operators),
-    (3, Scenario::Crashes),
-    (7, Scenario::Owners),
-    (45, Scenario::Operators),
-    (162, Scenario::Operators),
+const FIRST: &[(Application, u64, Scenario)] = &[
+    (Application::Shop, 262, Scenario::Everything),
+    (Application::Shop, 669, Scenario::Crashes),
+    (Application::Shop, 215, Scenario::Cluster),
+    (Application::Shop, 693, Scenario::Operators),
+    (Application::Shop, 240, Scenario::Disaster),
+    (Application::Shop, 375, Scenario::Services),
+    (Application::Shop, 648, Scenario::Operators),
+    (Application::Shop, 76, Scenario::Disaster),
+    (Application::Shop, 93, Scenario::Crashes),
+    (Application::Shop, 259, Scenario::Owners),
+    (Application::Shop, 135, Scenario::Operators),
+    (Application::Shop, 522, Scenario::Operators),
+    (Application::Shop, 3, Scenario::Crashes),
+    (Application::Shop, 7, Scenario::Owners),
+    (Application::Shop, 45, Scenario::Operators),
+    (Application::Shop, 162, Scenario::Operators),
 ];
 
 /// The marks that no world hit.
 fn missed(summary: &Summary) -> Vec<Mark> {
-    summary
-        .missed_marks()
-        .into_iter()
-        .filter(|mark| ![NEEDS_TWO_NODES, NEEDS_CREDENTIALS].contains(mark))
-        .collect()
+    summary.missed_marks().into_iter().filter(|mark| *mark != NEEDS_TWO_NODES).collect()
 }
 
 /// How many marks and kinds of crash no world reached.
@@ -54,8 +48,9 @@ fn unreached(summary: &Summary) -> usize {
 /// Runs further worlds until everything is reached.
 fn search(out: &mut impl Write, summary: &mut Summary) -> io::Result<()> {
     // Some marks are reached only in few disasters.
-    let disasters = jobs(1, 300, &[Scenario::Disaster], None);
-    let mut worlds = [jobs(1, 700, &Scenario::CONTRACT, None), disasters].concat();
+    let disasters = jobs(Application::Shop, 1, 300, &[Scenario::Disaster], None);
+    let club = jobs(Application::Club, 1, 100, &Scenario::CONTRACT, None);
+    let mut worlds = [club, jobs(Application::Shop, 1, 700, &Scenario::CONTRACT, None), disasters].concat();
     worlds.sort_by_key(|job| job.seed);
 
     for job in worlds {
@@ -66,7 +61,11 @@ fn search(out: &mut impl Write, summary: &mut Summary) -> io::Result<()> {
 
         summary.add(&job.run(Keep::Nothing).0);
         if unreached(summary) < before {
-            writeln!(out, "add to FIRST: ({}, Scenario::{:?}),", job.seed, job.scenario)?;
+            writeln!(
+                out,
+                "add to FIRST: (Application::{:?}, {}, Scenario::{:?}),",
+                job.application, job.seed, job.scenario
+            )?;
         }
     }
     Ok(())
@@ -75,7 +74,10 @@ fn search(out: &mut impl Write, summary: &mut Summary) -> io::Result<()> {
 #[test]
 fn every_registered_mark_is_hit() {
     let out = &mut io::stdout();
-    let first: Vec<Job> = FIRST.iter().map(|&(seed, scenario)| Job { seed, scenario, fault: None }).collect();
+    let first: Vec<Job> = FIRST
+        .iter()
+        .map(|&(application, seed, scenario)| Job { application, seed, scenario, fault: None })
+        .collect();
     let mut summary = report::run(out, &first).expect("standard output");
     search(out, &mut summary).expect("standard output");
 

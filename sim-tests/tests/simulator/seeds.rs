@@ -3,6 +3,7 @@
 //! The first seed comes from the commit id, so every commit tests new worlds. A failure prints its seed. `SIM_SEEDS=20000
 //! cargo test -p sim-tests --profile sim seeds::` tests more worlds.
 
+use sim_tests::app::Application;
 use sim_tests::plan::Scenario;
 use sim_tests::report;
 use sim_tests::run::{Job, jobs};
@@ -24,12 +25,17 @@ fn first_seed() -> u64 {
 
 #[test]
 fn all_invariants_hold_in_every_scenario() {
-    hold(&jobs(first_seed(), seeds(), &Scenario::CONTRACT, None));
+    hold(&jobs(Application::Shop, first_seed(), seeds(), &Scenario::CONTRACT, None));
 }
 
 #[test]
 fn nodes_notice_disasters() {
-    hold(&jobs(first_seed(), seeds() / 7, &[Scenario::Disaster], None));
+    hold(&jobs(Application::Shop, first_seed(), seeds() / 7, &[Scenario::Disaster], None));
+}
+
+#[test]
+fn all_invariants_hold_in_the_club() {
+    hold(&jobs(Application::Club, first_seed(), seeds() / 2, &Scenario::ALL, None));
 }
 
 fn hold(jobs: &[Job]) {

@@ -109,28 +109,17 @@ impl ChangedRows {
 pub trait Sink<T> {
     /// Appends one item.
     fn push(&mut self, item: T);
-
-    /// Inserts one item before all others.
-    fn push_first(&mut self, item: T);
 }
 
 impl<T> Sink<T> for Vec<T> {
     fn push(&mut self, item: T) {
         self.push(item);
     }
-
-    fn push_first(&mut self, item: T) {
-        self.insert(0, item);
-    }
 }
 
 impl<T> Sink<T> for VecDeque<T> {
     fn push(&mut self, item: T) {
         self.push_back(item);
-    }
-
-    fn push_first(&mut self, item: T) {
-        self.push_front(item);
     }
 }
 
@@ -142,10 +131,6 @@ struct WrappingSink<'s, P, F> {
 impl<C, P, F: Fn(C) -> P> Sink<C> for WrappingSink<'_, P, F> {
     fn push(&mut self, item: C) {
         self.parent.push((self.wrap)(item));
-    }
-
-    fn push_first(&mut self, item: C) {
-        self.parent.push_first((self.wrap)(item));
     }
 }
 
@@ -197,11 +182,6 @@ impl<'a, I, O> Cx<'a, I, O> {
     /// step.
     pub fn then(&mut self, input: I) {
         self.follow_ups.push(input);
-    }
-
-    /// Adds a follow-up input that is handled before those added before it.
-    pub fn then_first(&mut self, input: I) {
-        self.follow_ups.push_first(input);
     }
 
     /// Counts that a rare branch was taken.

@@ -3,10 +3,12 @@
 use super::{Fold, is_of};
 use crate::oracles::Turn;
 use crate::oracles::progress::Progress;
+use cloudlysis_core::consumer::Checkpoint;
 use cloudlysis_core::projection::keys::ViewMeta;
 use cloudlysis_core::projection::{VersionRecord, check_indexes};
 use cloudlysis_core::query::{Position, PositionStatus, View};
 use cloudlysis_core::registry::invariants;
+use cloudlysis_core::wire::restores;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Halt, ReadTxn, Table, invariant};
@@ -121,12 +123,35 @@ fn check_position(fold: &Fold, message: &StoredMessage, turn: &Turn<'_>) -> Resu
     };
 
     let position = Position { seq: message.seq, aggregate: Some((kind, id)), ..view.as_of(&turn.rows)? };
-    let reached = View { faults: turn.faults, ..view }.has_reached(&turn.rows, &position)?;
+    let view = View { faults: turn.faults, ..view };
+    check_lost_position(&view, &position, turn)?;
+
+    let reached = view.has_reached(&turn.rows, &position)?;
     invariant!(
         reached == expected,
         invariants::PRJ_7,
         "{} answers {reached:?} for {position}, not {expected:?}",
         fold.name
+    );
+    Ok(())
+}
+
+/// Checks INV-PRJ-7 in a stream that was restored from an empty backup: the same sequence from before that is another message.
+fn check_lost_position(view: &View, position: &Position, turn: &Turn<'_>) -> Result<(), Halt> {
+    let checkpoint = view.version.checkpoint(&turn.rows)?;
+    let incarnation = checkpoint.incarnation.clone().unwrap_or_default();
+    if restores::periods(&incarnation).count() == 1 {
+        return Ok(());
+    }
+
+    let before_restore =
+        Checkpoint { incarnation: Some(restores::without_history(&incarnation).into_owned()), ..checkpoint };
+    let lost = Position { stream: before_restore.stream_hash(), ..position.clone() };
+    let reached = view.has_reached(&turn.rows, &lost)?;
+    invariant!(
+        reached == PositionStatus::OtherStream,
+        invariants::PRJ_7,
+        "the answer for the lost {lost} is {reached:?}"
     );
     Ok(())
 }

@@ -134,12 +134,14 @@ impl World {
             self.note(|| change.to_string());
         }
 
+        let node = M::node(&mut self.nodes, id);
         let turn = Turn {
             node: id,
             now_ns: self.now_ns,
             was_draining,
             broker: &self.broker,
-            rows: M::node(&mut self.nodes, id).store.committed(),
+            rows: node.store.committed(),
+            aggregates: M::aggregates(&node.config),
             faults: self.plan.injected,
         };
         self.oracles.on_changes(&turn, changes)
@@ -153,7 +155,7 @@ impl World {
         fate: Fate,
     ) -> Result<(), Violation> {
         match report.end {
-            TurnEnd::Released(outputs) => {
+            TurnEnd::Released(mut outputs) => {
                 if report.commit_failed && !outputs.is_empty() {
                     let detail = format!("{id} releases {} effects of a failed commit", outputs.len());
                     return Err(Violation::new(invariants::DRV_1, detail));
@@ -162,6 +164,9 @@ impl World {
                     self.compare_with_recovered::<M>(id)?;
                 }
 
+                if fate == Fate::Lives {
+                    M::delay_commit(self, id, &mut outputs);
+                }
                 self.release::<M>(id, outputs, fate)?;
                 if self.is_up(id) {
                     let host = &self.hosts[id];
@@ -197,7 +202,7 @@ impl World {
     }
 
     /// Performs the outputs of a turn, as far as the process survives.
-    fn release<M: Shell>(
+    pub(in crate::world) fn release<M: Shell>(
         &mut self,
         id: NodeId,
         outputs: Vec<M::Output>,

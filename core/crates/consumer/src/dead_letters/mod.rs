@@ -80,6 +80,8 @@ pub struct NewDeadLetter<'m> {
     /// The stream it comes from, or another source.
     pub stream: &'m str,
     pub stream_seq: u64,
+    /// When the broker stored it, if its reader needs that.
+    pub stored_at: Option<Wall>,
     pub subject: &'m str,
     pub headers: &'m Headers,
     pub payload: &'m [u8],

@@ -63,6 +63,8 @@ pub struct ReleasedMessage {
     pub stream: String,
     /// Its sequence in that stream.
     pub stream_seq: u64,
+    /// When the broker stored it, if that was recorded.
+    pub stored_at: Option<Wall>,
     pub subject: String,
     pub headers: Headers,
     pub payload: Vec<u8>,
@@ -79,15 +81,23 @@ impl ReleasedMessage {
         for (name, value) in &record.headers {
             headers.append(name, value);
         }
-        let MessageRow { stream, stream_seq, subject, .. } = record;
-        Ok(Self { position, stream, stream_seq, subject, headers, payload: body.to_vec() })
+        let MessageRow { stream, stream_seq, stored_at, subject, .. } = record;
+        Ok(Self { position, stream, stream_seq, stored_at, subject, headers, payload: body.to_vec() })
     }
 
     /// The message as if it arrived now: to store it, or to apply it.
     #[must_use]
     pub fn as_new<'m>(&'m self, definition: Option<&'m str>) -> NewDeadLetter<'m> {
-        let Self { stream, stream_seq, subject, headers, payload, .. } = self;
-        NewDeadLetter { stream, stream_seq: *stream_seq, subject, headers, payload, definition }
+        let Self { stream, stream_seq, stored_at, subject, headers, payload, .. } = self;
+        NewDeadLetter {
+            stream,
+            stream_seq: *stream_seq,
+            stored_at: *stored_at,
+            subject,
+            headers,
+            payload,
+            definition,
+        }
     }
 }
 

@@ -41,6 +41,8 @@ pub(super) struct GroupRow {
 pub(super) struct MessageRow {
     pub(super) stream: String,
     pub(super) stream_seq: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stored_at: Option<Wall>,
     pub(super) subject: String,
     pub(super) headers: Vec<(String, String)>,
     pub(super) parked_at: Wall,
@@ -92,6 +94,7 @@ impl MessageRow {
         let record = Self {
             stream: message.stream.to_owned(),
             stream_seq: message.stream_seq,
+            stored_at: message.stored_at,
             subject: message.subject.to_owned(),
             headers: message.headers.iter().map(header).collect(),
             parked_at,

@@ -125,7 +125,7 @@ impl Effects {
         Ok(())
     }
 
-    /// Stores a result from a stream, for an effect that was called before our store was lost. The saga receives the same
+    /// Stores a result from a stream, for an effect that a rebuilt saga may still request. The saga receives the same
     /// message.
     ///
     /// # Errors
@@ -138,10 +138,18 @@ impl Effects {
     ) -> Result<(), Halt> {
         let EffectResult { tenant, effect, command_id, outcome, in_doubt, payload, .. } = result;
         let key = keys::effect(tenant, command_id);
+        let answer = Some(Answer { payload: payload.clone() });
         let existing = cx.txn().get(Table::Effect, &key)?.map(LedgerRow::decode).transpose()?;
         match existing.as_ref().map(|row| &row.phase) {
-            // This ledger calls the effect itself, or already knows how it ended.
-            Some(Phase::Open | Phase::Started { .. } | Phase::Settled { .. }) => return Ok(()),
+            // This ledger calls the effect itself.
+            Some(Phase::Open | Phase::Started { .. }) => return Ok(()),
+            // An operator has decided before the rebuilt saga has asked.
+            Some(Phase::Settled { .. }) => {
+                if let Some(row) = existing.filter(|row| row.answer.is_none()) {
+                    cx.put(Table::Effect, &key, &LedgerRow { answer, ..row }.encode());
+                }
+                return Ok(());
+            }
             Some(Phase::NeedsAttention { .. }) => {
                 cx.delete(Table::EffectNeedsAttention, &key);
                 self.needing_attention -= 1;
@@ -154,7 +162,7 @@ impl Effects {
             attempts: 1,
             ambiguous: u32::from(*in_doubt),
             in_doubt: *in_doubt,
-            answer: Some(Answer { payload: payload.clone() }),
+            answer,
             ..LedgerRow::settled(effect.clone(), since, *outcome)
         };
         cx.put(Table::Effect, &key, &row.encode());

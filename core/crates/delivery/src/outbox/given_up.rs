@@ -32,6 +32,8 @@ use std::sync::Arc;
 
 /// Attempts since the last restart before an entry is given up, however old it is.
 const ATTEMPTS_MIN: u32 = 3;
+/// These attempts last at least one part in this many of the retry time. After a long outage, other nodes may start later.
+const RETRY_SHARE_MIN: u64 = 100;
 
 /// The kind of [`Cause`] of a command that failed.
 pub const COMMAND_FAILED: &str = "command_failed";
@@ -153,6 +155,7 @@ impl Outbox {
                 self.fair_queue.tracked_ahead(entry.tenant(), *position);
             }
             self.append_to_lane(*position, entry, now.wall);
+            self.tracked.entry(*position).and_modify(|tracked| tracked.was_dead_letter = true);
         }
 
         // The lane exists again, unless no entry was released.
@@ -197,7 +200,9 @@ impl Outbox {
     pub(super) fn give_up_if_due(&mut self, now: Now, position: u64, failure: Failure) -> bool {
         let Some(tracked) = self.tracked.get_mut(&position) else { return false };
         let retried_for_ms = now.wall.ms_since(tracked.enqueued_at);
-        let is_early = retried_for_ms < self.config.limits.retry_ms_max
+        let failing_for_ms = now.mono.ms_since(*tracked.failing_since.get_or_insert(now.mono));
+        let retry_ms_max = self.config.limits.retry_ms_max;
+        let is_early = (retried_for_ms < retry_ms_max || failing_for_ms < retry_ms_max / RETRY_SHARE_MIN)
             && !self.config.faults.has(faults::OUTBOX_GIVES_UP_AT_ONCE);
         let can_succeed = !matches!(failure, Failure::Command(_));
         if self.on_hold || (can_succeed && (tracked.attempt < ATTEMPTS_MIN || is_early)) {

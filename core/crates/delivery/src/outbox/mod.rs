@@ -193,6 +193,8 @@ pub struct Settlement {
     /// The stored message, or the stored events of the command.
     pub stored: Option<Stored>,
     pub waited: EntryStats,
+    /// An operator replayed the entry since the last start.
+    pub was_dead_letter: bool,
 }
 
 /// Statistics of an entry that ended.
@@ -251,6 +253,9 @@ struct TrackedEntry {
     target: Target,
     enqueued_at: Wall,
     attempt: u32,
+    /// When an attempt first failed since the last start.
+    failing_since: Option<Mono>,
+    was_dead_letter: bool,
     state: State,
 }
 
@@ -387,9 +392,13 @@ impl Outbox {
     }
 
     /// Whether the first entry of a lane is a command. It may be carried out already, although no answer has arrived.
-    /// `None` if the lane may have entries that are only on disk.
+    /// A lane with dead letters counts as such. `None` if the lane may have entries that are only on disk.
     #[must_use]
     pub fn awaits_command(&self, tenant: &TenantId, lane: &str) -> Option<bool> {
+        if self.blocked_lanes.contains(lane) {
+            return Some(true);
+        }
+
         let first =
             self.lanes.get(lane).and_then(VecDeque::front).and_then(|position| self.tracked.get(position));
         match first {

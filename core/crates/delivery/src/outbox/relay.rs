@@ -143,6 +143,8 @@ impl Outbox {
             return Ok(None);
         };
 
+        let was_dead_letter = self.tracked.get(&position).is_some_and(|tracked| tracked.was_dead_letter);
+
         // The entry has ended. That leaves room in memory and in flight for others.
         self.remove(position, cx);
         self.fill(cx.txn())?;
@@ -151,7 +153,7 @@ impl Outbox {
         let stored = entry.stored(&end);
         let took_ms = now.wall.as_ms().saturating_sub(enqueued_at.as_ms());
         let waited = EntryStats { target: entry.target(), took_ms };
-        Ok(Some(Settlement { origin: entry.origin, end, stored, waited }))
+        Ok(Some(Settlement { origin: entry.origin, end, stored, waited, was_dead_letter }))
     }
 
     /// Handles what is due: entries whose pause is over can be sent again; attempts without an answer count as unknown.
@@ -234,7 +236,16 @@ impl Outbox {
 
         let tenant = entry.tenant().clone();
         let target = entry.target();
-        let tracked = TrackedEntry { tenant, lane, target, enqueued_at, attempt: 0, state: State::Waiting };
+        let tracked = TrackedEntry {
+            tenant,
+            lane,
+            target,
+            enqueued_at,
+            attempt: 0,
+            failing_since: None,
+            was_dead_letter: false,
+            state: State::Waiting,
+        };
         self.tracked.insert(position, tracked);
         if is_head {
             self.on_lane_head(position);

@@ -52,6 +52,7 @@ impl Projection {
         let message = NewDeadLetter {
             stream: PlatformStream::AggregateEvents.name(),
             stream_seq: delivery.stream_seq,
+            stored_at: None,
             subject: &delivery.subject,
             headers: &delivery.headers,
             payload: &delivery.payload,

@@ -2,6 +2,7 @@
 //!
 //! Not here: why a message cannot be applied.
 
+use super::order::stored_at;
 use super::{Input, Output, Runner, Source};
 use crate::saga::{self, Incoming};
 use cloudlysis_consumer::consumer::Delivery;
@@ -45,6 +46,7 @@ impl Runner {
         let dead_letter = NewDeadLetter {
             stream: source.stream().name(),
             stream_seq: delivery.stream_seq,
+            stored_at: Some(stored_at(now, delivery)),
             subject: &delivery.subject,
             headers: &delivery.headers,
             payload: &delivery.payload,
@@ -83,6 +85,7 @@ impl Runner {
         let dead_letters = payloads.iter().map(|payload| NewDeadLetter {
             stream: "",
             stream_seq: 0,
+            stored_at: None,
             subject: "",
             headers: &headers,
             payload,

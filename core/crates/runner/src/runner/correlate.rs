@@ -27,7 +27,7 @@ use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::stream::PlatformStream;
@@ -102,7 +102,7 @@ impl Runner {
             self.add_dead_letters(now, &key, &[dead_letter], position, cause, cx)?;
         }
 
-        send_to_instances(all, cx);
+        send_to_instances(all, raw_message.stored_at, cx);
         Ok(Ok(()))
     }
 
@@ -123,7 +123,7 @@ impl Runner {
 
         let definitions = self.definitions_in_use(saga);
         let found = self.find_instances(&decoded, *stream_seq, &definitions, HAPPENED_MAX, cx.txn())?;
-        Ok(found.map(|all| send_to_instances(all, cx)))
+        Ok(found.map(|all| send_to_instances(all, message.stored_at, cx)))
     }
 
     /// The sagas that read an event of this message, each with its definitions in use.
@@ -201,8 +201,9 @@ impl Runner {
 }
 
 /// Sends each event to its instance, in this order.
-fn send_to_instances(all: Vec<InstanceEvent>, cx: &mut Cx<'_, Input, Output>) {
+fn send_to_instances(all: Vec<InstanceEvent>, stored_at: Option<Wall>, cx: &mut Cx<'_, Input, Output>) {
     for happened in all {
+        let happened = InstanceEvent { stored_at, ..happened };
         cx.then(Input::SagaReceived(Incoming::Happened(Box::new(happened))));
     }
 }

@@ -79,7 +79,8 @@ impl Runner {
             };
             let detail = "it was stored after the selection: `saga why` shows the possible actions";
             let unseen = || Cause { kind: "came_later".into(), detail: detail.to_owned() };
-            let is_unseen = reports_failure && parked_at.as_ms() > selected_at.as_ms();
+            // A message with a cause has failed by itself.
+            let is_unseen = (reports_failure || cause.is_some()) && parked_at.as_ms() > selected_at.as_ms();
             return Ok(if is_unseen { Some(cause.unwrap_or_else(unseen)) } else { None });
         }
 
@@ -131,7 +132,7 @@ impl Runner {
         dropped: &Incoming,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        match self.react(now, dropped, cx)? {
+        match self.sagas.receive(now, dropped, cx)? {
             ReactionOutcome::Applied(requested) => self.on_requested(now, requested, cx),
             ReactionOutcome::Held => {}
             // Not expected: no program runs for a discarded message, and a blocked instance is not paused.
@@ -260,7 +261,7 @@ impl Runner {
         match Route::parse(subject) {
             Some(Route::EffectResult { tenant, command, .. }) => {
                 if let Ok(result) = EffectResult::decode(subject, &headers, &body, subject) {
-                    match super::route::end_from_result(result) {
+                    match super::route::end_from_result(result, None) {
                         ResultFor::Work(ended) => {
                             Self::send_discarded(Incoming::WorkEnded(ended), reason, cx)
                         }
@@ -315,7 +316,16 @@ fn unknown_end(
     in_doubt: bool,
 ) -> Incoming {
     let payload = json!({ "code": "dropped", "message": "an operator discarded it" });
-    let ended =
-        WorkEnded { tenant, saga, work_id, outcome, in_doubt, payload, timestamp: None, by_operator: None };
+    let ended = WorkEnded {
+        tenant,
+        saga,
+        work_id,
+        outcome,
+        in_doubt,
+        payload,
+        timestamp: None,
+        stored_at: None,
+        by_operator: None,
+    };
     Incoming::WorkEnded(Box::new(ended))
 }

@@ -55,6 +55,7 @@ impl Runner {
         let dead_letter = NewDeadLetter {
             stream: OUTBOX,
             stream_seq: given_up.position,
+            stored_at: None,
             subject: &given_up.entry.target_subject(),
             headers: &Headers::default(),
             payload: &payload,

@@ -39,7 +39,6 @@ mod deferred;
 mod discarded;
 mod erased;
 mod given_up;
-mod next_run;
 mod occurrence;
 pub mod operate;
 mod order;
@@ -132,6 +131,8 @@ pub enum Input {
     /// A message for a saga instance that can still be deferred, if its flow must wait. Otherwise it is handled like
     /// [`Self::SagaReceived`].
     SagaMessageArrived(Incoming),
+    /// The next late message of the instance with this row can be applied.
+    LateDue(Vec<u8>),
     /// Deferred messages of this flow can be applied.
     DeferredDue(Flow, Due),
     /// Deliveries that waited for earlier messages or timers can be applied.
@@ -139,8 +140,6 @@ pub enum Input {
         /// How many may be applied in this turn.
         remaining: u32,
     },
-    /// A run has finished: its instance receives the messages that have waited for that, oldest first.
-    RunFinished(Vec<Incoming>),
     /// A step could not be compensated.
     CompensationFailed {
         undoing: Box<CompensationStep>,
@@ -328,6 +327,7 @@ impl Machine for Runner {
         // The consumer of the events learns these when it is bound, so they are passed on before every input.
         self.sagas.set_past(self.seen_events(), self.ids_by_cause());
         self.handle_input(now, input, cx)?;
+        self.sagas.take_ready().for_each(|row| cx.then(Input::LateDue(row)));
         self.hold_outgoing();
         self.keep_order(now);
         Ok(())
@@ -499,8 +499,8 @@ impl Runner {
             Input::OperatorRequest { ticket, operation } => self.on_operation(now, ticket, *operation, cx),
             Input::SagaReceived(incoming) => self.on_received(now, &incoming, cx),
             Input::SagaMessageArrived(incoming) => self.on_saga_message_arrived(now, &incoming, cx),
+            Input::LateDue(row) => self.on_late_due(now, &row, cx),
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
-            Input::RunFinished(waiting) => self.on_run_finished(now, waiting, cx),
             Input::CompensationFailed { undoing, cause } => {
                 self.on_compensation_failed(now, undoing, cause, cx)
             }

@@ -82,6 +82,7 @@ impl Runner {
                     // is not needed.
                     at: None,
                     stream_seq: None,
+                    stored_at: None,
                     event,
                     trigger: Trigger::Schedule { schedule },
                     context,

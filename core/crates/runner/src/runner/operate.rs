@@ -292,6 +292,7 @@ impl Runner {
             in_doubt: false,
             payload: payload.clone(),
             timestamp: None,
+            stored_at: None,
             by_operator: None,
         };
         let cause = self.sagas.program_error(now, &ended, cx)?;

@@ -11,8 +11,7 @@
 //! fired, or while the other stream may have an earlier message. The earliest of all never waits for the others: at most for an
 //! audit, which is requested here.
 //!
-//! The time of a message is its timestamp on the broker, less [`GRACE_MS`]. So a message that is stored just after a timer was
-//! due does not wait for it, and the two clocks need not agree exactly.
+//! The time of a message is its timestamp on the broker, less a grace period ([`place_of`]).
 //!
 //! On a healthy system nothing is held: a new message does not wait for an audit of a stream that has no backlog.
 //!
@@ -24,20 +23,20 @@
 //! Limits: the broker sends at most `in_flight_max` deliveries without an ack, so no more are held. A consumer binds again if
 //! a delivery is held for longer than a heartbeat. [`APPLIED_AT_ONCE_MAX`] held deliveries are applied in one turn.
 //!
-//! Not here: single timers that wait for a message which has left its stream (`waiting_timers`).
+//! Not here: single timers that wait for a message which has left its stream (`waiting_timers`), and the messages that wait
+//! for such a timer (`saga::late`).
 
 use super::registry::faults;
 use super::{Input, Output, Runner, Source};
+use crate::saga::place_of;
 use cloudlysis_consumer::consumer::{ConsumerStatus, Delivery};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use std::collections::VecDeque;
 
-/// How long after the time of a timer a message may be stored and still come first, in milliseconds.
-const GRACE_MS: u64 = 500;
-/// A message that has needed longer than this to arrive is part of a backlog, in milliseconds.
-const BACKLOG_MS: u64 = 500;
+/// A message whose time is longer ago than this when it arrives is part of a backlog, in milliseconds.
+const BACKLOG_MS: u64 = 1_000;
 /// Most held deliveries that are applied in one turn.
 pub(super) const APPLIED_AT_ONCE_MAX: u32 = 512;
 
@@ -83,10 +82,13 @@ struct Timed {
 
 impl Timed {
     fn new(now: Now, delivery: Delivery) -> Self {
-        // The clock of the broker can be ahead. A message that has arrived is not from the future.
-        let stored_ms = (delivery.stored_at_ns / 1_000_000).min(now.wall.as_ms());
-        Self { at: Wall::from_ms(stored_ms.saturating_sub(GRACE_MS)), delivery }
+        Self { at: place_of(stored_at(now, &delivery)), delivery }
     }
+}
+
+/// When the broker stored a message. Its clock can be ahead, but a message that has arrived is not from the future.
+pub(super) fn stored_at(now: Now, delivery: &Delivery) -> Wall {
+    Wall::from_ms(delivery.stored_at_ns / 1_000_000).min(now.wall)
 }
 
 /// What has arrived from one stream.
@@ -247,8 +249,7 @@ impl Runner {
             return true;
         }
 
-        let is_catching_up =
-            now.wall.ms_since(at) > GRACE_MS + BACKLOG_MS || self.has_backlog(stream.other());
+        let is_catching_up = now.wall.ms_since(at) > BACKLOG_MS || self.has_backlog(stream.other());
         is_catching_up && self.watermark(now, stream.other()) < at
     }
 
@@ -280,6 +281,11 @@ impl Runner {
             return Wall::MAX;
         }
         self.watermark(now, Stream::Events).min(self.watermark(now, Stream::Results))
+    }
+
+    /// All signals and results from before this time are applied.
+    pub(super) fn results_read_until(&self, now: Now) -> Wall {
+        self.watermark(now, Stream::Results)
     }
 
     /// All messages of the stream from before this time are applied.

@@ -21,34 +21,62 @@
 //! Limit: [`SENT_AT_ONCE_MAX`] entries are sent in one turn.
 
 use super::{Input, Output, Runner, Source};
-use crate::saga::{self, FinishedBeforeLoss, Incoming, InstanceKey, WorkEnded};
+use crate::saga::{self, Ending, FinishedBeforeLoss, Incoming, InstanceKey, WorkEnded};
 use cloudlysis_consumer::consumer::{CheckpointedConsumer, PreviousOwner};
 use cloudlysis_delivery::effect::{Arrival, LedgerAnswer, keys};
 use cloudlysis_delivery::outbox::{Entry, Origin, WorkRef};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix};
+use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, scan_prefix};
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::envelope::{EffectCommand, EventMessage};
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
 use cloudlysis_manifest::manifest::WorkOutcome;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// Most entries sent in one turn after the past events were read.
 const SENT_AT_ONCE_MAX: usize = 256;
 /// Prefix of the row of an entry; the position follows.
 const ENTRY: &[u8] = b"entry:";
-/// Prefix of the row of a command that shows that an instance had finished; its id follows.
+/// Prefix of the row of a [`Trace`]; the id of its command follows.
 const TRACE: &[u8] = b"trace:";
+
+/// Prefix of the row for an open instance from a backup whose traces are not recorded yet; its key follows.
+pub(super) const RESTORED: &[u8] = b"restored:";
+
+/// What a command shows if it is in the stream, although its instance has not requested it again.
+#[derive(Clone, Copy)]
+enum Trace {
+    /// The instance had finished in this way.
+    End(Ending),
+    /// A timer of the instance had fired.
+    Timer,
+}
+
+impl Trace {
+    /// The row that names the instance.
+    fn key(self, tenant: &TenantId, id: &CommandId) -> Vec<u8> {
+        let suffix: &[u8] = match self {
+            Self::End(Ending::Completed) => b"",
+            Self::End(Ending::Compensated) => b":compensated",
+            Self::End(Ending::Killed) => b":killed",
+            Self::Timer => b":timer",
+        };
+        [TRACE, &keys::effect(tenant, id)[..], suffix].concat()
+    }
+}
 
 /// What waits until the past events are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Recovery {
     /// Waiting entries.
     waiting: u64,
-    /// Commands that would show that an instance had finished.
+    /// Commands that would be a [`Trace`].
     traces: u64,
+    /// Instances from a backup whose traces are not recorded yet.
+    restored: u64,
     /// The position of the next entry.
     next: u64,
 }
@@ -69,9 +97,14 @@ const fn work_of(entry: &Entry) -> Option<&WorkRef> {
     }
 }
 
-/// The row that names the instance that finished with a command.
-fn trace_key(tenant: &TenantId, id: &CommandId) -> Vec<u8> {
-    [TRACE, &keys::effect(tenant, id)[..]].concat()
+/// The first keys with this prefix, as many as one turn handles.
+fn first_keys(txn: &dyn ReadTxn, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Halt> {
+    let mut keys = Vec::new();
+    scan_prefix(txn, Table::Recovery, prefix, &mut |key, _| {
+        keys.push(key.to_vec());
+        if keys.len() < SENT_AT_ONCE_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(keys)
 }
 
 fn read(row: &[u8]) -> Result<Entry, Halt> {
@@ -90,10 +123,8 @@ impl Recovery {
             }
             ControlFlow::Continue(())
         })?;
-        scan_prefix(txn, Table::Recovery, TRACE, &mut |_, _| {
-            recovery.traces += 1;
-            ControlFlow::Continue(())
-        })?;
+        recovery.traces = count_prefix(txn, Table::Recovery, TRACE, u64::MAX)?;
+        recovery.restored = count_prefix(txn, Table::Recovery, RESTORED, u64::MAX)?;
         Ok(recovery)
     }
 }
@@ -121,15 +152,21 @@ impl Runner {
         self.consumers.get(&Source::Events).is_some_and(CheckpointedConsumer::is_reading_past_events)
     }
 
-    /// Whether a consumer must wait until the past events are read.
+    /// Whether a consumer must wait: the events for the traces of restored instances, and the others for the past events.
     pub(super) fn waits_for_recovery(&self, source: Source) -> bool {
-        source != Source::Events && self.reads_past_events()
+        match source {
+            Source::Events => self.recovery.restored > 0,
+            Source::Results | Source::Commands => self.reads_past_events(),
+        }
     }
 
-    /// When the entries that waited for the recovery can be sent.
+    /// When the entries that waited for the recovery can be sent, or traces can be recorded.
     pub(super) fn recovery_deadline(&self) -> Option<Mono> {
-        let Recovery { waiting, traces, .. } = self.recovery;
-        (waiting + traces > 0 && !self.reads_past_events()).then_some(Mono::ZERO)
+        (self.recovery.restored > 0 || self.can_send_waiting_entries()).then_some(Mono::ZERO)
+    }
+
+    fn can_send_waiting_entries(&self) -> bool {
+        self.recovery.waiting + self.recovery.traces > 0 && !self.reads_past_events()
     }
 
     /// Handles requested work. While any entry waits for the recovery, all later ones wait behind it.
@@ -169,20 +206,11 @@ impl Runner {
         }
         let Some(id) = &message.command_id else { return Ok(()) };
 
-        let txn = cx.txn();
-        let key = work_key(&message.tenant, id);
-        let Some(position) = txn.get(Table::Recovery, &key)?.and_then(keys::parse_position) else {
-            // No instance waits for this command. It may be the last command of an instance that stopped earlier.
-            return self.conclude_by_trace(now, message, id, cx);
+        // If an instance waits for this command, its entry need not be sent.
+        let Some(entry) = self.take_waiting_entry(&message.tenant, id, cx)? else {
+            return self.follow_traces(now, message, id, cx);
         };
-
-        // The stream shows the outcome of the command, so its entry need not be sent.
-        let Some(row) = txn.get(Table::Recovery, &entry_key(position))? else { return Ok(()) };
-        let entry = read(row)?;
         let Some(WorkRef { tenant, saga, work_id }) = work_of(&entry).cloned() else { return Ok(()) };
-        cx.delete(Table::Recovery, &key);
-        cx.delete(Table::Recovery, &entry_key(position));
-        self.recovery.waiting -= 1;
 
         let (outcome, payload) = match message.refusal() {
             Some(refusal) => (WorkOutcome::Refused, refusal.payload.clone()),
@@ -197,52 +225,90 @@ impl Runner {
             in_doubt: false,
             payload,
             timestamp,
+            stored_at: None,
             by_operator: None,
         };
         cx.then(Input::SagaReceived(Incoming::WorkEnded(Box::new(ended))));
         Ok(())
     }
 
-    /// If this accepted command proves that a rebuilt instance had finished, finishes the instance.
-    fn conclude_by_trace(
+    /// Removes the waiting entry of a work item, if there is one.
+    fn take_waiting_entry(
+        &mut self,
+        tenant: &TenantId,
+        id: &CommandId,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Option<Entry>, Halt> {
+        let key = work_key(tenant, id);
+        let Some(position) = cx.txn().get(Table::Recovery, &key)?.and_then(keys::parse_position) else {
+            return Ok(None);
+        };
+        let Some(row) = cx.txn().get(Table::Recovery, &entry_key(position))? else { return Ok(None) };
+        let entry = read(row)?;
+
+        cx.delete(Table::Recovery, &key);
+        cx.delete(Table::Recovery, &entry_key(position));
+        self.recovery.waiting -= 1;
+        Ok(Some(entry))
+    }
+
+    /// Handles a command for which no instance waits. It may show that an instance had finished, or that a timer had fired.
+    fn follow_traces(
         &mut self,
         now: Now,
         message: &EventMessage,
         id: &CommandId,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        let trace = trace_key(&message.tenant, id);
-        let instance = cx.txn().get(Table::Recovery, &trace)?.and_then(saga::keys::parse_saga);
-        let Some((tenant, saga, correlation)) = instance else { return Ok(()) };
-        if message.refusal().is_some() {
-            return Ok(());
-        }
+        let of_timer = self.take_trace(&Trace::Timer.key(&message.tenant, id), cx)?;
 
-        cx.delete(Table::Recovery, &trace);
-        self.recovery.traces -= 1;
-        self.conclude(now, (&tenant, &saga, &correlation), cx)
+        for ending in [Ending::Completed, Ending::Compensated] {
+            let row = self.take_trace(&Trace::End(ending).key(&message.tenant, id), cx)?;
+            let finished = row.filter(|_| message.refusal().is_none());
+            if let Some((tenant, saga, correlation)) = finished.as_deref().and_then(saga::keys::parse_saga) {
+                return self.conclude(now, (&tenant, &saga, &correlation), ending, cx);
+            }
+        }
+        of_timer.map_or(Ok(()), |row| self.sagas.confirm_timer(&row, id, cx))
     }
 
-    /// Finishes a rebuilt instance. No operator has to decide about its effects any more, so they leave the ledger.
+    /// Removes a trace, if it is there. Returns the key of the row of its instance.
+    fn take_trace(&mut self, key: &[u8], cx: &mut Cx<'_, Input, Output>) -> Result<Option<Vec<u8>>, Halt> {
+        let Some(instance) = cx.txn().get(Table::Recovery, key)?.map(<[u8]>::to_vec) else { return Ok(None) };
+        cx.delete(Table::Recovery, key);
+        self.recovery.traces -= 1;
+        Ok(Some(instance))
+    }
+
+    /// Finishes a rebuilt instance. Its waiting commands are not sent, and no operator has to decide about its effects.
     fn conclude(
         &mut self,
         now: Now,
         key: InstanceKey<'_>,
+        ending: Ending,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        let Some(FinishedBeforeLoss { asked, effects }) = self.sagas.conclude(now, key, cx)? else {
+        let (tenant, ..) = key;
+        let txn = cx.txn();
+        let is_unsent = |id: &CommandId| Ok(txn.get(Table::Recovery, &work_key(tenant, id))?.is_some());
+        let Some(FinishedBeforeLoss { asked, effects, unsent, released }) =
+            self.sagas.conclude(now, key, ending, &is_unsent, cx)?
+        else {
             return Ok(());
         };
 
-        let (tenant, ..) = key;
         for id in &effects {
             cx.child(Input::Effect, Output::Effect, |cx| self.effects.remove_undecided(tenant, id, cx))?;
         }
+        for id in &unsent {
+            self.take_waiting_entry(tenant, id, cx)?;
+        }
         self.on_requested(now, asked, cx);
+        released.into_iter().for_each(|held| cx.then(Input::SagaReceived(held)));
         Ok(())
     }
 
-    /// After an instance reacted: records the commands that would show that it had finished.
+    /// After an instance reacted: records the commands that would be its traces.
     pub(super) fn note_traces(
         &mut self,
         instance: InstanceKey<'_>,
@@ -253,8 +319,16 @@ impl Runner {
         }
 
         let (tenant, saga, correlation) = instance;
-        for id in self.sagas.traces_of_end(instance) {
-            let key = trace_key(tenant, &id);
+        let ends = self
+            .sagas
+            .traces_of_end(instance)
+            .into_iter()
+            .map(|(id, ending)| Trace::End(ending).key(tenant, &id));
+        let timers =
+            self.sagas.traces_of_timers(instance).into_iter().map(|id| Trace::Timer.key(tenant, &id));
+
+        // A set, because two timers can send the same command.
+        for key in ends.chain(timers).collect::<BTreeSet<_>>() {
             if cx.txn().get(Table::Recovery, &key)?.is_none() {
                 self.recovery.traces += 1;
                 cx.put(Table::Recovery, &key, &saga::keys::saga(tenant, saga, correlation));
@@ -269,7 +343,7 @@ impl Runner {
         now: Now,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        if self.recovery_deadline().is_none() {
+        if !self.can_send_waiting_entries() {
             return Ok(());
         }
 
@@ -288,16 +362,39 @@ impl Runner {
             self.recovery.waiting -= 1;
             cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.enqueue(now, &entry, cx))?;
         }
+        self.remove_unused_traces(cx)
+    }
 
-        // The traces that are left name commands that the stream does not show as accepted. They prove nothing.
-        let mut traces = Vec::new();
-        scan_prefix(txn, Table::Recovery, TRACE, &mut |key, _| {
-            traces.push(key.to_vec());
-            if traces.len() < SENT_AT_ONCE_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
+    /// The traces that are left name commands that the stream does not show. They prove nothing.
+    fn remove_unused_traces(&mut self, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        let traces = first_keys(cx.txn(), TRACE)?;
         self.recovery.traces -= traces.len() as u64;
         traces.iter().for_each(|key| cx.delete(Table::Recovery, key));
         Ok(())
+    }
+
+    /// Records the traces of some instances from a backup. They may never react again, so this cannot wait for a reaction.
+    pub(super) fn note_traces_of_restored(&mut self, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        if self.recovery.restored == 0 {
+            return Ok(());
+        }
+
+        for key in first_keys(cx.txn(), RESTORED)? {
+            cx.delete(Table::Recovery, &key);
+            self.recovery.restored -= 1;
+
+            let row = &key[RESTORED.len()..];
+            let Some((tenant, saga, correlation)) = saga::keys::parse_saga(row) else { continue };
+            self.sagas.prefetch(row, cx.txn())?;
+            self.note_traces((&tenant, &saga, &correlation), cx)?;
+        }
+        Ok(())
+    }
+
+    /// Whether old messages may not have reached their instances yet.
+    pub(super) fn has_old_messages(&self, now: Now) -> bool {
+        let Some(before) = self.previous_owner(Source::Events) else { return false };
+        self.results_read_until(now) < before.at
     }
 
     /// Handles a requested effect that may have been called before the store was lost.

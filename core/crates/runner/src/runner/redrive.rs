@@ -185,8 +185,9 @@ impl Runner {
             };
         };
 
-        let ReleasedMessage { stream_seq, subject, headers, payload, .. } = message;
-        let message = RawMessage { stream_seq: *stream_seq, subject, headers, payload };
+        let ReleasedMessage { stream_seq, stored_at, subject, headers, payload, .. } = message;
+        let message =
+            RawMessage { stream_seq: *stream_seq, stored_at: *stored_at, subject, headers, payload };
         match self.on_message(now, source, message, cx)? {
             Ok(()) => Ok(ReleaseResult::Applied),
             Err(cause) => failed(cause, None),
@@ -208,13 +209,13 @@ impl Runner {
             && !self.sagas.begins_next_run(&instance, incoming)
         {
             // The finished instance still records how its last work item ended, and reports a start event.
-            if let ReactionOutcome::Applied(requested) = self.react(now, incoming, cx)? {
+            if let ReactionOutcome::Applied(requested) = self.sagas.receive(now, incoming, cx)? {
                 self.on_requested(now, requested, cx);
             }
             return Ok(ReleaseResult::Superseded);
         }
 
-        match self.react(now, incoming, cx)? {
+        match self.sagas.receive(now, incoming, cx)? {
             ReactionOutcome::Applied(requested) => {
                 self.on_requested(now, requested, cx);
                 Ok(ReleaseResult::Applied)

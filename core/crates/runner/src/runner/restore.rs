@@ -3,7 +3,7 @@
 //! ```text
 //! backup ──────────── the runner went on: calls, occurrences ──────────► restore
 //!    └ open effects ───► need attention
-//!    └ open instances ─► count as being rebuilt: their next effects need attention
+//!    └ open instances ─► count as being rebuilt: the stream may show that they had finished; their next effects need attention
 //!    └ schedules ──────► continue with their first time after the restore
 //!    └ consumers ──────► record what the streams contain at their next binding
 //! ```
@@ -12,6 +12,7 @@
 //!
 //! - INV-EFF-11: after a restore, an effect that may have been called since the backup is called only if an operator says so.
 
+use super::recovery::RESTORED;
 use super::registry::faults;
 use crate::recurring;
 use crate::saga::Instance;
@@ -38,7 +39,11 @@ pub fn convert_row(
     if faults.has(faults::RESTORE_TRUSTS_BACKUP) {
         out.put(table, key, value);
     } else if table == Table::Saga {
-        out.put(table, key, &Instance::decode(value)?.restored());
+        let instance = Instance::decode(value)?;
+        if !instance.status.is_final() {
+            out.put(Table::Recovery, &[RESTORED, key].concat(), b"");
+        }
+        out.put(table, key, &instance.restored());
     } else if table == Table::Effect {
         effect::restore_row(key, value, out)?;
     } else if table == Table::Outbox {

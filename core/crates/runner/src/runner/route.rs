@@ -2,6 +2,7 @@
 //! letters.
 
 use super::deferred::flow_of;
+use super::order::stored_at;
 use super::{Input, OccurrenceEnded, Output, PendingAck, Runner, Source, consumer_cx, occurrence};
 use crate::saga::registry::faults;
 use crate::saga::{
@@ -9,14 +10,15 @@ use crate::saga::{
     TimerFired, WorkEnded, WorkRequest,
 };
 use cloudlysis_consumer::consumer::{Admission, Delivery};
-use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, NewDeadLetter};
 use cloudlysis_delivery::effect::registry::marks;
 use cloudlysis_delivery::effect::{Arrival, Ended};
 use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement, WorkRef};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::envelope::{
     DecodeError, EffectCommand, EffectOutcome, EffectResult, EventMessage, Occurrence, WorkflowEvent,
 };
@@ -52,6 +54,8 @@ pub(super) fn filters(source: Source, sagas: &Sagas, faults: InjectedFaults) -> 
 #[derive(Clone, Copy)]
 pub(super) struct RawMessage<'a> {
     pub(super) stream_seq: u64,
+    /// When the broker stored it. Dead letters of earlier releases do not say.
+    pub(super) stored_at: Option<Wall>,
     pub(super) subject: &'a str,
     pub(super) headers: &'a Headers,
     pub(super) payload: &'a [u8],
@@ -85,7 +89,8 @@ impl Runner {
         }
 
         let Delivery { stream_seq, subject, headers, payload, .. } = delivery;
-        let message = RawMessage { stream_seq: *stream_seq, subject, headers, payload };
+        let stored_at = Some(stored_at(now, delivery));
+        let message = RawMessage { stream_seq: *stream_seq, stored_at, subject, headers, payload };
         let routed = self.on_message(now, source, message, cx)?;
         if let Err(cause) = routed {
             self.poison = Some(reason(&cause));
@@ -106,15 +111,22 @@ impl Runner {
         message: RawMessage<'_>,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<Result<(), Cause>, Halt> {
-        let RawMessage { stream_seq, subject, headers, payload } = message;
+        let RawMessage { stream_seq, stored_at, subject, headers, payload } = message;
         let position = format!("{}:{stream_seq}", source.stream());
         Ok(match source {
             Source::Events => match EventMessage::decode(subject, headers, payload, &position) {
                 Ok(message) => {
                     self.on_command_outcome(now, &message, stream_seq, cx)?;
                     let stream = source.stream().name();
-                    let raw_message =
-                        NewDeadLetter { stream, stream_seq, subject, headers, payload, definition: None };
+                    let raw_message = NewDeadLetter {
+                        stream,
+                        stream_seq,
+                        stored_at,
+                        subject,
+                        headers,
+                        payload,
+                        definition: None,
+                    };
                     self.deliver_to_sagas(now, &message, &raw_message, cx)?
                 }
                 // It is read for the recovery only, and no saga needs it.
@@ -124,12 +136,12 @@ impl Runner {
             Source::Results if is_workflow_event(subject) => {
                 WorkflowEvent::decode(subject, headers, payload, &position)
                     .map_err(unreadable)
-                    .map(|event| event_to_saga(event, cx))
+                    .map(|event| event_to_saga(event, stored_at, cx))
             }
             Source::Results => match EffectResult::decode(subject, headers, payload, &position) {
                 Ok(result) => {
                     self.store_result_of_lost_store(now, &result, stream_seq, cx)?;
-                    result_to_saga(result, cx);
+                    result_to_saga(result, stored_at, cx);
                     Ok(())
                 }
                 Err(error) => Err(unreadable(error)),
@@ -144,7 +156,7 @@ impl Runner {
         })
     }
 
-    /// Adds a result to the ledger if it was published before our store was lost.
+    /// Adds a result to the ledger if it was published before our store was lost, or its rebuilt instance is not that far yet.
     fn store_result_of_lost_store(
         &mut self,
         now: Now,
@@ -152,7 +164,8 @@ impl Runner {
         stream_seq: u64,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        if self.previous_owner(Source::Results).is_some_and(|before| stream_seq <= before.stored) {
+        let Some(before) = self.previous_owner(Source::Results) else { return Ok(()) };
+        if stream_seq <= before.stored || is_ahead_of_instance(result, cx.txn())? {
             cx.child(Input::Effect, Output::Effect, |cx| self.effects.on_stream_result(now, result, cx))?;
             self.schedule_retention_check(now);
         }
@@ -209,7 +222,7 @@ impl Runner {
             return self.dead_letter_internal(now, key, std::slice::from_ref(incoming), None, cx);
         }
 
-        match self.react(now, incoming, cx)? {
+        match self.sagas.receive(now, incoming, cx)? {
             ReactionOutcome::Applied(requested) => {
                 self.on_requested(now, requested, cx);
                 self.note_traces((tenant, saga, correlation), cx)
@@ -224,18 +237,30 @@ impl Runner {
         }
     }
 
-    /// Passes a message to the handler of the sagas for its kind. It does not check whether the instance is blocked.
-    pub(super) fn react(
+    /// Applies the next late message of the instance with this row. It is older than the dead letters of the instance, so it
+    /// does not wait for them.
+    pub(super) fn on_late_due(
         &mut self,
         now: Now,
-        incoming: &Incoming,
+        row: &[u8],
         cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<ReactionOutcome, Halt> {
-        match incoming {
-            Incoming::Happened(happened) => self.sagas.on_event(now, happened, cx),
-            Incoming::WorkEnded(ended) => self.sagas.on_work_ended(now, ended, cx),
-            Incoming::TimerFired(fired) => self.sagas.on_timer_fired(now, fired, cx),
-            Incoming::Undoing(undoing) => self.sagas.on_compensation_step(now, undoing, cx),
+    ) -> Result<(), Halt> {
+        let Some((incoming, outcome)) = self.sagas.receive_late(now, row, cx)? else { return Ok(()) };
+        let (tenant, saga, correlation) = incoming.subject();
+
+        match outcome {
+            ReactionOutcome::Applied(requested) => {
+                self.on_requested(now, requested, cx);
+                self.note_traces((tenant, saga, correlation), cx)
+            }
+            // A paused instance gets no late message.
+            ReactionOutcome::Held | ReactionOutcome::Overflowed(_) => Ok(()),
+            ReactionOutcome::Poisoned(cause) => {
+                let Some(key) = DeadLetterKey::instance(tenant, saga, correlation) else { return Ok(()) };
+                let messages = self.sagas.take_late(row, cx)?;
+                self.dead_letter_internal(now, &key, &messages, Some(cause), cx)?;
+                DeadLetters::move_behind_added(&key, messages.len() as u64, cx)
+            }
         }
     }
 
@@ -263,8 +288,7 @@ impl Runner {
         if let Some(ignored) = ignored {
             cx.emit(Output::StartIgnored(ignored));
         }
-        if let Some(mut finished) = finished {
-            self.release_waiting(std::mem::take(&mut finished.waiting), cx);
+        if let Some(finished) = finished {
             self.recurring.on_instance_ended(now);
             self.schedule_retention_check(now);
             cx.emit(Output::Finished(finished));
@@ -301,7 +325,7 @@ impl Runner {
         match ended {
             Ended { result, arrival: Arrival::HandedOver } => {
                 cx.mark(marks::EFFECT_HANDED_BACK);
-                result_to_saga(result, cx);
+                result_to_saga(result, Some(now.wall), cx);
             }
             Ended { result, arrival: Arrival::Delivered } => {
                 cx.then(Input::Enqueued(Box::new(Entry::result(&result))));
@@ -349,6 +373,8 @@ impl Runner {
             End::Accepted(accepted) => Some(accepted.seq),
             End::Published { .. } | End::Refused(_) => None,
         };
+        // A command that was a dead letter is only late because of that. So its instance continues as if it had not waited.
+        let stream_seq = stream_seq.filter(|_| !settlement.was_dead_letter);
         work_ended(settlement).map_or(Ok(()), |ended| self.on_outbox_work_ended(now, ended, stream_seq, cx))
     }
 }
@@ -362,12 +388,21 @@ pub(super) fn reason(cause: &Cause) -> String {
     format!("{}: {}", cause.kind, cause.detail)
 }
 
+/// Whether a result is for an instance that is being rebuilt, and has not requested the effect again yet.
+fn is_ahead_of_instance(result: &EffectResult, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+    let Some(saga) = &result.saga else { return Ok(false) };
+    let instance = saga::queries::show(txn, &result.tenant, &saga.saga, &saga.correlation)?;
+    Ok(instance.is_some_and(|instance| {
+        instance.remade && instance.works.iter().all(|work| work.id != result.command_id)
+    }))
+}
+
 fn is_workflow_event(subject: &str) -> bool {
     matches!(Route::parse(subject), Some(Route::WorkflowEvent { .. }))
 }
 
 /// Sends a reminder or a signal to its instance.
-fn event_to_saga(event: WorkflowEvent, cx: &mut Cx<'_, Input, Output>) {
+fn event_to_saga(event: WorkflowEvent, stored_at: Option<Wall>, cx: &mut Cx<'_, Input, Output>) {
     let WorkflowEvent { tenant, saga, correlation, id, what, context, timestamp } = event;
     match what {
         Occurrence::Reminder { timer, due_at } => {
@@ -384,6 +419,7 @@ fn event_to_saga(event: WorkflowEvent, cx: &mut Cx<'_, Input, Output>) {
                 // No instance starts with a signal, so the time is not needed.
                 at: None,
                 stream_seq: None,
+                stored_at,
                 trigger: Trigger::Signal { signal },
                 starts: false,
                 event: seen,
@@ -395,8 +431,8 @@ fn event_to_saga(event: WorkflowEvent, cx: &mut Cx<'_, Input, Output>) {
 }
 
 /// Sends the result of an effect to the saga or the schedule that requested it.
-fn result_to_saga(result: EffectResult, cx: &mut Cx<'_, Input, Output>) {
-    cx.then(match end_from_result(result) {
+fn result_to_saga(result: EffectResult, stored_at: Option<Wall>, cx: &mut Cx<'_, Input, Output>) {
+    cx.then(match end_from_result(result, stored_at) {
         ResultFor::Work(ended) => Input::SagaMessageArrived(Incoming::WorkEnded(ended)),
         ResultFor::Occurrence(ended) => Input::OccurrenceEnded(ended),
     });
@@ -418,7 +454,7 @@ pub(super) enum ResultFor {
 }
 
 /// A result that names a saga ends its work item. Any other result ends the occurrence of a schedule.
-pub(super) fn end_from_result(result: EffectResult) -> ResultFor {
+pub(super) fn end_from_result(result: EffectResult, stored_at: Option<Wall>) -> ResultFor {
     let outcome = work_outcome(result.outcome);
     let Some(saga) = result.saga else {
         let error = (!outcome.is_done()).then(|| format!("failed: {}", result.payload));
@@ -434,6 +470,7 @@ pub(super) fn end_from_result(result: EffectResult) -> ResultFor {
         in_doubt: result.in_doubt,
         payload: result.payload,
         timestamp: result.timestamp,
+        stored_at,
         by_operator: None,
     }))
 }
@@ -461,6 +498,7 @@ fn work_ended(settlement: Settlement) -> Option<WorkEnded> {
         in_doubt: false,
         payload,
         timestamp: None,
+        stored_at: None,
         by_operator: None,
     })
 }

@@ -23,12 +23,12 @@ use cloudlysis_machine::time::Now;
 impl Runner {
     pub(super) fn on_tick(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
         let reads_past_events = self.reads_past_events();
-        for (source, consumer) in &mut self.consumers {
-            // While sagas are rebuilt, only the events are read.
-            if reads_past_events && *source != Source::Events {
-                continue;
+        for source in Source::ALL {
+            if !self.waits_for_recovery(source)
+                && let Some(consumer) = self.consumers.get_mut(&source)
+            {
+                consumer_cx(source, cx, |cx| consumer.tick(now, cx));
             }
-            consumer_cx(*source, cx, |cx| consumer.tick(now, cx));
         }
         cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.tick(now, cx))?;
         cx.child(Input::Effect, Output::Effect, |cx| self.effects.tick(now, cx))?;
@@ -49,6 +49,7 @@ impl Runner {
         reads_past_events: bool,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
+        self.note_traces_of_restored(cx)?;
         self.send_waiting_entries(now, cx)?;
         if !reads_past_events {
             self.fire_timers(now, cx)?;

@@ -2,11 +2,13 @@
 //!
 //! | a timer waits while | because | it fires |
 //! |---|---|---|
-//! | a command of its instance has no answer | the outcome may be stored already | with the answer |
+//! | a command of its instance has no answer, or is a dead letter | the outcome may be stored already | with the answer |
 //! | events that may be for its instance are dead letters | their instance is not known yet | when they are gone |
 //! | it was due before the store was lost, and its rebuilt instance waits for work | that work may have cancelled it | when the work has ended |
+//! | it was due before the store was lost, and the stream does not show its command | an old signal may have cancelled it | when the old messages are applied |
 //!
 //! The first wait delays nothing outside: the work of an instance leaves in order, so it would wait behind that command.
+//! Messages that are stored meanwhile wait for the timer (`saga::late`).
 //!
 //! No timer waits for an instance that is blocked, paused or deferred. It joins the same queue as the earlier messages.
 
@@ -14,7 +16,7 @@ use super::registry::faults;
 use super::tick::on_timer_due;
 use super::{Input, Output, Runner, Source};
 use crate::saga::{self, Incoming, Sagas, Work, WorkEnded, WorkState};
-use crate::schedule::{self, Timer};
+use crate::schedule::{self, Timer, Timers};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::outbox::{Outbox, lane_of_instance};
@@ -24,7 +26,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::envelope::SagaRef;
-use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_machine::wire::subject::{Filter, Route};
 use cloudlysis_manifest::manifest::SagaDef;
 
@@ -35,32 +37,37 @@ struct Obstacles<'r> {
     dead_letters: &'r DeadLetters,
     events: Option<&'r CheckpointedConsumer>,
     txn: &'r dyn ReadTxn,
+    /// Messages from before the loss of the store may not have reached their instances yet.
+    has_old_messages: bool,
     faults: InjectedFaults,
 }
 
 impl Obstacles<'_> {
-    fn must_wait(&self, timer: &Timer) -> Result<bool, Halt> {
-        Ok(self.awaits_command(timer)?
-            || self.awaits_dead_letter(timer)?
-            || self.awaits_old_outcome(timer)?)
+    /// Whether a timer must wait. `ended` is the work item of its instance that ends in this step, if there is one.
+    fn must_wait(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool, Halt> {
+        // Work leaves in order. So the next command of the instance was not sent before this one ended.
+        let awaits_command = ended.is_none() && self.awaits_command(timer)?;
+        Ok(awaits_command || self.awaits_dead_letter(timer)? || self.awaits_old_input(timer, ended)?)
     }
 
-    /// Whether the timer was due before the store was lost, and its rebuilt instance still has work in flight.
-    fn awaits_old_outcome(&self, timer: &Timer) -> Result<bool, Halt> {
+    /// Whether the timer was due before the store was lost, and something else from that time may still cancel it.
+    fn awaits_old_input(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool, Halt> {
         let before = self.events.and_then(CheckpointedConsumer::before);
         if before.is_none_or(|before| timer.due > before.at) {
             return Ok(false);
         }
 
         let instance = saga::queries::show(self.txn, &timer.tenant, &timer.saga, &timer.correlation)?;
-        let is_in_flight = |work: &Work| work.state == WorkState::InFlight;
-        Ok(instance.is_some_and(|instance| instance.remade && instance.works.iter().any(is_in_flight)))
+        let Some(instance) = instance.filter(|instance| instance.remade) else { return Ok(false) };
+
+        let awaits_signal = self.has_old_messages && instance.is_unconfirmed(&timer.id);
+        Ok(awaits_signal || instance.unanswered().any(|work| Some(&work.id) != ended))
     }
 
     /// Whether a command of the instance of the timer has, or may have, no answer yet.
     fn awaits_command(&self, timer: &Timer) -> Result<bool, Halt> {
         // Injected fault: the timer does not wait for the answer.
-        if self.outbox.depth() == 0 || self.faults.has(faults::TIMER_OVERTAKES_OUTCOME) {
+        if self.faults.has(faults::TIMER_OVERTAKES_OUTCOME) {
             return Ok(false);
         }
 
@@ -131,24 +138,35 @@ impl Obstacles<'_> {
 }
 
 impl Runner {
-    /// Fires the timers that are due and need not wait.
-    pub(super) fn fire_timers(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-        let until = self.timers_until(now);
+    /// The timers, and the other parts of the runner that can make them wait.
+    fn timers_and_obstacles<'r>(
+        &'r mut self,
+        now: Now,
+        txn: &'r dyn ReadTxn,
+    ) -> (&'r mut Timers, Obstacles<'r>) {
         let obstacles = Obstacles {
             sagas: &self.sagas,
             outbox: &self.outbox,
             dead_letters: &self.dead_letters,
             events: self.consumers.get(&Source::Events),
-            txn: cx.txn(),
+            txn,
+            has_old_messages: self.has_old_messages(now),
             faults: self.config.faults,
         };
+        (&mut self.schedule, obstacles)
+    }
 
-        let fired = self.schedule.tick(now, until, &|timer| obstacles.must_wait(timer), cx)?;
+    /// Fires the timers that are due and need not wait.
+    pub(super) fn fire_timers(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        let until = self.timers_until(now);
+        let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
+
+        let fired = schedule.tick(now, until, &|timer| obstacles.must_wait(timer, None), cx)?;
         fired.into_iter().try_for_each(|timer| on_timer_due(now, timer, cx))
     }
 
     /// Sends the end of a work item to its instance, with the timers that have waited for it. Those that were due before the
-    /// command was stored come first. `stream_seq` is known only for an accepted command.
+    /// command was stored come first. `stream_seq` is that of its events, if their time counts.
     pub(super) fn on_outbox_work_ended(
         &mut self,
         now: Now,
@@ -184,27 +202,19 @@ impl Runner {
             return Ok(Vec::new());
         }
 
-        let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, .. } = ended;
+        let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, work_id, .. } = ended;
         let Some(instance) = saga::queries::show(cx.txn(), tenant, saga, correlation)? else {
             return Ok(Vec::new());
         };
         let until = self.timers_until(now).min(now.wall);
-        let obstacles = Obstacles {
-            sagas: &self.sagas,
-            outbox: &self.outbox,
-            dead_letters: &self.dead_letters,
-            events: self.consumers.get(&Source::Events),
-            txn: cx.txn(),
-            faults: self.config.faults,
-        };
+        let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
 
         let mut timers = Vec::new();
         for pending in instance.timers.iter().filter(|pending| pending.due <= until) {
             if let Some(timer) = schedule::find(cx.txn(), tenant, &pending.id)?
-                && !obstacles.awaits_dead_letter(&timer)?
-                && !obstacles.awaits_old_outcome(&timer)?
+                && !obstacles.must_wait(&timer, Some(work_id))?
             {
-                self.schedule.cancel(tenant, &timer.id, cx)?;
+                schedule.cancel(tenant, &timer.id, cx)?;
                 timers.push(timer);
             }
         }

@@ -6,8 +6,8 @@
 //!              └──────────── written again ◄── taken ──┘
 //! ```
 //!
-//! A transition takes the instance out of the cache and inserts it again after writing its row. Finished and large
-//! instances are not cached.
+//! A transition takes the instance out of the cache and inserts it again after writing its row. Finished instances are
+//! not cached, and of the large ones only the last.
 //!
 //! Derived from the rows. Limit: two generations of [`GENERATION_MAX`] instances, each with a row of at most
 //! [`ROW_BYTES_MAX`].
@@ -27,30 +27,56 @@ pub(super) struct InstanceCache {
     // Boxed, because a map moves its values at every change.
     young: BTreeMap<Vec<u8>, Box<Instance>>,
     old: BTreeMap<Vec<u8>, Box<Instance>>,
+    /// One instance of any size.
+    last: Option<(Vec<u8>, Instance)>,
 }
 
 impl InstanceCache {
     fn take(&mut self, key: &[u8]) -> Option<Instance> {
+        if let Some((_, instance)) = self.last.take_if(|(last, _)| last == key) {
+            return Some(instance);
+        }
         self.young.remove(key).or_else(|| self.old.remove(key)).map(|instance| *instance)
     }
 
     /// Caches an instance after its row was written.
     pub(super) fn insert(&mut self, key: &[u8], instance: Instance, row_bytes: usize) {
-        if instance.status.is_final() || row_bytes > ROW_BYTES_MAX {
+        if instance.status.is_final() {
             return;
         }
+        if row_bytes > ROW_BYTES_MAX {
+            return self.hand_over(key.to_vec(), instance);
+        }
+
         if self.young.len() >= GENERATION_MAX {
             self.old = std::mem::take(&mut self.young);
         }
         self.young.insert(key.to_owned(), Box::new(instance));
     }
 
+    /// Keeps an instance for the next [`Sagas::load`], which may be in the same step as a write of its row.
+    pub(super) fn hand_over(&mut self, key: Vec<u8>, instance: Instance) {
+        self.last = Some((key, instance));
+    }
+
     pub(super) fn get(&self, key: &[u8]) -> Option<&Instance> {
-        self.young.get(key).or_else(|| self.old.get(key)).map(Box::as_ref)
+        let last = self.last.as_ref().filter(|(last, _)| last == key).map(|(_, instance)| instance);
+        last.or_else(|| self.young.get(key).or_else(|| self.old.get(key)).map(Box::as_ref))
     }
 }
 
 impl Sagas {
+    /// Reads an instance into the cache.
+    ///
+    /// # Errors
+    /// When its row cannot be read.
+    pub fn prefetch(&mut self, key: &[u8], txn: &dyn ReadTxn) -> Result<(), Halt> {
+        if let Some(instance) = self.load(key, txn)? {
+            self.cache.hand_over(key.to_vec(), instance);
+        }
+        Ok(())
+    }
+
     /// Takes an instance from the cache, or reads its row. The caller writes it back.
     pub(super) fn load(&mut self, key: &[u8], txn: &dyn ReadTxn) -> Result<Option<Instance>, Halt> {
         match self.cache.take(key) {

@@ -51,6 +51,7 @@ pub(crate) fn correlated(
         cause,
         at: message.timestamp.as_deref().and_then(Wall::of_rfc3339),
         stream_seq: Some(stream_seq),
+        stored_at: None,
         starts: saga.starts_on.contains(trigger),
         trigger: Trigger::Event { aggregate: aggregate.clone(), event: event_name.clone() },
         event: seen,

@@ -7,16 +7,17 @@
 //! | instance | it had finished if this command was accepted |
 //! |---|---|
 //! | running | a command whose program for `accepted` has `complete: true`, whatever was requested before |
-//! | compensating | the last command in the compensation of its first work item |
+//! | running or compensating | the last command in the compensation of its first work item |
 //!
 //! Limits: there is no trace if the last step is an effect, or if the instance started under release 0.1.0.
 //! Effects that were requested together with the last command count as carried out.
 
 use super::event::event;
 use super::instance::{Instance, Status, WorkState};
+use super::registry::faults;
 use super::steps::Step;
 use super::transition::{PriorState, Sagas, Transition};
-use super::{Requests, TimerChange, keys};
+use super::{Ending, Incoming, Requests, TimerChange, keys};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::Now;
@@ -36,13 +37,17 @@ pub struct FinishedBeforeLoss {
     pub asked: Requests,
     /// Its effects whose outcome was unknown.
     pub effects: Vec<CommandId>,
+    /// The commands that it requested only in the rebuild. The stream would show them before its last command.
+    pub unsent: Vec<CommandId>,
+    /// If it was paused in the backup: the held messages that the instance must receive now.
+    pub released: Vec<Incoming>,
 }
 
 impl Sagas {
-    /// Commands that prove, if they were accepted, that this instance had finished. Empty if the instance is not being
-    /// rebuilt, or is not in the cache.
+    /// Commands that prove, if they were accepted, that this instance had finished, and how. Empty if the instance is not
+    /// being rebuilt, or is not in the cache.
     #[must_use]
-    pub fn traces_of_end(&self, key: InstanceKey<'_>) -> Vec<CommandId> {
+    pub fn traces_of_end(&self, key: InstanceKey<'_>) -> Vec<(CommandId, Ending)> {
         let (tenant, saga, correlation) = key;
         let Some(instance) = self.cache.get(&keys::saga(tenant, saga, correlation)) else {
             return Vec::new();
@@ -54,13 +59,19 @@ impl Sagas {
             return Vec::new();
         }
 
-        match &instance.status {
-            Status::Running => self.completing_commands(key, instance, definition),
-            Status::Compensating { event, .. } => {
-                self.last_compensating_command(key, instance, definition, event).into_iter().collect()
+        let (completing, cause) = match &instance.status {
+            // A timer, a signal, an effect or an operator may have started a compensation. The stream shows none of them.
+            Status::Running => {
+                let unknown_cause = event(tenant, "operator", "cancelled", None, &Value::Null, []);
+                (self.completing_commands(key, instance, definition), unknown_cause)
             }
-            Status::Completed | Status::Compensated | Status::Killed => Vec::new(),
-        }
+            Status::Compensating { event, .. } => (Vec::new(), event.clone()),
+            Status::Completed | Status::Compensated | Status::Killed => return Vec::new(),
+        };
+
+        let compensating = self.last_compensating_command(key, instance, definition, &cause);
+        let completing = completing.into_iter().map(|id| (id, Ending::Completed));
+        completing.chain(compensating.map(|id| (id, Ending::Compensated))).collect()
     }
 
     /// The last request of the compensation of the first step, if it is a command: steps are compensated in reverse order.
@@ -108,7 +119,7 @@ impl Sagas {
         commands
     }
 
-    /// Finishes a rebuilt instance, because a trace was found.
+    /// Finishes a rebuilt instance, because a trace was found. `is_unsent` says whether a command still waits for the recovery.
     /// `None` if there is no such open instance, or it is not being rebuilt.
     ///
     /// # Errors
@@ -117,6 +128,8 @@ impl Sagas {
         &mut self,
         now: Now,
         instance_key: InstanceKey<'_>,
+        ending: Ending,
+        is_unsent: &dyn Fn(&CommandId) -> Result<bool, Halt>,
         cx: &mut Cx<'_, I, O>,
     ) -> Result<Option<FinishedBeforeLoss>, Halt> {
         let (tenant, saga, correlation) = instance_key;
@@ -129,25 +142,31 @@ impl Sagas {
         let definition = &*self.definition_of(saga, &instance, cx)?;
         let cause = "history";
         let transition = Transition { tenant, saga, correlation, key: &key, definition, cause, undoes: None };
+        let released = self.end_pause_for_good(&transition, &mut instance, cx)?;
         let mut timers: Vec<TimerChange> = Vec::new();
         instance.cancel_all_timers(&transition, &mut timers);
-        instance.status = match instance.status {
-            Status::Compensating { .. } | Status::Compensated => Status::Compensated,
-            Status::Running | Status::Completed | Status::Killed => Status::Completed,
+        instance.status = match ending {
+            Ending::Completed => Status::Completed,
+            Ending::Compensated => Status::Compensated,
+            Ending::Killed => Status::Killed,
         };
 
-        // These effects are not called again. Their outcome is unknown.
         let mut effects = Vec::new();
-        for work in
-            instance.works.iter_mut().filter(|work| work.handed_over && work.state == WorkState::InFlight)
-        {
-            work.state = WorkState::InDoubt;
-            effects.push(work.id.clone());
+        let mut unsent = Vec::new();
+        for work in instance.works.iter_mut().filter(|work| work.state == WorkState::InFlight) {
+            if work.handed_over {
+                // The effect is not called again. Its outcome is unknown.
+                work.state = WorkState::InDoubt;
+                effects.push(work.id.clone());
+            } else if is_unsent(&work.id)? && !self.config.faults.has(faults::SAGA_KEEPS_UNSENT_COMMANDS) {
+                work.state = WorkState::NotDone;
+                unsent.push(work.id.clone());
+            }
         }
 
         let asked = Requests { timers, finished: transition.finished(&instance), ..Requests::default() };
         instance.truncate_history();
         self.write(now, &transition, PriorState::Running, instance, None, cx)?;
-        Ok(Some(FinishedBeforeLoss { asked, effects }))
+        Ok(Some(FinishedBeforeLoss { asked, effects, unsent, released }))
     }
 }

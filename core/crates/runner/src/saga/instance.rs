@@ -3,6 +3,8 @@
 use super::buffer::Paused;
 use super::dropped::ByOperator;
 use super::history;
+use super::late::LateMessage;
+use super::old_timers::OldTimer;
 use super::starts::Starts;
 use super::steps::Steps;
 use super::transition::{InstanceEvent, WorkEnded};
@@ -14,6 +16,7 @@ use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_manifest::manifest::{SagaDef, WorkOutcome};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Instance {
@@ -63,6 +66,15 @@ pub struct Instance {
     pub(super) away: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timers: Vec<PendingTimer>,
+    /// The messages that wait for one of these timers, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub late: Vec<LateMessage>,
+    /// The commands of timers that fired late. Later messages wait for their answers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) overdue_commands: Vec<CommandId>,
+    /// While it is being rebuilt: what is known about its timers, by their ids.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) old_timers: BTreeMap<CommandId, OldTimer>,
     /// Set if an operator cancelled or killed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub intervention: Option<Intervention>,
@@ -272,6 +284,9 @@ impl Instance {
             asked: 0,
             away: None,
             timers: Vec::new(),
+            late: Vec::new(),
+            overdue_commands: Vec::new(),
+            old_timers: BTreeMap::new(),
             intervention: None,
             paused: None,
             context: happened.context.clone(),

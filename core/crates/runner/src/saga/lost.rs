@@ -89,8 +89,11 @@ pub fn list(
         let instance = Instance::decode(row)?;
         let is_lost = |seq: u64| seq >= from_seq;
 
+        let has_lost_event = instance.unapplied().any(|happened| happened.stream_seq.is_some_and(is_lost));
+
         // Without a recorded sequence, the instance may have reacted to a lost event.
-        if instance.reacted_to.is_none_or(is_lost) || instance.brought.is_some_and(is_lost) {
+        if has_lost_event || instance.reacted_to.is_none_or(is_lost) || instance.brought.is_some_and(is_lost)
+        {
             page.instances.push(affected(txn, key, instance)?);
         }
         Ok(ControlFlow::Continue(()))

@@ -28,13 +28,15 @@
 //! A finished instance reports a start event that it ignores (`starts`). With `runs: many`, that event begins a new run
 //! instead, which is like a new instance (`runs`).
 //!
+//! A message that was stored after a timer was due waits for that timer (`late`).
+//!
 //! An operator can pause an instance. Messages for a paused instance are held: they are stored, and applied in order
 //! when the instance resumes ([`Incoming`]). When an operator cancels an instance, it compensates as if its own program
 //! had decided so.
 //!
 //! An instance reacts by the definition it started with (`definitions`), or the one it was migrated to (`migrate`). If
 //! the store was lost, an instance is rebuilt from its events. It may have requested its effects before, so these are
-//! marked as doubtful (`rebuilt`).
+//! marked as doubtful (`rebuilt`). The event stream shows which of its timers had fired (`old_timers`).
 //!
 //! Durable: `saga`, `saga_done`, `saga_cause`, `saga_held`, `saga_history`, `saga_definition`, `saga_pinned`. Derived on
 //! recovery: the definitions in use. Derived: a cache of the instances that reacted last (`cache`). Lost on purpose: nothing.
@@ -78,8 +80,10 @@ mod finished_before;
 pub mod history;
 mod instance;
 pub mod keys;
+mod late;
 pub mod lost;
 mod migrate;
+mod old_timers;
 mod old_works;
 mod operate;
 pub mod queries;
@@ -108,6 +112,7 @@ pub use finished_before::{FinishedBeforeLoss, InstanceKey};
 pub use instance::{
     BeganWith, ForcedEnd, Instance, Intervention, PendingTimer, Status, Undoes, Work, WorkState,
 };
+pub use late::{LateMessage, place_of};
 pub use migrate::migration_obstacle;
 pub use old_works::WORKS_KEPT;
 pub use operate::{CommandResult, InstanceAfterCommand, Operation, Verb};
@@ -159,8 +164,6 @@ pub struct Finished {
     pub saga: Name,
     pub correlation: EntityId,
     pub ending: Ending,
-    /// The messages that have waited for the end of this run. The instance must receive them again, in the same commit.
-    pub waiting: Vec<InstanceEvent>,
 }
 
 /// How an instance finished.

@@ -175,6 +175,18 @@ impl Sagas {
         Ok(Change { changed: true, released, ..Change::default() })
     }
 
+    /// Ends the pause of an instance that finishes, because such an instance waits for nothing (INV-SAGA-7). The held messages
+    /// are dropped, unless they may be for later runs. Then they are returned.
+    pub(super) fn end_pause_for_good<I, O>(
+        &self,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Vec<Incoming>, Halt> {
+        let Change { released, .. } = self.resume(transition, instance, cx)?;
+        Ok(if transition.definition.has_many_runs { released } else { Vec::new() })
+    }
+
     /// Starts the compensation. A paused instance resumes, and its held messages are applied afterwards.
     fn cancel<I, O>(
         &self,
@@ -215,8 +227,7 @@ impl Sagas {
     ) -> Result<Change, Halt> {
         cx.mark(marks::SAGA_KILLED);
 
-        // The held messages are dropped: a finished instance waits for nothing (INV-SAGA-7).
-        self.resume(transition, instance, cx)?;
+        let released = self.end_pause_for_good(transition, instance, cx)?;
 
         let mut timers = Vec::new();
         // Injected fault: the timers are not cancelled.
@@ -227,7 +238,7 @@ impl Sagas {
         instance.status = Status::Killed;
         intervene(now, ForcedEnd::Killed, reason, instance);
         let requests = Requests { timers, ..Requests::default() };
-        Ok(Change { changed: true, requests, released: Vec::new() })
+        Ok(Change { changed: true, requests, released })
     }
 }
 

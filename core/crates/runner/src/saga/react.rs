@@ -166,6 +166,8 @@ impl Sagas {
                 next = compensation.next;
             }
         }
+
+        self.classify_old_timers(transition, instance);
         Ok(Requests { work, timers, next, ..Requests::default() })
     }
 

@@ -14,11 +14,13 @@
 //! their timers run from now. They may also be as old as their request, so the rebuild lasts longer by the difference.
 //!
 //! - INV-SAGA-17: a rebuilt instance calls no effect without a decision that it may have called before, also behind timers.
+//! - INV-SAGA-18: a recovery adds no event to an instance that had finished (`finished_before`, `old_timers`).
 //!
 //! The event stream may show that the instance had finished (`finished_before`). Otherwise it is up to date as soon as
 //! nothing is in flight and no old timer is pending. All later messages are new to it.
 
 use super::instance::{Instance, WorkState};
+use super::old_timers::OldTimer;
 use super::registry::faults;
 use super::transition::{InstanceEvent, Sagas, WorkEnded};
 use cloudlysis_consumer::consumer::PreviousOwner;
@@ -114,6 +116,7 @@ impl Instance {
     /// Its row in a store that is restored from a backup. It may have requested more work since.
     pub(crate) fn restored(mut self) -> Vec<u8> {
         self.remade |= !self.status.is_final();
+        self.old_timers = self.timers.iter().map(|timer| (timer.id.clone(), OldTimer::InOrder)).collect();
         self.encode()
     }
 
@@ -124,6 +127,7 @@ impl Instance {
         if !is_busy {
             self.remade = false;
             self.rebuild_delay_ms = 0;
+            self.old_timers.clear();
         }
     }
 

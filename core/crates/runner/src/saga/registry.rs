@@ -5,6 +5,7 @@ cloudlysis_machine::register! {
         RENEW_1 = "INV-RENEW-1", "a finished instance reports each new start event that it ignores, and no repeated one";
         RENEW_2 = "INV-RENEW-2", "with `runs: many`, each start event begins one run, whose ids are its own and do not depend on when earlier runs finish";
         RENEW_3 = "INV-RENEW-3", "with `runs: many`, start events begin their runs in the order in which they arrived";
+        RENEW_4 = "INV-RENEW-4", "a message behind a waiting start event is kept for the next run, unless the open run reacts to it";
         SAGA_1 = "INV-SAGA-1", "a cause is applied to an instance at most once";
         SAGA_2 = "INV-SAGA-2", "a finished instance ignores every later event";
         SAGA_3 = "INV-SAGA-3", "compensation starts with the last step, covers every step that was done or may have been done, and waits until nothing is in flight";
@@ -22,6 +23,7 @@ cloudlysis_machine::register! {
         SAGA_15 = "INV-SAGA-15", "the first saga of an application ignores the events from before it was deployed";
         SAGA_16 = "INV-SAGA-16", "an instance has rows in `saga_cause` exactly while it is open";
         SAGA_17 = "INV-SAGA-17", "a rebuilt instance calls no effect without a decision that it may have called before, also behind timers";
+        SAGA_18 = "INV-SAGA-18", "a recovery adds no event to an instance that had finished";
     }
 
     faults: InjectedFault {
@@ -42,11 +44,15 @@ cloudlysis_machine::register! {
         SAGA_RESTART_OMITS_CAUSE = "SagaRestartOmitsCause", "a restarted instance has no row in `saga_cause`, so lists of open instances omit it";
         SAGA_HIDES_IGNORED_START = "SagaHidesIgnoredStart", "a finished instance ignores a new start event, and does not report it";
         SAGA_RUNS_SHARE_IDS = "SagaRunsShareIds", "runs whose start events have the same time request work with the same ids";
-        SAGA_WAITING_COME_LAST = "SagaWaitingComeLast", "start events that have waited for the end of a run come after later messages and dead letters";
+        SAGA_RUNS_OUT_OF_ORDER = "SagaRunsOutOfOrder", "of the start events that have waited for the end of a run, the last one comes first";
+        SAGA_RUN_TAKES_ALL = "SagaRunTakesAll", "the open run gets the messages for the next one";
         SAGA_UNPINS_TOO_SOON = "SagaUnpinsTooSoon", "a definition is deleted when the first of its instances finishes";
         SAGA_DISPATCH_AHEAD = "SagaDispatchAhead", "an effect is dispatched while a command of its instance is still in the outbox";
         SAGA_STATE_ONLY_CACHED = "SagaStateOnlyCached", "the work of a running instance is committed, but its new state is only cached";
         SAGA_OLD_OUTCOME_IS_NEW = "SagaOldOutcomeIsNew", "a rebuilt instance reacts to an old outcome at the present time";
+        SAGA_LATE_COMES_FIRST = "SagaLateComesFirst", "a late message does not wait for a timer that was delayed";
+        SAGA_TRUSTS_OLD_TIMER = "SagaTrustsOldTimer", "a timer of a rebuilt instance comes before old messages, although the stream shows that it had not fired";
+        SAGA_KEEPS_UNSENT_COMMANDS = "SagaKeepsUnsentCommands", "the commands of a rebuilt instance are sent, although the stream shows that it had finished without them";
         SAGA_FIRST_READS_OLD_EVENTS = "SagaFirstReadsOldEvents", "a runner without sagas reads no events, so its first saga gets all old ones";
     }
 
@@ -65,6 +71,7 @@ cloudlysis_machine::register! {
         SAGA_RESTARTED = "saga_restarted", "an operator restarted a finished instance";
         SAGA_MIGRATED = "saga_migrated", "an operator migrated an instance to the current definition";
         SAGA_HELD = "saga_held", "a message for a paused instance was held";
+        SAGA_LATE = "saga_late", "a message waited for an earlier timer of its instance";
         SAGA_UNCORRELATED = "saga_uncorrelated", "a message arrived for an instance that does not exist";
         TIMER_STALE = "timer_stale", "a timer fired, but its instance no longer waited for it";
     }

@@ -124,6 +124,9 @@ impl Sagas {
             });
         };
 
+        if instance.unapplied().any(|waiting| waiting.cause == *cause) {
+            return Ok(ReplayResult::Known);
+        }
         if let Some(result) = self.replay_result_of_runs(&instance, happened) {
             return Ok(result);
         }

@@ -9,19 +9,20 @@
 //! are the same whether the earlier run is still stored, was removed, or is being rebuilt. Only if that time is not later than
 //! the start of every earlier run, the ids also contain the cause.
 //!
-//! A start event never joins an open run. Otherwise its ids would depend on how fast that run finishes. A run that is being
-//! rebuilt often finishes later than it did the first time. So while it is behind, the events and signals after a waiting start
-//! event wait too. That is wrong if they were for the open run, but nothing shows it.
+//! A start event never joins an open run. Otherwise its ids would depend on how fast that run finishes.
 //!
 //! - INV-RENEW-2: each start event begins one run, whose ids are its own and do not depend on when earlier runs finish.
+//! - INV-RENEW-3: start events begin their runs in the order in which they arrived.
+//! - INV-RENEW-4: a message behind a waiting start event is kept for the next run, unless the open run reacts to it. It does
+//!   not reach a run that only waits for its last command (`late`).
 //!
 //! Limits: [`HELD_MAX`] waiting messages, and [`WAITING_BYTES_MAX`].
 
 use super::history::Received;
-use super::instance::{Instance, WorkState};
+use super::instance::Instance;
 use super::registry::{faults, marks};
 use super::replay::ReplayResult;
-use super::starts::Starts;
+use super::starts::{Starts, covers};
 use super::transition::{InstanceEvent, PriorState, Sagas, Transition};
 use super::{HELD_MAX, Incoming, ReactionOutcome, Requests, keys};
 use cloudlysis_consumer::dead_letters::Cause;
@@ -30,8 +31,9 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix};
-use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::time::Now;
 use cloudlysis_manifest::manifest::SagaDef;
+use cloudlysis_manifest::program::{Gas, contract};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -40,11 +42,6 @@ const WAITING_BYTES_MAX: usize = 256 << 10;
 
 /// The cause of the dead letter for a message that can no longer wait.
 pub(super) const TOO_MANY_RUNS: &str = "too_many_runs";
-
-/// The time that the program of a message reads.
-fn timestamp(happened: &InstanceEvent) -> Option<Wall> {
-    happened.event["timestamp"].as_str().and_then(Wall::of_rfc3339)
-}
 
 impl Instance {
     /// The number of runs before this one, since the retention last removed the instance.
@@ -86,31 +83,46 @@ impl Instance {
     /// Whether an event is from the time of an earlier run. Its sequence alone does not tell: the stream may be a new one.
     fn is_of_earlier_run(&self, happened: &InstanceEvent) -> bool {
         let is_earlier_in_stream = happened.stream_seq.is_some() && happened.stream_seq < self.first_seq();
-        self.earlier_runs() > 0 && is_earlier_in_stream && happened.at <= self.began_at
-    }
-
-    /// Whether this run is being rebuilt, and had probably finished when the message came the first time.
-    fn is_behind(&self, happened: &InstanceEvent) -> bool {
-        let Some(next_start) = self.starts.waiting.first() else { return false };
-        let at = timestamp(happened);
-
-        // Events arrive in order. Signals are read after all events.
-        let is_after_next_start = happened.stream_seq.is_some() || at >= timestamp(next_start);
-        let is_busy = self.works.iter().any(|work| work.state == WorkState::InFlight)
-            || self.timers.iter().any(|timer| Some(timer.due) <= at);
-        self.remade && is_after_next_start && is_busy
-    }
-
-    /// Whether a message for an open instance is for another run than the current one.
-    pub(super) fn is_for_other_run(&self, definition: &SagaDef, happened: &InstanceEvent) -> bool {
-        definition.has_many_runs
-            && (definition.is_started_by(&happened.trigger)
-                || self.is_of_earlier_run(happened)
-                || self.is_behind(happened))
+        // A copy that was published again has a new sequence, but its old version.
+        let has_earlier_version = self.first_cause().is_some_and(|first| covers(first, &happened.cause));
+        self.earlier_runs() > 0
+            && (is_earlier_in_stream || has_earlier_version)
+            && happened.at <= self.began_at
     }
 }
 
 impl Sagas {
+    /// Whether a message for an open instance is for another run than the current one.
+    pub(super) fn is_for_other_run(
+        &self,
+        definition: &SagaDef,
+        instance: &Instance,
+        happened: &InstanceEvent,
+    ) -> bool {
+        definition.has_many_runs
+            && (definition.is_started_by(&happened.trigger)
+                || instance.is_of_earlier_run(happened)
+                || self.is_left_for_next_run(definition, instance, happened))
+    }
+
+    /// Whether a start event waits, and no case of the program for this message applies to the open run.
+    fn is_left_for_next_run(
+        &self,
+        definition: &SagaDef,
+        instance: &Instance,
+        happened: &InstanceEvent,
+    ) -> bool {
+        // Injected fault: the open run gets the message anyway.
+        if instance.starts.waiting.is_empty() || self.config.faults.has(faults::SAGA_RUN_TAKES_ALL) {
+            return false;
+        }
+        let Some(program) = definition.on_event.get(&happened.trigger) else { return false };
+
+        let mut gas = Gas::new(self.config.gas_max);
+        contract::react(program, &instance.state, &happened.event, &mut gas)
+            .is_ok_and(|reaction| reaction.is_empty)
+    }
+
     /// The definition of the run that this message begins, if it begins one.
     pub(super) fn definition_of_next_run(
         &self,
@@ -159,6 +171,16 @@ impl Sagas {
         Ok(ReactionOutcome::Applied(Requests::default()))
     }
 
+    /// A run has finished: the messages that have waited for that become the first late messages of the instance.
+    pub(super) fn release_waiting(&self, instance: &mut Instance) {
+        let mut waiting = instance.starts.take_waiting();
+        // Injected fault: the last one comes first.
+        if self.config.faults.has(faults::SAGA_RUNS_OUT_OF_ORDER) {
+            waiting.reverse();
+        }
+        instance.put_first(waiting);
+    }
+
     /// Replaces a finished run by a new one. If its first program fails, nothing changes.
     pub(super) fn begin_next_run<I, O>(
         &mut self,
@@ -176,6 +198,7 @@ impl Sagas {
         }
         let mut instance = self.begin(transition.definition, happened);
         instance.inherit(starts, cause);
+        instance.late.clone_from(&finished.late);
 
         let moment = self.event_time(now, happened, &mut instance);
         let mut requests = match self.react(moment, transition, &mut instance, trigger, event, cx) {

@@ -60,8 +60,9 @@ pub fn check_signal(
         return Some(SignalWithoutEffect::Finished { status: instance.status.as_str() });
     }
 
-    // The held messages of a paused instance come first, and may change the result.
-    let is_compensating = matches!(instance.status, Status::Compensating { .. }) && instance.paused.is_none();
+    // Messages that wait come first, and may change the result. They may also begin the next run.
+    let has_waiting_messages = instance.paused.is_some() || instance.unapplied().next().is_some();
+    let is_compensating = matches!(instance.status, Status::Compensating { .. }) && !has_waiting_messages;
     if !is_compensating {
         return None;
     }

@@ -50,7 +50,7 @@ pub(super) struct Starts {
     pub(super) reacted_to: Option<u64>,
 }
 
-/// A new start event that a finished instance has ignored.
+/// A new start event that an instance has ignored, because it had finished or was compensating.
 #[derive(Clone, PartialEq, Debug)]
 pub struct IgnoredStart {
     pub tenant: TenantId,
@@ -68,7 +68,7 @@ fn aggregate_and_version(cause: &str) -> Option<(&str, u64)> {
 }
 
 /// Whether `cause` is the same as `known`, or an earlier event of the same aggregate.
-fn covers(known: &str, cause: &str) -> bool {
+pub(super) fn covers(known: &str, cause: &str) -> bool {
     match aggregate_and_version(known).zip(aggregate_and_version(cause)) {
         Some(((known_aggregate, known_version), (aggregate, version))) => {
             aggregate == known_aggregate && version <= known_version
@@ -82,10 +82,11 @@ impl Starts {
         *self == Self::default()
     }
 
-    /// The run has finished: the waiting messages leave the row, and the instance receives them again.
-    pub(super) fn release_waiting(&mut self) {
-        let starts = self.waiting.drain(..).filter(|happened| happened.starts);
-        self.released.extend(starts.map(|happened| happened.cause));
+    /// The run has finished: removes the waiting messages, which the instance must receive again.
+    pub(super) fn take_waiting(&mut self) -> Vec<InstanceEvent> {
+        let starts = self.waiting.iter().filter(|happened| happened.starts);
+        self.released.extend(starts.map(|happened| happened.cause.clone()));
+        std::mem::take(&mut self.waiting)
     }
 
     /// Records that a start event was received. It replaces earlier versions of its aggregate; at the limit, the oldest is
@@ -105,10 +106,22 @@ impl Starts {
 }
 
 impl Instance {
-    /// How many start events it has ignored after it had finished.
+    /// How many start events it has ignored, because it had finished or was compensating.
     #[must_use]
     pub const fn ignored_starts(&self) -> u64 {
         self.starts.ignored
+    }
+
+    /// Counts a new start event that requests no work, and returns the report about it.
+    pub(super) fn ignore_start(&mut self, happened: &InstanceEvent) -> Box<IgnoredStart> {
+        self.starts.ignored += 1;
+        Box::new(IgnoredStart {
+            tenant: happened.tenant.clone(),
+            saga: happened.saga.clone(),
+            correlation: happened.correlation.clone(),
+            trigger: happened.trigger.clone(),
+            stream_seq: happened.stream_seq,
+        })
     }
 
     /// The cause with which it started. Release 0.1.0 did not always record it.
@@ -141,7 +154,7 @@ impl Sagas {
         mut finished: Instance,
         cx: &mut Cx<'_, I, O>,
     ) -> Result<ReactionOutcome, Halt> {
-        let InstanceEvent { tenant, saga, correlation, cause, trigger, event, stream_seq, .. } = happened;
+        let InstanceEvent { tenant, saga, correlation, cause, trigger, event, .. } = happened;
 
         if let Some(current) = self.definition_of_next_run(&finished, happened).cloned() {
             let transition =
@@ -160,17 +173,9 @@ impl Sagas {
         }
 
         finished.starts.remember(cause);
-        finished.starts.ignored += 1;
+        let ignored = finished.ignore_start(happened);
         finished.record(now, key, Received::message(trigger, event), cx);
         cx.put(Table::Saga, key, &finished.encode());
-
-        let ignored = IgnoredStart {
-            tenant: tenant.clone(),
-            saga: saga.clone(),
-            correlation: correlation.clone(),
-            trigger: trigger.clone(),
-            stream_seq: *stream_seq,
-        };
-        Ok(ReactionOutcome::Applied(Requests { ignored: Some(Box::new(ignored)), ..Requests::default() }))
+        Ok(ReactionOutcome::Applied(Requests { ignored: Some(ignored), ..Requests::default() }))
     }
 }

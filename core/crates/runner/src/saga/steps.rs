@@ -141,6 +141,13 @@ impl Instance {
         self.step_id(key, self.restarts, &step.key(undoes), 0)
     }
 
+    /// The id that the next request of a step will get. `None` if the instance does not count its steps.
+    pub(super) fn coming_id(&self, key: InstanceKey<'_>, step: Step<'_>) -> Option<CommandId> {
+        let step = step.key(None);
+        let nth = self.steps.as_ref()?.asked.get(&step).copied().unwrap_or_default();
+        Some(self.step_id(key, self.restarts, &step, nth))
+    }
+
     /// The id of the `nth` request of a step, counted from 0, after this number of restarts.
     fn step_id(&self, key: InstanceKey<'_>, restarts: u32, step: &str, nth: u32) -> CommandId {
         let (tenant, saga, correlation) = key;

@@ -8,6 +8,7 @@ use super::buffer::Incoming;
 use super::event::event;
 use super::history::Received;
 use super::instance::{Instance, PendingTimer};
+use super::late::is_long_ago;
 use super::registry::{faults, marks};
 use super::steps::Step;
 use super::transition::{PriorState, Sagas, Transition};
@@ -39,6 +40,12 @@ pub struct TimerFired {
     /// An operator discarded this message: the instance stops waiting for the timer, and does not react.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dropped: bool,
+}
+
+/// The input of the program for a timer.
+pub(super) fn timer_event(tenant: &TenantId, timer: &Name, due_at: &str) -> Value {
+    let further = [("timer", json!(timer)), ("due_at", json!(due_at))];
+    event(tenant, timer.as_str(), "fired", Some(due_at), &Value::Null, further)
 }
 
 impl Sagas {
@@ -95,13 +102,16 @@ impl Sagas {
         }
 
         let trigger = Trigger::Timer { timer: timer.clone() };
-        let further = [("timer", json!(timer)), ("due_at", json!(due_at))];
-        let event = event(tenant, timer.as_str(), "fired", Some(due_at), &Value::Null, further);
+        let event = timer_event(tenant, timer, due_at);
         let moment = self.timer_time(now, Wall::of_rfc3339(due_at), &mut instance);
         let mut requests = match self.react(moment, &transition, &mut instance, &trigger, &event, cx) {
             Ok(requests) => requests,
             Err(cause) => return Ok(ReactionOutcome::Poisoned(cause)),
         };
+
+        if Wall::of_rfc3339(due_at).is_some_and(|due| is_long_ago(now, due)) {
+            instance.note_overdue_commands(&requests);
+        }
 
         requests.finished = transition.finished(&instance);
         instance.record(moment, &key, Received::message(&trigger, &event), cx);

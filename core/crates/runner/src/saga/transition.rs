@@ -27,7 +27,7 @@ use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 use cloudlysis_manifest::program::{Natives, ProgramError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -58,6 +58,9 @@ pub struct InstanceEvent {
     /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_seq: Option<u64>,
+    /// When the broker stored its message, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_at: Option<Wall>,
     /// Selects the program.
     pub trigger: Trigger,
     /// Whether it may start an instance.
@@ -84,6 +87,9 @@ pub struct WorkEnded {
     /// The timestamp in the message that has the outcome, RFC 3339. The answer to a command has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<String>,
+    /// When the result of an effect was stored, by the broker or in the ledger.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_at: Option<Wall>,
     /// What an operator decided about this message, if it was a dead letter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by_operator: Option<ByOperator>,
@@ -125,6 +131,8 @@ pub struct Sagas {
     pub(super) by_hash: ByHash,
     /// Derived: the instances that reacted last.
     pub(super) cache: InstanceCache,
+    /// The rows of the instances whose late messages can be applied. The owner takes them after each step.
+    pub(super) ready: BTreeSet<Vec<u8>>,
     /// Set by the owner: what a lost store had read of the events, if our store replaces a lost one.
     pub(super) before: Option<PreviousOwner>,
     /// Set by the owner: instances that started with an event up to this sequence use the ids of release 0.1.0.
@@ -173,7 +181,6 @@ impl Transition<'_> {
             saga: self.saga.clone(),
             correlation: self.correlation.clone(),
             ending,
-            waiting: instance.starts.waiting.clone(),
         })
     }
 }
@@ -185,7 +192,8 @@ impl Sagas {
     /// [`Fence`](cloudlysis_machine::halt::Fence) when a definition cannot be read, or when there are too many.
     pub fn recover(config: SagaConfig, txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let by_hash = definitions::recover(&config.definitions, &config.natives, txn)?;
-        Ok(Self { config, by_hash, cache: InstanceCache::default(), before: None, by_cause: 0 })
+        let cache = InstanceCache::default();
+        Ok(Self { config, by_hash, cache, ready: BTreeSet::new(), before: None, by_cause: 0 })
     }
 
     /// The definitions for new instances.
@@ -232,7 +240,7 @@ impl Sagas {
         let definition = self.definition_of(saga, &instance, cx)?;
         let transition =
             Transition { tenant, saga, correlation, key: &key, definition: &definition, cause, undoes: None };
-        if !is_new && instance.is_for_other_run(&definition, happened) {
+        if !is_new && !self.must_hold(&instance) && self.is_for_other_run(&definition, &instance, happened) {
             return self.wait_for_next_run(now, &transition, instance, happened, cx);
         }
         if self.must_hold(&instance) {
@@ -241,7 +249,10 @@ impl Sagas {
         }
 
         let InstanceEvent { trigger, event, stream_seq, .. } = happened;
-        if !is_new && definition.is_started_by(trigger) {
+        let is_later_start = !is_new && definition.is_started_by(trigger);
+        let is_compensating = matches!(instance.status, Status::Compensating { .. });
+        let ignored = (is_later_start && is_compensating).then(|| instance.ignore_start(happened));
+        if is_later_start {
             instance.starts.remember(cause);
         }
 
@@ -253,6 +264,7 @@ impl Sagas {
         };
 
         requests.finished = transition.finished(&instance);
+        requests.ignored = ignored;
         cx.put(Table::SagaCause, &cause_key, b"");
         instance.record(moment, &key, Received::message(trigger, event), cx);
         self.write(now, &transition, prior, instance, Some(&cause_key), cx)?;
@@ -272,7 +284,9 @@ impl Sagas {
     ) -> Result<(), Halt> {
         if instance.status.is_final() && prior != PriorState::Finished {
             instance.ended_at = Some(now.wall);
-            instance.starts.release_waiting();
+            self.release_waiting(&mut instance);
+            instance.overdue_commands.clear();
+            instance.old_timers.clear();
         }
         Self::store_old_works(transition, &mut instance, cx);
         let row = instance.encode();
@@ -305,6 +319,7 @@ impl Sagas {
             forget_causes(transition, staged_cause, cx)?;
         }
 
+        self.note_if_ready(transition.key, &instance);
         self.cache.insert(transition.key, instance, row.len());
         Ok(())
     }

@@ -334,9 +334,8 @@ impl Timers {
     /// [`Halt::Broken`] with the invariant that does not hold.
     pub fn check_changes(txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<(), Halt> {
         for key in changed.keys(Table::TimerDue) {
-            if let Some(row) = txn.get(Table::TimerDue, key)?
-                && let Ok(Timer { id, tenant, due, .. }) = serde_json::from_slice(row)
-            {
+            if let Some(row) = txn.get(Table::TimerDue, key)? {
+                let Timer { id, tenant, due, .. } = read_timer(row)?;
                 let by_id = txn.get(Table::Timer, &keys::timer(&tenant, &id))?.map(read_due).transpose()?;
                 invariant!(
                     by_id == Some(due),
@@ -359,11 +358,10 @@ impl Timers {
             ControlFlow::Continue(())
         })?;
         let mut in_order = BTreeMap::new();
-        txn.scan(Table::TimerDue, b"", &mut |_, row| {
-            if let Ok(Timer { id, tenant, due, .. }) = serde_json::from_slice(row) {
-                in_order.insert(keys::timer(&tenant, &id), keys::position(due.as_ms()).to_vec());
-            }
-            ControlFlow::Continue(())
+        try_scan(txn, Table::TimerDue, b"", &mut |_, row| {
+            let Timer { id, tenant, due, .. } = read_timer(row)?;
+            in_order.insert(keys::timer(&tenant, &id), keys::position(due.as_ms()).to_vec());
+            Ok(ControlFlow::Continue(()))
         })?;
 
         let rows = by_id.len() as u64;

@@ -103,6 +103,7 @@ impl Machine for Parent {
             let message = NewDeadLetter {
                 stream,
                 stream_seq: seq,
+                stored_at: None,
                 subject,
                 headers: &headers,
                 payload: &payload,

@@ -96,6 +96,22 @@ fn an_old_entry_is_tried_after_a_long_downtime() {
 }
 
 #[test]
+fn after_a_long_downtime_a_few_quick_failures_give_nothing_up() {
+    let limits = Limits { retry_ms_max: 86_400_000, ..LIMITS };
+    let mut harness = Harness::<Relay>::new(Config { limits, ..config() });
+    harness.turn([enqueued(message("o-1", "w-1"))]);
+    harness.advance_without_waking(limits.retry_ms_max * 2);
+    harness.crash();
+
+    let mut outputs = harness.run_due_timers();
+    for _ in 0..10 {
+        outputs = harness.turn(outputs.iter().map(unknown));
+        outputs.extend(harness.advance(LIMITS.backoff_ms_max));
+    }
+    assert_eq!(summary(&outputs), ["publish w-1"]);
+}
+
+#[test]
 fn nothing_is_given_up_while_the_relay_is_on_hold() {
     let mut harness = harness();
     let mut outputs = harness.turn([enqueued(message("o-1", "w-1"))]);

@@ -161,7 +161,7 @@ fn react() -> Vec<Field> {
             field(
                 "after",
                 "",
-                "how long to wait, such as `90s` or `2h 30m`",
+                "how long to wait from this reaction, such as `90s` or `2h 30m`",
                 such_as(text(), [json!("90s"), json!("15m"), json!("2h 30m")]),
             ),
             field(

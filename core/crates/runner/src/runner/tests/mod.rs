@@ -25,8 +25,9 @@ use super::operate::{self, Operation, OperationResult};
 use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
 use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
-    SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS,
-    SAGA_REPLAY_OVERTAKES, SAGA_STATE_ONLY_CACHED, SAGA_WAITING_COME_LAST,
+    SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST,
+    SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL,
+    SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TRUSTS_OLD_TIMER,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
@@ -64,7 +65,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_FORGET_DROPPED, dropped::discarded_work_is_compensated_when_its_saga_is_cancelled),
     (SAGA_REPLAY_FORGETS, replay::a_removed_instance_does_not_start_again),
     (SAGA_REPLAY_OVERTAKES, replay::a_blocked_subject_stays_blocked_in_a_replay),
-    (SAGA_WAITING_COME_LAST, runs::waiting_start_events_come_before_dead_letters),
+    (SAGA_RUNS_OUT_OF_ORDER, runs::waiting_start_events_come_before_dead_letters),
     (faults::DRAIN_CALLS_ON, occurrence::a_stopped_runner_starts_no_call),
     (faults::DRAIN_SENDS_ON, occurrence::nothing_is_sent_after_the_report_of_a_drain),
     (EFFECT_NEVER_HELD, occurrence::no_effect_is_called_before_the_consumers_are_bound),
@@ -75,6 +76,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_SIGNAL_ID_SHARED, signals::the_id_of_a_signal_belongs_to_one_instance),
     (SAGA_FIRST_READS_OLD_EVENTS, replay::the_first_saga_of_an_application_ignores_old_events),
     (SAGA_OLD_OUTCOME_IS_NEW, rebuilt::no_effect_behind_a_timer_is_called_again),
+    (SAGA_TRUSTS_OLD_TIMER, rebuilt::an_order_that_was_approved_after_an_outage_does_not_expire),
+    (SAGA_KEEPS_UNSENT_COMMANDS, rebuilt::a_command_that_the_lost_runner_did_not_request_is_not_sent),
+    (SAGA_LATE_COMES_FIRST, order::late_messages_wait_with_a_timer_that_waits_for_a_command),
+    (SAGA_RUN_TAKES_ALL, runs::a_message_that_the_open_run_ignores_is_kept_for_the_next_run),
     (faults::TIMER_OVERTAKES_STREAM, order::a_payment_in_time_comes_first_after_an_outage),
     (faults::MESSAGE_OVERTAKES_TIMER, order::a_late_payment_comes_second_after_an_outage),
     (faults::TIMER_OVERTAKES_OUTCOME, order::an_outcome_without_an_answer_comes_first),

@@ -3,7 +3,8 @@
 use super::{
     Config, Dispatch, Harness, Input, Mode, Source, World, config, json, order_events, shop_with, tenant,
 };
-use crate::saga::Verb;
+use crate::saga::registry::marks;
+use crate::saga::{HELD_MAX, Verb};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Occurrence, WorkflowEvent};
 use proptest::prelude::*;
@@ -35,7 +36,7 @@ fn config_with(manifest: &str) -> Config {
 }
 
 /// A world in which these orders were just placed.
-fn placed(manifest: &str, orders: &[&str]) -> World {
+pub(super) fn placed(manifest: &str, orders: &[&str]) -> World {
     let mut world = World::new(config_with(manifest));
     world.run();
     for order in orders {
@@ -85,7 +86,7 @@ impl World {
         }
     }
 
-    fn restart(&mut self) {
+    pub(super) fn restart(&mut self) {
         self.harness.crash();
         self.live(1_000);
     }
@@ -117,6 +118,11 @@ pub(super) fn a_late_payment_comes_second_after_an_outage() {
 
     world.restart();
     assert_eq!(world.seen("o-1"), json!(["deadline", "paid"]));
+    assert_eq!(
+        world.harness.mark_count(marks::SAGA_LATE),
+        0,
+        "the backlog stays in the stream, where it has no limit"
+    );
 }
 
 #[test]
@@ -144,20 +150,65 @@ fn timers_wait_while_the_broker_is_away() {
     assert_eq!(world.seen("o-1"), json!(["deadline"]));
 }
 
+/// Operates the instance of `o-1`.
+pub(super) fn operate(world: &mut World, verb: Verb) {
+    let operation = crate::saga::Operation {
+        tenant: tenant("acme"),
+        saga: "payment".parse().expect("a name"),
+        correlation: "o-1".parse().expect("an id"),
+        verb,
+    };
+    let operation = Box::new(super::Operation::Saga(operation));
+    world.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("done");
+}
+
+#[test]
+fn a_timer_that_is_set_in_the_past_comes_before_held_messages() {
+    let past = "order.order_invoiced: { timers: [{ name: deadline, at: = event.timestamp }] }";
+    let invoiced = PAYMENT.lines().find(|line| line.contains("name: hold")).expect("a line").trim();
+    let manifest = PAYMENT.replace(invoiced, past).replace("  hold.accepted", "  # hold.accepted");
+    let mut world = placed(&manifest, &["o-1"]);
+
+    operate(&mut world, super::pause());
+    world.store_event("o-1", 2, "order_invoiced");
+    world.live(2_000);
+    world.store_event("o-1", 3, "order_confirmed");
+    world.live(500);
+
+    operate(&mut world, Verb::Resume);
+    world.live(500);
+    assert_eq!(world.seen("o-1"), json!(["deadline", "paid"]));
+}
+
+#[test]
+fn a_late_payment_waits_for_the_command_of_an_overdue_deadline() {
+    let expire =
+        "deadline.fired: { work: [{ name: hold, command: { aggregate: stock, id: tea, name: add } }], set";
+    let mut world = placed(&PAYMENT.replace("deadline.fired: { set", expire), &["o-1"]);
+    world.harness.advance_without_waking(2 * DEADLINE_MS);
+    world.store_event("o-1", 2, "order_confirmed");
+
+    world.restart();
+    assert_eq!(world.seen("o-1"), json!(["deadline", "held", "paid"]));
+}
+
+#[test]
+fn a_deadline_waits_for_a_command_that_has_failed() {
+    let mut world = placed(PAYMENT, &["o-1"]);
+    world.services.commands_fail = true;
+    world.store_event("o-1", 2, "order_invoiced");
+    world.live(2 * DEADLINE_MS);
+    assert_eq!(world.seen("o-1"), json!([]));
+
+    world.services.commands_fail = false;
+    world.replay_all();
+    world.live(2_000);
+    assert_eq!(world.seen("o-1"), json!(["held", "deadline"]));
+}
+
 #[test]
 fn a_paused_instance_gets_the_same_order() {
     let mut world = placed(PAYMENT, &["o-1"]);
-    let operate = |world: &mut World, verb: Verb| {
-        let operation = crate::saga::Operation {
-            tenant: tenant("acme"),
-            saga: "payment".parse().expect("a name"),
-            correlation: "o-1".parse().expect("an id"),
-            verb,
-        };
-        let operation = Box::new(super::Operation::Saga(operation));
-        world.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("done");
-    };
-
     operate(&mut world, super::pause());
     world.store_approval("payment", "o-1");
     world.harness.advance_without_waking(2 * DEADLINE_MS);
@@ -205,6 +256,28 @@ fn a_command_that_is_stored_late_comes_second() {
 }
 
 #[test]
+pub(super) fn late_messages_wait_with_a_timer_that_waits_for_a_command() {
+    let world = with_unanswered_command(true, |world| {
+        world.store_approval("payment", "o-1");
+        world.live(500);
+        world.store_event("o-1", 3, "order_confirmed");
+        world.restart();
+    });
+    assert_eq!(world.seen("o-1"), json!(["held", "deadline", "approved", "paid"]));
+}
+
+#[test]
+fn beyond_the_limit_the_oldest_late_message_waits_no_longer() {
+    with_unanswered_command(true, |world| {
+        for version in (3..).take(HELD_MAX + 1) {
+            world.store_event("o-1", version, "order_confirmed");
+        }
+        world.live(500);
+        assert_eq!(world.seen("o-1"), json!(["paid"]));
+    });
+}
+
+#[test]
 fn a_timer_that_waits_for_a_command_keeps_its_place_after_a_reconnection() {
     let world = with_unanswered_command(false, |world| {
         world.harness.turn([Input::ConnectionChanged { connected: false }]);
@@ -221,6 +294,8 @@ pub(super) fn a_timer_waits_for_events_that_cannot_be_correlated() {
     let mut world = placed(&broken, &["o-1"]);
     world.store_event("o-1", 2, "order_confirmed");
     world.live(2 * DEADLINE_MS);
+    world.store_event("o-1", 3, "order_confirmed");
+    world.live(500);
     assert_eq!(world.seen("o-1"), json!([]));
 
     let now = world.harness.now;
@@ -229,7 +304,7 @@ pub(super) fn a_timer_waits_for_events_that_cannot_be_correlated() {
     world.live(1_000);
     world.replay_all();
     world.live(2_000);
-    assert_eq!(world.seen("o-1"), json!(["paid", "deadline"]));
+    assert_eq!(world.seen("o-1"), json!(["paid", "deadline", "paid"]));
 }
 
 #[test]

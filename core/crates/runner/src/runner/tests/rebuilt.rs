@@ -6,7 +6,7 @@ use crate::saga::WorkState;
 
 const START: &str = "
 saga: timed
-correlate: { order.order_placed: event.aggregate_id }
+correlate: { order.order_placed: event.aggregate_id, order.order_confirmed: event.aggregate_id }
 starts_on: [order.order_placed]
 on_event:
 ";
@@ -50,8 +50,27 @@ const TIMEOUT: &str = "
   expire.accepted: { complete: true }
 ";
 
+/// A payment in time is confirmed. Otherwise the deadline undoes the hold and a call.
+const UNDONE: &str = "
+  order.order_placed:
+    work: [{ name: hold, command: { aggregate: stock, id: o-1, name: add } }]
+    timers: [{ name: deadline, after: 3s }]
+  hold.accepted: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  order.order_confirmed: { work: [{ name: confirm, command: { aggregate: order, id: o-1, name: ship } }] }
+  confirm.accepted: { complete: true }
+  deadline.fired: { compensate: true }
+compensation:
+  hold: { work: [{ name: free, command: { aggregate: order, id: o-1, name: cancel } }] }
+";
+
 fn config_with(programs: &str) -> Config {
-    let mut sagas = shop_with(&[("sagas/timed.yaml", &[START, programs].concat())]).sagas;
+    let reads_payments = programs.contains("order_confirmed");
+    let start = if reads_payments {
+        START.to_owned()
+    } else {
+        START.replace(", order.order_confirmed: event.aggregate_id", "")
+    };
+    let mut sagas = shop_with(&[("sagas/timed.yaml", &[&start, programs].concat())]).sagas;
     sagas.retain(|name, _| name.as_str() == "timed");
     Config { sagas, mode: Mode::Combined(Dispatch::Commit), ..config() }
 }
@@ -64,7 +83,12 @@ fn finished_and_lost(programs: &str, meanwhile: impl FnOnce(&mut World)) -> Worl
     first.run();
     meanwhile(&mut first);
     first.live(8_000);
-    assert_eq!(status(&first), Status::Completed);
+    lost(first, programs)
+}
+
+/// A runner with an empty store that replaces one whose saga has finished.
+fn lost(first: World, programs: &str) -> World {
+    assert!(status(&first).is_final());
 
     let mut second = World::new(Config { adopt: true, store_id: "store-b".into(), ..config_with(programs) });
     second.harness.now.wall = first.harness.now.wall;
@@ -134,4 +158,88 @@ fn the_answer_to_a_command_does_not_release_an_old_timer() {
 
     assert_eq!(status(&world), Status::Running);
     assert!(!world.services.log_of("acme/o-1").contains(&"cancel"));
+}
+
+#[test]
+pub(super) fn an_order_that_was_approved_after_an_outage_does_not_expire() {
+    // The deadline runs from the end of the outage. By the time of the order alone, the signal is late.
+    let mut first = World::new(config_with(APPROVAL));
+    first.run();
+    first.store_event("o-1", 1, "order_placed");
+    first.harness.advance_without_waking(10_000);
+    first.restart();
+    first.store_approval("timed", "o-1");
+    first.live(1_000);
+
+    let mut world = lost(first, APPROVAL);
+    world.live(8_000);
+    assert_eq!((status(&world), world.services.calls), (Status::Completed, 0));
+}
+
+#[test]
+fn a_payment_after_a_deadline_without_a_command_stays_ignored() {
+    let silent = "
+  order.order_placed: { timers: [{ name: deadline, after: 3s }] }
+  order.order_confirmed: { work: [{ name: confirm, command: { aggregate: order, id: o-1, name: ship } }] }
+  deadline.fired: { complete: true }
+";
+    let mut world = finished_and_lost(silent, |world| {
+        world.live(5_000);
+        world.store_event("o-1", 2, "order_confirmed");
+    });
+    world.live(8_000);
+    assert_eq!((status(&world), world.services.calls), (Status::Completed, 0));
+}
+
+#[test]
+fn an_instance_that_a_timer_had_compensated_needs_no_decision() {
+    let mut world = finished_and_lost(UNDONE, |_| {});
+    world.live(8_000);
+    assert_eq!((status(&world), needs_attention(&world)), (Status::Compensated, vec![]));
+}
+
+#[test]
+pub(super) fn a_command_that_the_lost_runner_did_not_request_is_not_sent() {
+    // An operator has cancelled the instance, so it has ignored the payment.
+    let mut world = finished_and_lost(UNDONE, |world| {
+        world.services.aggregates_are_down = true;
+        let operation = crate::saga::Operation {
+            tenant: super::tenant("acme"),
+            saga: "timed".parse().expect("a name"),
+            correlation: "o-1".parse().expect("an id"),
+            verb: super::Verb::Cancel { reason: super::redrive::reason() },
+        };
+        let operation = Box::new(super::Operation::Saga(operation));
+        world.request(|ticket| super::Input::OperatorRequest { ticket, operation }).expect("it is cancelled");
+
+        world.store_event("o-1", 2, "order_confirmed");
+        world.live(500);
+        world.services.aggregates_are_down = false;
+    });
+
+    world.live(8_000);
+    assert_eq!(status(&world), Status::Compensated);
+    assert!(!world.services.log_of("acme/o-1").contains(&"ship"));
+}
+
+#[test]
+fn an_old_timer_waits_for_the_call_of_a_message_that_came_before_it() {
+    let paid = TIMEOUT
+        .replace("  order.order_placed:\n    work", "  order.order_confirmed:\n    work")
+        .replace("    timers", "  order.order_placed:\n    timers");
+
+    // The payment is late by the time of the order, but the runner has set the deadline only after its outage.
+    let mut first = World::new(config_with(&paid));
+    first.run();
+    first.store_event("o-1", 1, "order_placed");
+    first.harness.advance_without_waking(10_000);
+    first.store_event("o-1", 2, "order_confirmed");
+    first.restart();
+
+    let mut world = lost(first, &paid);
+    world.live(8_000);
+    assert_eq!(retry_all(&mut world), 1);
+    world.live(2_000);
+    assert_eq!(status(&world), Status::Completed);
+    assert_eq!(world.services.log_of("acme/o-1"), ["send_receipt"]);
 }

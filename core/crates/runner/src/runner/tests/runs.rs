@@ -1,5 +1,6 @@
 //! The order of the runs of a saga with `runs: many`, tested with the whole runner.
 
+use super::order::{operate, placed};
 use super::redrive::reason;
 use super::{Input, Operation, Verb, World, order_events, tenant};
 use crate::saga;
@@ -92,4 +93,89 @@ fn waiting_start_events_come_before_later_events_of_the_same_message() {
     world.send_to_run("o-3", &[START], &json!(3));
     world.send_to_run("o-4", &[FINISH, START], &json!(4));
     assert_eq!(world.number_of_run(), json!(3), "INV-RENEW-3");
+}
+
+/// Each payment closes the open run with a command.
+const MONTHS: &str = "
+saga: payment
+runs: many
+correlate: { order.order_placed: event.aggregate_id, order.order_confirmed: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { state: { start: = event.version, paid: [] } }
+  order.order_confirmed:
+    - when: 'true'
+      set: { paid: '= state.paid + [event.version]' }
+      work: [{ name: close, command: { aggregate: stock, id: tea, name: add } }]
+  close.accepted: { complete: true }
+";
+
+fn state_of_month(world: &World) -> Value {
+    world.instance("payment", "acme", "o-1").expect("an instance").state
+}
+
+#[test]
+fn after_an_outage_a_payment_does_not_reach_a_run_that_is_about_to_finish() {
+    let mut world = placed(MONTHS, &["o-1"]);
+    world.store_event("o-1", 2, "order_confirmed");
+    world.harness.advance_without_waking(5_000);
+    world.store_event("o-1", 3, START);
+    world.store_event("o-1", 4, "order_confirmed");
+
+    world.restart();
+    assert_eq!(state_of_month(&world), json!({ "start": 3, "paid": [4] }));
+}
+
+#[test]
+pub(super) fn a_message_that_the_open_run_ignores_is_kept_for_the_next_run() {
+    // Only the payment with version 4 is for the first month.
+    let mut world = placed(&MONTHS.replace("'true'", "(state.start == 1) == (event.version == 4)"), &["o-1"]);
+    world.store_event("o-1", 2, START);
+    world.store_event("o-1", 3, "order_confirmed");
+    world.live(500);
+    assert_eq!(state_of_month(&world), json!({ "start": 1, "paid": [] }));
+
+    world.store_event("o-1", 4, "order_confirmed");
+    world.live(500);
+    assert_eq!(state_of_month(&world), json!({ "start": 2, "paid": [3] }), "INV-RENEW-4");
+}
+
+#[test]
+fn a_repeated_payment_does_not_pay_the_next_month() {
+    let mut world = placed(MONTHS, &["o-1"]);
+    let mut payment = order_events("acme", "o-1", 2, &["order_confirmed"]);
+    payment.timestamp = Some(world.harness.now.wall.rfc3339());
+    world.publish(&payment);
+    world.live(500);
+    world.store_event("o-1", 3, START);
+
+    world.publish(&payment);
+    world.live(500);
+    assert_eq!(state_of_month(&world), json!({ "start": 3, "paid": [] }));
+}
+
+#[test]
+fn killing_a_paused_run_keeps_the_start_events_that_were_held() {
+    let mut world = placed(MONTHS, &["o-1"]);
+    operate(&mut world, super::pause());
+    world.store_event("o-1", 2, "order_confirmed");
+    world.store_event("o-1", 3, START);
+    world.live(500);
+
+    operate(&mut world, Verb::Kill { reason: reason() });
+    assert_eq!(state_of_month(&world), json!({ "start": 3, "paid": [] }));
+}
+
+#[test]
+fn a_start_event_during_a_compensation_counts_as_ignored() {
+    let undo = "complete: true }\ncompensation:\n  close: { work: [{ name: undo, command: { aggregate: stock, id: tea, name: add } }] }";
+    let mut world = placed(&MONTHS.replace("runs: many", "").replace("complete: true }", undo), &["o-1"]);
+    world.services.aggregates_are_down = true;
+    world.store_event("o-1", 2, "order_confirmed");
+    world.live(500);
+    operate(&mut world, Verb::Cancel { reason: reason() });
+
+    world.store_event("o-1", 3, START);
+    world.live(500);
+    assert_eq!(world.instance("payment", "acme", "o-1").expect("an instance").ignored_starts(), 1);
 }

@@ -199,6 +199,7 @@ impl Rerun<'_> {
                     cause: format!("entry/{nth}"),
                     at: event["timestamp"].as_str().and_then(Wall::of_rfc3339),
                     stream_seq: None,
+                    stored_at: None,
                     trigger: trigger.clone(),
                     starts: matches!(trigger, Trigger::Schedule { schedule } if starting.contains(schedule)),
                     event: event.clone(),
@@ -248,6 +249,7 @@ impl Rerun<'_> {
             in_doubt: event["in_doubt"] == true,
             payload: event["payload"].clone(),
             timestamp: None,
+            stored_at: None,
             // A refused compensation is in a history only if an operator replayed it.
             by_operator: Some(ByOperator::Replayed),
         };

@@ -127,6 +127,7 @@ enum Input {
     Undoing(Box<CompensationStep>),
     Restarted(Box<Restart>, Box<InstanceEvent>),
     Operation(Box<Operation>),
+    LateDue(Vec<u8>),
     Tick(Tick),
 }
 
@@ -151,7 +152,28 @@ impl Machine for TestMachine {
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Reported>) -> Result<(), Halt> {
+        self.apply(now, input, cx)?;
+        self.0.take_ready().for_each(|row| cx.then(Input::LateDue(row)));
+        Ok(())
+    }
+
+    fn deadline(&self) -> Option<(Mono, ())> {
+        None
+    }
+
+    fn durable(&self) {}
+
+    fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        self.0.check(txn, &mut |_, _| Ok(()))
+    }
+}
+
+impl TestMachine {
+    fn apply(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Reported>) -> Result<(), Halt> {
         let reacted = match input {
+            Input::LateDue(row) => {
+                self.0.receive_late(now, &row, cx)?.map_or(ReactionOutcome::Held, |(_, outcome)| outcome)
+            }
             Input::Happened(happened) => self.0.on_event(now, &happened, cx)?,
             Input::Ended(ended) => self.0.on_work_ended(now, &ended, cx)?,
             Input::Fired(fired) => self.0.on_timer_fired(now, &fired, cx)?,
@@ -181,16 +203,6 @@ impl Machine for TestMachine {
             }
         }
         Ok(())
-    }
-
-    fn deadline(&self) -> Option<(Mono, ())> {
-        None
-    }
-
-    fn durable(&self) {}
-
-    fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
-        self.0.check(txn, &mut |_, _| Ok(()))
     }
 }
 
@@ -228,10 +240,7 @@ fn input(incoming: Incoming) -> Input {
 
 /// Emits what a reaction requests, and stores the outbox entries.
 fn emit_requests(requests: Requests, cx: &mut Cx<'_, Input, Reported>) {
-    let Requests { work, timers, next, finished, ignored } = requests;
-    for happened in finished.into_iter().flat_map(|finished| finished.waiting) {
-        cx.then(Input::Happened(Box::new(happened)));
-    }
+    let Requests { work, timers, next, finished: _, ignored } = requests;
     if let Some(ignored) = ignored {
         cx.emit(format!("ignores {}", ignored.trigger));
     }
@@ -339,6 +348,7 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         cause: cause.to_owned(),
         at: Some(Wall::from_ms(1_795_000_000_000)),
         stream_seq: Some(STREAM_SEQ),
+        stored_at: None,
         trigger: Trigger::Event { aggregate, event: kind },
         starts: event == "order_placed",
         event: json!({ "type": format!("order.{event}"), "aggregate_id": order, "payload": payload }),
@@ -391,6 +401,7 @@ fn ended(saga: &str, order: &str, work: &Work, done: bool) -> Input {
         in_doubt: false,
         payload,
         timestamp: None,
+        stored_at: None,
         by_operator: None,
     }))
 }

@@ -1,0 +1,335 @@
+//! Late messages: they wait until their instance has caught up with their time.
+//!
+//! ```text
+//! message ─┬─ the instance is behind, or an earlier message waits ─► waits in the row, in the order of times
+//!          └─ otherwise ───────────────────────────────────────────► the instance reacts
+//!
+//! the instance has caught up ─► it is ready ─► its first late message is applied, and so on
+//! ```
+//!
+//! | a message waits for | because |
+//! |---|---|
+//! | a timer that was due before it was stored | a single timer can be delayed, or be set in the past (INV-TIME-2) |
+//! | the commands of a timer that fired late | without the outage, they would have ended long before the message |
+//! | the work of a run, if the next start event waits | the run may end with that work; then the message is for the next run |
+//!
+//! A new message waits only for commands, and not for calls, which can take hours. No message waits for work
+//! if a timer or a result waits behind it.
+//!
+//! The runner usually hands over messages and timers in the order of their times, and then nothing waits here. Deferred
+//! messages, held messages and dead letters pass this module when they are applied.
+//!
+//! A message without a time waits only behind others: an event behind earlier events, and an occurrence behind all.
+//!
+//! Durable: the messages, in the row of the instance. Lost on purpose: nothing. The ready instances get their messages in
+//! the same commit.
+//!
+//! Limits: [`HELD_MAX`] messages, and [`LATE_BYTES_MAX`]. Beyond them, the oldest message waits no longer.
+
+use super::instance::{Instance, PendingTimer, Work, WorkState};
+use super::registry::{faults, marks};
+use super::transition::{InstanceEvent, Sagas};
+use super::{HELD_MAX, Incoming, ReactionOutcome, Requests, WorkRequest, keys};
+use cloudlysis_delivery::outbox::{Entry, Origin};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::json;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::id::CommandId;
+use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
+use serde::{Deserialize, Serialize};
+
+/// How long after the time of a timer a message may be stored and still come first, in milliseconds. So the clocks of the
+/// runner and the broker need not agree exactly.
+const GRACE_MS: u64 = 500;
+/// The maximum size of the late messages of an instance.
+const LATE_BYTES_MAX: usize = 256 << 10;
+
+/// The place of a message among the timers: it comes after those that are due by this time.
+#[must_use]
+pub const fn place_of(stored_at: Wall) -> Wall {
+    Wall::from_ms(stored_at.as_ms().saturating_sub(GRACE_MS))
+}
+
+/// Whether a timer or a message with this place is part of a backlog.
+pub(super) const fn is_long_ago(now: Now, place: Wall) -> bool {
+    now.wall.ms_since(place) > 2 * GRACE_MS
+}
+
+/// A message that waits until its instance has caught up.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct LateMessage {
+    /// Its place among the timers. It is never earlier than that of the message before it.
+    pub(super) place: Wall,
+    /// It was part of a backlog when it arrived.
+    is_backlog: bool,
+    pub message: Incoming,
+}
+
+impl LateMessage {
+    /// Whether it comes before another message, which has this place.
+    fn precedes(&self, other: &Incoming, place: Option<Wall>) -> bool {
+        match (other, place, other.event_seq()) {
+            (Incoming::TimerFired(_), ..) => Some(self.place) < place,
+            // An occurrence has just fired.
+            (Incoming::Happened(_), None, None) => true,
+            (Incoming::Happened(_) | Incoming::WorkEnded(_) | Incoming::Undoing(_), _, seq) => {
+                let is_earlier_event = self.message.event_seq().is_some_and(|own| Some(own) <= seq);
+                is_earlier_event || Some(self.place) <= place
+            }
+        }
+    }
+}
+
+impl Incoming {
+    /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
+    pub(super) fn event_seq(&self) -> Option<u64> {
+        match self {
+            Self::Happened(happened) => happened.stream_seq,
+            Self::WorkEnded(_) | Self::TimerFired(_) | Self::Undoing(_) => None,
+        }
+    }
+
+    /// Its place among the timers of this instance, if it has a time.
+    fn place(&self, instance: &Instance) -> Option<Wall> {
+        match self {
+            Self::Happened(happened) => happened.stored_at.map(place_of),
+            // The old timers of a rebuilt instance wait for its work, so the end of that work must not wait for them.
+            Self::WorkEnded(ended) => ended.stored_at.filter(|_| !instance.remade).map(place_of),
+            Self::TimerFired(fired) => {
+                instance.timers.iter().find(|timer| timer.id == fired.id).map(|timer| timer.due)
+            }
+            Self::Undoing(_) => None,
+        }
+    }
+}
+
+impl Instance {
+    /// Puts messages before all late messages.
+    pub(super) fn put_first(&mut self, messages: Vec<InstanceEvent>) {
+        let late = messages.into_iter().map(|happened| {
+            let place = happened.stored_at.map(place_of).unwrap_or_default();
+            LateMessage { place, is_backlog: self.remade, message: Incoming::Happened(Box::new(happened)) }
+        });
+        self.late.splice(0..0, late);
+
+        let mut latest = Wall::default();
+        for late in &mut self.late {
+            latest = latest.max(late.place);
+            late.place = latest;
+        }
+    }
+
+    /// The events, signals and occurrences that it has received, but not applied: they are late, or wait for the next run.
+    pub(super) fn unapplied(&self) -> impl Iterator<Item = &InstanceEvent> {
+        let late = self.late.iter().filter_map(|late| match &late.message {
+            Incoming::Happened(happened) => Some(&**happened),
+            Incoming::WorkEnded(_) | Incoming::TimerFired(_) | Incoming::Undoing(_) => None,
+        });
+        self.starts.waiting.iter().chain(late)
+    }
+
+    /// The work items whose end has not arrived yet.
+    pub fn unanswered(&self) -> impl Iterator<Item = &Work> {
+        self.works.iter().filter(|work| work.state == WorkState::InFlight && !self.has_late_outcome(&work.id))
+    }
+
+    fn has_late_outcome(&self, work: &CommandId) -> bool {
+        self.late
+            .iter()
+            .any(|late| matches!(&late.message, Incoming::WorkEnded(ended) if ended.work_id == *work))
+    }
+
+    /// Whether this pending timer has fired, and is among the late messages.
+    fn is_late(&self, timer: &PendingTimer) -> bool {
+        self.late
+            .iter()
+            .any(|late| matches!(&late.message, Incoming::TimerFired(fired) if fired.id == timer.id))
+    }
+
+    /// Records the commands that a timer has requested, which fired late.
+    pub(super) fn note_overdue_commands(&mut self, requests: &Requests) {
+        let works = &self.works;
+        self.overdue_commands
+            .retain(|id| works.iter().any(|work| work.id == *id && work.state == WorkState::InFlight));
+
+        for request in &requests.work {
+            if let WorkRequest::ThroughOutbox(Entry { origin: Origin::Command(work), .. }) = request {
+                self.overdue_commands.push(work.work_id.clone());
+            }
+        }
+    }
+}
+
+impl Sagas {
+    /// Applies a message to its instance, unless it is late.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn receive<I, O>(
+        &mut self,
+        now: Now,
+        incoming: &Incoming,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<ReactionOutcome, Halt> {
+        let (tenant, saga, correlation) = incoming.subject();
+        let key = keys::saga(tenant, saga, correlation);
+
+        if let Some(mut instance) = self.load(&key, cx.txn())? {
+            if let Some((position, late)) = self.as_late(now, &instance, incoming) {
+                cx.mark(marks::SAGA_LATE);
+                instance.late.insert(position, late);
+                cx.put(Table::Saga, &key, &instance.encode());
+                self.note_if_ready(&key, &instance);
+                return Ok(ReactionOutcome::Applied(Requests::default()));
+            }
+            self.cache.hand_over(key, instance);
+        }
+        self.dispatch(now, incoming, cx)
+    }
+
+    /// Applies the first late message of the instance with this row, if it need not wait any more. Returns the message and
+    /// the result.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn receive_late<I, O>(
+        &mut self,
+        now: Now,
+        key: &[u8],
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Option<(Incoming, ReactionOutcome)>, Halt> {
+        let Some(mut instance) = self.load(key, cx.txn())? else { return Ok(None) };
+        if !self.is_ready(&instance) {
+            return Ok(None);
+        }
+
+        // The row is written here, because a message that the instance ignores does not write it.
+        let LateMessage { message, .. } = instance.late.remove(0);
+        cx.put(Table::Saga, key, &instance.encode());
+        self.note_if_ready(key, &instance);
+
+        self.cache.hand_over(key.to_vec(), instance);
+        let outcome = self.dispatch(now, &message, cx)?;
+        Ok(Some((message, outcome)))
+    }
+
+    /// Removes all late messages of an instance, because the first one has failed in this step. Returns them, with that one.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn take_late<I, O>(&mut self, key: &[u8], cx: &mut Cx<'_, I, O>) -> Result<Vec<Incoming>, Halt> {
+        // A step does not see its own writes, so the row still has the message that has failed.
+        let Some(mut instance) = self.load(key, cx.txn())? else { return Ok(Vec::new()) };
+        let messages = instance.late.drain(..).map(|late| late.message).collect();
+        cx.put(Table::Saga, key, &instance.encode());
+        Ok(messages)
+    }
+
+    /// The rows of the instances that may be ready for a late message since the last call.
+    pub fn take_ready(&mut self) -> impl Iterator<Item = Vec<u8>> + use<> {
+        std::mem::take(&mut self.ready).into_iter()
+    }
+
+    /// Records the instance for [`Self::take_ready`], if it is ready.
+    pub(super) fn note_if_ready(&mut self, key: &[u8], instance: &Instance) {
+        if self.is_ready(instance) {
+            self.ready.insert(key.to_vec());
+        }
+    }
+
+    fn dispatch<I, O>(
+        &mut self,
+        now: Now,
+        incoming: &Incoming,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<ReactionOutcome, Halt> {
+        match incoming {
+            Incoming::Happened(happened) => self.on_event(now, happened, cx),
+            Incoming::WorkEnded(ended) => self.on_work_ended(now, ended, cx),
+            Incoming::TimerFired(fired) => self.on_timer_fired(now, fired, cx),
+            Incoming::Undoing(undoing) => self.on_compensation_step(now, undoing, cx),
+        }
+    }
+
+    /// If the message must wait: its position among the late messages of the instance, and what is stored there.
+    fn as_late(&self, now: Now, instance: &Instance, incoming: &Incoming) -> Option<(usize, LateMessage)> {
+        // A paused instance holds the message. It comes here again after the pause.
+        if instance.paused.is_some() {
+            return None;
+        }
+
+        let place = incoming.place(instance);
+        let is_backlog = place.is_some_and(|place| is_long_ago(now, place));
+        let waits_itself = place.is_some_and(|place| {
+            self.timers_before(instance, incoming, place).next().is_some()
+                || self.waits_for_work(instance, incoming, is_backlog)
+        });
+
+        // Late messages may wait for this very outcome, so it waits only for timers.
+        let previous = instance.late.iter().rposition(|late| {
+            late.precedes(incoming, place) || self.came_before_timer(instance, late, incoming)
+        });
+        let is_outcome = matches!(incoming, Incoming::WorkEnded(_));
+        if !waits_itself && (previous.is_none() || is_outcome) {
+            return None;
+        }
+
+        let position = previous.map_or(0, |previous| previous + 1);
+        let place = previous.map(|previous| instance.late[previous].place).max(place)?;
+        Some((position, LateMessage { place, is_backlog, message: incoming.clone() }))
+    }
+
+    /// Whether the instance has a late message that need not wait any more.
+    fn is_ready(&self, instance: &Instance) -> bool {
+        let Some(LateMessage { place, is_backlog, message }) = instance.late.first() else { return false };
+        if instance.paused.is_some() {
+            return false;
+        }
+
+        let has_outcome = instance.late.iter().any(|late| matches!(late.message, Incoming::WorkEnded(_)));
+        let delays_others = has_outcome || instance.timers.iter().any(|timer| instance.is_late(timer));
+        let waits = self.timers_before(instance, message, *place).any(|timer| !instance.is_late(timer))
+            || self.waits_for_old_work(instance, message)
+            || (!delays_others && self.waits_for_work(instance, message, *is_backlog));
+        !waits || instance.late.len() > HELD_MAX || json::encode(&instance.late).len() > LATE_BYTES_MAX
+    }
+
+    /// Whether work in flight comes before an event or a signal. See the table in the module documentation.
+    fn waits_for_work(&self, instance: &Instance, message: &Incoming, is_backlog: bool) -> bool {
+        let Incoming::Happened(happened) = message else { return false };
+        let may_be_for_next_run = !instance.starts.waiting.is_empty()
+            && !happened.starts
+            && !self.config.faults.has(faults::SAGA_RUN_TAKES_ALL);
+
+        let is_command = |work: &Work| {
+            let accepted = Trigger::Work { work: work.name.clone(), outcome: WorkOutcome::Accepted };
+            self.by_hash
+                .get(&instance.definition)
+                .is_some_and(|definition| definition.on_event.contains_key(&accepted))
+        };
+        let is_awaited = |work: &Work| {
+            instance.overdue_commands.contains(&work.id)
+                || (may_be_for_next_run && (is_backlog || is_command(work)))
+        };
+        let mut in_flight = instance.works.iter().filter(|work| work.state == WorkState::InFlight);
+        !instance.status.is_final() && in_flight.any(is_awaited)
+    }
+
+    /// The pending timers that come before a message with this place. The schedule orders the timers among themselves.
+    fn timers_before<'i>(
+        &'i self,
+        instance: &'i Instance,
+        message: &Incoming,
+        place: Wall,
+    ) -> impl Iterator<Item = &'i PendingTimer> {
+        // Injected fault: no message waits.
+        let passes_all = matches!(message, Incoming::TimerFired(_))
+            || self.config.faults.has(faults::SAGA_LATE_COMES_FIRST);
+        instance
+            .timers
+            .iter()
+            .filter(move |timer| !passes_all && timer.due <= place && !self.passes_old_timer(instance, timer))
+    }
+}

@@ -1,0 +1,104 @@
+//! Checks what a runner does after its store was lost: it adds no event to an instance that had finished, and it repeats
+//! no call unless an operator says so.
+//!
+//! An instance that was open may decide differently than the lost runner would have. That is not checked.
+
+use super::runs::Runs;
+use crate::club::DUES;
+use crate::oracles::Violation;
+use crate::oracles::ledger::EffectRequests;
+use cloudlysis_core::effect::{self, LedgerRow};
+use cloudlysis_core::outbox::{Body, Entry, Origin, Row};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::{ReadTxn, Table};
+use cloudlysis_io_sim::store::{Change, Committed};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+/// What the lost store knew.
+#[derive(Clone, Debug)]
+pub(in crate::oracles) struct Recovery {
+    /// By row of an instance: the months before this one had finished.
+    finished_before: BTreeMap<Vec<u8>, u64>,
+    /// The rows of the effects that were called.
+    called: BTreeSet<Vec<u8>>,
+    has_backup: bool,
+}
+
+impl Recovery {
+    pub(in crate::oracles) fn of(lost: &Committed<'_>, has_backup: bool) -> Self {
+        let mut finished_before = BTreeMap::new();
+        let mut called = BTreeSet::new();
+
+        // The scan of a simulated store never fails, and other oracles have read each row.
+        let _ = lost.scan(Table::Saga, b"", &mut |key, row| {
+            let month = Instance::decode(row).ok().and_then(|instance| first_open_month(key, &instance));
+            finished_before.extend(month.map(|month| (key.to_vec(), month)));
+            ControlFlow::Continue(())
+        });
+        let _ = lost.scan(Table::Effect, b"", &mut |key, row| {
+            if LedgerRow::decode(row).is_ok_and(|row| row.attempts > 0) {
+                called.insert(key.to_vec());
+            }
+            ControlFlow::Continue(())
+        });
+        Self { finished_before, called, has_backup }
+    }
+
+    /// Checks INV-SAGA-18: a command enters the outbox for a finished run only if the lost runner had requested it too.
+    pub(in crate::oracles) fn on_changes(
+        &self,
+        changes: &[Change],
+        before_loss: &Runs,
+    ) -> Result<(), Violation> {
+        let rows = changes.iter().filter(|change| change.table == Table::Outbox);
+        for Row { entry, .. } in rows.filter_map(|change| Row::decode(change.after.as_ref()?).ok()) {
+            if self.is_new_for_finished_run(&entry, before_loss) {
+                return Err(Violation::new(
+                    invariants::SAGA_18,
+                    format!("a finished run requests {entry:?}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_new_for_finished_run(&self, entry: &Entry, before_loss: &Runs) -> bool {
+        let (Origin::Command(work), Body::Command(command)) = (&entry.origin, &entry.body) else {
+            return false;
+        };
+        let key = keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation);
+        let month = command.payload["month"].as_u64().unwrap_or_default();
+
+        let had_finished = self.finished_before.get(&key).is_some_and(|open| month < *open);
+        had_finished && !before_loss.has_requested(&work.work_id)
+    }
+
+    /// Checks INV-SAGA-17, or INV-EFF-11 after a restore: an effect that was called needs a decision before the next call.
+    pub(in crate::oracles) fn on_execute(
+        &self,
+        key: &[u8],
+        call: &effect::Output,
+        requests: &EffectRequests,
+    ) -> Result<(), Violation> {
+        if !self.called.contains(key) || requests.was_retried(key) {
+            return Ok(());
+        }
+        let invariant = if self.has_backup { invariants::EFF_11 } else { invariants::SAGA_17 };
+        Err(Violation::new(invariant, format!("it was called before the loss: {call:?}")))
+    }
+}
+
+/// The first month for which an instance may still request work. `None` if it is not of the club.
+fn first_open_month(key: &[u8], instance: &Instance) -> Option<u64> {
+    let month = instance.state["month"].as_u64()?;
+    let (_, saga, _) = keys::parse_saga(key)?;
+
+    Some(match (instance.status.is_final(), saga.as_str() == DUES) {
+        (true, true) => month + 1,
+        (true, false) => u64::MAX,
+        (false, true) => month,
+        (false, false) => 0,
+    })
+}

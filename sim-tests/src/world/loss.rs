@@ -1,0 +1,72 @@
+//! The store of the runner is lost, and operators follow the runbook (docs/operations/recovery.md).
+//!
+//! ```text
+//! normal work ─► (backup) ─► the store is lost ─► the runner starts with the backup, or empty and with `adopt` ─► end
+//! ```
+//!
+//! Crashes go on during the recovery. The oracle `recovery` takes over from those that follow the rows of the runner.
+
+use super::event::Event;
+use super::{MS, World};
+use crate::node_id::NodeId;
+use crate::oracles::Violation;
+use cloudlysis_core::runner::restore::convert_row;
+use cloudlysis_core::store::{Store, Txn, WriteBatch, try_scan};
+use cloudlysis_core::{Halt, InjectedFaults, Table};
+use cloudlysis_io_sim::store::SimStore;
+use std::ops::ControlFlow;
+
+/// The shortest and the longest time until the new runner starts.
+const REPLACED_NS: (u64, u64) = (100 * MS, 6_000 * MS);
+
+/// The store that `restore` makes from a backup.
+fn restored(backup: &SimStore, faults: InjectedFaults) -> Result<SimStore, Halt> {
+    let mut rows = WriteBatch::default();
+    for table in Table::ALL {
+        try_scan(&backup.committed(), *table, b"", &mut |key, row| {
+            convert_row((*table, key, row), faults, &mut rows).map(ControlFlow::Continue)
+        })?;
+    }
+
+    let mut store = SimStore::default();
+    let mut txn = store.begin()?;
+    txn.apply(&rows)?;
+    txn.commit()?;
+    Ok(store)
+}
+
+impl World {
+    pub(super) fn begin_loss(&mut self) {
+        let Some(loss) = self.plan.club.loss else { return };
+        if let Some(at_ms) = loss.backup_at_ms {
+            self.after(at_ms * MS, Event::RunnerBackedUp);
+        }
+        self.after(loss.at_ms * MS, Event::RunnerLost);
+    }
+
+    pub(super) fn on_runner_backed_up(&mut self) {
+        self.runner_backup = Some(self.nodes.runner.store.clone());
+    }
+
+    /// Kills the runner, and replaces its store.
+    pub(super) fn on_runner_lost(&mut self) -> Result<(), Violation> {
+        let (shortest, longest) = REPLACED_NS;
+        let pause = self.random.disaster.within(shortest, longest);
+        self.keep_down(NodeId::Runner, self.now_ns + pause)?;
+
+        let runner = &mut self.nodes.runner;
+        runner.end_process();
+        self.oracles.on_runner_lost(&runner.store.committed(), self.runner_backup.is_some());
+
+        runner.config.adopt = true;
+        if let Some(backup) = self.runner_backup.take() {
+            runner.store = restored(&backup, self.plan.injected)
+                .map_err(|halt| Violation::of_halt(NodeId::Runner, &halt))?;
+        } else {
+            runner.store = SimStore::default();
+            runner.config.store_id.push_str("-new");
+        }
+        self.note(|| "the store of the runner is lost".to_owned());
+        Ok(())
+    }
+}
