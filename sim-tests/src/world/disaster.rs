@@ -117,7 +117,8 @@ impl World {
 
     /// Kills a node, and keeps it down.
     pub(super) fn keep_down(&mut self, id: NodeId, until_ns: u64) -> Result<(), Violation> {
-        self.start_after.insert(id, until_ns);
+        let start_after = self.start_after.entry(id).or_default();
+        *start_after = until_ns.max(*start_after);
         if self.is_up(id) { self.kill_between_turns(id) } else { Ok(()) }
     }
 

@@ -75,6 +75,8 @@ pub enum Event {
     RunnerBackedUp,
     /// The store of the runner is lost.
     RunnerLost,
+    /// The runner is started with its new store.
+    RunnerReplaced,
     /// A slow commit of a runner has ended, and its outputs can leave.
     CommitEnded {
         node: NodeId,

@@ -8,12 +8,15 @@
 
 use super::event::Event;
 use super::{MS, World};
+use crate::app::consumers;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::runner::restore::convert_row;
 use cloudlysis_core::store::{Store, Txn, WriteBatch, try_scan};
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
 use cloudlysis_core::{Halt, InjectedFaults, Table};
 use cloudlysis_io_sim::store::SimStore;
+use cloudlysis_nats_core::jetstream::{Input, Request};
 use std::ops::ControlFlow;
 
 /// The shortest and the longest time until the new runner starts.
@@ -52,7 +55,8 @@ impl World {
     pub(super) fn on_runner_lost(&mut self) -> Result<(), Violation> {
         let (shortest, longest) = REPLACED_NS;
         let pause = self.random.disaster.within(shortest, longest);
-        self.keep_down(NodeId::Runner, self.now_ns + pause)?;
+        self.keep_down(NodeId::Runner, u64::MAX)?;
+        self.after(pause, Event::RunnerReplaced);
 
         let runner = &mut self.nodes.runner;
         runner.end_process();
@@ -68,5 +72,28 @@ impl World {
         }
         self.note(|| "the store of the runner is lost".to_owned());
         Ok(())
+    }
+
+    /// Starts the new runner. A broker that was restarted may have forgotten what the consumers had received, so operators
+    /// delete them first.
+    pub(super) fn on_runner_replaced(&mut self) -> Result<(), Violation> {
+        if !self.broker.is_up() {
+            self.after(100 * MS, Event::RunnerReplaced);
+            return Ok(());
+        }
+
+        if self.plan.club.outages.iter().any(|outage| outage.node.is_none()) {
+            let is_of_runner = |consumer: &ConsumerName| !ConsumerRole::Projection.is_of(consumer.as_str());
+            for (stream, consumer) in consumers().into_iter().filter(|(_, consumer)| is_of_runner(consumer)) {
+                let request = Request::ConsumerDelete {
+                    stream: stream.name().to_owned(),
+                    consumer: consumer.to_string(),
+                };
+                self.broker_turn(Input::Requested { reply: "nobody".to_owned(), request })?;
+            }
+        }
+
+        self.start_after.remove(&NodeId::Runner);
+        self.on_node_started(NodeId::Runner)
     }
 }

@@ -447,6 +447,7 @@ impl World {
             Event::Scripted(action) => self.on_scripted(action)?,
             Event::OutageStarted(outage) => self.on_outage_started(outage)?,
             Event::RunnerBackedUp => self.on_runner_backed_up(),
+            Event::RunnerReplaced => self.on_runner_replaced()?,
             Event::RunnerLost => self.on_runner_lost()?,
             Event::CommitEnded { node, life, took_ms, outputs } => {
                 self.on_commit_ended(node, life, took_ms, outputs)?
