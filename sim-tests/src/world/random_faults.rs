@@ -10,7 +10,7 @@ use crate::oracles::{Injected, Violation};
 use crate::plan::RETENTION_MS_LONG;
 use crate::workload::OrderPlan;
 use cloudlysis_core::outbox::{Body, Destination, Row};
-use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::saga::{Instance, Status, keys};
 use cloudlysis_core::wire::headers::{Headers, NATS_MSG_ID};
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -215,7 +215,11 @@ impl World {
         let checkout = cloudlysis_core::wire::id::Name::parse("checkout").expect("a name");
         let rows = self.nodes.runner.store.committed();
         let row = rows.get(Table::Saga, &keys::saga(&order.tenant, &checkout, &order.id)).ok().flatten();
-        row.is_some_and(|row| Instance::decode(row).is_ok_and(|instance| instance.status.is_final()))
+        let Some(instance) = row.and_then(|row| Instance::decode(row).ok()) else { return false };
+
+        // The last command of a killed instance may still be in the outbox.
+        let may_send = instance.status == Status::Killed && instance.unanswered().next().is_some();
+        instance.status.is_final() && !may_send
     }
 
     /// The subjects of charges that are still in the outbox. If another message takes such a subject first, the charge is
