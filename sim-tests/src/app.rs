@@ -1,5 +1,5 @@
 //! The applications of the simulated worlds. Every world has the example shop with short delays, an alarm clock, a bank, and
-//! recurring schedules. Some also run the sagas of the [club](crate::club).
+//! recurring schedules. Some also run the sagas of the [club].
 
 use crate::club;
 use cloudlysis_core::manifest::{App, SagaDef, ScheduleDef, SourceFile};

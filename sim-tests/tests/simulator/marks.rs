@@ -33,6 +33,8 @@ const FIRST: &[(Application, u64, Scenario)] = &[
     (Application::Shop, 7, Scenario::Owners),
     (Application::Shop, 45, Scenario::Operators),
     (Application::Shop, 162, Scenario::Operators),
+    (Application::Club, 1, Scenario::Everything),
+    (Application::Club, 13, Scenario::SimulatedServer),
 ];
 
 /// The marks that no world hit.
