@@ -145,6 +145,7 @@ impl World {
             | Output::Outbox(_)
             | Output::EntryEnded(_)
             | Output::StartIgnored(_)
+            | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
             | Output::Answered(_)
             | Output::Drained(_) => None,

@@ -153,6 +153,7 @@ impl NodeMachine for Runner {
             runner::Output::EntryEnded(_)
             | runner::Output::Finished(_)
             | runner::Output::StartIgnored(_)
+            | runner::Output::OutOfOrder(_)
             | runner::Output::KeyBlocked(_) => None,
         }
     }

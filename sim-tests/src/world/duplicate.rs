@@ -95,6 +95,7 @@ impl World {
             Output::EntryEnded(_)
             | Output::Finished(_)
             | Output::StartIgnored(_)
+            | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
             | Output::Answered(_)
             | Output::Drained(_) => false,

@@ -160,15 +160,18 @@ impl World {
             }
         }
 
+        // A node whose views cannot be built does not halt, but the runbook applies to it too.
+        if self.lacks_first_events() {
+            self.kill(NodeId::Projection)?;
+            self.reset_projection();
+        }
+
         for id in std::mem::take(&mut self.halted).into_keys() {
             match id {
                 NodeId::Aggregate(number) => {
                     self.nodes.aggregates[usize::from(number)].store = SimStore::default();
                 }
-                NodeId::Projection => {
-                    self.nodes.projection.store = SimStore::default();
-                    self.nodes.projection.config.adopt = true;
-                }
+                NodeId::Projection => self.reset_projection(),
                 NodeId::Runner | NodeId::Effects | NodeId::DuplicateRunner => {
                     self.nodes.runner_of_mut(id).config.adopt = true;
                 }
@@ -177,6 +180,18 @@ impl World {
             self.after(MS, Event::NodeStarted(id));
         }
         Ok(())
+    }
+
+    /// Whether the projection node runs, and is not ready because the first events of the stream are lost.
+    fn lacks_first_events(&self) -> bool {
+        let Some(projection) = self.nodes.projection.running() else { return false };
+        projection.not_ready().iter().any(|reason| reason.contains("it cannot be built"))
+    }
+
+    /// The next start of the projection node has an empty store, and `--adopt`.
+    fn reset_projection(&mut self) {
+        self.nodes.projection.store = SimStore::default();
+        self.nodes.projection.config.adopt = true;
     }
 
     /// If an aggregate cannot be read and its events cannot be restored, operators accept the gap.

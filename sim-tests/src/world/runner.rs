@@ -131,6 +131,7 @@ impl Shell for Runner {
             Output::EntryEnded(_)
             | Output::Finished(_)
             | Output::StartIgnored(_)
+            | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
             | Output::Answered(_)
             | Output::Drained(_) => Ok(()),

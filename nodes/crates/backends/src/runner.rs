@@ -381,6 +381,7 @@ impl Adapter<Runner> for RunnerAdapter {
                 telemetry::count_ignored_starts(ignored.saga.as_str(), 1);
                 attention::ignored_start(&ignored);
             }
+            Output::OutOfOrder(instance) => attention::out_of_order(&instance),
             Output::KeyBlocked(blocked) => attention::dead_letter("runner", &blocked),
             Output::Answered(answered) => self.waiting.answered(*answered),
             Output::Drained(report) => self.drained = Some(report),

@@ -291,6 +291,7 @@ impl Provider {
         gas: &mut Gas,
     ) -> Result<EffectRequest, ProgramError> {
         let inputs: &Inputs<'_> = &[("command", command)];
+
         match self {
             Self::Http { method, url: _, message } => {
                 let Filled { headers, body } = message.fill(inputs, gas)?;

@@ -65,7 +65,9 @@ pub use occurrence::OccurrenceEnded;
 pub use source::{Mode, Source};
 
 use crate::recurring::{self, Recurring};
-use crate::saga::{CompensationStep, Finished, IgnoredStart, Incoming, SagaConfig, Sagas, TimerChange};
+use crate::saga::{
+    CompensationStep, Finished, IgnoredStart, Incoming, OutOfOrder, SagaConfig, Sagas, TimerChange,
+};
 use crate::schedule::{self, Timers};
 use cloudlysis_consumer::consumer::{
     self, AdmittedDelivery, Checkpoint, CheckpointedConsumer, ConsumerStatus, Delivery,
@@ -191,6 +193,8 @@ pub enum Output {
     Finished(Finished),
     /// A finished instance ignored a start event: for statistics and the log.
     StartIgnored(Box<IgnoredStart>),
+    /// Too many messages waited for an instance, and it got the oldest one too early: for the log.
+    OutOfOrder(Box<OutOfOrder>),
     /// A key is blocked from now on: for the log.
     KeyBlocked(Box<KeyBlocked>),
     Answered(Box<Answered>),

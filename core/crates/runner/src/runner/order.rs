@@ -28,15 +28,13 @@
 
 use super::registry::faults;
 use super::{Input, Output, Runner, Source};
-use crate::saga::place_of;
+use crate::saga::{is_long_ago, place_of};
 use cloudlysis_consumer::consumer::{ConsumerStatus, Delivery};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use std::collections::VecDeque;
 
-/// A message whose time is longer ago than this when it arrives is part of a backlog, in milliseconds.
-const BACKLOG_MS: u64 = 1_000;
 /// Most held deliveries that are applied in one turn.
 pub(super) const APPLIED_AT_ONCE_MAX: u32 = 512;
 
@@ -249,7 +247,7 @@ impl Runner {
             return true;
         }
 
-        let is_catching_up = now.wall.ms_since(at) > BACKLOG_MS || self.has_backlog(stream.other());
+        let is_catching_up = is_long_ago(now, at) || self.has_backlog(stream.other());
         is_catching_up && self.watermark(now, stream.other()) < at
     }
 

@@ -6,8 +6,8 @@ use super::order::stored_at;
 use super::{Input, OccurrenceEnded, Output, PendingAck, Runner, Source, consumer_cx, occurrence};
 use crate::saga::registry::faults;
 use crate::saga::{
-    self, CompensationStep, Incoming, InstanceEvent, NextStep, ReactionOutcome, Requests, Sagas, TimerChange,
-    TimerFired, WorkEnded, WorkRequest,
+    self, CompensationStep, Incoming, InstanceEvent, LateReaction, NextStep, OutOfOrder, ReactionOutcome,
+    Requests, Sagas, TimerChange, TimerFired, WorkEnded, WorkRequest,
 };
 use cloudlysis_consumer::consumer::{Admission, Delivery};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, NewDeadLetter};
@@ -113,10 +113,12 @@ impl Runner {
     ) -> Result<Result<(), Cause>, Halt> {
         let RawMessage { stream_seq, stored_at, subject, headers, payload } = message;
         let position = format!("{}:{stream_seq}", source.stream());
+
         Ok(match source {
             Source::Events => match EventMessage::decode(subject, headers, payload, &position) {
                 Ok(message) => {
                     self.on_command_outcome(now, &message, stream_seq, cx)?;
+
                     let stream = source.stream().name();
                     let raw_message = NewDeadLetter {
                         stream,
@@ -245,8 +247,15 @@ impl Runner {
         row: &[u8],
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        let Some((incoming, outcome)) = self.sagas.receive_late(now, row, cx)? else { return Ok(()) };
-        let (tenant, saga, correlation) = incoming.subject();
+        let Some(reaction) = self.sagas.receive_late(now, row, cx)? else { return Ok(()) };
+        let LateReaction { message, outcome, is_out_of_order } = reaction;
+        let (tenant, saga, correlation) = message.subject();
+
+        if is_out_of_order {
+            let instance =
+                OutOfOrder { tenant: tenant.clone(), saga: saga.clone(), correlation: correlation.clone() };
+            cx.emit(Output::OutOfOrder(Box::new(instance)));
+        }
 
         match outcome {
             ReactionOutcome::Applied(requested) => {

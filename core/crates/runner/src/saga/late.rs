@@ -24,7 +24,8 @@
 //! Durable: the messages, in the row of the instance. Lost on purpose: nothing. The ready instances get their messages in
 //! the same commit.
 //!
-//! Limits: [`HELD_MAX`] messages, and [`LATE_BYTES_MAX`]. Beyond them, the oldest message waits no longer.
+//! Limits: [`HELD_MAX`] messages, and [`LATE_BYTES_MAX`]. Beyond them, the oldest message waits no longer, and that is
+//! reported ([`OutOfOrder`]).
 
 use super::instance::{Instance, PendingTimer, Work, WorkState};
 use super::registry::{faults, marks};
@@ -36,7 +37,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::{Now, Wall};
-use cloudlysis_machine::wire::id::CommandId;
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use serde::{Deserialize, Serialize};
 
@@ -53,8 +54,26 @@ pub const fn place_of(stored_at: Wall) -> Wall {
 }
 
 /// Whether a timer or a message with this place is part of a backlog.
-pub(super) const fn is_long_ago(now: Now, place: Wall) -> bool {
+#[must_use]
+pub const fn is_long_ago(now: Now, place: Wall) -> bool {
     now.wall.ms_since(place) > 2 * GRACE_MS
+}
+
+/// An instance that got a message too early, because too many messages waited.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OutOfOrder {
+    pub tenant: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+}
+
+/// A late message that was applied.
+#[derive(Debug)]
+pub struct LateReaction {
+    pub message: Incoming,
+    pub outcome: ReactionOutcome,
+    /// Only the limits ended its wait.
+    pub is_out_of_order: bool,
 }
 
 /// A message that waits until its instance has caught up.
@@ -189,8 +208,7 @@ impl Sagas {
         self.dispatch(now, incoming, cx)
     }
 
-    /// Applies the first late message of the instance with this row, if it need not wait any more. Returns the message and
-    /// the result.
+    /// Applies the first late message of the instance with this row, if it need not wait any more.
     ///
     /// # Errors
     /// When a table cannot be read.
@@ -199,11 +217,13 @@ impl Sagas {
         now: Now,
         key: &[u8],
         cx: &mut Cx<'_, I, O>,
-    ) -> Result<Option<(Incoming, ReactionOutcome)>, Halt> {
+    ) -> Result<Option<LateReaction>, Halt> {
         let Some(mut instance) = self.load(key, cx.txn())? else { return Ok(None) };
         if !self.is_ready(&instance) {
             return Ok(None);
         }
+
+        let is_out_of_order = self.first_must_wait(&instance);
 
         // The row is written here, because a message that the instance ignores does not write it.
         let LateMessage { message, .. } = instance.late.remove(0);
@@ -212,7 +232,7 @@ impl Sagas {
 
         self.cache.hand_over(key.to_vec(), instance);
         let outcome = self.dispatch(now, &message, cx)?;
-        Ok(Some((message, outcome)))
+        Ok(Some(LateReaction { message, outcome, is_out_of_order }))
     }
 
     /// Removes all late messages of an instance, because the first one has failed in this step. Returns them, with that one.
@@ -283,17 +303,24 @@ impl Sagas {
 
     /// Whether the instance has a late message that need not wait any more.
     fn is_ready(&self, instance: &Instance) -> bool {
-        let Some(LateMessage { place, is_backlog, message }) = instance.late.first() else { return false };
-        if instance.paused.is_some() {
+        if instance.late.is_empty() || instance.paused.is_some() {
             return false;
         }
 
+        !self.first_must_wait(instance)
+            || instance.late.len() > HELD_MAX
+            || json::encode(&instance.late).len() > LATE_BYTES_MAX
+    }
+
+    /// Whether a timer or work comes before the first late message of the instance.
+    fn first_must_wait(&self, instance: &Instance) -> bool {
+        let Some(LateMessage { place, is_backlog, message }) = instance.late.first() else { return false };
+
         let has_outcome = instance.late.iter().any(|late| matches!(late.message, Incoming::WorkEnded(_)));
         let delays_others = has_outcome || instance.timers.iter().any(|timer| instance.is_late(timer));
-        let waits = self.timers_before(instance, message, *place).any(|timer| !instance.is_late(timer))
+        self.timers_before(instance, message, *place).any(|timer| !instance.is_late(timer))
             || self.waits_for_old_work(instance, message)
-            || (!delays_others && self.waits_for_work(instance, message, *is_backlog));
-        !waits || instance.late.len() > HELD_MAX || json::encode(&instance.late).len() > LATE_BYTES_MAX
+            || (!delays_others && self.waits_for_work(instance, message, *is_backlog))
     }
 
     /// Whether work in flight comes before an event or a signal. See the table in the module documentation.

@@ -112,7 +112,7 @@ pub use finished_before::{FinishedBeforeLoss, InstanceKey};
 pub use instance::{
     BeganWith, ForcedEnd, Instance, Intervention, PendingTimer, Status, Undoes, Work, WorkState,
 };
-pub use late::{LateMessage, place_of};
+pub use late::{LateMessage, LateReaction, OutOfOrder, is_long_ago, place_of};
 pub use migrate::migration_obstacle;
 pub use old_works::WORKS_KEPT;
 pub use operate::{CommandResult, InstanceAfterCommand, Operation, Verb};

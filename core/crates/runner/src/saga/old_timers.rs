@@ -1,8 +1,8 @@
 //! The timers of a rebuilt instance: did they fire before its old messages, or after them?
 //!
-//! The times alone do not tell. A timer runs from the reaction that set it, and nobody knows any more how late that was. But
-//! if a timer sends a command, the event stream shows whether it has fired. So while the past events are read, the program of
-//! each old timer is tried.
+//! The times alone do not tell. A timer starts with the reaction that sets it, and the time of that reaction is lost. But if a
+//! timer sends a command, the event stream shows whether it has fired. So while the past events are read, the program of each
+//! old timer is tried.
 //!
 //! | the program of the timer | later messages from before the loss |
 //! |---|---|

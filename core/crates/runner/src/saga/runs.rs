@@ -50,6 +50,12 @@ impl Instance {
         self.starts.earlier_runs
     }
 
+    /// The number of this run. The first one is 1.
+    #[must_use]
+    pub const fn run(&self) -> u64 {
+        self.earlier_runs() + 1
+    }
+
     /// Takes over what an earlier row knew about start events. `cause` is the one with which this row starts.
     /// If this run starts no later than an earlier one, the time does not tell their ids apart, so `cause` becomes part of
     /// them.

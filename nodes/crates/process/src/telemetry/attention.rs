@@ -1,4 +1,5 @@
-//! Log lines for events that need manual action: dead letters, effects, ignored start events, and slow tenants.
+//! Log lines for events that need manual action: dead letters, effects, ignored start events, messages out of
+//! order, and slow tenants.
 //!
 //! The line for a dead letter contains its position in the stream and the reason. For effects and for outbox entries that
 //! could not be delivered, the log contains only their number. The details are in the store.
@@ -8,7 +9,7 @@ use cloudlysis_core::dead_letters::Subject;
 use cloudlysis_core::fairness::Fairness;
 use cloudlysis_core::registry::marks;
 use cloudlysis_core::runner::KeyBlocked;
-use cloudlysis_core::saga::IgnoredStart;
+use cloudlysis_core::saga::{IgnoredStart, OutOfOrder};
 use cloudlysis_core::wire::jetstream::AckSubject;
 use cloudlysis_core::{Mark, MarkCounts};
 use std::collections::BTreeMap;
@@ -107,6 +108,18 @@ pub fn ignored_start(ignored: &IgnoredStart) {
         trigger = trigger.to_string(),
         stream_seq = *stream_seq,
         "a start event is ignored, because its instance has finished: see `saga show --history`"
+    );
+}
+
+/// Logs that an instance got a message too early.
+pub fn out_of_order(instance: &OutOfOrder) {
+    let OutOfOrder { tenant, saga, correlation } = instance;
+    tracing::warn!(
+        node = "runner",
+        tenant_id = tenant.to_string(),
+        saga = saga.as_str(),
+        instance = correlation.as_str(),
+        "too many messages wait for this instance, so the oldest one is applied out of order: see `saga why`"
     );
 }
 

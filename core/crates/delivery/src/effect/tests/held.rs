@@ -1,35 +1,11 @@
 //! What operators are told about calls that wait.
 
-use super::{
-    APP, CircuitLimits, Config, Harness, Input, LIMITS, Limits, TestRunner, answer, command, config,
-    ledger_row, only, received,
-};
-use crate::shop::shop_with;
-use serde_json::json;
-
-const CIRCUIT: CircuitLimits = CircuitLimits { failures_max: 1, pause_ms: 1_000, pause_ms_max: 30_000 };
-
-const HOOK: &str = "
-effect: hook
-http: { method: POST, url: http://outside }
-upstream: = command.payload.to
-";
-
-fn harness_with_hook() -> Harness<TestRunner> {
-    let definitions = shop_with(&[("app.yaml", APP), ("effects/hook.yaml", HOOK)]).effects;
-    let limits = Limits { in_flight_max: 1_000, tracked_max: 1_000, circuit: CIRCUIT, ..LIMITS };
-    Harness::new(Config { definitions, limits, ..config() })
-}
-
-fn hook(to: &str, id: &str) -> Input {
-    let mut hook = command("hook", id);
-    hook.payload = json!({ "to": to });
-    received(hook)
-}
+use super::upstreams::{BY_EXPRESSION, harness_with, hook};
+use super::{answer, ledger_row, only};
 
 #[test]
 fn a_held_call_names_its_upstream() {
-    let mut harness = harness_with_hook();
+    let mut harness = harness_with(BY_EXPRESSION);
     let call = only(harness.turn([hook("broken", "w-1")]));
     harness.turn([answer(&call, 500)]);
     harness.turn([hook("broken", "w-2"), hook("healthy", "w-3")]);
@@ -43,7 +19,7 @@ fn a_held_call_names_its_upstream() {
 #[test]
 fn a_call_waits_for_credentials_only_after_401_and_407() {
     for (status, is_unauthorized) in [(401, true), (407, true), (403, false), (500, false), (200, false)] {
-        let mut harness = harness_with_hook();
+        let mut harness = harness_with(BY_EXPRESSION);
         let call = only(harness.turn([hook("host", "w-1")]));
         harness.turn([answer(&call, status)]);
 

@@ -13,16 +13,17 @@ const CIRCUIT: CircuitLimits = CircuitLimits { failures_max: 1, pause_ms: 1_000,
 
 const BY_HOST: &str = "http: { method: POST, url: \"= 'http://' + command.payload.to + '/hook'\" }";
 const BY_SUBJECT: &str = "nats: { subject: \"= 'hooks.' + command.payload.to\" }";
-const BY_EXPRESSION: &str = "http: { method: POST, url: http://outside }\nupstream: = command.payload.to";
+pub(super) const BY_EXPRESSION: &str =
+    "http: { method: POST, url: http://outside }\nupstream: = command.payload.to";
 
-fn harness_with(provider: &str) -> Harness<TestRunner> {
+pub(super) fn harness_with(provider: &str) -> Harness<TestRunner> {
     let effect = format!("effect: hook\n{provider}\nretry: {{ backoff_ms: 100, backoff_ms_max: 100 }}\n");
     let definitions = shop_with(&[("app.yaml", APP), ("effects/hook.yaml", effect.as_str())]).effects;
     let limits = Limits { in_flight_max: 1_000, tracked_max: 1_000, circuit: CIRCUIT, ..LIMITS };
     Harness::new(Config { definitions, limits, ..config() })
 }
 
-fn hook(to: &str, id: &str) -> Input {
+pub(super) fn hook(to: &str, id: &str) -> Input {
     let mut hook = command("hook", id);
     hook.payload = json!({ "to": to });
     received(hook)

@@ -270,6 +270,8 @@ struct World {
     /// The NATS server stores no message and does not answer.
     server_is_down: bool,
     dead_letters: Vec<KeyBlocked>,
+    /// For each message that was applied out of order, its instance.
+    out_of_order: Vec<String>,
     /// The sequence of the event of each accepted command.
     command_events: BTreeMap<String, u64>,
 }
@@ -283,6 +285,7 @@ impl World {
             services: Services::default(),
             drained: Vec::new(),
             finished: Vec::new(),
+            out_of_order: Vec::new(),
             answered: Vec::new(),
             server_is_down: false,
             dead_letters: Vec::new(),
@@ -350,6 +353,10 @@ impl World {
                 Some(Input::Effect(effect::Input::Returned { token, outcome, why: None }))
             }
             Output::EntryEnded(_) | Output::StartIgnored(_) => None,
+            Output::OutOfOrder(instance) => {
+                self.out_of_order.push(format!("{} {}", instance.saga, instance.correlation));
+                None
+            }
             Output::KeyBlocked(blocked) => {
                 self.dead_letters.push(*blocked);
                 None

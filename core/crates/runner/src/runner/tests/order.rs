@@ -268,13 +268,14 @@ pub(super) fn late_messages_wait_with_a_timer_that_waits_for_a_command() {
 
 #[test]
 fn beyond_the_limit_the_oldest_late_message_waits_no_longer() {
-    with_unanswered_command(true, |world| {
+    let world = with_unanswered_command(true, |world| {
         for version in (3..).take(HELD_MAX + 1) {
             world.store_event("o-1", version, "order_confirmed");
         }
         world.live(500);
         assert_eq!(world.seen("o-1"), json!(["paid"]));
     });
+    assert_eq!(world.out_of_order, ["payment o-1"], "only that message is reported");
 }
 
 #[test]

@@ -42,6 +42,7 @@ fn answers(outputs: &[Output]) -> Vec<String> {
         | Output::Effect(_)
         | Output::Finished(_)
         | Output::StartIgnored(_)
+        | Output::OutOfOrder(_)
         | Output::Answered(_)
         | Output::Drained(_)
         | Output::KeyBlocked(_)

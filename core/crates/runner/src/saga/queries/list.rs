@@ -222,7 +222,7 @@ impl PageReader<'_> {
                 stuck,
                 started_at: instance.began_at,
                 ended_at: instance.ended_at,
-                run: (instance.earlier_runs() > 0).then(|| instance.earlier_runs() + 1),
+                run: (instance.earlier_runs() > 0).then(|| instance.run()),
             });
         }
         Ok(())

@@ -172,7 +172,7 @@ impl TestMachine {
     fn apply(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Reported>) -> Result<(), Halt> {
         let reacted = match input {
             Input::LateDue(row) => {
-                self.0.receive_late(now, &row, cx)?.map_or(ReactionOutcome::Held, |(_, outcome)| outcome)
+                self.0.receive_late(now, &row, cx)?.map_or(ReactionOutcome::Held, |late| late.outcome)
             }
             Input::Happened(happened) => self.0.on_event(now, &happened, cx)?,
             Input::Ended(ended) => self.0.on_work_ended(now, &ended, cx)?,

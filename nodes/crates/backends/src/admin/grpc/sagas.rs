@@ -82,7 +82,7 @@ pub(super) fn show(
     let InstanceDetails { key, instance, today, has_many_runs, waits_for, still_open, quarantined } =
         sagas.show(key(request.key)?)?;
     let earlier_works = instance.earlier_works();
-    let run = instance.earlier_runs() + 1;
+    let run = instance.run();
     let waiting_starts = queries::waiting_starts(&instance);
     let ignored_starts = instance.ignored_starts();
 

@@ -54,7 +54,7 @@ pub(super) async fn show(
         sagas.show(Key::parse(tenant_or_default(&headers)?, &saga, &id)?)?;
 
     let earlier_works = instance.earlier_works();
-    let run = instance.earlier_runs() + 1;
+    let run = instance.run();
     let waiting_starts = queries::waiting_starts(&instance);
     let ignored_starts = instance.ignored_starts();
     Ok(Sorted(ShownInstance {
