@@ -1,4 +1,4 @@
-# A trial period. The stream shows neither of its ends: a signal, and a call behind two timers.
+# A trial period. The stream shows neither of its ends: a timer behind a signal, and a call behind two timers.
 # It starts with the first month, and ignores the later ones.
 saga: trial
 
@@ -16,8 +16,12 @@ on_event:
         - { name: nudge, after: 300ms }
         - { name: deadline, after: 3s }
   nudge.fired: { set: { nudged: true } }
-  member.dues_paid: { set: { paid: true } }
-  signal.approve: { complete: true }
+  member.dues_paid:
+    - when: event.payload.month == state.month
+      work:
+        - { name: thanked, command: { aggregate: member, id: = state.member, name: note, payload: { what: thanked, month: = state.month } } }
+  signal.approve: { cancel: [deadline], timers: [{ name: closing, after: 200ms }] }
+  closing.fired: { complete: true }
 
   deadline.fired:
     work:

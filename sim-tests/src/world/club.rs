@@ -26,7 +26,7 @@ const SIGNAL_RETRY_NS: u64 = 400 * MS;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Signal {
     pub member: usize,
-    /// The month that is waived. Without one, the signal ends the trial.
+    /// The month that is waived. Without one, the signal approves the trial.
     pub month: Option<usize>,
 }
 

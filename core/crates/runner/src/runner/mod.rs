@@ -40,6 +40,7 @@ mod discarded;
 mod erased;
 mod given_up;
 mod occurrence;
+mod old_signals;
 pub mod operate;
 mod order;
 mod queries;
@@ -85,6 +86,7 @@ use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::EffectCommand;
 use cloudlysis_machine::wire::stream::ConsumerName;
 use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
+use old_signals::OldSignals;
 use operate::{Answered, Operation};
 use order::Order;
 use recovery::Recovery;
@@ -135,6 +137,8 @@ pub enum Input {
     SagaMessageArrived(Incoming),
     /// The next late message of the instance with this row can be applied.
     LateDue(Vec<u8>),
+    /// The instances that wait for the old signals can be woken.
+    OldSignalsDue,
     /// Deferred messages of this flow can be applied.
     DeferredDue(Flow, Due),
     /// Deliveries that waited for earlier messages or timers can be applied.
@@ -257,6 +261,7 @@ pub struct Runner {
     fairness: Fairness,
     retention: Retention,
     recovery: Recovery,
+    old_signals: OldSignals,
     drain: Drain,
     /// Why the current delivery cannot be applied; set and taken within one turn.
     poison: Option<String>,
@@ -321,6 +326,7 @@ impl Machine for Runner {
             fairness: Fairness::recover(config.fairness, config.faults, txn)?,
             retention: Self::recover_retention(txn)?,
             recovery: Recovery::recover(txn)?,
+            old_signals: OldSignals::recover(txn)?,
             drain: Drain::Running,
             poison: None,
             config,
@@ -330,7 +336,9 @@ impl Machine for Runner {
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
         // The consumer of the events learns these when it is bound, so they are passed on before every input.
         self.sagas.set_past(self.seen_events(), self.ids_by_cause());
+        self.sagas.set_awaits_old_signals(self.awaits_old_signals(now));
         self.handle_input(now, input, cx)?;
+        self.note_waiting_for_signals(now, cx)?;
         self.sagas.take_ready().for_each(|row| cx.then(Input::LateDue(row)));
         self.hold_outgoing();
         self.keep_order(now);
@@ -360,7 +368,8 @@ impl Machine for Runner {
         let recurring = self.recurring.deadline().map(|at| (at, Timer::Recurring));
         let dead_letters = self.dead_letters.deadline().map(|at| (at, Timer::DeadLetters));
         let retention = self.retention.deadline().map(|at| (at, Timer::Retention));
-        let recovery = self.recovery_deadline().map(|at| (at, Timer::Recovery));
+        let recovery =
+            self.recovery_deadline().or(self.old_signals.deadline()).map(|at| (at, Timer::Recovery));
         let deferred = self.fairness.deadline(|_| true).map(|at| (at, Timer::Deferred));
         let held = self.order.deadline().map(|at| (at, Timer::Held));
         let given_up = self.can_store_given_up().then_some((Mono::ZERO, Timer::DeadLetters));
@@ -504,6 +513,7 @@ impl Runner {
             Input::SagaReceived(incoming) => self.on_received(now, &incoming, cx),
             Input::SagaMessageArrived(incoming) => self.on_saga_message_arrived(now, &incoming, cx),
             Input::LateDue(row) => self.on_late_due(now, &row, cx),
+            Input::OldSignalsDue => self.on_old_signals_due(now, cx),
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
             Input::CompensationFailed { undoing, cause } => {
                 self.on_compensation_failed(now, undoing, cause, cx)

@@ -273,6 +273,11 @@ impl Runner {
         self.is_next(stream, first).then(|| first.at.min(now.wall))
     }
 
+    /// Asks for the audit that shows that all signals and results from before this time are applied.
+    pub(super) fn request_results_until(&mut self, now: Now, needed: Wall) {
+        self.request_watermark(now, Stream::Results, needed);
+    }
+
     /// The earlier of the two watermarks: no message from before this time is missing in either stream.
     fn streams_read_until(&self, now: Now) -> Wall {
         if self.config.faults.has(faults::TIMER_OVERTAKES_STREAM) {

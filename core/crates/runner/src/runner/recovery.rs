@@ -29,9 +29,10 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, scan_prefix};
 use cloudlysis_machine::time::{Mono, Now, Wall};
-use cloudlysis_machine::wire::envelope::{EffectCommand, EventMessage};
+use cloudlysis_machine::wire::envelope::{EffectCommand, EventMessage, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
 use cloudlysis_manifest::manifest::WorkOutcome;
+use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -53,16 +54,19 @@ enum Trace {
     End(Ending),
     /// A timer of the instance had fired.
     Timer,
+    /// A waiting event of the instance was in time.
+    Event,
 }
 
 impl Trace {
-    /// The row that names the instance.
+    /// The key of its row. The row has the work item for an event, and otherwise the key of the instance.
     fn key(self, tenant: &TenantId, id: &CommandId) -> Vec<u8> {
         let suffix: &[u8] = match self {
             Self::End(Ending::Completed) => b"",
             Self::End(Ending::Compensated) => b":compensated",
             Self::End(Ending::Killed) => b":killed",
             Self::Timer => b":timer",
+            Self::Event => b":event",
         };
         [TRACE, &keys::effect(tenant, id)[..], suffix].concat()
     }
@@ -98,7 +102,7 @@ const fn work_of(entry: &Entry) -> Option<&WorkRef> {
 }
 
 /// The first keys with this prefix, as many as one turn handles.
-fn first_keys(txn: &dyn ReadTxn, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Halt> {
+pub(super) fn first_keys(txn: &dyn ReadTxn, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Halt> {
     let mut keys = Vec::new();
     scan_prefix(txn, Table::Recovery, prefix, &mut |key, _| {
         keys.push(key.to_vec());
@@ -107,7 +111,27 @@ fn first_keys(txn: &dyn ReadTxn, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Halt> {
     Ok(keys)
 }
 
-fn read(row: &[u8]) -> Result<Entry, Halt> {
+/// The end of a command, as this message of the event stream shows it.
+fn outcome_of(work: WorkRef, message: &EventMessage, stream_seq: u64) -> WorkEnded {
+    let (outcome, payload) = match message.refusal() {
+        Some(refusal) => (WorkOutcome::Refused, refusal.payload.clone()),
+        None => (WorkOutcome::Accepted, json!({ "seq": stream_seq, "version": message.last_version() })),
+    };
+
+    WorkEnded {
+        tenant: work.tenant,
+        saga: work.saga,
+        work_id: work.work_id,
+        outcome,
+        in_doubt: false,
+        payload,
+        timestamp: message.timestamp.clone(),
+        stored_at: None,
+        by_operator: None,
+    }
+}
+
+fn read<T: DeserializeOwned>(row: &[u8]) -> Result<T, Halt> {
     cloudlysis_machine::json::decode(row)
         .map_err(|error| Halt::Corrupt { table: Table::Recovery, detail: error.to_string() })
 }
@@ -207,33 +231,22 @@ impl Runner {
         let Some(id) = &message.command_id else { return Ok(()) };
 
         // If an instance waits for this command, its entry need not be sent.
-        let Some(entry) = self.take_waiting_entry(&message.tenant, id, cx)? else {
-            return self.follow_traces(now, message, id, cx);
-        };
-        let Some(WorkRef { tenant, saga, work_id }) = work_of(&entry).cloned() else { return Ok(()) };
+        if let Some(entry) = self.take_waiting_entry(&message.tenant, id, cx)? {
+            if let Some(work) = work_of(&entry) {
+                let ended = outcome_of(work.clone(), message, stream_seq);
+                cx.then(Input::SagaReceived(Incoming::WorkEnded(Box::new(ended))));
+            }
+            return Ok(());
+        }
 
-        let (outcome, payload) = match message.refusal() {
-            Some(refusal) => (WorkOutcome::Refused, refusal.payload.clone()),
-            None => (WorkOutcome::Accepted, json!({ "seq": stream_seq, "version": message.last_version() })),
-        };
-        let timestamp = message.timestamp.clone();
-        let ended = WorkEnded {
-            tenant,
-            saga,
-            work_id,
-            outcome,
-            in_doubt: false,
-            payload,
-            timestamp,
-            stored_at: None,
-            by_operator: None,
-        };
-        cx.then(Input::SagaReceived(Incoming::WorkEnded(Box::new(ended))));
-        Ok(())
+        if let Some(row) = self.take_trace(&Trace::Event.key(&message.tenant, id), cx)? {
+            return self.sagas.confirm_events(outcome_of(read(&row)?, message, stream_seq), cx);
+        }
+        self.follow_traces(now, message, id, cx)
     }
 
     /// Removes the waiting entry of a work item, if there is one.
-    fn take_waiting_entry(
+    pub(super) fn take_waiting_entry(
         &mut self,
         tenant: &TenantId,
         id: &CommandId,
@@ -272,12 +285,12 @@ impl Runner {
         of_timer.map_or(Ok(()), |row| self.sagas.confirm_timer(&row, id, cx))
     }
 
-    /// Removes a trace, if it is there. Returns the key of the row of its instance.
+    /// Removes a trace, if it is there. Returns its row.
     fn take_trace(&mut self, key: &[u8], cx: &mut Cx<'_, Input, Output>) -> Result<Option<Vec<u8>>, Halt> {
-        let Some(instance) = cx.txn().get(Table::Recovery, key)?.map(<[u8]>::to_vec) else { return Ok(None) };
+        let Some(row) = cx.txn().get(Table::Recovery, key)?.map(<[u8]>::to_vec) else { return Ok(None) };
         cx.delete(Table::Recovery, key);
         self.recovery.traces -= 1;
-        Ok(Some(instance))
+        Ok(Some(row))
     }
 
     /// Finishes a rebuilt instance. Its waiting commands are not sent, and no operator has to decide about its effects.
@@ -329,10 +342,21 @@ impl Runner {
 
         // A set, because two timers can send the same command.
         for key in ends.chain(timers).collect::<BTreeSet<_>>() {
-            if cx.txn().get(Table::Recovery, &key)?.is_none() {
-                self.recovery.traces += 1;
-                cx.put(Table::Recovery, &key, &saga::keys::saga(tenant, saga, correlation));
-            }
+            self.add_trace(&key, &saga::keys::saga(tenant, saga, correlation), cx)?;
+        }
+
+        let Some((work_id, work)) = self.sagas.trace_of_events(instance) else { return Ok(()) };
+        let key = Trace::Event.key(tenant, &work_id);
+        let saga = SagaRef { saga: saga.clone(), correlation: correlation.clone(), work };
+        let work = WorkRef { tenant: tenant.clone(), saga, work_id };
+        self.add_trace(&key, &cloudlysis_machine::json::encode(&work), cx)
+    }
+
+    /// Records a trace, unless it is there.
+    fn add_trace(&mut self, key: &[u8], row: &[u8], cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        if cx.txn().get(Table::Recovery, key)?.is_none() {
+            self.recovery.traces += 1;
+            cx.put(Table::Recovery, key, row);
         }
         Ok(())
     }
@@ -354,7 +378,7 @@ impl Runner {
             if found.len() < SENT_AT_ONCE_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         for (key, row) in found {
-            let entry = read(&row)?;
+            let entry: Entry = read(&row)?;
             cx.delete(Table::Recovery, &key);
             if let Some(work) = work_of(&entry) {
                 cx.delete(Table::Recovery, &work_key(&work.tenant, &work.work_id));

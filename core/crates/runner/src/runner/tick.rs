@@ -51,6 +51,9 @@ impl Runner {
     ) -> Result<(), Halt> {
         self.note_traces_of_restored(cx)?;
         self.send_waiting_entries(now, cx)?;
+        if self.old_signals.deadline().is_some() {
+            cx.then(Input::OldSignalsDue);
+        }
         if !reads_past_events {
             self.fire_timers(now, cx)?;
             for occurrence in self.recurring.tick(now, self.occurrences_until(now), cx)? {

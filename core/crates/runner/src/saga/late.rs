@@ -12,6 +12,7 @@
 //! | a timer that was due before it was stored | a single timer can be delayed, or be set in the past (INV-TIME-2) |
 //! | the commands of a timer that fired late | without the outage, they would have ended long before the message |
 //! | the work of a run, if the next start event waits | the run may end with that work; then the message is for the next run |
+//! | older signals, timers and results, in a rebuild | events are read first (`old_events`) |
 //!
 //! A new message waits only for commands, and not for calls, which can take hours. No message waits for work
 //! if a timer or a result waits behind it.
@@ -40,6 +41,7 @@ use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use serde::{Deserialize, Serialize};
+use std::iter;
 
 /// How long after the time of a timer a message may be stored and still come first, in milliseconds. So the clocks of the
 /// runner and the broker need not agree exactly.
@@ -140,6 +142,12 @@ impl Instance {
         }
     }
 
+    /// Puts a message behind all late messages.
+    pub(super) fn put_last(&mut self, message: Incoming) {
+        let place = self.late.last().map(|late| late.place).unwrap_or_default();
+        self.late.push(LateMessage { place, is_backlog: self.remade, message });
+    }
+
     /// The events, signals and occurrences that it has received, but not applied: they are late, or wait for the next run.
     pub(super) fn unapplied(&self) -> impl Iterator<Item = &InstanceEvent> {
         let late = self.late.iter().filter_map(|late| match &late.message {
@@ -152,6 +160,10 @@ impl Instance {
     /// The work items whose end has not arrived yet.
     pub fn unanswered(&self) -> impl Iterator<Item = &Work> {
         self.works.iter().filter(|work| work.state == WorkState::InFlight && !self.has_late_outcome(&work.id))
+    }
+
+    fn has_late_outcomes(&self) -> bool {
+        self.late.iter().any(|late| matches!(late.message, Incoming::WorkEnded(_)))
     }
 
     fn has_late_outcome(&self, work: &CommandId) -> bool {
@@ -201,6 +213,7 @@ impl Sagas {
                 instance.late.insert(position, late);
                 cx.put(Table::Saga, &key, &instance.encode());
                 self.note_if_ready(&key, &instance);
+                self.cache.hand_over(key, instance);
                 return Ok(ReactionOutcome::Applied(Requests::default()));
             }
             self.cache.hand_over(key, instance);
@@ -220,6 +233,7 @@ impl Sagas {
     ) -> Result<Option<LateReaction>, Halt> {
         let Some(mut instance) = self.load(key, cx.txn())? else { return Ok(None) };
         if !self.is_ready(&instance) {
+            self.note_if_ready(key, &instance);
             return Ok(None);
         }
 
@@ -252,10 +266,12 @@ impl Sagas {
         std::mem::take(&mut self.ready).into_iter()
     }
 
-    /// Records the instance for [`Self::take_ready`], if it is ready.
+    /// Records the instance for [`Self::take_ready`], if it is ready. Otherwise it may wait for the old signals.
     pub(super) fn note_if_ready(&mut self, key: &[u8], instance: &Instance) {
         if self.is_ready(instance) {
             self.ready.insert(key.to_vec());
+        } else if self.awaits_old_signals && instance.remade && !instance.late.is_empty() {
+            self.waiting_for_signals.insert(key.to_vec());
         }
     }
 
@@ -280,16 +296,25 @@ impl Sagas {
             return None;
         }
 
+        if self.follows_waiting_event(instance, incoming) {
+            let last = instance.late.last()?;
+            return Some((instance.late.len(), LateMessage { message: incoming.clone(), ..*last }));
+        }
+
         let place = incoming.place(instance);
         let is_backlog = place.is_some_and(|place| is_long_ago(now, place));
         let waits_itself = place.is_some_and(|place| {
             self.timers_before(instance, incoming, place).next().is_some()
                 || self.waits_for_work(instance, incoming, is_backlog)
+                || self.waits_for_past(instance, place, iter::once(incoming))
         });
 
         // Late messages may wait for this very outcome, so it waits only for timers.
+        let grace_ms =
+            if matches!(incoming, Incoming::TimerFired(_)) { self.lost_grace_ms(instance) } else { 0 };
+        let earlier_place = place.map(|place| Wall::from_ms(place.as_ms().saturating_sub(grace_ms)));
         let previous = instance.late.iter().rposition(|late| {
-            late.precedes(incoming, place) || self.came_before_timer(instance, late, incoming)
+            late.precedes(incoming, earlier_place) || self.came_before_timer(instance, late, incoming)
         });
         let is_outcome = matches!(incoming, Incoming::WorkEnded(_));
         if !waits_itself && (previous.is_none() || is_outcome) {
@@ -316,11 +341,37 @@ impl Sagas {
     fn first_must_wait(&self, instance: &Instance) -> bool {
         let Some(LateMessage { place, is_backlog, message }) = instance.late.first() else { return false };
 
-        let has_outcome = instance.late.iter().any(|late| matches!(late.message, Incoming::WorkEnded(_)));
+        let has_outcome = instance.has_late_outcomes();
         let delays_others = has_outcome || instance.timers.iter().any(|timer| instance.is_late(timer));
-        self.timers_before(instance, message, *place).any(|timer| !instance.is_late(timer))
+        let messages = instance.late.iter().map(|late| &late.message);
+        self.first_waits_for_timer(instance)
+            || (!has_outcome && self.waits_for_past(instance, *place, messages))
             || self.waits_for_old_work(instance, message)
             || (!delays_others && self.waits_for_work(instance, message, *is_backlog))
+    }
+
+    /// Whether a timer that has not fired yet comes before the first late message of the instance.
+    pub(super) fn first_waits_for_timer(&self, instance: &Instance) -> bool {
+        let Some(LateMessage { place, message, .. }) = instance.late.first() else { return false };
+        let place = Wall::from_ms(place.as_ms() + self.lost_grace_ms(instance));
+        self.timers_before(instance, message, place).any(|timer| !instance.is_late(timer))
+    }
+
+    /// An old event loses its grace period if the stream does not show its command: then the timer had come first.
+    fn lost_grace_ms(&self, instance: &Instance) -> u64 {
+        let is_unconfirmed = !self.reads_past_events()
+            && !instance.has_late_outcomes()
+            && self.unconfirmed_command(instance).is_some();
+        if is_unconfirmed { GRACE_MS } else { 0 }
+    }
+
+    /// Whether this is an outcome that the event stream shows after an event which waits only for the past of its instance.
+    fn follows_waiting_event(&self, instance: &Instance, incoming: &Incoming) -> bool {
+        let is_from_stream = matches!(incoming, Incoming::WorkEnded(ended) if ended.timestamp.is_some());
+        is_from_stream
+            && self.reads_past_events()
+            && !instance.late.is_empty()
+            && !self.first_waits_for_timer(instance)
     }
 
     /// Whether work in flight comes before an event or a signal. See the table in the module documentation.

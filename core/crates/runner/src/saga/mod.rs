@@ -36,7 +36,8 @@
 //!
 //! An instance reacts by the definition it started with (`definitions`), or the one it was migrated to (`migrate`). If
 //! the store was lost, an instance is rebuilt from its events. It may have requested its effects before, so these are
-//! marked as doubtful (`rebuilt`). The event stream shows which of its timers had fired (`old_timers`).
+//! marked as doubtful (`rebuilt`). The event stream shows which of its timers had fired (`old_timers`), and which
+//! of its events were in time (`old_events`).
 //!
 //! Durable: `saga`, `saga_done`, `saga_cause`, `saga_held`, `saga_history`, `saga_definition`, `saga_pinned`. Derived on
 //! recovery: the definitions in use. Derived: a cache of the instances that reacted last (`cache`). Lost on purpose: nothing.
@@ -83,6 +84,7 @@ pub mod keys;
 mod late;
 pub mod lost;
 mod migrate;
+mod old_events;
 mod old_timers;
 mod old_works;
 mod operate;

@@ -14,7 +14,7 @@
 //! A timer from a backup has its real time, so later messages wait for it (INV-SAGA-18).
 //!
 //! Limit: a timer that is set after the past events were read has only its time. That is a timer which is set in reaction to
-//! a signal, to an effect, or to another timer.
+//! a signal, to an effect, or to another timer. Old events wait for such timers (`old_events`).
 
 use super::finished_before::InstanceKey;
 use super::instance::{Instance, PendingTimer};
@@ -122,8 +122,7 @@ impl Sagas {
 
     /// Whether past events pass a timer that was due earlier, because it neither sends a command nor ends the instance.
     pub(super) fn passes_old_timer(&self, instance: &Instance, timer: &PendingTimer) -> bool {
-        let reads_past_events = self.before.is_some_and(|before| !before.read);
-        instance.remade && reads_past_events && !instance.old_timers.contains_key(&timer.id)
+        instance.remade && self.reads_past_events() && !instance.old_timers.contains_key(&timer.id)
     }
 
     /// Whether this late message is an old timer that the work of the messages before it may still cancel.

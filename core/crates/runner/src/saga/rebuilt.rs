@@ -14,7 +14,7 @@
 //! their timers run from now. They may also be as old as their request, so the rebuild lasts longer by the difference.
 //!
 //! - INV-SAGA-17: a rebuilt instance calls no effect without a decision that it may have called before, also behind timers.
-//! - INV-SAGA-18: a recovery adds no event to an instance that had finished (`finished_before`, `old_timers`).
+//! - INV-SAGA-18: a recovery adds no event to an instance that had finished (`finished_before`, `old_timers`, `old_events`).
 //!
 //! The event stream may show that the instance had finished (`finished_before`). Otherwise it is up to date as soon as
 //! nothing is in flight and no old timer is pending. All later messages are new to it.
@@ -35,6 +35,16 @@ impl Sagas {
     pub const fn set_past(&mut self, before: Option<PreviousOwner>, by_cause: u64) {
         self.before = before;
         self.by_cause = by_cause;
+    }
+
+    /// Sets whether signals from before the loss of the store may still arrive.
+    pub const fn set_awaits_old_signals(&mut self, awaits: bool) {
+        self.awaits_old_signals = awaits;
+    }
+
+    /// Whether the events from before the loss of the store are being read.
+    pub(super) fn reads_past_events(&self) -> bool {
+        self.before.is_some_and(|before| !before.read)
     }
 
     /// Creates an instance. It is being rebuilt if the lost store may have read its first event.
@@ -86,9 +96,10 @@ impl Sagas {
             return Ok(instance.reaction_time(now, stored_at));
         }
 
-        // A command that was accepted before the loss is usually only a moment later than its request.
+        // A command that was accepted before the loss is usually only a moment later than its request. And an old event
+        // without its command shows that the lost runner had got past this work.
         let requested_at = instance.requested_at(key, &ended.saga.work, txn)?;
-        if ended.brought().is_some() {
+        if ended.brought().is_some() || self.unconfirmed_command(instance).is_some() {
             return Ok(instance.reaction_time(now, requested_at));
         }
 

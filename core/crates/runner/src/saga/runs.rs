@@ -76,6 +76,7 @@ impl Instance {
         }
         starts.remember(cause);
 
+        starts.overtakers.retain(|overtaker| !covers(cause, overtaker));
         starts.earlier_runs += 1;
         starts.latest_start = starts.latest_start.max(self.began_at);
         starts.reacted_to = starts.reacted_to.max(self.reacted_to);
@@ -91,9 +92,8 @@ impl Instance {
         let is_earlier_in_stream = happened.stream_seq.is_some() && happened.stream_seq < self.first_seq();
         // A copy that was published again has a new sequence, but its old version.
         let has_earlier_version = self.first_cause().is_some_and(|first| covers(first, &happened.cause));
-        self.earlier_runs() > 0
-            && (is_earlier_in_stream || has_earlier_version)
-            && happened.at <= self.began_at
+        let is_before_start = (is_earlier_in_stream || has_earlier_version) && happened.at <= self.began_at;
+        self.earlier_runs() > 0 && (is_before_start || self.starts.overtakers.contains(&happened.cause))
     }
 }
 

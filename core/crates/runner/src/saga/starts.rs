@@ -43,6 +43,10 @@ pub(super) struct Starts {
     pub(super) waiting: Vec<InstanceEvent>,
     /// The causes of start events that have waited, and have begun no run yet. A later version may overtake them.
     released: BTreeSet<String>,
+    /// The causes of the messages that a run applied while a start event waited, oldest first. They are newer than that
+    /// start event, so its run could not tell that a copy of them is repeated.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) overtakers: Vec<String>,
     pub(super) earlier_runs: u64,
     /// The latest time of a start event of the earlier runs.
     pub(super) latest_start: Option<Wall>,
@@ -87,6 +91,18 @@ impl Starts {
         let starts = self.waiting.iter().filter(|happened| happened.starts);
         self.released.extend(starts.map(|happened| happened.cause.clone()));
         std::mem::take(&mut self.waiting)
+    }
+
+    /// Records a message that the open run applies, if it overtakes a start event.
+    pub(super) fn note_applied(&mut self, cause: &str) {
+        if self.waiting.is_empty() && self.released.is_empty() {
+            return;
+        }
+
+        if self.overtakers.len() >= REMEMBERED_MAX {
+            self.overtakers.remove(0);
+        }
+        self.overtakers.push(cause.to_owned());
     }
 
     /// Records that a start event was received. It replaces earlier versions of its aggregate; at the limit, the oldest is

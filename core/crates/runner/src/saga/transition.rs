@@ -133,6 +133,10 @@ pub struct Sagas {
     pub(super) cache: InstanceCache,
     /// The rows of the instances whose late messages can be applied. The owner takes them after each step.
     pub(super) ready: BTreeSet<Vec<u8>>,
+    /// The rows of the instances whose late messages wait for the old signals. The owner takes them after each step.
+    pub(super) waiting_for_signals: BTreeSet<Vec<u8>>,
+    /// Set by the owner: signals from before the loss of the store may still arrive.
+    pub(super) awaits_old_signals: bool,
     /// Set by the owner: what a lost store had read of the events, if our store replaces a lost one.
     pub(super) before: Option<PreviousOwner>,
     /// Set by the owner: instances that started with an event up to this sequence use the ids of release 0.1.0.
@@ -193,7 +197,16 @@ impl Sagas {
     pub fn recover(config: SagaConfig, txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let by_hash = definitions::recover(&config.definitions, &config.natives, txn)?;
         let cache = InstanceCache::default();
-        Ok(Self { config, by_hash, cache, ready: BTreeSet::new(), before: None, by_cause: 0 })
+        Ok(Self {
+            config,
+            by_hash,
+            cache,
+            ready: BTreeSet::new(),
+            waiting_for_signals: BTreeSet::new(),
+            awaits_old_signals: false,
+            before: None,
+            by_cause: 0,
+        })
     }
 
     /// The definitions for new instances.
@@ -255,6 +268,8 @@ impl Sagas {
         if is_later_start {
             instance.starts.remember(cause);
         }
+
+        instance.starts.note_applied(cause);
 
         let moment = self.event_time(now, happened, &mut instance);
         instance.reacted_to = instance.reacted_to.max(*stream_seq);

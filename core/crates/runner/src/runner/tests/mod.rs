@@ -27,7 +27,7 @@ use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
     SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST,
     SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL,
-    SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TRUSTS_OLD_TIMER,
+    SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TRUSTS_OLD_EVENT, SAGA_TRUSTS_OLD_TIMER,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
@@ -77,6 +77,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_FIRST_READS_OLD_EVENTS, replay::the_first_saga_of_an_application_ignores_old_events),
     (SAGA_OLD_OUTCOME_IS_NEW, rebuilt::no_effect_behind_a_timer_is_called_again),
     (SAGA_TRUSTS_OLD_TIMER, rebuilt::an_order_that_was_approved_after_an_outage_does_not_expire),
+    (SAGA_TRUSTS_OLD_EVENT, rebuilt::a_late_payment_stays_ignored_whatever_had_ended_the_instance),
     (SAGA_KEEPS_UNSENT_COMMANDS, rebuilt::a_command_that_the_lost_runner_did_not_request_is_not_sent),
     (SAGA_LATE_COMES_FIRST, order::late_messages_wait_with_a_timer_that_waits_for_a_command),
     (SAGA_RUN_TAKES_ALL, runs::a_message_that_the_open_run_ignores_is_kept_for_the_next_run),

@@ -200,8 +200,9 @@ fn an_instance_that_a_timer_had_compensated_needs_no_decision() {
 
 #[test]
 pub(super) fn a_command_that_the_lost_runner_did_not_request_is_not_sent() {
-    // An operator has cancelled the instance, so it has ignored the payment.
-    let mut world = finished_and_lost(UNDONE, |world| {
+    // An operator has cancelled the instance, so it has ignored the payment. Without a call, nothing delays that event.
+    let without_call: Vec<&str> = UNDONE.lines().filter(|line| !line.contains("effect")).collect();
+    let mut world = finished_and_lost(&without_call.join("\n"), |world| {
         world.services.aggregates_are_down = true;
         let operation = crate::saga::Operation {
             tenant: super::tenant("acme"),
@@ -242,4 +243,98 @@ fn an_old_timer_waits_for_the_call_of_a_message_that_came_before_it() {
     world.live(2_000);
     assert_eq!(status(&world), Status::Completed);
     assert_eq!(world.services.log_of("acme/o-1"), ["send_receipt"]);
+}
+
+/// The ways in which an instance can end before a payment, without a command that would show it.
+const SILENT_ENDS: [&str; 5] = [
+    "
+  signal.approve: { complete: true }
+  order.order_placed: { set: { open: true } }",
+    "
+  signal.approve: { timers: [{ name: deadline, after: 2s }] }
+  order.order_placed: { set: { open: true } }
+  deadline.fired: { complete: true }",
+    "
+  order.order_placed: { timers: [{ name: reminder, after: 1s }] }
+  reminder.fired: { timers: [{ name: deadline, after: 1s }] }
+  deadline.fired: { complete: true }",
+    "
+  order.order_placed: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  pay.succeeded: { timers: [{ name: deadline, after: 2s }] }
+  deadline.fired: { complete: true }",
+    "
+  order.order_placed: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  pay.succeeded: { complete: true }",
+];
+
+const SHIP: &str = "{ work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship } }] }";
+
+/// Approves the order if the saga has that signal, pays after some time, and then loses the store.
+fn paid_and_lost(programs: &str, paid_after_ms: u64) -> World {
+    finished_and_lost(programs, |world| {
+        if programs.contains("signal.approve") {
+            world.store_approval("timed", "o-1");
+        }
+        world.live(paid_after_ms);
+        world.store_event("o-1", 2, "order_confirmed");
+        world.run();
+        world.store_event("o-2", 1, "order_placed");
+    })
+}
+
+/// Lets the recovery end, and returns how many orders were shipped in all.
+fn shipped_after_recovery(mut world: World) -> usize {
+    world.live(8_000);
+    retry_all(&mut world);
+    world.live(8_000);
+
+    assert_eq!(status(&world), Status::Completed);
+    assert_eq!(world.harness.store.table(super::Table::Recovery).count(), 0);
+    world.services.log_of("acme/o-1").iter().filter(|name| **name == "ship").count()
+}
+
+#[test]
+pub(super) fn a_late_payment_stays_ignored_whatever_had_ended_the_instance() {
+    for end in SILENT_ENDS {
+        let programs = format!("{end}\n  order.order_confirmed: {SHIP}\n");
+        assert_eq!(shipped_after_recovery(paid_and_lost(&programs, 5_000)), 0, "{end}");
+    }
+}
+
+#[test]
+fn a_payment_in_time_is_confirmed_by_its_command() {
+    for end in &SILENT_ENDS[1..4] {
+        let programs = format!(
+            "{end}\n  order.order_confirmed: {SHIP}\n  ship.accepted: {{ set: {{ shipped: true }} }}\n"
+        );
+        let mut world = paid_and_lost(&programs, 1_700);
+        let calls = world.services.calls;
+        world.live(8_000);
+
+        let instance = world.instance("timed", "acme", "o-1").expect("an instance");
+        assert_eq!(instance.state["shipped"], true, "{end}");
+        assert_eq!(world.services.calls, calls, "the stream answers the command: {end}");
+    }
+}
+
+#[test]
+fn a_timer_does_not_see_the_state_of_a_later_payment() {
+    let programs = format!(
+        "
+  order.order_placed: {{ set: {{ paid: false }} }}
+  signal.approve: {{ timers: [{{ name: deadline, after: 2s }}] }}
+  order.order_confirmed: {{ set: {{ paid: true }} }}
+  deadline.fired: [{{ when: '!state.paid', complete: true }}, {SHIP}]
+"
+    );
+    assert_eq!(shipped_after_recovery(paid_and_lost(&programs, 5_000)), 0);
+}
+
+#[test]
+fn a_new_payment_waits_for_the_decision_about_the_last_call() {
+    let programs = format!("{}\n  order.order_confirmed: {SHIP}\n", SILENT_ENDS[4]);
+    let mut world = finished_and_lost(&programs, |_| {});
+    world.live(2_000);
+    world.store_event("o-1", 2, "order_confirmed");
+    assert_eq!(shipped_after_recovery(world), 0);
 }

@@ -179,3 +179,14 @@ fn a_start_event_during_a_compensation_counts_as_ignored() {
     world.live(500);
     assert_eq!(world.instance("payment", "acme", "o-1").expect("an instance").ignored_starts(), 1);
 }
+
+#[test]
+fn a_copy_of_a_message_that_overtook_a_start_event_is_not_applied_to_its_run() {
+    let mut world = World::with_odd_saga(RUNS);
+    world.send_to_run("o-2", &[START], &json!(2));
+    world.send_to_run("o-3", &[START], &json!(3));
+    for _ in 0..2 {
+        world.send_to_run("end", &[FINISH], &Value::Null);
+        assert_eq!(world.number_of_run(), json!(3));
+    }
+}

@@ -1,0 +1,190 @@
+//! The old events of a rebuilt instance: did they come in time?
+//!
+//! A rebuild reads all events first. Signals, timers and the results of calls come later, although they may be older. So an
+//! event that the lost runner had ignored as too late could send a command now. To prevent that, the program of an old event
+//! is tried whenever something older may be missing.
+//!
+//! | the program of the event | the event |
+//! |---|---|
+//! | sends a command that the stream shows | is applied at once: it was in time |
+//! | sends a command that the stream does not show | waits for old signals and timers, and for the work in flight |
+//! | requests no work | waits for old signals and timers, unless work is in flight |
+//! | requests only effects | is applied at once: these effects wait for a decision |
+//!
+//! The instance may have finished with a call whose result is lost. So a new event or signal that would send a command also
+//! waits for the work in flight.
+//!
+//! An event waits among the late messages of its instance (`late`). An outcome that the stream shows joins them, and so ends
+//! their wait.
+//!
+//! Limit: [`WITHOUT_WORK_MAX`] events that request no work wait at once. Beyond that, the oldest one is applied.
+
+use super::finished_before::InstanceKey;
+use super::instance::{Instance, Status};
+use super::registry::faults;
+use super::steps::Step;
+use super::transition::{InstanceEvent, Sagas, WorkEnded};
+use super::{Incoming, keys};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use cloudlysis_manifest::program::Gas;
+use cloudlysis_manifest::program::contract::{self, Target, Then};
+
+/// Most events without work that wait in one instance. Their programs are tried again for each further event.
+const WITHOUT_WORK_MAX: usize = 16;
+
+/// The first work that some events would request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Forecast {
+    /// The command with this name.
+    Command(Name),
+    Nothing,
+    /// Only effects, or something that cannot be foreseen.
+    Other,
+}
+
+impl Sagas {
+    /// Whether the first of these messages must wait for the past of its instance. `place` is its place among the timers.
+    pub(super) fn waits_for_past<'m>(
+        &self,
+        instance: &Instance,
+        place: Wall,
+        messages: impl Iterator<Item = &'m Incoming> + Clone,
+    ) -> bool {
+        let (Some(definition), Some(Incoming::Happened(first))) =
+            (self.rebuilds_with(instance), messages.clone().next())
+        else {
+            return false;
+        };
+        let has_work = instance.unanswered().next().is_some();
+        let forecast = || self.forecast(definition, instance, messages);
+
+        if !self.reads_past_events() {
+            // The lost runner has stored an old signal only if the instance was open.
+            let is_event = first.stream_seq.is_some();
+            let is_new = first.stored_at > self.before.map(|before| before.at);
+            return (is_event && self.awaits_old_signals)
+                || ((is_event || is_new) && has_work && matches!(forecast(), Forecast::Command(_)));
+        }
+
+        let has_signals = definition.on_event.keys().any(|trigger| matches!(trigger, Trigger::Signal { .. }));
+        let passes_timer =
+            instance.timers.iter().any(|timer| timer.due <= place && self.passes_old_timer(instance, timer));
+        if !has_signals && !passes_timer && !has_work {
+            return false;
+        }
+
+        match forecast() {
+            Forecast::Command(_) => true,
+            Forecast::Nothing => !has_work && instance.late.len() <= WITHOUT_WORK_MAX,
+            Forecast::Other => false,
+        }
+    }
+
+    /// The name of the command that the late messages of an instance would send, if they begin with an old event.
+    pub(super) fn unconfirmed_command(&self, instance: &Instance) -> Option<Name> {
+        let is_old = instance.late.first()?.message.event_seq()? <= self.before?.seen;
+        let definition = self.rebuilds_with(instance).filter(|_| is_old)?;
+
+        let messages = instance.late.iter().map(|late| &late.message);
+        match self.forecast(definition, instance, messages) {
+            Forecast::Command(name) => Some(name),
+            Forecast::Nothing | Forecast::Other => None,
+        }
+    }
+
+    /// The command that would show that the waiting events of this instance were in time, with its name. `None` if the
+    /// instance is not in the cache.
+    #[must_use]
+    pub fn trace_of_events(&self, key: InstanceKey<'_>) -> Option<(CommandId, Name)> {
+        let (tenant, saga, correlation) = key;
+        let instance = self.cache.get(&keys::saga(tenant, saga, correlation))?;
+
+        // The timer may change the state, and may send the same command.
+        if self.first_waits_for_timer(instance) {
+            return None;
+        }
+
+        let name = self.unconfirmed_command(instance)?;
+        Some((instance.coming_id(key, Step::Work(&name))?, name))
+    }
+
+    /// The stream shows the command of a waiting event. So the event is applied, and after it this outcome.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn confirm_events<I, O>(&mut self, ended: WorkEnded, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+        let key = keys::saga(&ended.tenant, &ended.saga.saga, &ended.saga.correlation);
+        let Some(mut instance) = self.load(&key, cx.txn())? else { return Ok(()) };
+
+        instance.put_last(Incoming::WorkEnded(Box::new(ended)));
+        cx.put(Table::Saga, &key, &instance.encode());
+        self.note_if_ready(&key, &instance);
+        Ok(())
+    }
+
+    /// The rows of the instances that began to wait for the old signals since the last call.
+    pub fn take_waiting_for_signals(&mut self) -> impl Iterator<Item = Vec<u8>> + use<> {
+        std::mem::take(&mut self.waiting_for_signals).into_iter()
+    }
+
+    /// The old signals are applied, so the instance with this row may be ready.
+    ///
+    /// # Errors
+    /// When its row cannot be read.
+    pub fn on_old_signals_applied(&mut self, key: &[u8], txn: &dyn ReadTxn) -> Result<(), Halt> {
+        if let Some(instance) = self.load(key, txn)? {
+            self.note_if_ready(key, &instance);
+        }
+        Ok(())
+    }
+
+    /// The definition of an instance, if it is being rebuilt.
+    fn rebuilds_with(&self, instance: &Instance) -> Option<&SagaDef> {
+        let is_rebuilt = instance.remade && instance.status == Status::Running && instance.steps.is_some();
+
+        // Injected fault: old events never wait.
+        if !is_rebuilt || self.config.faults.has(faults::SAGA_TRUSTS_OLD_EVENT) {
+            return None;
+        }
+        self.by_hash.get(&instance.definition).map(AsRef::as_ref)
+    }
+
+    /// Tries the programs of the messages in turn, until one requests work or ends the instance.
+    fn forecast<'m>(
+        &self,
+        definition: &SagaDef,
+        instance: &Instance,
+        messages: impl Iterator<Item = &'m Incoming>,
+    ) -> Forecast {
+        let mut state = instance.state.clone();
+        let mut has_ended = false;
+
+        for message in messages {
+            let Incoming::Happened(happened) = message else { break };
+            if self.is_for_other_run(definition, instance, happened) {
+                return Forecast::Other;
+            }
+
+            let InstanceEvent { trigger, event, .. } = &**happened;
+            let Some(program) = definition.on_event.get(trigger).filter(|_| !has_ended) else { continue };
+            let Ok(reaction) = contract::react(program, &state, event, &mut Gas::new(self.config.gas_max))
+            else {
+                return Forecast::Other;
+            };
+
+            match reaction.work.iter().find(|item| matches!(item.target, Target::Command(_))) {
+                Some(command) => return Forecast::Command(command.name.clone()),
+                None if !reaction.work.is_empty() => return Forecast::Other,
+                None => {}
+            }
+            has_ended = reaction.then != Then::Continue;
+            state = reaction.state;
+        }
+        Forecast::Nothing
+    }
+}
