@@ -111,6 +111,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::OUTBOX_LOOKS_AT_LAST,
     // A lane must be released while earlier entries of its tenant are only on disk. That is too rare.
     faults::OUTBOX_RELEASE_MOVES_CURSOR,
+    // A message must overtake a start event, and be delivered again in the next run. That is too rare.
+    faults::SAGA_RUN_TAKES_COPY,
     // See INV-SAGA-14 and INV-SAGA-15 above.
     faults::SAGA_SIGNAL_ID_SHARED,
     faults::SAGA_FIRST_READS_OLD_EVENTS,

@@ -452,14 +452,22 @@ fn was_applied(rows: &Committed<'_>, subject: &str) -> bool {
                 recurring::Row::decode(row).is_some_and(|row| row.running == running)
             })
         }
-        Some(Route::EffectResult { command, .. }) => any_instance(rows, |instance| {
-            instance.works.iter().any(|work| work.id == command && work.state != WorkState::InFlight)
-        }),
+        Some(Route::EffectResult { command, .. }) => has_ended(rows, &command),
         Some(Route::WorkflowEvent { id, .. }) => {
             !any_instance(rows, |instance| instance.timers.iter().any(|timer| timer.id == id))
         }
         Some(Route::Aggregate { .. }) | None => false,
     }
+}
+
+/// Whether a work item of a saga has ended. A new run replaces the row that had the work items of the run before it.
+fn has_ended(rows: &Committed<'_>, id: &CommandId) -> bool {
+    let is_in_flight = any_instance(rows, |instance| {
+        instance.works.iter().any(|work| work.id == *id && work.state == WorkState::InFlight)
+    });
+    let is_listed = any_instance(rows, |instance| instance.works.iter().any(|work| work.id == *id));
+    let may_be_replaced = any_instance(rows, |instance| instance.earlier_runs() > 0);
+    !is_in_flight && (is_listed || may_be_replaced)
 }
 
 fn any_instance(rows: &Committed<'_>, matches: impl Fn(Instance) -> bool) -> bool {

@@ -477,17 +477,44 @@ impl Runner {
 
     fn handle_input(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
         match input {
+            // Messages from the streams.
             Input::Delivered { source, delivery } => self.on_arrived(now, source, delivery, cx),
             Input::HeldDue { remaining } => self.on_held_due(now, remaining, cx),
             Input::Consumer { source, input } => {
                 let Some(consumer) = self.consumers.get_mut(&source) else { return Ok(()) };
                 consumer_cx(source, cx, |cx| consumer.handle(now, input, cx))
             }
+            Input::DeliveryApplied(pending_ack) => self.on_delivery_applied(pending_ack, cx),
+
+            // Sagas and schedules.
+            Input::SagaReceived(incoming) => self.on_received(now, &incoming, cx),
+            Input::SagaMessageArrived(incoming) => self.on_saga_message_arrived(now, &incoming, cx),
+            Input::LateDue(row) => self.on_late_due(now, &row, cx),
+            Input::OldSignalsDue => self.on_old_signals_due(now, cx),
+            Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
+            Input::CompensationFailed { undoing, cause } => {
+                self.on_compensation_failed(now, undoing, cause, cx)
+            }
+            Input::TimerChanged(change) => match *change {
+                TimerChange::Set(timer) => self.schedule.set(now, &timer, cx),
+                TimerChange::Cancelled { tenant, id } => self.schedule.cancel(&tenant, &id, cx),
+            },
+            Input::OccurrenceEnded(ended) => {
+                self.on_occurrence_ended(now, &ended, cx);
+                Ok(())
+            }
+
+            // The outbox and dead letters.
             Input::Outbox(input) => {
                 let settlement =
                     cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.handle(now, input, cx))?;
                 settlement.map_or(Ok(()), |settlement| self.on_settled(now, settlement, cx))
             }
+            Input::Enqueued(entry) => self.on_enqueued(now, &entry, cx),
+            Input::ReleaseDue { remaining } => self.on_release_due(now, remaining, cx),
+            Input::GivenUp { remaining } => self.on_given_up(now, remaining, cx),
+
+            // Effects.
             Input::Effect(input) => {
                 let ended =
                     cx.child(Input::Effect, Output::Effect, |cx| self.effects.handle(now, input, cx))?;
@@ -496,6 +523,13 @@ impl Runner {
                 }
                 Ok(())
             }
+            Input::EffectDispatched(command) => cx.child(Input::Effect, Output::Effect, |cx| {
+                self.effects.on_command(now, &command, Arrival::HandedOver, cx)
+            }),
+            Input::EffectDoubtful(command) => self.on_doubtful_effect(now, &command, Arrival::HandedOver, cx),
+
+            // The runner as a whole.
+            Input::OperatorRequest { ticket, operation } => self.on_operation(now, ticket, *operation, cx),
             Input::ConnectionChanged { connected } => {
                 for (source, consumer) in &mut self.consumers {
                     let input = consumer::Input::ConnectionChanged { connected };
@@ -509,31 +543,6 @@ impl Runner {
                 self.order = Order::default();
                 Ok(())
             }
-            Input::OperatorRequest { ticket, operation } => self.on_operation(now, ticket, *operation, cx),
-            Input::SagaReceived(incoming) => self.on_received(now, &incoming, cx),
-            Input::SagaMessageArrived(incoming) => self.on_saga_message_arrived(now, &incoming, cx),
-            Input::LateDue(row) => self.on_late_due(now, &row, cx),
-            Input::OldSignalsDue => self.on_old_signals_due(now, cx),
-            Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
-            Input::CompensationFailed { undoing, cause } => {
-                self.on_compensation_failed(now, undoing, cause, cx)
-            }
-            Input::ReleaseDue { remaining } => self.on_release_due(now, remaining, cx),
-            Input::TimerChanged(change) => match *change {
-                TimerChange::Set(timer) => self.schedule.set(now, &timer, cx),
-                TimerChange::Cancelled { tenant, id } => self.schedule.cancel(&tenant, &id, cx),
-            },
-            Input::Enqueued(entry) => self.on_enqueued(now, &entry, cx),
-            Input::GivenUp { remaining } => self.on_given_up(now, remaining, cx),
-            Input::EffectDispatched(command) => cx.child(Input::Effect, Output::Effect, |cx| {
-                self.effects.on_command(now, &command, Arrival::HandedOver, cx)
-            }),
-            Input::EffectDoubtful(command) => self.on_doubtful_effect(now, &command, Arrival::HandedOver, cx),
-            Input::OccurrenceEnded(ended) => {
-                self.on_occurrence_ended(now, &ended, cx);
-                Ok(())
-            }
-            Input::DeliveryApplied(pending_ack) => self.on_delivery_applied(pending_ack, cx),
             Input::Tick(Tick) => {
                 // Injected fault: each tick asks for the next one at once, instead of waiting for its deadline.
                 if self.config.faults.has(faults::RUNNER_TICK_FOLLOWS_TICK) {

@@ -162,14 +162,16 @@ impl Instance {
         self.works.iter().filter(|work| work.state == WorkState::InFlight && !self.has_late_outcome(&work.id))
     }
 
-    fn has_late_outcomes(&self) -> bool {
-        self.late.iter().any(|late| matches!(late.message, Incoming::WorkEnded(_)))
+    /// The ids of the work items whose outcomes are among the late messages.
+    pub(super) fn late_outcomes(&self) -> impl Iterator<Item = &CommandId> {
+        self.late.iter().filter_map(|late| match &late.message {
+            Incoming::WorkEnded(ended) => Some(&ended.work_id),
+            Incoming::Happened(_) | Incoming::TimerFired(_) | Incoming::Undoing(_) => None,
+        })
     }
 
     fn has_late_outcome(&self, work: &CommandId) -> bool {
-        self.late
-            .iter()
-            .any(|late| matches!(&late.message, Incoming::WorkEnded(ended) if ended.work_id == *work))
+        self.late_outcomes().any(|id| id == work)
     }
 
     /// Whether this pending timer has fired, and is among the late messages.
@@ -341,11 +343,11 @@ impl Sagas {
     fn first_must_wait(&self, instance: &Instance) -> bool {
         let Some(LateMessage { place, is_backlog, message }) = instance.late.first() else { return false };
 
-        let has_outcome = instance.has_late_outcomes();
+        let has_outcome = instance.late_outcomes().next().is_some();
         let delays_others = has_outcome || instance.timers.iter().any(|timer| instance.is_late(timer));
         let messages = instance.late.iter().map(|late| &late.message);
         self.first_waits_for_timer(instance)
-            || (!has_outcome && self.waits_for_past(instance, *place, messages))
+            || (!self.is_released_by_outcome(instance) && self.waits_for_past(instance, *place, messages))
             || self.waits_for_old_work(instance, message)
             || (!delays_others && self.waits_for_work(instance, message, *is_backlog))
     }
@@ -360,7 +362,7 @@ impl Sagas {
     /// An old event loses its grace period if the stream does not show its command: then the timer had come first.
     fn lost_grace_ms(&self, instance: &Instance) -> u64 {
         let is_unconfirmed = !self.reads_past_events()
-            && !instance.has_late_outcomes()
+            && !self.is_released_by_outcome(instance)
             && self.unconfirmed_command(instance).is_some();
         if is_unconfirmed { GRACE_MS } else { 0 }
     }

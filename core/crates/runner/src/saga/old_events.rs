@@ -14,8 +14,8 @@
 //! The instance may have finished with a call whose result is lost. So a new event or signal that would send a command also
 //! waits for the work in flight.
 //!
-//! An event waits among the late messages of its instance (`late`). An outcome that the stream shows joins them, and so ends
-//! their wait.
+//! An event waits among the late messages of its instance (`late`). An outcome that the stream shows joins them, and ends
+//! their wait. But if they would send a command, only the outcome of that command ends it.
 //!
 //! Limit: [`WITHOUT_WORK_MAX`] events that request no work wait at once. Beyond that, the oldest one is applied.
 
@@ -60,17 +60,24 @@ impl Sagas {
         else {
             return false;
         };
-        let has_work = instance.unanswered().next().is_some();
         let forecast = || self.forecast(definition, instance, messages);
 
-        if !self.reads_past_events() {
-            // The lost runner has stored an old signal only if the instance was open.
-            let is_event = first.stream_seq.is_some();
-            let is_new = first.stored_at > self.before.map(|before| before.at);
-            return (is_event && self.awaits_old_signals)
-                || ((is_event || is_new) && has_work && matches!(forecast(), Forecast::Command(_)));
+        if self.reads_past_events() {
+            self.waits_while_reading(definition, instance, place, forecast)
+        } else {
+            self.waits_after_reading(instance, first, forecast)
         }
+    }
 
+    /// Whether an event waits while the past events are being read. See the table in the module documentation.
+    fn waits_while_reading(
+        &self,
+        definition: &SagaDef,
+        instance: &Instance,
+        place: Wall,
+        forecast: impl FnOnce() -> Forecast,
+    ) -> bool {
+        let has_work = instance.unanswered().next().is_some();
         let has_signals = definition.on_event.keys().any(|trigger| matches!(trigger, Trigger::Signal { .. }));
         let passes_timer =
             instance.timers.iter().any(|timer| timer.due <= place && self.passes_old_timer(instance, timer));
@@ -83,6 +90,32 @@ impl Sagas {
             Forecast::Nothing => !has_work && instance.late.len() <= WITHOUT_WORK_MAX,
             Forecast::Other => false,
         }
+    }
+
+    /// Whether a message waits after the past events were read: for the old signals, or for the work in flight.
+    fn waits_after_reading(
+        &self,
+        instance: &Instance,
+        message: &InstanceEvent,
+        forecast: impl FnOnce() -> Forecast,
+    ) -> bool {
+        let is_event = message.stream_seq.is_some();
+        if is_event && self.awaits_old_signals {
+            return true;
+        }
+
+        // An old signal does not wait: the lost runner has stored it only if the instance was open.
+        let is_new = message.stored_at > self.before.map(|before| before.at);
+        let has_work = instance.unanswered().next().is_some();
+        (is_event || is_new) && has_work && matches!(forecast(), Forecast::Command(_))
+    }
+
+    /// Whether an outcome among the late messages ends their wait for the past.
+    pub(super) fn is_released_by_outcome(&self, instance: &Instance) -> bool {
+        // The command of a waiting event is not requested yet. The outcome of earlier work does not show that the event
+        // was in time.
+        let is_requested = |id: &CommandId| instance.works.iter().any(|work| work.id == *id);
+        instance.late_outcomes().any(|id| !is_requested(id) || self.unconfirmed_command(instance).is_none())
     }
 
     /// The name of the command that the late messages of an instance would send, if they begin with an old event.

@@ -45,6 +45,7 @@ cloudlysis_machine::register! {
         SAGA_HIDES_IGNORED_START = "SagaHidesIgnoredStart", "a finished instance ignores a new start event, and does not report it";
         SAGA_RUNS_SHARE_IDS = "SagaRunsShareIds", "runs whose start events have the same time request work with the same ids";
         SAGA_RUNS_OUT_OF_ORDER = "SagaRunsOutOfOrder", "of the start events that have waited for the end of a run, the last one comes first";
+        SAGA_RUN_TAKES_COPY = "SagaRunTakesCopy", "a run gets a copy of a message that the run before it has applied";
         SAGA_RUN_TAKES_ALL = "SagaRunTakesAll", "the open run gets the messages for the next one";
         SAGA_UNPINS_TOO_SOON = "SagaUnpinsTooSoon", "a definition is deleted when the first of its instances finishes";
         SAGA_DISPATCH_AHEAD = "SagaDispatchAhead", "an effect is dispatched while a command of its instance is still in the outbox";

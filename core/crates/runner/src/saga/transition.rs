@@ -269,7 +269,10 @@ impl Sagas {
             instance.starts.remember(cause);
         }
 
-        instance.starts.note_applied(cause);
+        // Injected fault: the next run does not know that this message was applied.
+        if !self.config.faults.has(faults::SAGA_RUN_TAKES_COPY) {
+            instance.starts.note_applied(cause);
+        }
 
         let moment = self.event_time(now, happened, &mut instance);
         instance.reacted_to = instance.reacted_to.max(*stream_seq);

@@ -27,7 +27,8 @@ use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
     SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST,
     SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL,
-    SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TRUSTS_OLD_EVENT, SAGA_TRUSTS_OLD_TIMER,
+    SAGA_RUN_TAKES_COPY, SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TRUSTS_OLD_EVENT,
+    SAGA_TRUSTS_OLD_TIMER,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
@@ -80,6 +81,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_TRUSTS_OLD_EVENT, rebuilt::a_late_payment_stays_ignored_whatever_had_ended_the_instance),
     (SAGA_KEEPS_UNSENT_COMMANDS, rebuilt::a_command_that_the_lost_runner_did_not_request_is_not_sent),
     (SAGA_LATE_COMES_FIRST, order::late_messages_wait_with_a_timer_that_waits_for_a_command),
+    (SAGA_RUN_TAKES_COPY, runs::a_copy_of_a_message_that_overtook_a_start_event_is_not_applied_to_its_run),
     (SAGA_RUN_TAKES_ALL, runs::a_message_that_the_open_run_ignores_is_kept_for_the_next_run),
     (faults::TIMER_OVERTAKES_STREAM, order::a_payment_in_time_comes_first_after_an_outage),
     (faults::MESSAGE_OVERTAKES_TIMER, order::a_late_payment_comes_second_after_an_outage),
@@ -325,6 +327,7 @@ impl World {
             order_events("acme", "noted", self.command_events.len() as u64 + 1, &["order_noted"]);
         (message.tenant, message.aggregate, message.id) = (tenant.clone(), aggregate.clone(), id.clone());
         message.command_id = Some(command_id.clone());
+        message.timestamp = Some(self.harness.now.wall.rfc3339());
         let mut headers = message.context.headers(tenant);
         headers.append(headers::NATS_MSG_ID, &event_message_id(tenant, aggregate, id, Some(command_id)));
         let subject = message.route().subject();

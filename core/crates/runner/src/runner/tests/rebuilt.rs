@@ -338,3 +338,32 @@ fn a_new_payment_waits_for_the_decision_about_the_last_call() {
     world.store_event("o-1", 2, "order_confirmed");
     assert_eq!(shipped_after_recovery(world), 0);
 }
+
+#[test]
+fn the_outcome_of_another_command_does_not_confirm_a_late_payment() {
+    let programs = format!(
+        "
+  order.order_placed: {{ work: [{{ name: hold, command: {{ aggregate: order, id: o-9, name: ship }} }}] }}
+  signal.approve: {{ timers: [{{ name: closing, after: 1s }}] }}
+  closing.fired: {{ complete: true }}
+  order.order_confirmed: {SHIP}
+"
+    );
+
+    // The stream has the outcome of the first command only after the payment.
+    let mut first = World::new(config_with(&programs));
+    first.run();
+    first.services.aggregates_are_down = true;
+    first.store_event("o-1", 1, "order_placed");
+    first.live(500);
+    first.store_approval("timed", "o-1");
+    first.live(2_000);
+    first.store_event("o-1", 2, "order_confirmed");
+    first.live(500);
+    first.services.aggregates_are_down = false;
+    first.live(30_000);
+    first.store_event("o-2", 1, "order_placed");
+    first.live(8_000);
+
+    assert_eq!(shipped_after_recovery(lost(first, &programs)), 0);
+}

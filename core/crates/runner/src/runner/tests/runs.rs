@@ -181,7 +181,7 @@ fn a_start_event_during_a_compensation_counts_as_ignored() {
 }
 
 #[test]
-fn a_copy_of_a_message_that_overtook_a_start_event_is_not_applied_to_its_run() {
+pub(super) fn a_copy_of_a_message_that_overtook_a_start_event_is_not_applied_to_its_run() {
     let mut world = World::with_odd_saga(RUNS);
     world.send_to_run("o-2", &[START], &json!(2));
     world.send_to_run("o-3", &[START], &json!(3));
