@@ -311,13 +311,9 @@ impl Sagas {
                 || self.waits_for_past(instance, place, iter::once(incoming))
         });
 
+        let previous = self.last_before(instance, incoming, place);
+
         // Late messages may wait for this very outcome, so it waits only for timers.
-        let grace_ms =
-            if matches!(incoming, Incoming::TimerFired(_)) { self.lost_grace_ms(instance) } else { 0 };
-        let earlier_place = place.map(|place| Wall::from_ms(place.as_ms().saturating_sub(grace_ms)));
-        let previous = instance.late.iter().rposition(|late| {
-            late.precedes(incoming, earlier_place) || self.came_before_timer(instance, late, incoming)
-        });
         let is_outcome = matches!(incoming, Incoming::WorkEnded(_));
         if !waits_itself && (previous.is_none() || is_outcome) {
             return None;
@@ -326,6 +322,19 @@ impl Sagas {
         let position = previous.map_or(0, |previous| previous + 1);
         let place = previous.map(|previous| instance.late[previous].place).max(place)?;
         Some((position, LateMessage { place, is_backlog, message: incoming.clone() }))
+    }
+
+    /// The position of the last late message that comes before `incoming`, which has this place.
+    fn last_before(&self, instance: &Instance, incoming: &Incoming, place: Option<Wall>) -> Option<usize> {
+        let is_timer = matches!(incoming, Incoming::TimerFired(_));
+        let lost_ms = if is_timer { self.lost_grace_ms(instance) } else { 0 };
+        let place_for_events = place.map(|place| Wall::from_ms(place.as_ms().saturating_sub(lost_ms)));
+
+        instance.late.iter().rposition(|late| {
+            // Only events can lose their grace period. The stream says nothing about a signal.
+            let place = if late.message.event_seq().is_some() { place_for_events } else { place };
+            late.precedes(incoming, place) || self.came_before_timer(instance, late, incoming)
+        })
     }
 
     /// Whether the instance has a late message that need not wait any more.
