@@ -73,6 +73,6 @@ pub use cloudlysis_machine::{
     backoff, calendar, cx, drain, driver, faults, halt, invariants, json, marks, operator, outcome, store,
     time, wire,
 };
-pub use cloudlysis_manifest::{access, manifest, program, source};
+pub use cloudlysis_manifest::{access, cel, manifest, program, source};
 pub use cloudlysis_projection::{projection, query};
 pub use cloudlysis_runner::{recurring, runner, saga, schedule};

@@ -9,7 +9,7 @@ use cloudlysis_core::calendar::cron::Cron;
 use cloudlysis_core::calendar::{self, Cadence};
 use cloudlysis_core::program::dag::Expression;
 use cloudlysis_core::program::reader::Reader;
-use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
+use cloudlysis_core::program::{Expected, GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::source::yaml;
 use serde_json::json;
 
@@ -26,15 +26,19 @@ pub fn run(data: &[u8]) {
     }
 }
 
-fn check_expression(source: &str) {
+/// Compiles an expression that reads `state`.
+pub(super) fn compile(source: &str) -> Option<Expression> {
     // A string in JSON is also a string in YAML.
-    let Ok(node) = yaml::parse("fuzz.yaml", &json!(source).to_string()) else { return };
+    let node = yaml::parse("fuzz.yaml", &json!(source).to_string()).ok()?;
     let mut errors = Vec::new();
-    let Some(expression) = Expression::compile(&node, &["state"], &mut Reader::new("fuzz.yaml", &mut errors))
-    else {
-        assert!(!errors.is_empty(), "refused without a reason");
-        return;
-    };
+    let expression =
+        Expression::compile(&node, &["state"], Expected::Value, &mut Reader::new("fuzz.yaml", &mut errors));
+    assert!(expression.is_some() || !errors.is_empty(), "refused without a reason");
+    expression
+}
+
+fn check_expression(source: &str) {
+    let Some(expression) = compile(source) else { return };
 
     let state = json!({
         "n": 7, "min": i64::MIN, "max": u64::MAX, "f": 1.5, "s": "Grüße 12.50", "t": "2026-10-25T00:30:00Z",

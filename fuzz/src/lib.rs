@@ -7,6 +7,7 @@ pub mod api;
 pub mod archives;
 pub mod credentials;
 pub mod envelopes;
+pub mod expression_cost;
 pub mod expressions;
 pub mod headers;
 pub mod log_store;
@@ -27,6 +28,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("archives", archives::run),
     ("credentials", credentials::run),
     ("envelopes", envelopes::run),
+    ("expression_cost", expression_cost::run),
     ("expressions", expressions::run),
     ("headers", headers::run),
     ("log_store", log_store::run),

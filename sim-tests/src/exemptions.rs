@@ -34,8 +34,8 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         invariant: invariants::PRG_1,
         reason: "A fault would need a clock, randomness or state between runs, and programs have none. \
                  Worlds are also run twice and compared.",
-        file: "core/crates/manifest/src/program/expr/tests.rs",
-        test: "the_same_expression_always_uses_the_same_gas",
+        file: "core/crates/manifest/src/cel/tests/limits.rs",
+        test: "an_expression_needs_exactly_its_gas",
     },
     Exemption {
         invariant: invariants::CONSUMER_5,

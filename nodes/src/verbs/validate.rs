@@ -5,13 +5,16 @@ use crate::cli::ValidateArguments;
 use cloudlysis_backends::aggregate::unknown::{self, Example, Read, UnknownEventTypes};
 use cloudlysis_core::access::grants::Grants;
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::source::SourceFile;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_gateway::authentication::read_grants;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
 use cloudlysis_process::application::{self, ApplicationError, Diagnostics};
+use cloudlysis_simulator::Suite;
 use serde_json::{Value, json};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -54,15 +57,36 @@ pub(super) async fn run(arguments: &ValidateArguments) -> Result<(), VerbError> 
 }
 
 fn load(arguments: &ValidateArguments) -> Result<ValidApplication, ApplicationError> {
-    let (app, warnings) =
-        application::check(&arguments.application.app_dir, &arguments.application.overrides())?;
+    let folder = &arguments.application.app_dir;
+    let manifests = application::read_manifests(folder)?;
+    let (app, mut warnings) = application::load_files(&manifests, &arguments.application.overrides())?;
+    let app = Arc::new(app);
     let grants = arguments.grants.as_ref().map(|path| read_grants(path, Some(&app.roles))).transpose()?;
+
+    // A node still loads these, because earlier releases did.
+    if let Some(errors) = warnings.take_certain() {
+        return Err(ApplicationError::Diagnostics(errors));
+    }
+
+    warnings.append(check_tests(folder, &app, &manifests));
 
     // With `--strict`, warnings are errors.
     if arguments.strict && !warnings.is_empty() {
         return Err(ApplicationError::Diagnostics(warnings));
     }
-    Ok(ValidApplication { app: Arc::new(app), warnings, grants })
+    Ok(ValidApplication { app, warnings, grants })
+}
+
+/// The mistakes in the tests and the simulations. They are warnings, because a node does not need these files.
+fn check_tests(folder: &Path, app: &Arc<App>, manifests: &[SourceFile]) -> Diagnostics {
+    // `test` and `simulate` report files that cannot be read.
+    let files = ["tests", "simulation"]
+        .map(|name| application::read_within(folder, name).unwrap_or_default())
+        .concat();
+
+    let mut found = Suite::check(app, manifests, &files);
+    found.iter_mut().for_each(|diagnostic| diagnostic.is_warning = true);
+    Diagnostics::of(found, &files)
 }
 
 fn json_of_error(error: &ApplicationError) -> Value {

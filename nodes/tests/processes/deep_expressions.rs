@@ -39,9 +39,8 @@ const TEST: &str = "\
         views: { totals/c-1: { total: 1000 } }
 ";
 
-/// An application in which each program has the expression `1+1+…`, with this number of levels.
-fn application(levels: usize) -> TempDir {
-    let sum = vec!["1"; levels].join("+");
+/// An application in which each program has this expression.
+fn application(expression: &str) -> TempDir {
     let app = tempfile::tempdir().expect("a directory");
 
     for (file, text) in [
@@ -52,7 +51,7 @@ fn application(levels: usize) -> TempDir {
     ] {
         let path = app.path().join(file);
         fs::create_dir_all(path.parent().expect("a folder")).expect("made");
-        fs::write(path, text.replace("SUM", &sum)).expect("written");
+        fs::write(path, text.replace("SUM", expression)).expect("written");
     }
     app
 }
@@ -67,7 +66,18 @@ async fn run(app: &TempDir, arguments: &[&str]) -> (Option<i32>, Process) {
 
 #[tokio::test]
 async fn the_deepest_expression_runs_in_tests_worlds_and_nodes() {
-    let app = application(1_000);
+    // The longest sum, the most brackets, and the longest chain of other operations.
+    for expression in [
+        format!("1000{}", "+0".repeat(2_040)),
+        format!("{}1000{}", "int(".repeat(128), ")".repeat(128)),
+        format!("optional.none(){}.orValue(1000)", ".a".repeat(1_090)),
+    ] {
+        runs_everywhere(&expression).await;
+    }
+}
+
+async fn runs_everywhere(expression: &str) {
+    let app = application(expression);
     for verb in [&["validate"][..], &["test"], &["simulate", "--seeds", "1"]] {
         let (code, process) = run(&app, verb).await;
         assert_eq!(code, Some(0), "{verb:?}: {}{}", process.out(), process.log());
@@ -87,11 +97,13 @@ async fn the_deepest_expression_runs_in_tests_worlds_and_nodes() {
 
 #[tokio::test]
 async fn a_deeper_expression_is_refused() {
-    // The second one is as deep as the limit on the length allows.
-    for levels in [1_001, 2_048] {
-        let app = application(levels);
+    for (expression, error) in [
+        (format!("{}1{}", "(".repeat(2_000), ")".repeat(2_000)), "levels of brackets"),
+        (format!("optional.none(){}", ".a".repeat(2_000)), "levels of operations"),
+    ] {
+        let app = application(&expression);
         let (code, process) = run(&app, &["validate"]).await;
         assert_eq!(code, Some(1), "{}", process.log());
-        assert!(process.log().contains("more than 1000 levels"), "{}", process.log());
+        assert!(process.log().contains(error), "{}", process.log());
     }
 }

@@ -56,7 +56,7 @@ events:
     set: { n: = state.n + 1 }
 ";
 
-/// A view that needs 8000 comparisons for each event with twenty numbers.
+/// A view that needs up to 91,000 comparisons for each event with 45 numbers.
 const SLOW_VIEW: &str = "
 projection: slow
 on:
@@ -84,7 +84,7 @@ pub(crate) async fn slow_events_of_one_tenant_do_not_delay_the_others(world: Wor
     let mut node = world.start_dev_of(app.path().to_str().expect("text"), "data", &[]).await;
     node.ready().await;
     let shop = node.shop();
-    let numbers: Vec<u32> = (0..20).collect();
+    let numbers: Vec<u32> = (0..45).collect();
     let last = 200;
     for id in 0..=last {
         let add = Command::new("acme", "counter", &format!("c-{id}"), "add");

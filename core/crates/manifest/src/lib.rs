@@ -3,7 +3,8 @@
 //! | module | contents |
 //! |---|---|
 //! | [`source`] | files, YAML, and diagnostics with their positions |
-//! | [`program`] | expressions, templates and programs |
+//! | [`cel`] | the language of expressions: its parser, its evaluator and its types |
+//! | [`program`] | templates and programs, which contain expressions |
 //! | [`query`] | the syntax of filters, sort orders and indexes |
 //! | [`access`] | roles and grants: who may do what, for which tenant |
 //! | [`manifest`] | the application, with all its definitions |
@@ -13,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod cel;
 pub mod manifest;
 pub mod program;
 pub mod query;

@@ -6,6 +6,7 @@ pub mod watch;
 
 use cloudlysis_core::manifest::{App, Diagnostic, Overrides, SourceFile};
 use cloudlysis_core::program::Natives;
+use cloudlysis_core::source::Certainty;
 use excerpt::Excerpt;
 use folder::{FILES_MAX, Found};
 use miette::{Diagnostic as MietteDiagnostic, LabeledSpan, Severity, SourceCode};
@@ -57,7 +58,8 @@ pub struct Diagnostics {
 
 impl Diagnostics {
     /// Adds the excerpts from the files.
-    fn of(diagnostics: Vec<Diagnostic>, files: &[SourceFile]) -> Self {
+    #[must_use]
+    pub fn of(diagnostics: Vec<Diagnostic>, files: &[SourceFile]) -> Self {
         let with_excerpt = |diagnostic: Diagnostic| {
             let source = files.iter().find(|file| file.path == diagnostic.file);
             SourceDiagnostic::new(diagnostic, source.map_or("", |file| &file.text))
@@ -70,6 +72,21 @@ impl Diagnostics {
         self.entries.len()
     }
 
+    pub fn append(&mut self, mut others: Self) {
+        self.entries.append(&mut others.entries);
+    }
+
+    /// The warnings about things that can never work, as errors; `None` if there are none.
+    #[must_use]
+    pub fn take_certain(&mut self) -> Option<Self> {
+        let mut entries: Vec<_> = self
+            .entries
+            .extract_if(.., |entry| entry.diagnostic.finding == Some(Certainty::Certain))
+            .collect();
+        entries.iter_mut().for_each(|entry| entry.diagnostic.is_warning = false);
+        (!entries.is_empty()).then_some(Self { entries })
+    }
+
     /// Only a list of warnings can be empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
@@ -80,7 +97,7 @@ impl Diagnostics {
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
         let to_json = |entry: &SourceDiagnostic| {
-            let Diagnostic { file, span, message, help, is_warning: _ } = &entry.diagnostic;
+            let Diagnostic { file, span, message, help, .. } = &entry.diagnostic;
             let (line, column) = entry.excerpt.position();
             serde_json::json!({
                 "file": file, "line": line, "column": column,
@@ -119,11 +136,10 @@ struct SourceDiagnostic {
 
 impl SourceDiagnostic {
     fn new(diagnostic: Diagnostic, source: &str) -> Self {
-        let Diagnostic { file, span, message, help, is_warning } = diagnostic;
-        let excerpt = Excerpt::around(&file, source, span);
-        let message = truncate_text(message);
-        let help = help.map(truncate_text);
-        Self { diagnostic: Diagnostic { file, span, message, help, is_warning }, excerpt }
+        let excerpt = Excerpt::around(&diagnostic.file, source, diagnostic.span);
+        let message = truncate_text(diagnostic.message);
+        let help = diagnostic.help.map(truncate_text);
+        Self { diagnostic: Diagnostic { message, help, ..diagnostic }, excerpt }
     }
 }
 

@@ -2,9 +2,10 @@
 //!
 //! - Objects are compared by the fields that are written. A field that does not exist counts as `null`.
 //! - Lists must have the same length and order. If they have not, only the items without a partner are reported.
-//! - Numbers are compared by their value: `3` is `3.0`.
+//! - Numbers are compared by their value: `3` is `3.0`. So are timestamps: `…T10:00:00Z` is `…T10:00:00.000Z`.
 
 use cloudlysis_core::source::yaml::{Node, Span, Yaml};
+use cloudlysis_core::time::ns_since_1970;
 use serde_json::{Number, Value};
 
 /// The largest number of comparisons to find the partners of items.
@@ -43,9 +44,16 @@ fn matches(expected: &Node, actual: &Value) -> bool {
         (Yaml::Int(_) | Yaml::Float(_), Value::Number(actual)) => {
             matches!(expected.to_json(), Value::Number(expected) if is_same(&expected, actual))
         }
+        (Yaml::Text(expected), Value::String(actual)) => expected == actual || is_same_time(expected, actual),
         (Yaml::Null | Yaml::Bool(_) | Yaml::Text(_), _) => expected.to_json() == *actual,
         (Yaml::Map(_) | Yaml::List(_) | Yaml::Int(_) | Yaml::Float(_), _) => false,
     }
+}
+
+/// Only times in UTC: a test may be about an offset.
+fn is_same_time(one: &str, other: &str) -> bool {
+    let time = |text: &str| ns_since_1970(text).filter(|_| text.ends_with('Z'));
+    time(one).is_some_and(|one| time(other) == Some(one))
 }
 
 /// Whole numbers are compared exactly, because `f64` would round large ones.

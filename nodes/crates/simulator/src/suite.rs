@@ -11,6 +11,7 @@ use crate::{compare, panics};
 use cloudlysis_core::Wall;
 use cloudlysis_core::manifest::{App, SourceFile};
 use cloudlysis_core::program::reader::Reader;
+use cloudlysis_core::source::Diagnostic;
 use cloudlysis_core::source::yaml::Span;
 use cloudlysis_core::wire::id::TenantId;
 use serde_json::Value;
@@ -124,6 +125,8 @@ impl Suite {
             simulations.push(Simulation::generated(app, &sources));
         }
 
+        simulation::keep_errors(&mut errors);
+
         // A simulation with errors would make its saved scenarios look wrong too.
         if errors.is_empty() {
             for (file, saved) in tests.iter().filter_map(|(file, test)| Some((file, test.saved.as_ref()?))) {
@@ -136,6 +139,22 @@ impl Suite {
         }
         let files = files.into_iter().map(TestFile::new).collect();
         Ok(Self { app: Arc::clone(app), sources, simulations, files, tests })
+    }
+
+    /// All errors in the files of tests and simulations, and the findings of the type checker.
+    #[must_use]
+    pub fn check(app: &Arc<App>, manifests: &[SourceFile], files: &[SourceFile]) -> Vec<Diagnostic> {
+        let (simulations, tests): (Vec<_>, Vec<_>) =
+            files.iter().cloned().partition(|file| file.path.starts_with(simulation::FOLDER));
+
+        let mut found = Vec::new();
+        for file in &tests {
+            test_case::read(file, app, &mut found);
+        }
+        if !simulations.is_empty() {
+            Simulation::read_all(app, &Arc::new(Sources::of(manifests)), &simulations, &mut found);
+        }
+        found
     }
 
     #[must_use]

@@ -68,8 +68,12 @@ impl Aggregate {
 
         // An event that cannot be applied must not get into the log: the aggregate could never be read again.
         let mut next = record;
-        for event in &message.events {
-            if let Err(error) = next.evolve(definition, (&message, event), &self.config) {
+        for (position, event) in message.events.iter().enumerate() {
+            let is_last = position + 1 == message.events.len();
+            let applied = next.evolve(definition, (&message, event), &self.config);
+            let checked =
+                applied.and_then(|()| if is_last { next.check_state(definition, event) } else { Ok(()) });
+            if let Err(error) = checked {
                 let failure = event_failed(definition, command, event, &error);
                 self.on_inapplicable_event(now, key, expected_last_seq, failure, cx);
                 return;

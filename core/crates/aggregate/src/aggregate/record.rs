@@ -11,7 +11,8 @@ use cloudlysis_machine::wire::envelope::{COMMAND_REFUSED, Event, EventMessage, G
 use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_manifest::manifest::AggregateDef;
-use cloudlysis_manifest::program::contract::{self, Refusal};
+use cloudlysis_manifest::program::contract::Refusal;
+use cloudlysis_manifest::program::dag::SizeBound;
 use cloudlysis_manifest::program::{Gas, ProgramError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -39,6 +40,8 @@ pub struct Record {
     /// decided.
     #[serde(skip)]
     pub(super) is_outdated: bool,
+    #[serde(skip)]
+    pub(super) size: SizeBound,
 }
 
 /// The state with the events that come after missing versions. No command is decided on it until an operator accepts
@@ -108,6 +111,7 @@ impl Record {
             fold: definition.fold.clone(),
             behind: None,
             is_outdated: false,
+            size: SizeBound::default(),
         }
     }
 
@@ -210,6 +214,19 @@ impl Record {
         self.evolve_with(definition, message, event, config.gas_max, config.faults)
     }
 
+    /// Checks the state after the last event of a command against its schema. A replay does not: its events are facts.
+    pub(super) fn check_state(&self, definition: &AggregateDef, last: &Event) -> Result<(), EvolveError> {
+        let (Some(schema), Some((_, program))) = (&definition.schemas.state, definition.event(&last.kind))
+        else {
+            return Ok(());
+        };
+
+        let located = |error: ProgramError| error.at(program.line_of_case(0).map(str::to_owned));
+        schema
+            .check("state", &self.state)
+            .map_err(|error| EvolveError::Program { event: last.kind.clone(), error: located(error) })
+    }
+
     /// Applies all events of the message with this sequence to the [`tip`](Self::tip).
     pub(super) fn apply(
         &mut self,
@@ -255,7 +272,7 @@ impl Record {
             input = upcast.apply(input, &mut gas).map_err(failed)?;
         }
 
-        self.state = contract::evolve(program, &self.state, &input, &mut gas).map_err(failed)?;
+        program.evolve(&mut self.state, &mut self.size, &input, &mut gas).map_err(failed)?;
         self.version = version;
         Ok(())
     }

@@ -15,7 +15,8 @@
 
 use super::caller::{Caller, CallerGrant, Credential, GrantedTenants, Rights};
 use super::role::{NODE_ROLE, Roles};
-use super::{GAS_MAX, Lines, holds};
+use super::{GAS_MAX, holds};
+use crate::program::Expected;
 use crate::program::Gas;
 use crate::program::dag::Expression;
 use crate::program::reader::{Fields, Reader};
@@ -94,8 +95,7 @@ impl Grants {
         let node = yaml::parse(&file.path, &file.text).map_err(|error| vec![*error])?;
         let mut all = Self::default();
         let mut errors = Vec::new();
-        let lines = Lines::of(file);
-        let reader = &mut Reader::new(&file.path, &mut errors);
+        let reader = &mut Reader::new(&file.path, &mut errors).with_text(&file.text);
 
         let mut fields = Fields::of(&node, "grants file", reader);
         // A section is null when its last entry was deleted. The file must stay valid, or the entry would stay in use.
@@ -110,7 +110,7 @@ impl Grants {
 
         let issuer_names: Vec<&str> = issuers.iter().map(|(key, _)| key.text.as_str()).collect();
         for node in grants.map(|node| reader.items(node)).unwrap_or_default() {
-            if let Some((credential, grant)) = read_grant(node, &issuer_names, roles, &lines, reader) {
+            if let Some((credential, grant)) = read_grant(node, &issuer_names, roles, reader) {
                 all.grants.entry(credential).or_default().push(grant);
             }
         }
@@ -282,7 +282,6 @@ fn read_grant(
     node: &Node,
     issuers: &[&str],
     known: Option<&Roles>,
-    lines: &Lines<'_>,
     reader: &mut Reader<'_>,
 ) -> Option<(Credential, Grant)> {
     let mut fields = Fields::of(node, "grant", reader);
@@ -309,7 +308,7 @@ fn read_grant(
     };
 
     let when = match when {
-        Some(when) => Some(Expression::compile(when, &INPUTS, reader)?),
+        Some(when) => Some(compile(when, Expected::Condition, reader)?),
         None => None,
     };
     let roles = reader
@@ -322,16 +321,23 @@ fn read_grant(
             None => reader.name(role),
         })
         .collect();
-    let origin = lines.origin(node.span);
+    let origin = reader.line_of(node.span).into();
     let tenants = read_tenants(tenants?, reader)?;
     Some((credential, Grant { origin, when, roles, tenants }))
+}
+
+/// Compiles an expression, and checks its types.
+fn compile(node: &Node, expected: Expected, reader: &mut Reader<'_>) -> Option<Expression> {
+    let mut expression = Expression::compile(node, &INPUTS, expected, reader)?;
+    expression.infer(&super::variables([]), reader);
+    Some(expression)
 }
 
 fn read_tenants(node: &Node, reader: &mut Reader<'_>) -> Option<Tenants> {
     match node.to_json().as_str() {
         Some("all") => return Some(Tenants::Fixed(GrantedTenants::All)),
         Some(text) if text.starts_with('=') => {
-            return Expression::compile(node, &INPUTS, reader).map(Tenants::Computed);
+            return compile(node, Expected::Value, reader).map(Tenants::Computed);
         }
         Some(_) | None => {}
     }

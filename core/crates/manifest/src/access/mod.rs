@@ -28,34 +28,22 @@ pub use role::{NODE_ROLE, Role, Roles};
 pub use rows::{RowRule, RowRules};
 pub use verb::{AdminVerb, Scope};
 
+use crate::cel::{Kind, Type, Variables};
 use crate::program::dag::Expression;
 use crate::program::{Gas, ProgramError};
-use crate::source::SourceFile;
-use crate::source::yaml::Span;
 use serde_json::Value;
-use std::sync::Arc;
 
 /// The gas limit of one condition.
 const GAS_MAX: u64 = 100_000;
 
 fn holds(condition: &Expression, inputs: &[(&str, &Value)], gas: &mut Gas) -> Result<bool, ProgramError> {
-    let not_boolean = || ProgramError::Output { detail: "a condition must return a bool".to_owned() };
-    condition.run(inputs, gas)?.as_bool().ok_or_else(not_boolean)
+    Ok(condition.run(inputs, gas)? == true)
 }
 
-/// Names positions in a file as `FILE:LINE`.
-struct Lines<'f> {
-    path: &'f str,
-    /// The position of each line break.
-    ends: Vec<usize>,
-}
-
-impl<'f> Lines<'f> {
-    fn of(file: &'f SourceFile) -> Self {
-        Self { path: &file.path, ends: file.text.match_indices('\n').map(|(at, _)| at).collect() }
-    }
-
-    fn origin(&self, span: Span) -> Arc<str> {
-        format!("{}:{}", self.path, self.ends.partition_point(|end| *end < span.start) + 1).into()
-    }
+/// The types of the variables of a rule: those that all rules have, and further ones.
+fn variables<const N: usize>(further: [(&str, Type); N]) -> Variables {
+    let string = || Type::from(Kind::String);
+    let caller = Type::record(["id", "name", "kind"].map(|name| (name, string())));
+    let common = [("caller", caller), ("claims", Type::dynamic()), ("tenant", string()), ("id", string())];
+    common.into_iter().chain(further).map(|(name, of)| (name.to_owned(), of)).collect()
 }

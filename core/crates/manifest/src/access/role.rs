@@ -10,9 +10,11 @@
 //!
 //! Roles are read last, because every name in them is checked against the other manifests.
 
-use super::Lines;
 use super::rows::RowRule;
+use super::variables;
 use super::verb::AdminVerb;
+use crate::cel::Type;
+use crate::program::Expected;
 use crate::program::dag::Expression;
 use crate::program::fields::KnownFields;
 use crate::program::reader::{Fields, Reader};
@@ -30,8 +32,8 @@ pub type Roles = BTreeMap<Name, Arc<Role>>;
 
 /// By aggregate type and command, or by saga and signal.
 type Rules = BTreeMap<String, BTreeMap<String, Rule>>;
-/// The commands of each aggregate type, or the signals of each saga.
-pub(crate) type Messages<'a> = BTreeMap<&'a str, Vec<&'a str>>;
+/// The commands of each aggregate type, or the signals of each saga, with the types of their payloads.
+pub(crate) type Messages<'a> = BTreeMap<&'a str, BTreeMap<&'a str, Type>>;
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Rule {
@@ -54,8 +56,8 @@ pub struct Role {
 pub(crate) struct Targets<'a> {
     pub(crate) commands: Messages<'a>,
     pub(crate) signals: Messages<'a>,
-    /// Each view, with the fields that its rows are known to have.
-    pub(crate) views: BTreeMap<&'a str, &'a KnownFields>,
+    /// Each view, with the fields that its rows are known to have, and their type.
+    pub(crate) views: BTreeMap<&'a str, (&'a KnownFields, Type)>,
 }
 
 pub(crate) fn read_all(
@@ -65,36 +67,35 @@ pub(crate) fn read_all(
 ) -> Roles {
     let mut roles = Roles::new();
     for (file, node) in files {
-        let reader = &mut Reader::new(&file.path, errors);
-        let lines = Lines::of(file);
+        let reader = &mut Reader::new(&file.path, errors).with_text(&file.text);
         shared_definitions::use_stored(node, reader);
-        reader.set_fields("caller", KnownFields::named(&["id", "name", "kind"]));
 
         let mut fields = Fields::of(node, "role", reader);
         let name = fields.required("role", reader).and_then(|name| reader.name(name));
 
         let mut role = Role::default();
         if let Some(rules) = fields.optional("commands") {
-            role.commands = read_rules(rules, "aggregate", "command", &targets.commands, &lines, reader);
+            role.commands = read_rules(rules, "aggregate", "command", &targets.commands, reader);
         }
         if let Some(rules) = fields.optional("signals") {
-            role.signals = read_rules(rules, "saga", "signal", &targets.signals, &lines, reader);
+            role.signals = read_rules(rules, "saga", "signal", &targets.signals, reader);
         }
 
         for (key, rule) in fields.optional("views").map(|views| reader.entries(views)).unwrap_or_default() {
-            let Some(row_fields) = targets.views.get(key.text.as_str()) else {
+            let Some((row_fields, row_type)) = targets.views.get(key.text.as_str()) else {
                 reader.unknown(key.span, "view", &key.text, targets.views.keys().copied());
                 continue;
             };
             if let Some(rule) = RowRule::read(rule, node.field("define"), row_fields, reader) {
-                role.views.insert(key.text.clone(), (lines.origin(key.span), Arc::new(rule)));
+                let rule = rule.with_type(row_type, reader);
+                role.views.insert(key.text.clone(), (reader.line_of(key.span).into(), Arc::new(rule)));
             }
         }
 
         for item in fields.optional("admin").map(|verbs| reader.items(verbs)).unwrap_or_default() {
             let Some(word) = reader.one_of(item, "operator verb", AdminVerb::words()) else { continue };
             let verbs = AdminVerb::ALL.iter().filter(|verb| verb.name() == word || verb.group() == word);
-            role.admin.extend(verbs.map(|verb| (*verb, lines.origin(item.span))));
+            role.admin.extend(verbs.map(|verb| (*verb, reader.line_of(item.span).into())));
         }
 
         shared_definitions::accept(&mut fields);
@@ -117,7 +118,6 @@ fn read_rules(
     receiver_kind: &str,
     kind: &str,
     known: &Messages<'_>,
-    lines: &Lines<'_>,
     reader: &mut Reader<'_>,
 ) -> Rules {
     let mut all = Rules::new();
@@ -129,12 +129,16 @@ fn read_rules(
         let inputs = ["caller", "claims", "tenant", "id", "payload"];
         let when = match when {
             Some(when) => {
-                let Some(condition) = Expression::compile(when, &inputs, reader) else { continue };
+                let Some(mut condition) = Expression::compile(when, &inputs, Expected::Condition, reader)
+                else {
+                    continue;
+                };
+                condition.infer(&variables([("payload", payload_type(&key.text, known))]), reader);
                 Some(condition)
             }
             None => None,
         };
-        let rule = Rule { origin: lines.origin(key.span), when };
+        let rule = Rule { origin: reader.line_of(key.span).into(), when };
 
         let Some((receiver, name)) = key.text.split_once('.') else {
             let message = format!("`{}` does not have the form `{receiver_kind}.{kind}`", key.text);
@@ -149,14 +153,21 @@ fn read_rules(
         let rules = all.entry(receiver.to_owned()).or_default();
         if name == "*" {
             // A rule for one name has priority, whether it stands before or after the wildcard.
-            for name in names {
+            for name in names.keys() {
                 rules.entry((*name).to_owned()).or_insert_with(|| rule.clone());
             }
-        } else if names.contains(&name) {
+        } else if names.contains_key(name) {
             rules.insert(name.to_owned(), rule);
         } else {
-            reader.unknown(key.span, kind, name, names.iter().copied());
+            reader.unknown(key.span, kind, name, names.keys().copied());
         }
     }
     all
+}
+
+/// The type of the payloads for which a rule such as `order.place` or `order.*` holds.
+fn payload_type(rule: &str, known: &Messages<'_>) -> Type {
+    let (receiver, name) = rule.split_once('.').unwrap_or_default();
+    let payloads = known.get(receiver).into_iter().flatten().filter(|(own, _)| name == "*" || **own == name);
+    Type::union(payloads.map(|(_, payload)| payload.clone()))
 }

@@ -6,11 +6,12 @@
 //! A rule that hides fields also hides those that the manifests of the gateway do not have. During a deployment, a projection
 //! node can have a hidden field under another name.
 
-use super::{GAS_MAX, holds};
+use super::{GAS_MAX, holds, variables};
+use crate::cel::Type;
 use crate::program::dag::Expression;
 use crate::program::fields::KnownFields;
 use crate::program::reader::{Fields, Reader};
-use crate::program::{Gas, shared_definitions};
+use crate::program::{Expected, Gas, shared_definitions};
 use crate::source::yaml::Node;
 use serde_json::{Value, json};
 use std::fmt;
@@ -25,7 +26,9 @@ pub struct RowRule {
     hide: Vec<String>,
     /// The fields of a row. `Any` if none is hidden.
     known: KnownFields,
-    source: String,
+    source: Value,
+    /// The same as a string.
+    text: String,
 }
 
 impl RowRule {
@@ -51,12 +54,15 @@ impl RowRule {
             hide.push(path);
         }
 
-        reader.set_fields("row", row.clone());
         let rows = match rows {
             None => None,
             Some(node) => {
-                let condition =
-                    Expression::compile(node, &["caller", "claims", "tenant", "id", "row"], reader)?;
+                let condition = Expression::compile(
+                    node,
+                    &["caller", "claims", "tenant", "id", "row"],
+                    Expected::Condition,
+                    reader,
+                )?;
                 let text = node.to_json();
                 Some((condition, text.as_str().map_or_else(|| text.to_string(), str::to_owned)))
             }
@@ -65,32 +71,46 @@ impl RowRule {
         let known = if hide.is_empty() { KnownFields::Any } else { row.clone() };
         let define = define.map_or_else(|| json!({}), Node::to_json);
         let source = json!({ "known": known, "rule": node.to_json(), "define": define });
-        Some(Self { rows, hide, known, source: source.to_string() })
+        Some(Self { rows, hide, known, text: source.to_string(), source })
+    }
+
+    /// Checks the condition with the type of the rows, and makes what it needs of that a part of the source.
+    pub(super) fn with_type(mut self, row: &Type, reader: &mut Reader<'_>) -> Self {
+        if let Some((condition, _)) = &mut self.rows {
+            condition.infer(&variables([("row", row.clone())]), reader);
+            self.source["shapes"] = json!(condition.reads.shapes());
+            self.text = self.source.to_string();
+        }
+        self
     }
 
     /// The rule with its definitions, for a projection node. That node may have other manifests than the gateway.
     #[must_use]
     pub fn source(&self) -> &str {
-        &self.source
+        &self.text
     }
 
     /// Compiles the text of [`source`](Self::source).
     #[must_use]
     pub fn parse(source: &str) -> Option<Self> {
-        let node = Node::of_json(&serde_json::from_str(source).ok()?);
+        let json: Value = serde_json::from_str(source).ok()?;
+        let node = Node::of_json(&json);
         let mut errors = Vec::new();
         let mut reader = Reader::new("", &mut errors);
         shared_definitions::use_stored(&node, &mut reader);
 
         let known = node.field("known").map_or(Value::Null, Node::to_json);
-        let rule = Self::read(
-            node.field("rule")?,
-            node.field("define"),
-            &serde_json::from_value(known).ok()?,
-            &mut reader,
-        );
+        let known = serde_json::from_value(known).ok()?;
+        let mut rule = Self::read(node.field("rule")?, node.field("define"), &known, &mut reader)?;
+
+        // A gateway of an earlier release sends no shapes.
+        if let Some((condition, _)) = &mut rule.rows {
+            let shapes: Option<_> = serde_json::from_value(json["shapes"].clone()).ok()?;
+            condition.reads.set_shapes(shapes.unwrap_or_default());
+        }
+
         let has_errors = errors.iter().any(|error| !error.is_warning);
-        if has_errors { None } else { rule }
+        (!has_errors).then(|| Self { source: json, text: source.to_owned(), ..rule })
     }
 
     pub(super) const fn shows_everything(&self) -> bool {
@@ -138,7 +158,7 @@ impl RowRules<'_> {
     }
 
     /// The field and the text that every visible row has, if the only rule is like `row.owner == caller.id`.
-    pub fn equality(&self) -> Option<(&[String], &str)> {
+    pub fn equality(&self) -> Option<(Vec<String>, &str)> {
         let [rule] = self.rules else { return None };
         let (left, right) = rule.rows.as_ref()?.0.compared_paths()?;
         let (field, other) = if left[0] == "row" { (left, right) } else { (right, left) };
@@ -150,7 +170,7 @@ impl RowRules<'_> {
         let inputs = [("caller", self.caller), ("claims", self.claims), ("tenant", &self.tenant)];
         let (_, input) = inputs.into_iter().find(|(name, _)| *name == other[0])?;
         let value = other[1..].iter().try_fold(input, |value, name| value.get(name))?;
-        Some((&field[1..], value.as_str()?))
+        Some((field[1..].iter().map(|name| (*name).to_owned()).collect(), value.as_str()?))
     }
 
     /// Returns the row without its hidden fields, or `None` if it is not visible. Adds the cost to `gas_used`.

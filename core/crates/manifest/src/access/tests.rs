@@ -4,9 +4,11 @@ use super::grants::Grants;
 use super::*;
 use crate::manifest::App;
 use crate::shop::{shop_files, shop_with};
+use crate::source::SourceFile;
 use cloudlysis_machine::wire::id::TenantId;
 use proptest::prelude::*;
 use serde_json::json;
+use std::sync::Arc;
 use std::sync::LazyLock;
 
 static APP: LazyLock<App> = LazyLock::new(|| {

@@ -17,13 +17,12 @@
 //!
 //! An event that was renamed lists its former names: see [`renamed`].
 
+use super::renamed;
 use super::renamed::Upcast;
 use super::schemas::PayloadSchemas;
-use super::{known_fields, renamed};
+use super::types::stored::StoredTypes;
 use crate::program::contract::{DECIDE, EVOLVE, STATE_BYTES_MAX};
 use crate::program::dag::DagProgram;
-use crate::program::fields::KnownFields;
-use crate::program::payload::PayloadSchema;
 use crate::program::reader::{Fields, Reader};
 use crate::program::shared_definitions::{self, UsedDefinitions};
 use crate::source::yaml::{Node, Span, Yaml};
@@ -51,14 +50,12 @@ pub struct AggregateDef {
     /// A hash that changes when the same events may lead to another state. A stored state with another hash is computed
     /// again from the events.
     pub fold: String,
-    /// The schemas of payloads.
+    /// The schemas of payloads and of the state.
     pub schemas: PayloadSchemas,
-    /// What is known of the payloads of its events.
-    pub(super) payloads: BTreeMap<String, KnownFields>,
 }
 
 impl AggregateDef {
-    pub(super) fn read<'n>(node: &'n Node, reader: &mut Reader<'_>) -> Option<Self> {
+    pub(super) fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut fields = Fields::of(node, "aggregate", reader);
         let name = fields.required("aggregate", reader).and_then(|name| reader.name(name));
         let initial = fields.required("initial_state", reader);
@@ -68,33 +65,31 @@ impl AggregateDef {
         shared_definitions::accept(&mut fields);
         fields.finish(reader);
 
-        // Find out which fields exist before programs are compiled, so that reads of other fields get a warning.
-        let programs = |node: Option<&'n Node>| match node.map(|node| &node.value) {
-            Some(Yaml::Map(programs)) => programs.iter().map(|(_, program)| program).collect(),
-            _ => Vec::new(),
-        };
-        let initial_fields = initial.map(KnownFields::of_template).unwrap_or_default();
-        let state = known_fields::written(initial_fields, &programs(events_node), &["state", "set"]);
         let schemas = PayloadSchemas::read(schemas_node, reader);
-        let mut payloads = known_fields::payloads(&programs(commands_node));
-        payloads.extend(schemas.events.iter().map(|(event, schema)| (event.to_string(), schema.fields())));
-        reader.set_fields("state", state);
-        reader.set_fields("command", known_fields::command());
-
         if let Some(node) = initial {
             check_initial_size(node, reader);
         }
 
         let Events { programs: events, renamed, upcasts, definitions } =
-            read_events(events_node, node, &payloads, reader);
-        let commands = read_commands(commands_node, &events, &schemas, reader);
+            read_events(events_node, node, reader);
+        let commands = read_commands(commands_node, &events, reader);
         if let Some(node) = schemas_node {
             schemas.check(node, &commands, &events, reader);
         }
 
         let initial_state = initial?.to_json();
         let fold = fold_hash(&initial_state, events_node?, &definitions);
-        Some(Self { name: name?, initial_state, commands, events, renamed, upcasts, fold, schemas, payloads })
+        Some(Self { name: name?, initial_state, commands, events, renamed, upcasts, fold, schemas })
+    }
+
+    /// Makes the types of its inputs a part of the [`fold`](Self::fold), after they were inferred.
+    pub(super) fn add_types_to_hash(&mut self) {
+        let events = self.events.iter_mut().map(|(name, program)| (name.to_string(), &mut program.reads));
+        let upcasts =
+            self.upcasts.iter_mut().map(|(name, upcast)| (format!("{name}/upcast"), upcast.reads_mut()));
+        if let Some(types) = StoredTypes::of_programs(events.chain(upcasts).collect()).to_json() {
+            self.fold = derive_hex(&["typed", &self.fold, &types.to_string()]);
+        }
     }
 
     /// The event type with which a stored event is handled: its current name and its program.
@@ -126,12 +121,7 @@ struct Events {
     definitions: UsedDefinitions,
 }
 
-fn read_events(
-    section: Option<&Node>,
-    manifest: &Node,
-    payloads: &BTreeMap<String, KnownFields>,
-    reader: &mut Reader<'_>,
-) -> Events {
+fn read_events(section: Option<&Node>, manifest: &Node, reader: &mut Reader<'_>) -> Events {
     let mut programs = BTreeMap::new();
     let mut former = Vec::new();
     let mut upcasts = BTreeMap::new();
@@ -145,15 +135,11 @@ fn read_events(
         }
 
         let mut program = renamed::split(key, program, &mut former, reader);
-        // An upcast reads payloads in an earlier form, whose fields are unknown.
-        reader.set_fields("event", known_fields::event());
         if let Some(upcast) = Upcast::split(&mut program, manifest, reader) {
             definitions.extend(upcast.definitions().clone());
             upcasts.insert(name.clone(), upcast);
         }
 
-        let payload = payloads.get(name.as_str()).cloned().unwrap_or_default();
-        reader.set_fields("event", known_fields::event().with("payload", payload));
         programs.insert(name, DagProgram::compile(&program, EVOLVE, reader));
         definitions.extend(shared_definitions::take_used(manifest, reader));
     }
@@ -165,15 +151,12 @@ fn read_events(
 fn read_commands(
     section: Option<&Node>,
     events: &BTreeMap<Name, DagProgram>,
-    schemas: &PayloadSchemas,
     reader: &mut Reader<'_>,
 ) -> BTreeMap<Name, DagProgram> {
     let mut commands = BTreeMap::new();
     for (key, program) in section.map(|node| reader.entries(node)).unwrap_or_default() {
         check_emitted(program, events, reader);
         if let Some(name) = reader.key_name(key) {
-            let payload = schemas.commands.get(&name).map(PayloadSchema::fields).unwrap_or_default();
-            reader.set_fields("command", known_fields::command().with("payload", payload));
             commands.insert(name, DagProgram::compile(program, DECIDE, reader));
         }
     }

@@ -21,9 +21,11 @@ use super::parts::Parts;
 use super::projection::ProjectionDef;
 use super::saga::SagaDef;
 use super::schedule::ScheduleDef;
+use super::types::{Subject, Types};
 use super::variables::{Overrides, Variables};
 use super::{schemas, secret};
 use crate::access::{Roles, role};
+use crate::cel::Type;
 use crate::program::Natives;
 use crate::program::reader::{Fields, Reader};
 use crate::program::shared_definitions::{self, SharedDefinitions};
@@ -58,6 +60,8 @@ pub struct App {
     pub effects: BTreeMap<Name, Arc<EffectDef>>,
     pub schedules: BTreeMap<Name, Arc<ScheduleDef>>,
     pub roles: Roles,
+    /// The types of its states, rows and payloads.
+    pub types: Types,
     /// The schemas in files, by path. Schemas of payloads can refer to them.
     pub schema_files: Arc<BTreeMap<String, Value>>,
     /// The constants and functions of `definitions.yaml`, for simulations.
@@ -113,27 +117,38 @@ impl App {
             parts.resolve(egress, &mut errors);
         }
 
-        let (warnings, errors): (Vec<_>, Vec<_>) = errors.into_iter().partition(|entry| entry.is_warning);
-        match header.name {
-            Some(name) if errors.is_empty() => Self {
-                name,
-                renamed_from: header.renamed_from,
-                aggregates: parts.aggregates.into_defs(),
-                projections: parts.projections.into_defs(),
-                sagas: parts.sagas.into_defs(),
-                effects: parts.effects.into_defs(),
-                natives: natives.clone(),
-                schedules: parts.schedules.into_defs(),
-                roles: Roles::new(),
-                schema_files,
-                definitions: shared,
-                egress: header.egress,
-                dev_services: header.dev_services,
-                warnings,
-            }
-            .with_roles(&roles),
-            _ => Err(errors),
-        }
+        let (mut warnings, errors): (Vec<_>, Vec<_>) = errors.into_iter().partition(|entry| entry.is_warning);
+        let Some(name) = header.name.filter(|_| errors.is_empty()) else { return Err(errors) };
+
+        let types = parts.link(&overrides.zones, &schema_files, &mut warnings);
+        warnings.sort_by(|a, b| (&a.file, a.span.start).cmp(&(&b.file, b.span.start)));
+        warnings.dedup();
+
+        let app = Self {
+            name,
+            renamed_from: header.renamed_from,
+            aggregates: parts.aggregates.into_defs(),
+            projections: parts.projections.into_defs(),
+            sagas: parts.sagas.into_defs(),
+            effects: parts.effects.into_defs(),
+            natives: natives.clone(),
+            schedules: parts.schedules.into_defs(),
+            roles: Roles::new(),
+            types,
+            schema_files,
+            definitions: shared,
+            egress: header.egress,
+            dev_services: header.dev_services,
+            warnings,
+        };
+        app.with_roles(&roles)
+    }
+
+    /// The type of the state of an aggregate, also before its first event.
+    #[must_use]
+    pub fn state_type(&self, aggregate: &Name) -> Type {
+        let initial = self.aggregates.get(aggregate).map(|def| Type::of_json(&def.initial_state));
+        self.types.of(&Subject::State(aggregate.clone())).or(&initial.unwrap_or_default())
     }
 
     /// Reads the roles. They come last, because they name the other definitions.
@@ -229,6 +244,7 @@ impl<'f> Manifests<'f> {
             };
 
             let mut reader = Reader::new(&file.path, errors)
+                .with_text(&file.text)
                 .with_natives(natives)
                 .with_zones(&overrides.zones)
                 .with_schema_files(schema_files)

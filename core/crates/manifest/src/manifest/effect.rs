@@ -29,10 +29,13 @@
 use super::address::Address;
 use super::limits::{EffectLimits, KEY_BYTES_MAX, computed_key};
 use super::provider::{EffectRequest, INPUTS, Provider};
+use super::schemas;
 use super::secret::SecretHeader;
+use crate::cel::Variables;
 use crate::program::dag::Expression;
+use crate::program::payload::PayloadSchema;
 use crate::program::reader::{Fields, Reader};
-use crate::program::{Gas, ProgramError, shared_definitions};
+use crate::program::{Expected, Gas, ProgramError, Reads, shared_definitions};
 use crate::source::yaml::Node;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
@@ -114,6 +117,8 @@ pub struct EffectDef {
     pub retry: Retry,
     /// The limits for calls in flight and calls per second.
     pub limits: Option<EffectLimits>,
+    /// The schema of the body of a response that means success. The saga that gets it checks it.
+    pub response: Option<PayloadSchema>,
     succeeded: Option<Vec<u16>>,
     failed: Option<Vec<u16>>,
 }
@@ -130,6 +135,7 @@ impl EffectDef {
         let limits = fields.optional("limits");
         let succeeded = fields.optional("succeeded");
         let failed = fields.optional("failed");
+        let response = schemas::read_only(fields.optional("schemas"), "response", reader);
         shared_definitions::accept(&mut fields);
         fields.finish(reader);
 
@@ -152,9 +158,28 @@ impl EffectDef {
                 Some(limits) => Some(limits?),
                 None => None,
             },
+            response,
             succeeded,
             failed,
         })
+    }
+
+    /// Gives its expressions the types of their inputs. Findings are added to the reader.
+    pub(super) fn infer(&mut self, inputs: &Variables, reader: &mut Reader<'_>) {
+        for template in self.provider.templates_mut() {
+            template.infer(inputs, reader);
+        }
+
+        let upstream =
+            if let Upstream::Computed(upstream) = &mut self.upstream { Some(&mut **upstream) } else { None };
+        for key in upstream.into_iter().chain(self.limits.as_mut().and_then(|limits| limits.key.as_mut())) {
+            key.infer(inputs, reader);
+        }
+    }
+
+    /// What the templates of its request read.
+    pub(super) fn reads(&self) -> Vec<&Reads> {
+        self.provider.templates().into_iter().map(|template| &template.reads).collect()
     }
 
     /// Builds the request for a command.
@@ -286,7 +311,7 @@ fn read_upstream(
         }
         Some(node) => {
             if reader.text(node)?.starts_with('=') {
-                Some(Upstream::Computed(Box::new(Expression::compile(node, &INPUTS, reader)?)))
+                Some(Upstream::Computed(Box::new(Expression::compile(node, &INPUTS, Expected::Key, reader)?)))
             } else {
                 Some(Upstream::Fixed(reader.name(node)?.to_string()))
             }

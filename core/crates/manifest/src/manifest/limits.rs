@@ -15,7 +15,7 @@
 use super::provider::INPUTS;
 use crate::program::dag::Expression;
 use crate::program::reader::{Fields, Reader};
-use crate::program::{Gas, Inputs, ProgramError};
+use crate::program::{Expected, Gas, Inputs, ProgramError};
 use crate::source::exact;
 use crate::source::yaml::Node;
 use serde_json::Value;
@@ -31,7 +31,7 @@ pub(super) const KEY_BYTES_MAX: usize = 256;
 /// The limits of an effect, and the expression for the key.
 #[derive(Clone, PartialEq, Debug)]
 pub struct EffectLimits {
-    key: Option<Expression>,
+    pub(super) key: Option<Expression>,
     /// The limits for each key.
     pub each: CallLimits,
 }
@@ -70,7 +70,7 @@ impl EffectLimits {
             reader.error(burst.span, "`burst` requires `per_second`".into(), None);
         }
 
-        let key = key.map(|node| Expression::compile(node, &INPUTS, reader));
+        let key = key.map(|node| Expression::compile(node, &INPUTS, Expected::Key, reader));
         let in_flight_max = in_flight_max.map(|node| reader.integer(node, 1, IN_FLIGHT_MAX));
         let per_second = per_second.map(|node| reader.integer(node, 1, PER_SECOND_MAX));
         let burst = burst.map_or(Some(1), |node| reader.integer(node, 1, PER_SECOND_MAX));

@@ -4,7 +4,7 @@
 //! shop/
 //!   app.yaml             name, variables, egress allow-list, services for development
 //!   definitions.yaml     constants and functions for the expressions of all files
-//!   schemas/*            JSON Schema files for payloads
+//!   schemas/*            JSON Schema files for payloads, states and rows
 //!   aggregates/*.yaml    state, commands (decide), events (evolve)
 //!   projections/*.yaml   which events feed which view, and how
 //!   sagas/*.yaml         correlation, on_event, timers, signals, compensation
@@ -38,8 +38,10 @@ mod saga;
 mod schedule;
 mod schemas;
 mod secret;
+mod stored_saga;
 mod timer;
 mod trigger;
+mod types;
 mod unhandled;
 mod variables;
 
@@ -63,7 +65,8 @@ pub use provider::{BuiltinRequest, EffectRequest, HttpRequest, NatsRequest};
 pub use renamed::{EventNames, StoredEventNames, Upcast};
 pub use saga::SagaDef;
 pub use schedule::{CatchUp, Overlap, ROWS_MAX, ScheduleDef, ScheduleTarget};
-pub use schemas::PayloadSchemas;
+pub use schemas::{PayloadSchemas, SagaSchemas};
 pub use secret::{SecretHeader, SecretName, SecretPart};
 pub use trigger::{Trigger, WorkKind, WorkOutcome};
+pub use types::{Subject, Types};
 pub use variables::Overrides;

@@ -153,6 +153,20 @@ impl Program for SagaProgram {
             }
         }
     }
+
+    fn check_value(&self, name: &str, value: &Value) -> Result<(), ProgramError> {
+        match self {
+            Self::Written(program) => program.check_value(name, value),
+            Self::Native(_) => Ok(()),
+        }
+    }
+
+    fn location(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Option<String> {
+        match self {
+            Self::Written(program) => program.location(inputs, gas),
+            Self::Native(_) => None,
+        }
+    }
 }
 
 /// Collects the timers that a native program may set.

@@ -11,14 +11,16 @@ use super::renamed::EventNames;
 use super::saga::SagaDef;
 use super::schedule::{ROWS_MAX, ScheduleDef, ScheduleTarget};
 use super::trigger::{Trigger, WorkKind, WorkOutcome};
+use super::types::{self, Subject, Types};
 use super::unhandled;
-use crate::program::fields::KnownFields;
 use crate::program::reader::Reader;
 use crate::source::SourceFile;
 use crate::source::diagnostic::Diagnostic;
 use crate::source::suggest::proposal;
 use crate::source::yaml::{Node, Span, Yaml, first_of};
+use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::id::Name;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -64,7 +66,16 @@ impl<D> Kind<D> {
         self.invalid.extend(names.map(str::to_owned));
     }
 
-    fn get(&self, name: &Name) -> Option<&D> {
+    pub(super) fn defs(&self) -> impl Iterator<Item = &D> {
+        self.defs.values().map(|(_, _, def)| def)
+    }
+
+    /// Each definition with the path of its file and its YAML.
+    pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = (&str, &Node, &mut D)> {
+        self.defs.values_mut().map(|(file, node, def)| (file.as_str(), &*node, def))
+    }
+
+    pub(super) fn get(&self, name: &Name) -> Option<&D> {
         self.defs.get(name).map(|(_, _, def)| def)
     }
 
@@ -88,8 +99,6 @@ pub(super) struct Parts {
     pub(super) sagas: Kind<SagaDef>,
     pub(super) effects: Kind<EffectDef>,
     pub(super) schedules: Kind<ScheduleDef>,
-    /// What is known of the payloads of events. Aggregates are read before the files that use their events.
-    payloads: Arc<BTreeMap<(String, String), KnownFields>>,
 }
 
 impl Default for Parts {
@@ -100,7 +109,6 @@ impl Default for Parts {
             sagas: Kind::new("saga", SagaDef::read, |def| &def.name),
             effects: Kind::new("effect", EffectDef::read, |def| &def.name),
             schedules: Kind::new("schedule", ScheduleDef::read, |def| &def.name),
-            payloads: Arc::default(),
         }
     }
 }
@@ -109,20 +117,9 @@ impl Parts {
     /// Reads a file. Its folder determines the kind of the definition.
     pub(super) fn read(&mut self, file: &SourceFile, node: Node, reader: &mut Reader<'_>) {
         match folder(file) {
-            "aggregates" => {
-                self.aggregates.add(file, node, reader);
-
-                // The cache lacks the events of this aggregate.
-                self.payloads = Arc::default();
-            }
-            "projections" => {
-                reader.set_payloads(self.payloads());
-                self.projections.add(file, node, reader);
-            }
-            "sagas" => {
-                reader.set_payloads(self.payloads());
-                self.sagas.add(file, node, reader);
-            }
+            "aggregates" => self.aggregates.add(file, node, reader),
+            "projections" => self.projections.add(file, node, reader),
+            "sagas" => self.sagas.add(file, node, reader),
             "effects" => self.effects.add(file, node, reader),
             "schedules" => self.schedules.add(file, node, reader),
             folder => {
@@ -133,16 +130,31 @@ impl Parts {
         }
     }
 
-    /// What is known of the payloads of all events. It is computed when it is first needed, and then cached.
-    fn payloads(&mut self) -> Arc<BTreeMap<(String, String), KnownFields>> {
-        if self.payloads.is_empty() {
-            let all = self.aggregates.defs.iter().flat_map(|(aggregate, (_, _, def))| {
-                let payloads = def.payloads.iter();
-                payloads.map(move |(event, fields)| ((aggregate.to_string(), event.clone()), fields.clone()))
-            });
-            self.payloads = Arc::new(all.collect());
+    /// Gives the definitions what they need of each other: the types of their inputs, and the former names of events. Their
+    /// hashes are complete after this. The references between them must be valid.
+    pub(super) fn link(
+        &mut self,
+        zones: &Zones,
+        schema_files: &Arc<BTreeMap<String, Value>>,
+        warnings: &mut Vec<Diagnostic>,
+    ) -> Types {
+        let types = types::infer(self, zones, warnings);
+        self.aggregates.entries_mut().for_each(|(_, _, def)| def.add_types_to_hash());
+
+        let names = EventNames::of(self.aggregates.defs().map(|def| (&def.name, def)));
+        for (file, node, def) in self.projections.entries_mut() {
+            let row = types.of(&Subject::Row(def.name.clone()));
+            def.set_types(node, &row, &mut Reader::new(file, warnings).with_schema_files(schema_files));
+            def.set_event_names(&names);
         }
-        Arc::clone(&self.payloads)
+
+        let responses =
+            self.effects.defs().filter_map(|def| Some((def.name.clone(), def.response.clone()?))).collect();
+        for (_, _, def) in self.sagas.entries_mut() {
+            def.set_types(&responses, schema_files);
+            def.names = names.clone();
+        }
+        types
     }
 
     /// Notes a file that could not be parsed.
@@ -159,12 +171,7 @@ impl Parts {
 
     /// Checks the references between definitions.
     /// `egress` is `None` if `app.yaml` has errors. Then the targets of effects are not checked.
-    pub(super) fn resolve(&mut self, egress: Option<&Egress>, errors: &mut Vec<Diagnostic>) {
-        // Projections and sagas can learn the former names of events only now that all aggregates are read.
-        let names = EventNames::of(self.aggregates.defs.iter().map(|(name, (_, _, def))| (name, def)));
-        self.projections.defs.values_mut().for_each(|(_, _, def)| def.set_event_names(&names));
-        self.sagas.defs.values_mut().for_each(|(_, _, def)| def.names = names.clone());
-
+    pub(super) fn resolve(&self, egress: Option<&Egress>, errors: &mut Vec<Diagnostic>) {
         for (file, node, def) in self.projections.defs.values() {
             let mut reader = Reader::new(file, errors);
             for (aggregate, event) in def.on.keys() {

@@ -10,13 +10,17 @@
 //!       set: { status: placed, sku: = event.payload.sku }
 //! ```
 
-use super::known_fields;
 use super::renamed::{EventNames, StoredEventNames};
+use super::types::stored::{self, StoredTypes};
+use super::{known_fields, schemas};
+use crate::cel::{Shape, Type};
 use crate::program::contract::PROJECT;
 use crate::program::dag::{Contract, DagProgram, Expression};
 use crate::program::fields::KnownFields;
+use crate::program::payload::PayloadSchema;
 use crate::program::reader::{Fields, Reader};
 use crate::program::shared_definitions;
+use crate::program::{Expected, Reads};
 use crate::query::{Field, SortField, index, parse};
 use crate::source::yaml::Node;
 use cloudlysis_machine::calendar::Zones;
@@ -47,8 +51,12 @@ pub struct ProjectionDef {
     pub on: BTreeMap<(Name, Name), ProjectionSource>,
     /// The fields that the programs give to a row.
     pub row: KnownFields,
-    /// The same with the fields inside them, for roles that hide some.
-    pub(crate) nested_row: KnownFields,
+    /// The same with the fields inside them.
+    pub nested_row: KnownFields,
+    /// Which fields of a row are decimals or times. Queries and indexes compare these by value.
+    pub row_shape: Shape,
+    /// The schema of a row.
+    pub schema: Option<PayloadSchema>,
     pub indexes: BTreeMap<Name, Vec<SortField>>,
     /// The field with the time at which a row expires.
     pub expires: Option<Field>,
@@ -84,13 +92,16 @@ impl ProjectionDef {
         let promote = fields
             .optional("promote")
             .and_then(|node| reader.one_of(node, "promotion", ["auto", "manual"].into_iter()));
+        let schema = schemas::read_only(fields.optional("schemas"), "row", reader);
         shared_definitions::accept(&mut fields);
+        if reader.is_stored() {
+            fields.allow(stored::FIELD);
+        }
         fields.finish(reader);
 
         let sources = on_node.map(|node| reader.entries(node)).unwrap_or_default();
         let programs: Vec<&Node> = sources.iter().filter_map(|(_, source)| source.field("project")).collect();
-        let row = known_fields::written(KnownFields::named(&[]), &programs, &["view", "set"]);
-        reader.set_fields("view", row.clone());
+        let row = known_fields::of_rows(&programs);
 
         let mut on = BTreeMap::new();
         for (key, source) in on_node.map(|node| reader.entries(node)).unwrap_or_default() {
@@ -99,11 +110,7 @@ impl ProjectionDef {
                 let message = format!("`{}` does not have the form `aggregate.event`", key.text);
                 reader.error(key.span, message, None);
             }
-            if let Some((aggregate, event)) = &trigger {
-                let event = known_fields::event_of(aggregate.as_str(), event.as_str(), reader);
-                reader.set_fields("event", event);
-            }
-            let source = read_source(source, reader);
+            let source = read_source(source, schema.as_ref(), reader);
             on.extend(trigger.zip(source));
         }
 
@@ -116,7 +123,7 @@ impl ProjectionDef {
         // Indexes and the way of promotion do not change rows, so a change of them makes no new version.
         let mut manifest = node.to_json();
         manifest.as_object_mut()?.retain(|field, _| field != "indexes" && field != "promote");
-        let hash = derive_hex(&["projection", &manifest.to_string()]);
+        let hash = hash_of(&manifest);
         Some(Self {
             name: name?,
             indexes,
@@ -127,9 +134,46 @@ impl ProjectionDef {
             on,
             row,
             nested_row: known_fields::nested_in_rows(&programs),
+            row_shape: Shape::Unknown,
+            schema,
             hash,
             names: EventNames::default(),
         })
+    }
+
+    /// What its programs read, each with a name that does not change.
+    fn reads_mut(&mut self) -> Vec<(String, &mut Reads)> {
+        let mut all = Vec::new();
+        for ((aggregate, event), ProjectionSource { for_each, view_id, project }) in &mut self.on {
+            let name = |part: &str| format!("{aggregate}.{event}/{part}");
+            all.extend(for_each.as_mut().map(|list| (name("for_each"), &mut list.reads)));
+            all.extend([(name("view_id"), &mut view_id.reads), (name("project"), &mut project.reads)]);
+        }
+        all
+    }
+
+    /// Makes the inferred types a part of the definition. `node` is its manifest, and `row` the type of its rows.
+    pub(super) fn set_types(&mut self, node: &Node, row: &Type, reader: &mut Reader<'_>) {
+        let mut types = StoredTypes::of_programs(self.reads_mut());
+        self.schema.iter().for_each(|schema| types.add_files_of(schema, reader.schema_files()));
+        if let Some(types) = types.to_json() {
+            self.manifest[stored::FIELD] = types;
+            self.hash = hash_of(&self.manifest);
+        }
+
+        self.row_shape = row.shape();
+        for (name, fields) in &mut self.indexes {
+            let span =
+                node.field("indexes").and_then(|indexes| indexes.field(name.as_str())).unwrap_or(node).span;
+            for SortField { field, .. } in fields {
+                if let Some((message, help)) =
+                    field.path().and_then(|path| unsortable(path, row, &self.nested_row))
+                {
+                    reader.type_warning(span, message, Some(help));
+                }
+                field.apply_shape(&self.row_shape);
+            }
+        }
     }
 
     /// Sets the former names of events. If the view uses events that were renamed, its hash changes, because rows that were
@@ -158,13 +202,17 @@ impl ProjectionDef {
         let Environment(zones, today) = &self.environment;
         let node = Node::of_json(manifest);
         let mut errors = Vec::new();
-        let mut reader = Reader::new("", &mut errors).for_stored_definition().with_zones(zones);
+        let types = StoredTypes::of_definition(&node)?;
+        let place = format!("an earlier version of the view `{}`", self.name);
+        let reader = Reader::new(&place, &mut errors).for_stored_definition();
+        let mut reader = reader.with_zones(zones).with_schema_files(&types.files());
         shared_definitions::use_stored(&node, &mut reader);
 
-        let definition = Self::read(&node, &mut reader)?;
+        let mut definition = Self::read(&node, &mut reader)?;
         if errors.iter().any(|error| !error.is_warning) {
             return None;
         }
+        types.restore(definition.reads_mut());
 
         let uses = |kind: &Name, event: &Name| definition.on.contains_key(&(kind.clone(), event.clone()));
         let own_names = match names {
@@ -196,6 +244,32 @@ impl ProjectionDef {
     }
 }
 
+fn hash_of(manifest: &Value) -> String {
+    derive_hex(&["projection", &manifest.to_string()])
+}
+
+/// The message and the help if an index on this path can never have a value, or has a wrong order.
+fn unsortable(path: &[String], row: &Type, nested: &KnownFields) -> Option<(String, String)> {
+    let name = path.join(".");
+    let mut of_field = row.clone();
+    for part in path {
+        if of_field.as_list().is_some() && of_field.as_object().is_none() {
+            let help = "a filter can search a list; for an index, make a row of each item with `for_each`"
+                .to_owned();
+            return Some((format!("`{name}` is inside a list, so an index has no value for it"), help));
+        }
+        if !of_field.is_never() && !of_field.is_dynamic() && of_field.as_object().is_none() {
+            let help = format!("the value before `{part}` is {of_field}");
+            return Some((
+                format!("`{name}` is not inside an object, so an index has no value for it"),
+                help,
+            ));
+        }
+        of_field = of_field.field(part);
+    }
+    nested.missing(&[&["view".to_owned()], path].concat())
+}
+
 fn read_indexes(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> BTreeMap<Name, Vec<SortField>> {
     let mut indexes = BTreeMap::new();
     for (key, list) in reader.entries(node) {
@@ -223,19 +297,25 @@ fn read_indexes(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> BTre
 }
 
 /// Reads one entry of `on`.
-fn read_source(node: &Node, reader: &mut Reader<'_>) -> Option<ProjectionSource> {
+fn read_source(
+    node: &Node,
+    schema: Option<&PayloadSchema>,
+    reader: &mut Reader<'_>,
+) -> Option<ProjectionSource> {
     let mut fields = Fields::of(node, "source of a projection", reader);
     let for_each = fields.optional("for_each");
     let inputs: &[&str] = if for_each.is_some() { &["view", "event", "item"] } else { PROJECT.inputs };
-    let for_each = for_each.and_then(|node| Expression::compile(node, &["event"], reader));
+    let for_each = for_each.and_then(|node| Expression::compile(node, &["event"], Expected::List, reader));
     let view_id = fields.required("view_id", reader);
     let project = fields.required("project", reader);
     fields.finish(reader);
 
     // The id selects the row, so it cannot use the first input, `view`.
-    let view_id = view_id.and_then(|node| Expression::compile(node, &inputs[1..], reader));
-    let project = project.map(|node| DagProgram::compile(node, Contract { inputs, ..PROJECT }, reader));
-    Some(ProjectionSource { for_each, view_id: view_id?, project: project? })
+    let view_id =
+        view_id.and_then(|node| Expression::compile(node, &inputs[1..], Expected::OptionalName, reader));
+    let mut project = DagProgram::compile(project?, Contract { inputs, ..PROJECT }, reader);
+    project.schemas.value = schema.cloned();
+    Some(ProjectionSource { for_each, view_id: view_id?, project })
 }
 
 /// Reads the field that has the time at which a row expires.

@@ -27,7 +27,7 @@ use super::egress::{self, Egress, NATS, TargetError};
 use super::secret::SecretHeader;
 use crate::program::dag::ValueTemplate;
 use crate::program::reader::{Fields, Reader};
-use crate::program::{Gas, Inputs, ProgramError};
+use crate::program::{Expected, Gas, Inputs, ProgramError};
 use crate::source::exact;
 use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::wire::subject::Subject;
@@ -181,6 +181,26 @@ impl Provider {
         }
     }
 
+    pub(super) fn templates(&self) -> Vec<&ValueTemplate> {
+        match self {
+            Self::Http { url: address, message, .. } | Self::Nats { subject: address, message } => {
+                let headers = message.headers.iter().map(|(_, header)| header);
+                [address].into_iter().chain(headers).chain(&message.body).collect()
+            }
+            Self::Builtin { status, body, .. } => status.iter().chain(body).collect(),
+        }
+    }
+
+    pub(super) fn templates_mut(&mut self) -> Vec<&mut ValueTemplate> {
+        match self {
+            Self::Http { url: address, message, .. } | Self::Nats { subject: address, message } => {
+                let headers = message.headers.iter_mut().map(|(_, header)| header);
+                [address].into_iter().chain(headers).chain(&mut message.body).collect()
+            }
+            Self::Builtin { status, body, .. } => status.iter_mut().chain(body).collect(),
+        }
+    }
+
     fn read_http(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut fields = Fields::of(node, "http request", reader);
         let method = fields.required("method", reader).and_then(|node| read_method(node, reader));
@@ -202,7 +222,7 @@ impl Provider {
     fn read_builtin(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut fields = Fields::of(node, "builtin", reader);
         let mut compile = |name, reader: &mut Reader<'_>| {
-            fields.optional(name).map(|node| ValueTemplate::compile(node, &INPUTS, reader))
+            fields.optional(name).map(|node| ValueTemplate::compile(node, &INPUTS, Expected::Value, reader))
         };
         let status = compile("status", reader);
         let body = compile("body", reader);
@@ -272,14 +292,19 @@ impl Provider {
             Self::Builtin { .. } => return Ok(Address::default()),
         };
         let (value, pieces) = template.run_in_pieces(&[("command", command)], gas)?;
-        Ok(Address { text: one_line(&value, what)?, pieces })
+        let text = one_line(&value, what).map_err(|error| error.at(template.location()))?;
+        Ok(Address { text, pieces })
     }
 
     pub(super) fn check_address(&self, address: &Address) -> Result<(), ProgramError> {
         let Address { text, pieces } = address;
         match self {
-            Self::Http { .. } => address::check_url(text, pieces),
-            Self::Nats { .. } => address::check_subject(text, pieces),
+            Self::Http { url, .. } => {
+                address::check_url(text, pieces).map_err(|error| error.at(url.location()))
+            }
+            Self::Nats { subject, .. } => {
+                address::check_subject(text, pieces).map_err(|error| error.at(subject.location()))
+            }
             Self::Builtin { .. } => Ok(()),
         }
     }
@@ -307,7 +332,8 @@ impl Provider {
             }
             Self::Builtin { status, body, delay_ms } => {
                 let status = match status {
-                    Some(template) => status_code(&template.run(inputs, gas)?)?,
+                    Some(template) => status_code(&template.run(inputs, gas)?)
+                        .map_err(|error| error.at(template.location()))?,
                     None => 200,
                 };
                 let body = body.as_ref().map(|body| body.run(inputs, gas)).transpose()?.unwrap_or_default();
@@ -327,7 +353,9 @@ enum Protocol {
 impl Message {
     fn read(fields: &mut Fields<'_>, protocol: Protocol, reader: &mut Reader<'_>) -> Self {
         let headers_node = fields.optional("headers");
-        let body = fields.optional("body").map(|node| ValueTemplate::compile(node, &INPUTS, reader));
+        let body = fields
+            .optional("body")
+            .map(|node| ValueTemplate::compile(node, &INPUTS, Expected::Value, reader));
 
         let mut headers = Vec::new();
         let mut secret_headers = Vec::new();
@@ -345,7 +373,7 @@ impl Message {
             }
             match SecretHeader::read(&name, value, reader) {
                 Some(header) => secret_headers.push(header),
-                None => headers.push((name, ValueTemplate::compile(value, &INPUTS, reader))),
+                None => headers.push((name, ValueTemplate::compile(value, &INPUTS, Expected::Name, reader))),
             }
         }
         Self { headers, secret_headers: secret_headers.into(), body }
@@ -367,7 +395,7 @@ fn line(
     inputs: &Inputs<'_>,
     gas: &mut Gas,
 ) -> Result<String, ProgramError> {
-    one_line(&template.run(inputs, gas)?, what)
+    one_line(&template.run(inputs, gas)?, what).map_err(|error| error.at(template.location()))
 }
 
 fn one_line(value: &Value, what: &str) -> Result<String, ProgramError> {
@@ -446,7 +474,9 @@ fn read_target(
             reader.error(node.span, message, Some(help));
             None
         }
-        Ok(()) | Err(TargetError { .. }) => Some(ValueTemplate::compile(node, &INPUTS, reader)),
+        Ok(()) | Err(TargetError { .. }) => {
+            Some(ValueTemplate::compile(node, &INPUTS, Expected::Name, reader))
+        }
     }
 }
 

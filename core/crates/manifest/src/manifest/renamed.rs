@@ -16,11 +16,13 @@
 //! earlier version of a view, which keeps the upcasts with which it was built ([`StoredEventNames`]).
 
 use super::aggregate::AggregateDef;
+use super::types::inputs;
+use crate::cel::Type;
 use crate::program::contract::{self, UPCAST};
 use crate::program::dag::DagProgram;
 use crate::program::reader::Reader;
 use crate::program::shared_definitions::{self, UsedDefinitions};
-use crate::program::{Gas, ProgramError};
+use crate::program::{Gas, ProgramError, Reads};
 use crate::source::yaml::{Key, Node, Span, Yaml};
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::envelope::COMMAND_REFUSED;
@@ -53,7 +55,7 @@ impl Upcast {
         let Yaml::Map(fields) = &mut program.value else { return None };
         let at = fields.iter().position(|(field, _)| field.text == UPCAST_FIELD)?;
         let (_, upcast) = fields.remove(at);
-        let program = DagProgram::compile(&upcast, UPCAST, reader);
+        let program = compile_upcast(&upcast, reader);
         let define = shared_definitions::take_used(manifest, reader);
         Some(Self { program, source: UpcastSource { upcast: upcast.to_json(), define } })
     }
@@ -62,11 +64,16 @@ impl Upcast {
     fn of_stored(source: &UpcastSource, zones: &Zones) -> Option<Self> {
         let node = Node::of_json(&json!(source));
         let mut errors = Vec::new();
-        let mut reader = Reader::new("", &mut errors).for_stored_definition().with_zones(zones);
+        let mut reader =
+            Reader::new("a stored upcast", &mut errors).for_stored_definition().with_zones(zones);
         shared_definitions::use_stored(&node, &mut reader);
 
-        let program = DagProgram::compile(node.field(UPCAST_FIELD)?, UPCAST, &mut reader);
+        let program = compile_upcast(node.field(UPCAST_FIELD)?, &mut reader);
         errors.iter().all(|error| error.is_warning).then(|| Self { program, source: source.clone() })
+    }
+
+    pub(super) const fn reads_mut(&mut self) -> &mut Reads {
+        &mut self.program.reads
     }
 
     /// The constants and functions that it uses.
@@ -87,6 +94,13 @@ impl Upcast {
     pub fn apply(&self, event: Value, gas: &mut Gas) -> Result<Value, ProgramError> {
         contract::upcast(&self.program, event, gas)
     }
+}
+
+/// An upcast reads payloads in earlier forms, so their type is unknown.
+fn compile_upcast(node: &Node, reader: &mut Reader<'_>) -> DagProgram {
+    let mut program = DagProgram::compile(node, UPCAST, reader);
+    program.infer(&inputs::variables([("event", inputs::event(Type::dynamic()))]), reader);
+    program
 }
 
 /// The former names of one aggregate's events, each with the key of the event and the position of the former name.

@@ -1,31 +1,39 @@
 //! What the roles of an application can allow, and what none of them allows.
 
-use super::{App, ScheduleTarget, Trigger, WorkKind};
+use super::{App, ScheduleTarget, Subject, Trigger, WorkKind};
 use crate::access::role::{Messages, Targets};
+use crate::cel::Type;
 use cloudlysis_machine::wire::id::Name;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The names that a role can refer to.
 pub(super) fn targets(app: &App) -> Targets<'_> {
-    let views = app.projections.iter().map(|(name, view)| (name.as_str(), &view.nested_row)).collect();
-    Targets { commands: commands(app), signals: signals(app), views }
+    let views = app.projections.iter();
+    let views = views
+        .map(|(name, view)| (name.as_str(), (&view.nested_row, app.types.of(&Subject::Row(name.clone())))));
+    Targets { commands: commands(app), signals: signals(app), views: views.collect() }
 }
 
 fn commands(app: &App) -> Messages<'_> {
-    app.aggregates
-        .iter()
-        .map(|(name, def)| (name.as_str(), def.commands.keys().map(Name::as_str).collect()))
+    let aggregates = app.aggregates.iter();
+    aggregates
+        .map(|(name, def)| (name.as_str(), payloads(app, Subject::Command, name, def.commands.keys())))
         .collect()
 }
 
 fn signals(app: &App) -> Messages<'_> {
-    fn signal(trigger: &Trigger) -> Option<&str> {
-        if let Trigger::Signal { signal } = trigger { Some(signal.as_str()) } else { None }
-    }
-    app.sagas
-        .iter()
-        .map(|(name, def)| (name.as_str(), def.on_event.keys().filter_map(signal).collect()))
-        .collect()
+    let sagas = app.sagas.iter().map(|(name, def)| (name, def.on_event.keys().filter_map(Trigger::signal)));
+    sagas.map(|(name, signals)| (name.as_str(), payloads(app, Subject::Signal, name, signals))).collect()
+}
+
+/// The types of the payloads of some commands or signals of one receiver.
+fn payloads<'a>(
+    app: &App,
+    subject: fn(Name, Name) -> Subject,
+    receiver: &Name,
+    names: impl Iterator<Item = &'a Name>,
+) -> BTreeMap<&'a str, Type> {
+    names.map(|name| (name.as_str(), app.types.of(&subject(receiver.clone(), name.clone())))).collect()
 }
 
 impl App {
@@ -66,7 +74,7 @@ impl App {
         let mut all = Vec::new();
         for (kind, messages) in [("command", commands(self)), ("signal", signals(self))] {
             for (receiver, names) in messages {
-                all.extend(names.iter().map(|name| format!("{kind} {receiver}.{name}")));
+                all.extend(names.keys().map(|name| format!("{kind} {receiver}.{name}")));
             }
         }
         all.extend(self.projections.keys().map(|view| format!("view {view}")));

@@ -25,17 +25,16 @@
 //! is an occurrence of that [schedule](super::schedule). The schedule itself determines the instance, so a saga that is
 //! started only by schedules needs no `correlate`.
 
-use super::known_fields;
 use super::native::{self, ASKS, SagaProgram};
 use super::projection::event_key;
 use super::renamed::EventNames;
+use super::schemas::SagaSchemas;
 use super::timer::{self, FIRED, SIGNAL};
 use super::trigger::{SCHEDULE, Trigger, WorkKind, WorkOutcome};
 use crate::program::contract::{COMPENSATION, ON_EVENT};
 use crate::program::dag::Expression;
-use crate::program::fields::KnownFields;
 use crate::program::reader::{Fields, Reader};
-use crate::program::{Natives, shared_definitions};
+use crate::program::{Expected, shared_definitions};
 use crate::source::yaml::{Key, Node, Span, Yaml};
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,10 +54,14 @@ pub struct SagaDef {
     pub on_event: BTreeMap<Trigger, SagaProgram>,
     /// The compensations, by work item.
     pub compensation: BTreeMap<Name, SagaProgram>,
+    /// The schemas of its state and of its signals.
+    pub schemas: SagaSchemas,
     /// The manifest as JSON, without positions and comments. It is stored for the instances that start with it.
     pub canonical: String,
     /// The hash of `canonical`. It is stored with every instance.
     pub hash: String,
+    /// What it needs of the types of its application, as JSON. It is stored beside `canonical`.
+    pub types: Option<String>,
     pub names: EventNames,
     /// The work items that the saga may start, with their positions.
     pub(crate) works: BTreeMap<Name, (WorkKind, Span)>,
@@ -75,6 +78,7 @@ impl SagaDef {
             .and_then(|node| reader.one_of(node, "value of `runs`", ["one", "many"].into_iter()));
         let on_event_node = fields.required("on_event", reader);
         let compensation_node = fields.optional("compensation");
+        let schemas_node = fields.optional("schemas");
         shared_definitions::accept(&mut fields);
         fields.finish(reader);
 
@@ -100,15 +104,15 @@ impl SagaDef {
         let StartsOn { events: starts_on, schedules: starts_on_schedules } =
             StartsOn::read(starts_node, &correlate, reader);
 
-        let written: Vec<&Node> = programs.iter().map(|(_, program)| program).collect();
-        let state = known_fields::written(KnownFields::named(&[]), &written, &["state", "set"]);
-        reader.set_fields("state", state);
         let known = Known { works: &works, timers: &timers, correlate: &correlate };
         let on_event = read_on_event(on_event_node, &known, reader);
 
         check_reactions(&on_event, &timers, &starts_on_schedules, reader);
 
         let compensation = read_compensation(compensation_node, &works, reader);
+
+        let signals: Vec<&str> = on_event.keys().filter_map(Trigger::signal).map(Name::as_str).collect();
+        let schemas = SagaSchemas::read(schemas_node, &signals, reader);
 
         let canonical = node.to_json().to_string();
         let hash = derive_hex(&["saga", &canonical]);
@@ -122,34 +126,13 @@ impl SagaDef {
             has_many_runs: runs == Some("many"),
             on_event,
             compensation,
+            schemas,
             canonical,
             hash,
+            types: None,
             names: EventNames::default(),
             works,
         })
-    }
-
-    /// Reads a stored definition ([`canonical`](Self::canonical)).
-    ///
-    /// # Errors
-    /// A message that says why the definition is invalid.
-    pub fn of_canonical(json: &str, natives: &Natives) -> Result<Self, String> {
-        let value: serde_json::Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        let mut errors = Vec::new();
-        let node = Node::of_json(&value);
-        let mut reader = Reader::new("stored definition of a saga", &mut errors)
-            .for_stored_definition()
-            .with_natives(natives);
-
-        shared_definitions::use_stored(&node, &mut reader);
-        let definition = Self::read(&node, &mut reader);
-        drop(reader);
-
-        match (errors.first(), definition) {
-            (None, Some(definition)) => Ok(definition),
-            (Some(error), _) => Err(error.message.clone()),
-            (None, None) => Err("it is not the definition of a saga".to_owned()),
-        }
     }
 
     /// Finds the event type of this definition, and the correlation expression, for an event that is stored with this name.
@@ -303,7 +286,7 @@ fn read_trigger(key: &Key, known: &Known<'_>, reader: &mut Reader<'_>) -> Option
 fn read_correlate(section: Option<&Node>, reader: &mut Reader<'_>) -> BTreeMap<(Name, Name), Expression> {
     let mut correlate = BTreeMap::new();
     for (key, source) in section.map(|node| reader.entries(node)).unwrap_or_default() {
-        let expression = Expression::compile(source, &["event"], reader);
+        let expression = Expression::compile(source, &["event"], Expected::OptionalName, reader);
         let Some(event) = event_key(&key.text) else {
             let message = format!("`{}` does not have the form `aggregate.event`", key.text);
             reader.error(key.span, message, None);
@@ -358,9 +341,6 @@ fn read_on_event(
     let mut on_event = BTreeMap::new();
     for (key, program) in section.map(|node| reader.entries(node)).unwrap_or_default() {
         let trigger = read_trigger(key, known, reader);
-        let fields = trigger.as_ref().map(|trigger| known_fields::of_trigger(trigger, reader));
-        reader.set_fields("event", fields.unwrap_or(KnownFields::Any));
-
         let compiled = SagaProgram::read(program, ON_EVENT, reader);
         on_event.extend(trigger.zip(compiled));
     }
@@ -374,7 +354,6 @@ fn read_compensation(
 ) -> BTreeMap<Name, SagaProgram> {
     let mut compensation = BTreeMap::new();
     for (key, program) in section.map(|node| reader.entries(node)).unwrap_or_default() {
-        reader.set_fields("event", KnownFields::Any);
         let compiled = SagaProgram::read(program, COMPENSATION, reader);
 
         let Some(work) = reader.key_name(key) else { continue };

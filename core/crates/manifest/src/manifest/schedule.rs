@@ -19,6 +19,7 @@
 //! The templates are tested with an example when the manifest is loaded.
 
 use super::occurrence::FiredBy;
+use crate::program::Expected;
 use crate::program::contract::after_ms;
 use crate::program::dag::ValueTemplate;
 use crate::program::reader::{Fields, Reader};
@@ -372,9 +373,9 @@ impl<'n> Target<'n> {
     /// Returns the target, and its node for the position of later errors.
     fn read(&self, schedule_node: &Node, reader: &mut Reader<'_>) -> Option<(ScheduleTarget, &'n Node)> {
         const KNOWN: &[&str] = &["occurrence"];
-        let compile = |node: Option<&Node>, reader: &mut Reader<'_>| {
+        let compile = |node: Option<&Node>, expected: Expected, reader: &mut Reader<'_>| {
             let null = Node { span: schedule_node.span, text_offset: 0, value: Yaml::Null };
-            ValueTemplate::compile(node.unwrap_or(&null), KNOWN, reader)
+            ValueTemplate::compile(node.unwrap_or(&null), KNOWN, expected, reader)
         };
 
         match (self.saga, self.command, self.effect) {
@@ -385,8 +386,8 @@ impl<'n> Target<'n> {
                 let payload = fields.optional("payload");
                 fields.finish(reader);
 
-                let correlation = correlation.map(|node| compile(Some(node), reader));
-                let payload = compile(payload, reader);
+                let correlation = correlation.map(|node| compile(Some(node), Expected::Name, reader));
+                let payload = compile(payload, Expected::Value, reader);
                 Some((ScheduleTarget::Saga { saga: saga?, correlation, payload }, node))
             }
             (None, Some(node), None) => {
@@ -397,8 +398,8 @@ impl<'n> Target<'n> {
                 let payload = fields.optional("payload");
                 fields.finish(reader);
 
-                let id = compile(Some(id?), reader);
-                let payload = compile(payload, reader);
+                let id = compile(Some(id?), Expected::Name, reader);
+                let payload = compile(payload, Expected::Value, reader);
                 Some((
                     ScheduleTarget::Command { aggregate: aggregate?, id, command: command?, payload },
                     node,
@@ -410,7 +411,7 @@ impl<'n> Target<'n> {
                 let payload = fields.optional("payload");
                 fields.finish(reader);
 
-                let payload = compile(payload, reader);
+                let payload = compile(payload, Expected::Value, reader);
                 Some((ScheduleTarget::Effect { effect: effect?, payload }, node))
             }
             (saga, command, effect) => {

@@ -1,4 +1,4 @@
-//! The schemas of an aggregate's payloads.
+//! The section `schemas` of a manifest. For an aggregate:
 //!
 //! ```yaml
 //! schemas:
@@ -9,10 +9,14 @@
 //!       properties: { room: { type: string }, nights: { type: integer, minimum: 1 } }
 //!   events:
 //!     booked: schemas/booked.json                 # or in a file of the application
+//!   state: schemas/booking.json
 //! ```
+//!
+//! A saga has `state` and `signals`, a projection `row`, and an effect `response`.
 
 use crate::program::dag::DagProgram;
 use crate::program::payload::PayloadSchema;
+use crate::program::payload::keywords::inner_schemas;
 use crate::program::reader::{Fields, Reader};
 use crate::source::suggest::closest;
 use crate::source::yaml::{Node, Yaml};
@@ -23,22 +27,47 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The folder with schemas in files.
 pub(super) const FOLDER: &str = "schemas";
 
-/// The keywords of JSON Schema whose value is a schema, or a list of schemas.
-const WITH_SCHEMAS: &str = "additionalItems additionalProperties allOf anyOf contains contentSchema else if items not oneOf \
-    prefixItems propertyNames then unevaluatedItems unevaluatedProperties";
-/// Those whose value has a schema for each name.
-const WITH_NAMED_SCHEMAS: &str =
-    "$defs definitions dependencies dependentSchemas patternProperties properties";
-const WITH_VALUES: &str = "$anchor $comment $dynamicAnchor $dynamicRef $id $ref $schema $vocabulary const contentEncoding \
-    contentMediaType default dependentRequired deprecated description enum examples exclusiveMaximum exclusiveMinimum format \
-    maxContains maxItems maxLength maxProperties maximum minContains minItems minLength minProperties minimum multipleOf pattern \
-    readOnly required title type uniqueItems writeOnly";
-
-/// The schemas of payloads, by command and by event type.
+/// The schemas of an aggregate: of payloads by command and by event type, and of its state.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct PayloadSchemas {
     pub commands: BTreeMap<Name, PayloadSchema>,
     pub events: BTreeMap<Name, PayloadSchema>,
+    pub state: Option<PayloadSchema>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct SagaSchemas {
+    pub state: Option<PayloadSchema>,
+    /// The schemas of payloads, by signal.
+    pub signals: BTreeMap<Name, PayloadSchema>,
+}
+
+impl SagaSchemas {
+    /// `known` are the signals to which the saga reacts.
+    pub(super) fn read(node: Option<&Node>, known: &[&str], reader: &mut Reader<'_>) -> Self {
+        let Some(node) = node else { return Self::default() };
+        let mut fields = Fields::of(node, "list of schemas", reader);
+        let state = fields.optional("state").and_then(|node| read_one(node, reader));
+        let signals = read_all(fields.optional("signals"), reader);
+        fields.finish(reader);
+
+        for name in signals.keys().filter(|name| !known.contains(&name.as_str())) {
+            reader.unknown(node.span, "signal", name.as_str(), known.iter().copied());
+        }
+        Self { state, signals }
+    }
+}
+
+/// Reads a section `schemas` that has only this field.
+pub(super) fn read_only(
+    node: Option<&Node>,
+    field: &'static str,
+    reader: &mut Reader<'_>,
+) -> Option<PayloadSchema> {
+    let mut fields = Fields::of(node?, "list of schemas", reader);
+    let schema = fields.optional(field);
+    fields.finish(reader);
+    read_one(schema?, reader)
 }
 
 impl PayloadSchemas {
@@ -47,8 +76,9 @@ impl PayloadSchemas {
         let mut fields = Fields::of(node, "list of schemas", reader);
         let commands = fields.optional("commands");
         let events = fields.optional("events");
+        let state = fields.optional("state").and_then(|node| read_one(node, reader));
         fields.finish(reader);
-        Self { commands: read_all(commands, reader), events: read_all(events, reader) }
+        Self { commands: read_all(commands, reader), events: read_all(events, reader), state }
     }
 
     /// Checks that the aggregate has the commands and the events.
@@ -71,34 +101,30 @@ impl PayloadSchemas {
 }
 
 fn read_all(node: Option<&Node>, reader: &mut Reader<'_>) -> BTreeMap<Name, PayloadSchema> {
-    let mut schemas = BTreeMap::new();
-    for (key, value) in node.map(|node| reader.entries(node)).unwrap_or_default() {
-        let source = match &value.value {
-            Yaml::Text(path) => match reader.schema_files().get(path) {
-                Some(schema) => schema.clone(),
-                None => {
-                    let help = format!("write a schema, or the path of a file in the folder `{FOLDER}`");
-                    reader.error(value.span, format!("the application has no file `{path}`"), Some(help));
-                    continue;
-                }
-            },
-            Yaml::Null | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) | Yaml::List(_) | Yaml::Map(_) => {
-                value.to_json()
-            }
-        };
+    let entries = node.map(|node| reader.entries(node)).unwrap_or_default();
+    entries.iter().filter_map(|(key, value)| reader.key_name(key).zip(read_one(value, reader))).collect()
+}
 
-        for keyword in unknown_keywords(&source, reader.schema_files()) {
-            let help = closest(&keyword, keywords()).map(|close| format!("did you mean `{close}`?"));
-            let message = format!("`{keyword}` is not a keyword of JSON Schema, so it checks nothing");
-            reader.warning(value.span, message, help.or(Some("begin your own keywords with `x-`".into())));
+/// Reads a schema, or the path of a file that has one.
+fn read_one(node: &Node, reader: &mut Reader<'_>) -> Option<PayloadSchema> {
+    let source = if let Yaml::Text(path) = &node.value {
+        let file = reader.schema_files().get(path).cloned();
+        if file.is_none() {
+            let help = format!("write a schema, or the path of a file in the folder `{FOLDER}`");
+            reader.error(node.span, format!("the application has no file `{path}`"), Some(help));
         }
+        file?
+    } else {
+        node.to_json()
+    };
 
-        match PayloadSchema::compile(source, reader.schema_files()) {
-            Ok(schema) => schemas.extend(reader.key_name(key).map(|name| (name, schema))),
-            Err(message) => reader.error(value.span, format!("invalid schema: {message}"), None),
-        }
+    let schema = PayloadSchema::compile(source, reader.schema_files());
+    let schema =
+        schema.map_err(|message| reader.error(node.span, format!("invalid schema: {message}"), None)).ok()?;
+    for (message, help) in schema.keywords_without_effect() {
+        reader.warning(node.span, message, Some(help));
     }
-    schemas
+    Some(schema)
 }
 
 /// Makes the references between files absolute. A file can name another one from its own folder (`seat.json`) or from the
@@ -109,27 +135,14 @@ pub(super) fn resolve_references(files: &mut BTreeMap<String, Value>) {
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
         let mut open = vec![root];
         while let Some(schema) = open.pop() {
-            let fields = match schema {
-                Value::Array(schemas) => {
-                    open.extend(schemas);
-                    continue;
-                }
-                // References inside a schema with an `$id` are relative to that.
-                Value::Object(fields) if !fields.contains_key("$id") => fields,
-                Value::Object(_) | Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                    continue;
-                }
+            // References inside a schema with an `$id` are relative to that.
+            let Some(fields) = schema.as_object_mut().filter(|fields| !fields.contains_key("$id")) else {
+                continue;
             };
-
-            for (keyword, value) in fields.iter_mut() {
-                if is_in(WITH_SCHEMAS, keyword) {
-                    open.push(value);
-                } else if is_in(WITH_NAMED_SCHEMAS, keyword) {
-                    open.extend(value.as_object_mut().into_iter().flat_map(|named| named.values_mut()));
-                } else if let ("$ref", Value::String(address)) = (keyword.as_str(), value) {
-                    make_absolute(address, folder, &paths);
-                }
+            if let Some(Value::String(address)) = fields.get_mut("$ref") {
+                make_absolute(address, folder, &paths);
             }
+            open.extend(inner_schemas(fields));
         }
     }
 }
@@ -141,45 +154,6 @@ fn make_absolute(address: &mut String, folder: &str, paths: &BTreeSet<String>) {
     if let (Some(found), None) | (None, Some(found)) = (paths.get(file), paths.get(&beside)) {
         *address = format!("/{found}{fragment}");
     }
-}
-
-fn is_in(keywords: &str, keyword: &str) -> bool {
-    keywords.split_whitespace().any(|known| known == keyword)
-}
-
-fn keywords() -> impl Iterator<Item = &'static str> {
-    [WITH_SCHEMAS, WITH_NAMED_SCHEMAS, WITH_VALUES].into_iter().flat_map(str::split_whitespace)
-}
-
-/// The unknown keywords in a schema and in the files that it uses. JSON Schema ignores them, so a typing mistake would turn
-/// a check off.
-fn unknown_keywords<'s>(schema: &'s Value, files: &'s BTreeMap<String, Value>) -> BTreeSet<String> {
-    let mut open = vec![schema];
-    let mut visited_paths = BTreeSet::new();
-    let mut unknown = BTreeSet::new();
-    while let Some(schema) = open.pop() {
-        open.extend(schema.as_array().into_iter().flatten());
-        for (keyword, value) in schema.as_object().into_iter().flatten() {
-            let is_in = |keywords| is_in(keywords, keyword);
-            if is_in(WITH_SCHEMAS) {
-                open.push(value);
-            } else if is_in(WITH_NAMED_SCHEMAS) {
-                open.extend(value.as_object().into_iter().flat_map(|named| named.values()));
-            } else if let ("$ref", Some(address)) = (keyword.as_str(), value.as_str()) {
-                let path = address.split('#').next().unwrap_or_default().trim_start_matches('/');
-                let file = files.get(path).or_else(|| files.get(&format!("{FOLDER}/{path}")));
-                // Files can refer to each other, so each is visited once.
-                if let Some(file) = file
-                    && visited_paths.insert(path)
-                {
-                    open.push(file);
-                }
-            } else if !is_in(WITH_VALUES) && !keyword.starts_with("x-") {
-                unknown.insert(keyword.clone());
-            }
-        }
-    }
-    unknown
 }
 
 #[cfg(test)]
@@ -210,14 +184,17 @@ mod tests {
 
     #[test]
     fn misspelt_keywords_are_found_at_any_depth_and_names_of_fields_are_no_keywords() {
-        let file = json!({ "maxLenght": 1, "not": { "$ref": "seat.json#" } });
+        let file = json!({ "maxLenght": 1, "items": { "$ref": "seat.json#" } });
         let schema = json!({
             "requird": ["n"],
             "x-note": 1,
             "const": { "free": 1 },
             "properties": { "n": { "anyOf": [{ "minimun": 1 }, { "$ref": "schemas/seat.json" }] } },
         });
-        let unknown = unknown_keywords(&schema, &[("schemas/seat.json".to_owned(), file)].into());
-        assert_eq!(Vec::from_iter(unknown), ["maxLenght", "minimun", "requird"]);
+        let schema =
+            PayloadSchema::compile(schema, &[("schemas/seat.json".to_owned(), file)].into()).expect("valid");
+        let found = schema.keywords_without_effect();
+        let keywords: Vec<&str> = found.iter().filter_map(|(message, _)| message.split('`').nth(1)).collect();
+        assert_eq!(keywords, ["maxLenght", "minimun", "requird"]);
     }
 }

@@ -6,6 +6,7 @@ mod documented;
 mod json_schema;
 mod refused;
 mod schedules;
+mod types;
 
 use super::{App, CallLimits, Diagnostic, EffectRequest, SecretName, SourceFile};
 use crate::program::Gas;

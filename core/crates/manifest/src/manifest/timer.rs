@@ -64,7 +64,7 @@ fn check_after(node: &Node, reader: &mut Reader<'_>) {
         }
         Yaml::Int(_) | Yaml::Float(_) => {
             let number = node.to_json();
-            let help = format!("write `{number}s` for seconds; the units are `ms`, `s`, `m` and `h`");
+            let help = format!("write `{number}s` for seconds; the units are `ms`, `s`, `m`, `h` and `d`");
             reader.error_if_new(node.span, format!("`after: {number}` has no unit"), Some(help));
         }
         Yaml::Null | Yaml::Bool(_) | Yaml::List(_) | Yaml::Map(_) => {

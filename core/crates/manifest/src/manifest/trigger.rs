@@ -31,6 +31,14 @@ pub enum Trigger {
     },
 }
 
+impl Trigger {
+    /// The name of the signal, if it is one.
+    #[must_use]
+    pub const fn signal(&self) -> Option<&Name> {
+        if let Self::Signal { signal } = self { Some(signal) } else { None }
+    }
+}
+
 /// As a manifest writes it: `payment.succeeded`.
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -210,7 +210,7 @@ fn invalid_output(detail: impl Into<String>) -> ProgramError {
 }
 
 /// Returns the value if its JSON has at most `bytes_max` bytes, and is not too deep to be read again.
-fn bounded(value: Value, what: &str, bytes_max: usize) -> Result<Value, ProgramError> {
+pub(super) fn bounded(value: Value, what: &str, bytes_max: usize) -> Result<Value, ProgramError> {
     check_size(&value, what, bytes_max)?;
     Ok(value)
 }
@@ -234,18 +234,29 @@ fn check_depth(value: &Value, what: &str) -> Result<(), ProgramError> {
 
 /// Applies the section named `replace` (`state` or `view`: the whole value) and then `set` (single fields) to the current
 /// value. Returns `None` if the output has neither.
-fn next_value(
+pub(super) fn next_value(
+    program: &dyn Program,
     sections: &mut Map<String, Value>,
     replace: &str,
     current: &Value,
 ) -> Result<Option<Value>, ProgramError> {
     let base = sections.remove(replace);
-    let Some(set) = sections.remove("set") else {
-        return base.map(|value| bounded(value, replace, STATE_BYTES_MAX)).transpose();
+    let next = match sections.remove("set") {
+        Some(set) => Some(with_fields(base.unwrap_or_else(|| current.clone()), set)?),
+        None => base,
     };
+
+    if let Some(next) = &next {
+        check_size(next, replace, STATE_BYTES_MAX)?;
+        program.check_value(replace, next)?;
+    }
+    Ok(next)
+}
+
+fn with_fields(base: Value, set: Value) -> Result<Value, ProgramError> {
     let Value::Object(set) = set else { return Err(invalid_output("`set` must be an object")) };
 
-    let mut next = match base.unwrap_or_else(|| current.clone()) {
+    let mut next = match base {
         Value::Object(fields) => fields,
         Value::Null => Map::new(),
         Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {
@@ -253,19 +264,30 @@ fn next_value(
         }
     };
     next.extend(set);
-    bounded(Value::Object(next), replace, STATE_BYTES_MAX).map(Some)
+    Ok(Value::Object(next))
 }
 
-/// Runs a program, and returns the sections of its output.
-fn run_for_sections(
+/// Runs a program, and converts the sections of its output. An error gets the place of the case that has applied.
+fn run<T>(
     program: &dyn Program,
     inputs: &Inputs<'_>,
     gas: &mut Gas,
-) -> Result<Map<String, Value>, ProgramError> {
-    let Value::Object(sections) = program.run(inputs, gas)? else {
-        return Err(invalid_output("the program must return an object of sections"));
-    };
-    Ok(sections)
+    convert: impl FnOnce(&mut Map<String, Value>) -> Result<T, ProgramError>,
+) -> Result<T, ProgramError> {
+    let mut gas_at_start = *gas;
+    let result = program.run(inputs, gas).and_then(|output| match output {
+        Value::Object(mut sections) => convert(&mut sections),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {
+            Err(invalid_output("the program must return an object of sections"))
+        }
+    });
+
+    result.map_err(|error| match error {
+        ProgramError::Located { .. } => error,
+        ProgramError::Evaluation { .. } | ProgramError::Output { .. } | ProgramError::OutOfGas { .. } => {
+            error.at(program.location(inputs, &mut gas_at_start))
+        }
+    })
 }
 
 fn take_flag(sections: &mut Map<String, Value>, name: &str) -> Result<bool, ProgramError> {
@@ -286,6 +308,10 @@ pub fn decide(
     command: &Value,
     gas: &mut Gas,
 ) -> Result<Decision, ProgramError> {
+    run(program, &[("state", state), ("command", command)], gas, decision)
+}
+
+fn decision(sections: &mut Map<String, Value>) -> Result<Decision, ProgramError> {
     #[derive(Deserialize)]
     struct Emitted {
         #[serde(rename = "type")]
@@ -294,7 +320,6 @@ pub fn decide(
         payload: Value,
     }
 
-    let mut sections = run_for_sections(program, &[("state", state), ("command", command)], gas)?;
     match (sections.remove("events"), sections.remove("refusal")) {
         (Some(events), None) => {
             let emitted: Vec<Emitted> = serde_json::from_value(events)
@@ -327,7 +352,7 @@ pub fn decide(
     }
 }
 
-/// Runs an `evolve` program.
+/// Runs an `evolve` program on a copy of the state. [`DagProgram::evolve`](super::dag::DagProgram::evolve) needs no copy.
 ///
 /// # Errors
 /// [`ProgramError`] when the program fails or its output does not fit the contract.
@@ -337,8 +362,9 @@ pub fn evolve(
     event: &Value,
     gas: &mut Gas,
 ) -> Result<Value, ProgramError> {
-    let mut sections = run_for_sections(program, &[("state", state), ("event", event)], gas)?;
-    Ok(next_value(&mut sections, "state", state)?.unwrap_or_else(|| state.clone()))
+    let inputs = [("state", state), ("event", event)];
+    let next = run(program, &inputs, gas, |sections| next_value(program, sections, "state", state))?;
+    Ok(next.unwrap_or_else(|| state.clone()))
 }
 
 /// Runs an `upcast` program. `event` is the input of programs that read events; its payload is replaced if a case applies.
@@ -346,8 +372,12 @@ pub fn evolve(
 /// # Errors
 /// [`ProgramError`] when the program fails.
 pub fn upcast(program: &dyn Program, mut event: Value, gas: &mut Gas) -> Result<Value, ProgramError> {
-    if let Some(payload) = run_for_sections(program, &[("event", &event)], gas)?.remove("payload") {
-        event["payload"] = bounded(payload, "the payload of an event", PAYLOAD_BYTES_MAX)?;
+    let checked = |payload| bounded(payload, "the payload of an event", PAYLOAD_BYTES_MAX);
+    let payload = run(program, &[("event", &event)], gas, |sections| {
+        sections.remove("payload").map(checked).transpose()
+    })?;
+    if let Some(payload) = payload {
+        event["payload"] = payload;
     }
     Ok(event)
 }
@@ -364,16 +394,16 @@ pub fn project(
 ) -> Result<RowChange, ProgramError> {
     let inputs = [("view", view), ("event", event), ("item", item.unwrap_or(&Value::Null))];
     let input_count = if item.is_some() { 3 } else { 2 };
-    let mut sections = run_for_sections(program, &inputs[..input_count], gas)?;
 
-    let deleted = take_flag(&mut sections, "delete")?;
-    let next = next_value(&mut sections, "view", view)?;
-    match (deleted, next) {
-        (true, None) => Ok(RowChange::Deleted),
-        (true, Some(_)) => Err(invalid_output("a row and `delete` cannot be used together")),
-        (false, Some(row)) => Ok(RowChange::Row(row)),
-        (false, None) => Ok(RowChange::Unchanged),
-    }
+    run(program, &inputs[..input_count], gas, |sections| {
+        let deleted = take_flag(sections, "delete")?;
+        match (deleted, next_value(program, sections, "view", view)?) {
+            (true, None) => Ok(RowChange::Deleted),
+            (true, Some(_)) => Err(invalid_output("a row and `delete` cannot be used together")),
+            (false, Some(row)) => Ok(RowChange::Row(row)),
+            (false, None) => Ok(RowChange::Unchanged),
+        }
+    })
 }
 
 /// Takes the section `work` out of the output, and checks its limits. Without the section, there are no work items.
@@ -393,14 +423,13 @@ fn work_items(sections: &mut Map<String, Value>) -> Result<Vec<WorkItem>, Progra
     Ok(work)
 }
 
-/// Parses a duration as it is written in manifests, such as `500ms`, `90s`, `15m` or `2h 30m`. Returns milliseconds.
+/// Parses a duration as it is written in manifests, such as `500ms`, `90s`, `2h 30m` or `30d`. Returns milliseconds.
 ///
 /// # Errors
 /// The reason why the text is not a valid duration.
 pub fn after_ms(text: &str) -> Result<u64, String> {
-    let duration: jiff::SignedDuration = text
-        .parse()
-        .map_err(|_| format!("{text:?} is not a duration: use `h`, `m`, `s` and `ms`; a day is `24h`"))?;
+    let invalid = || format!("{text:?} is not a duration: use `d`, `h`, `m`, `s` and `ms`");
+    let duration = crate::cel::parse_duration(text).ok_or_else(invalid)?;
     u64::try_from(duration.as_millis())
         .ok()
         .filter(|ms| *ms <= TIMER_MS_MAX)
@@ -450,19 +479,26 @@ pub fn react(
     event: &Value,
     gas: &mut Gas,
 ) -> Result<Reaction, ProgramError> {
-    let mut sections = run_for_sections(program, &[("state", state), ("event", event)], gas)?;
+    run(program, &[("state", state), ("event", event)], gas, |sections| reaction(program, state, sections))
+}
+
+fn reaction(
+    program: &dyn Program,
+    state: &Value,
+    sections: &mut Map<String, Value>,
+) -> Result<Reaction, ProgramError> {
     let is_empty = sections.is_empty();
-    let then = match (take_flag(&mut sections, "complete")?, take_flag(&mut sections, "compensate")?) {
+    let then = match (take_flag(sections, "complete")?, take_flag(sections, "compensate")?) {
         (false, false) => Then::Continue,
         (true, false) => Then::Complete,
         (false, true) => Then::Compensate,
         (true, true) => return Err(invalid_output("`complete` and `compensate` cannot be used together")),
     };
 
-    let next = next_value(&mut sections, "state", state)?.unwrap_or_else(|| state.clone());
-    let work = work_items(&mut sections)?;
-    let timers = timer_items(&mut sections)?;
-    let cancel = cancelled(&mut sections)?;
+    let next = next_value(program, sections, "state", state)?.unwrap_or_else(|| state.clone());
+    let work = work_items(sections)?;
+    let timers = timer_items(sections)?;
+    let cancel = cancelled(sections)?;
     Ok(Reaction { state: next, work, timers, cancel, then, is_empty })
 }
 
@@ -476,8 +512,7 @@ pub fn compensate(
     event: &Value,
     gas: &mut Gas,
 ) -> Result<Vec<WorkItem>, ProgramError> {
-    let mut sections = run_for_sections(program, &[("state", state), ("event", event)], gas)?;
-    work_items(&mut sections)
+    run(program, &[("state", state), ("event", event)], gas, work_items)
 }
 
 #[cfg(test)]

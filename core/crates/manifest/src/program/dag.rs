@@ -17,23 +17,24 @@
 //! contract. If no case applies, the output is empty.
 
 mod condition;
+mod in_place;
+mod infer;
 mod run;
+mod single;
 
 pub use condition::{Condition, NamedValues};
+pub use in_place::SizeBound;
+pub use infer::Written;
+pub use single::{Expression, ValueTemplate};
 
 use super::contract::items_max;
 use super::coverage::Coverage;
-use super::expr::{DECIMALS, Expr, Parsed, Piece, context};
-use super::functions::time::use_zones;
-use super::gas::Gas;
-use super::payload::FieldError;
-use super::payload_reads::PayloadReads;
+use super::expr::Expr;
+use super::payload::{FieldError, PayloadSchema};
 use super::reader::{Fields, Reader};
-use super::template::{Template, compile_expression, is_identifier, parse_expression};
-use super::value::to_cel;
-use super::{ProgramError, shape};
+use super::template::{Template, is_identifier};
+use super::{Expected, Reads, sections};
 use crate::source::yaml::{Node, Span, Yaml, first_of};
-use cel::Context;
 use cloudlysis_machine::calendar::Zones;
 use serde_json::Value;
 use std::fmt;
@@ -42,6 +43,16 @@ use std::fmt;
 pub const STEPS_MAX: usize = 64;
 /// The maximum number of cases in one program.
 pub const CASES_MAX: usize = 64;
+
+/// The fields of sections that need a certain type: the section, the path in it or in its items, and the type.
+const TYPED_FIELDS: [(&str, &[&str], Expected); 6] = [
+    ("events", &["type"], Expected::Message),
+    ("refusal", &["code"], Expected::Message),
+    ("refusal", &["message"], Expected::Message),
+    ("timers", &["after"], Expected::Duration),
+    ("timers", &["at"], Expected::Time),
+    ("work", &["command", "id"], Expected::Name),
+];
 
 /// The inputs and the output sections of a kind of program.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +67,7 @@ pub struct Contract {
 pub enum Section {
     /// A template with this name.
     Template(&'static str),
-    /// An expression with this name.
+    /// A condition with this name.
     Expression(&'static str),
 }
 
@@ -77,17 +88,36 @@ struct Step {
 }
 
 #[derive(Clone, PartialEq, Debug)]
-enum Output {
-    Template(Template),
-    Expr(Expr),
-}
-
-#[derive(Clone, PartialEq, Debug)]
 struct Case {
     when: Option<Expr>,
     when_needs: Vec<usize>,
-    sections: Vec<(&'static str, Output)>,
+    sections: Vec<(&'static str, Template)>,
     needs: Vec<usize>,
+    place: Place,
+}
+
+/// Where a case is written.
+#[derive(Clone, Debug)]
+struct Place {
+    /// `sagas/checkout.yaml:12`
+    line: String,
+    sections: Vec<Span>,
+}
+
+/// Always equal: it is no part of what a case does.
+impl PartialEq for Place {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+/// The schemas that a run checks.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Schemas {
+    /// For `event.payload`: a signal, or the response to an effect.
+    pub(crate) payload: Option<PayloadSchema>,
+    /// For the state or the row that it makes.
+    pub(crate) value: Option<PayloadSchema>,
 }
 
 impl Case {
@@ -102,13 +132,14 @@ pub struct DagProgram {
     cases: Vec<Case>,
     zones: Zones,
     coverage: Coverage,
-    payload_reads: PayloadReads,
+    pub(crate) reads: Reads,
+    pub(crate) schemas: Schemas,
 }
 
 /// Prints only the size: the debug output of every machine contains its programs, and they can be read in the manifests.
 impl fmt::Debug for DagProgram {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { steps, cases, zones: _, coverage: _, payload_reads: _ } = self;
+        let Self { steps, cases, zones: _, coverage: _, reads: _, schemas: _ } = self;
         write!(f, "DagProgram({} steps, {} cases)", steps.len(), cases.len())
     }
 }
@@ -116,7 +147,6 @@ impl fmt::Debug for DagProgram {
 impl DagProgram {
     /// Compiles a program. Errors are added to the reader.
     pub fn compile(node: &Node, contract: Contract, reader: &mut Reader<'_>) -> Self {
-        reader.payload_reads = PayloadReads::default();
         let (steps, cases) = Self::steps_and_cases(node, contract, reader);
         if cases.len() > CASES_MAX {
             reader.error(node.span, format!("{} cases; at most {CASES_MAX} are allowed", cases.len()), None);
@@ -124,18 +154,32 @@ impl DagProgram {
 
         // In the shortest form, the program is its only case. Only such a case may contain `steps`.
         let is_whole_program = cases.len() == 1 && std::ptr::eq(cases[0], node);
-        let cases = cases
+        let cases: Vec<Case> = cases
             .into_iter()
             .map(|case| compile_case(case, is_whole_program, contract, &steps, reader))
             .collect();
-        let payload_reads = std::mem::take(&mut reader.payload_reads);
-        Self { steps, cases, zones: reader.zones().clone(), coverage: Coverage::default(), payload_reads }
+
+        let reads = reads_of(&steps, &cases);
+        Self {
+            steps,
+            cases,
+            zones: reader.zones().clone(),
+            coverage: Coverage::default(),
+            reads,
+            schemas: Schemas::default(),
+        }
+    }
+
+    /// The file and the line of a case, such as `sagas/checkout.yaml:12`.
+    #[must_use]
+    pub fn line_of_case(&self, position: usize) -> Option<&str> {
+        self.cases.get(position).map(|case| case.place.line.as_str())
     }
 
     /// The fields of a payload that may have made the program fail.
     #[must_use]
     pub fn payload_errors(&self, payload: &Value) -> Vec<FieldError> {
-        self.payload_reads.errors(payload)
+        self.reads.payload_errors(payload)
     }
 
     /// Compiles the steps and finds the cases, in each of the three forms of a program.
@@ -202,18 +246,22 @@ impl DagProgram {
         let outputs = self.cases.iter().flat_map(|case| &case.sections);
         for (_, output) in outputs.filter(|(section, _)| sections.contains(section)) {
             match output {
-                Output::Template(Template::Object(fields)) => {
+                Template::Object(fields) => {
                     let written = fields.iter().filter(|(name, _)| name == field);
                     values.extend(written.map(|(_, value)| match value {
                         Template::Literal(value) => Some(value),
                         Template::Expr(_) | Template::List(_) | Template::Object(_) => None,
                     }));
                 }
-                Output::Template(Template::Literal(_) | Template::Expr(_) | Template::List(_))
-                | Output::Expr(_) => values.push(None),
+                Template::Literal(_) | Template::Expr(_) | Template::List(_) => values.push(None),
             }
         }
         values
+    }
+
+    /// The number of cases that have this output section.
+    pub(crate) fn cases_with(&self, section: &str) -> usize {
+        self.cases.iter().filter(|case| case.has_section(section)).count()
     }
 
     /// Whether at least one case applies to every input, and all cases have this output section.
@@ -224,89 +272,16 @@ impl DagProgram {
     }
 }
 
-/// A single expression that is not part of a program.
-#[derive(Clone, PartialEq, Debug)]
-pub struct Expression {
-    expr: Expr,
-    zones: Zones,
-}
-
-impl Expression {
-    /// Compiles the expression. Errors are added to the reader.
-    pub fn compile(node: &Node, inputs: &[&str], reader: &mut Reader<'_>) -> Option<Self> {
-        let expr = compile_expression(node, inputs, reader)?;
-        Some(Self { expr, zones: reader.zones().clone() })
+fn reads_of(steps: &[Step], cases: &[Case]) -> Reads {
+    let mut reads = Reads::default();
+    let conditions = cases.iter().filter_map(|case| case.when.as_ref());
+    for expr in steps.iter().map(|step| &step.expr).chain(conditions) {
+        reads.add_intermediate(expr);
     }
-
-    /// Evaluates the expression and converts the result to JSON.
-    ///
-    /// # Errors
-    /// [`ProgramError`] when the evaluation fails.
-    pub fn run(&self, inputs: &[(&str, &Value)], gas: &mut Gas) -> Result<Value, ProgramError> {
-        match self.expr.eval_directly(inputs, gas) {
-            Some(result) => result,
-            None => self.expr.eval_json(&bind(inputs, &self.zones), gas),
-        }
+    for (_, template) in cases.iter().flat_map(|case| &case.sections) {
+        template.add_reads(&mut reads);
     }
-
-    /// The parts of `a.b`, if the expression is nothing else.
-    pub fn path(&self) -> Option<&[String]> {
-        self.expr.path()
-    }
-
-    /// The two sides of `a.b == c.d`, if the expression is nothing else.
-    pub fn compared_paths(&self) -> Option<(&[String], &[String])> {
-        self.expr.compared_paths()
-    }
-}
-
-/// A single template that is not part of a program.
-#[derive(Clone, PartialEq, Debug)]
-pub struct ValueTemplate {
-    template: Template,
-    zones: Zones,
-}
-
-impl ValueTemplate {
-    /// Compiles the template. Errors are added to the reader.
-    pub fn compile(node: &Node, inputs: &[&str], reader: &mut Reader<'_>) -> Self {
-        Self { template: Template::compile(node, inputs, reader), zones: reader.zones().clone() }
-    }
-
-    /// The text of the template, if it contains no expressions.
-    #[must_use]
-    pub fn literal(&self) -> Option<&str> {
-        match &self.template {
-            Template::Literal(value) => value.as_str(),
-            Template::Expr(_) | Template::List(_) | Template::Object(_) => None,
-        }
-    }
-
-    /// Evaluates the expressions in the template.
-    ///
-    /// # Errors
-    /// [`ProgramError`] when an evaluation fails.
-    pub fn run(&self, inputs: &[(&str, &Value)], gas: &mut Gas) -> Result<Value, ProgramError> {
-        let scope = bind(inputs, &self.zones);
-        self.template.fill(inputs, &scope, gas)
-    }
-
-    /// As [`run`](Self::run), with the pieces from which an expression builds its text; none for other templates.
-    pub(crate) fn run_in_pieces(
-        &self,
-        inputs: &[(&str, &Value)],
-        gas: &mut Gas,
-    ) -> Result<(Value, Vec<Piece>), ProgramError> {
-        let Template::Expr(expr) = &self.template else { return Ok((self.run(inputs, gas)?, Vec::new())) };
-        let scope = bind(inputs, &self.zones);
-        expr.eval_in_pieces(&scope, gas)
-    }
-
-    /// The texts and the names of the fields that an expression joins; none for other templates.
-    pub(crate) fn outline(&self) -> Vec<Piece> {
-        let Template::Expr(expr) = &self.template else { return Vec::new() };
-        expr.outline()
-    }
+    reads
 }
 
 /// Compiles the section `steps`. Returns no steps at all if the expression of one is invalid.
@@ -332,14 +307,12 @@ fn compile_steps(node: &Node, inputs: &[&str], reader: &mut Reader<'_>) -> Vec<S
         }
     }
 
-    let parsed: Vec<Option<Parsed>> =
-        entries.iter().map(|(_, value)| parse_expression(value, &known, reader)).collect();
-    // A step may use another one that gives an exact decimal.
-    let has_decimals = parsed.iter().flatten().any(|step| step.has_decimals);
-    let steps = parsed.into_iter().map(|step| step.map(|step| Expr::prepare(step, has_decimals)));
-    let compiled: Vec<(&str, Span, Option<Expr>)> =
-        entries.iter().zip(steps).map(|((key, _), step)| (key.text.as_str(), key.span, step)).collect();
-
+    let compiled: Vec<(&str, Span, Option<Expr>)> = entries
+        .iter()
+        .map(|(key, value)| {
+            (key.text.as_str(), key.span, Expr::compile(value, &known, Expected::Intermediate, reader))
+        })
+        .collect();
     link_steps(&compiled, reader)
 }
 
@@ -422,29 +395,19 @@ fn compile_case(
     let known = known_variables(contract.inputs, steps);
 
     let mut fields = Fields::of(node, "case", reader);
-    let when = fields.optional("when").and_then(|when| compile_expression(when, &known, reader));
+    let when =
+        fields.optional("when").and_then(|when| Expr::compile(when, &known, Expected::Condition, reader));
     if is_whole_program {
         fields.allow("steps");
     }
 
     let mut sections = Vec::new();
+    let mut place = Place { line: reader.line_of(node.span), sections: Vec::new() };
     for section in contract.sections {
         let Some(value) = fields.optional(section.name()) else { continue };
-        match section {
-            Section::Template(name) => {
-                // A work item that is repeated with `for` gets its loop variable as `item`, unless it has that field.
-                let with_items = if *name == "work" { Some(shape::with_items(value)) } else { None };
-                let value = with_items.as_ref().unwrap_or(value);
-                let template = Template::compile(value, &known, reader);
-                shape::check(name, value, reader);
-                check_items(name, &template, value, reader);
-                sections.push((*name, Output::Template(template)));
-            }
-            Section::Expression(name) => {
-                if let Some(expr) = compile_expression(value, &known, reader) {
-                    sections.push((*name, Output::Expr(expr)));
-                }
-            }
+        if let Some(template) = compile_section(*section, value, &known, reader) {
+            sections.push((section.name(), template));
+            place.sections.push(value.span);
         }
     }
     fields.finish(reader);
@@ -456,31 +419,45 @@ fn compile_case(
         reader.error_if_new(first_of(node), message, Some(help));
     }
 
-    let when_variables: Vec<&str> =
-        when.iter().flat_map(|when| when.variables()).map(String::as_str).collect();
+    let when_variables: Vec<&str> = when.iter().flat_map(Expr::variables).collect();
     let when_needs = steps_needed_for(steps, &when_variables);
     let needs = steps_needed_for(steps, &variables_of(&sections));
-    Case { when, when_needs, sections, needs }
+    Case { when, when_needs, sections, needs, place }
 }
 
-/// The names that an expression can read: inputs and steps. [`DECIMALS`] is among them if a step may give a decimal.
-fn known_variables<'k>(inputs: &[&'k str], steps: &'k [Step]) -> Vec<&'k str> {
-    let mut known = inputs.to_vec();
-    known.extend(steps.iter().map(|step| step.name.as_str()));
-    if steps.iter().any(|step| step.expr.has_decimals()) {
-        known.push(DECIMALS);
+fn compile_section(
+    section: Section,
+    node: &Node,
+    known: &[&str],
+    reader: &mut Reader<'_>,
+) -> Option<Template> {
+    let Section::Template(name) = section else {
+        return Expr::compile(node, known, Expected::Flag, reader).map(Template::Expr);
+    };
+
+    // A work item that is repeated with `for` gets its loop variable as `item`, unless it has that field.
+    let with_items = (name == "work").then(|| sections::with_items(node));
+    let node = with_items.as_ref().unwrap_or(node);
+
+    let mut template = Template::compile(node, known, reader);
+    for (_, path, expected) in TYPED_FIELDS.into_iter().filter(|(section, ..)| *section == name) {
+        template.expect(path, expected);
     }
-    known
+    sections::check(name, node, reader);
+    check_items(name, &template, node, reader);
+    Some(template)
+}
+
+/// The names that an expression can read: inputs and steps.
+fn known_variables<'k>(inputs: &[&'k str], steps: &'k [Step]) -> Vec<&'k str> {
+    inputs.iter().copied().chain(steps.iter().map(|step| step.name.as_str())).collect()
 }
 
 /// The variables that the sections of a case read.
-fn variables_of<'s>(sections: &'s [(&'static str, Output)]) -> Vec<&'s str> {
+fn variables_of<'s>(sections: &'s [(&'static str, Template)]) -> Vec<&'s str> {
     let mut variables = Vec::new();
-    for (_, output) in sections {
-        match output {
-            Output::Template(template) => template.variables(&mut variables),
-            Output::Expr(expr) => variables.extend(expr.variables().iter().map(String::as_str)),
-        }
+    for (_, template) in sections {
+        template.variables(&mut variables);
     }
     variables
 }
@@ -513,14 +490,4 @@ fn steps_needed_for(steps: &[Step], variables: &[&str]) -> Vec<usize> {
         }
     }
     out
-}
-
-/// A scope for the evaluator, with the inputs as variables. Also sets the time zones that this thread uses.
-fn bind<'v>(inputs: &[(&str, &'v Value)], zones: &Zones) -> Context<'v, 'v> {
-    use_zones(zones);
-    let mut scope = context();
-    for (name, value) in inputs {
-        scope.add_variable_as_val(*name, to_cel(value));
-    }
-    scope
 }

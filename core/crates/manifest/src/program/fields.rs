@@ -1,5 +1,7 @@
-//! Which fields a value has, as far as the manifests of an application say. `validate` warns about expressions that read a
-//! field which does not exist.
+//! The names of the fields that the programs of a view give to its rows. Queries and roles are checked against them.
+//!
+//! They are stored with the versions of a view, and sent with the rules of a role. So unlike a [`Type`](crate::cel::Type), they
+//! depend only on the manifest of the view.
 
 use crate::source::suggest::closest;
 use crate::source::yaml::{Node, Yaml};
@@ -17,33 +19,11 @@ pub enum KnownFields {
     Only(BTreeMap<String, KnownFields>),
 }
 
-/// A path that an expression reads, such as `event.payload.price`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FieldRead {
-    /// The variable, and the fields.
-    pub path: Vec<String>,
-    /// The position in the text of the expression.
-    pub at: usize,
-    pub len: usize,
-}
-
 impl KnownFields {
     /// An object with these fields, about whose content nothing is known.
     #[must_use]
     pub fn named(names: &[&str]) -> Self {
         Self::Only(names.iter().map(|name| ((*name).to_owned(), Self::Any)).collect())
-    }
-
-    /// The same object, with what is known of one field.
-    #[must_use]
-    pub fn with(self, name: &str, fields: Self) -> Self {
-        match self {
-            Self::Any => Self::Any,
-            Self::Only(mut known) => {
-                known.insert(name.to_owned(), fields);
-                Self::Only(known)
-            }
-        }
     }
 
     /// The fields of a value that is sometimes this one and sometimes another one.

@@ -6,8 +6,8 @@
 //! the platform provides (`event.payload`), or one that the same file contains (`state.total`). So there is no warning
 //! for ordinary sentences, or for host names such as `event.example.com`.
 
-use super::expr::Expr;
 use super::reader::Reader;
+use crate::cel;
 use crate::source::yaml::Node;
 
 /// The fields of commands, events and occurrences that the platform provides.
@@ -44,7 +44,7 @@ pub(super) fn check(node: &Node, text: &str, known: &[&str], reader: &mut Reader
             if is_app_data { reader.has_key(field) } else { PLATFORM_FIELDS.contains(&field) }
         })
     };
-    let is_expression = known.iter().any(reads) && Expr::compile(text, known, reader.definitions()).is_ok();
+    let is_expression = known.iter().any(reads) && cel::parse(text, known, reader.definitions()).is_ok();
     if !is_expression {
         return;
     }

@@ -19,30 +19,26 @@
 pub mod contract;
 pub mod coverage;
 pub mod dag;
-mod decimal;
-mod definitions;
+mod expected;
 mod expr;
 pub mod fields;
-mod functions;
 mod gas;
 mod missing_equals;
 pub mod native;
-mod operations;
 pub mod payload;
-mod payload_reads;
 pub mod reader;
+mod reads;
 pub mod registry;
-mod shape;
+mod sections;
 pub(crate) mod shared_definitions;
-mod syntax;
 mod template;
-mod value;
 
-pub use definitions::Definitions;
+pub use crate::cel::{Definitions, ExprError, SOURCE_BYTES_MAX};
+pub use expected::Expected;
 pub(crate) use expr::Piece;
-pub use expr::{ExprError, SOURCE_BYTES_MAX};
 pub use gas::{GAS_MAX_DEFAULT, Gas};
 pub use native::Natives;
+pub use reads::Reads;
 
 use serde_json::Value;
 use std::fmt::Debug;
@@ -51,7 +47,7 @@ use thiserror::Error;
 /// Whether an application can give this name to a definition: it is an identifier, and expressions do not know it yet.
 #[must_use]
 pub fn is_free_name(name: &str) -> bool {
-    template::is_identifier(name) && !expr::is_known_name(name)
+    template::is_identifier(name) && !crate::cel::is_reserved(name)
 }
 
 /// The named values a program reads.
@@ -64,6 +60,19 @@ pub trait Program: Debug + Send + Sync {
     /// # Errors
     /// [`ProgramError`] when it cannot give a result. The program is not retried.
     fn run(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Value, ProgramError>;
+
+    /// Checks the state or the row that a run has made. `name` is its variable.
+    ///
+    /// # Errors
+    /// [`ProgramError`] when it does not match the schema that the manifest declares.
+    fn check_value(&self, _name: &str, _value: &Value) -> Result<(), ProgramError> {
+        Ok(())
+    }
+
+    /// The file and the line of the case that applies to these inputs, for an error.
+    fn location(&self, _inputs: &Inputs<'_>, _gas: &mut Gas) -> Option<String> {
+        None
+    }
 }
 
 /// The reason why a program gave no result.
@@ -81,16 +90,35 @@ pub enum ProgramError {
     /// The budget is used up. The program needs smaller collections or a larger budget.
     #[error("out of gas: the program needs more than {budget}")]
     OutOfGas { budget: u64 },
+    /// One of the others, with its place in a manifest.
+    #[error("{error} ({location})")]
+    Located {
+        error: Box<ProgramError>,
+        /// The file and the line, and the expression if one is to blame.
+        location: String,
+    },
 }
 
 impl ProgramError {
+    /// The same error with a location, unless it has one.
+    #[must_use]
+    pub fn at(self, location: Option<String>) -> Self {
+        match location {
+            Some(location) if !matches!(self, Self::Located { .. }) => {
+                Self::Located { error: Box::new(self), location }
+            }
+            Some(_) | None => self,
+        }
+    }
+
     /// A short, stable name for the kind of error, used to group errors.
     #[must_use]
-    pub const fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> &'static str {
         match self {
             Self::Evaluation { .. } => "evaluation",
             Self::Output { .. } => "output",
             Self::OutOfGas { .. } => "out_of_gas",
+            Self::Located { error, .. } => error.kind(),
         }
     }
 }

@@ -1,10 +1,15 @@
-//! Schemas of payloads: JSON Schema, draft 2020-12.
+//! Schemas of payloads, states and rows: JSON Schema, draft 2020-12.
 //!
 //! A command whose payload does not match its schema is refused with a list of all wrong fields. An event whose payload does
 //! not match is an error of the program that made it. Schemas can refer to each other by the paths of their files
 //! (`schemas/address.json`); nothing is loaded from elsewhere.
 
-use super::fields::KnownFields;
+mod exact;
+pub(crate) mod keywords;
+mod types;
+
+use super::ProgramError;
+use crate::cel::Type;
 use boon::{Compiler, Draft, ErrorKind, SchemaIndex, Schemas, UrlLoader, ValidationError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -31,12 +36,21 @@ pub struct FieldError {
 pub struct PayloadSchema {
     /// The schema as it is written.
     pub source: Value,
-    compiled: Arc<(Schemas, SchemaIndex)>,
+    compiled: Arc<Compiled>,
+}
+
+struct Compiled {
+    schemas: Schemas,
+    index: SchemaIndex,
+    rules: exact::Rules,
+    /// The schema files that it uses, by path.
+    files: BTreeMap<String, Value>,
+    described: Type,
 }
 
 impl PartialEq for PayloadSchema {
     fn eq(&self, other: &Self) -> bool {
-        self.source == other.source
+        self.source == other.source && self.files() == other.files()
     }
 }
 
@@ -66,63 +80,88 @@ impl PayloadSchema {
         compiler.set_default_draft(Draft::V2020_12);
         compiler.enable_format_assertions();
         compiler.use_loader(Box::new(NoLoader));
+        exact::register_formats(&mut compiler);
 
-        let mut add = |path: &str, schema: &Value| {
-            compiler
-                .add_resource(&format!("{BASE}{path}"), schema.clone())
-                .map_err(|error| format!("{error:#}"))
+        let used = keywords::used_files(&source, files);
+        let has_decimals = used.values().chain([&source]).any(exact::has_decimals);
+
+        let mut rules = exact::Rules::default();
+        let mut add = |path: &str, schema: &Value, is_used: bool| {
+            let mut schema = schema.clone();
+            let extracted = rules.extract(&mut schema, has_decimals);
+            if is_used {
+                extracted?;
+            }
+            compiler.add_resource(&format!("{BASE}{path}"), schema).map_err(|error| format!("{error:#}"))
         };
-        files.iter().try_for_each(|(path, schema)| add(path, schema))?;
-        add("payload", &source)?;
+        add("payload", &source, true)?;
+        used.iter().try_for_each(|(path, schema)| add(path, schema, true))?;
+
+        // A reference by `$id` can reach these too.
+        let mut others = files.iter().filter(|(path, _)| !used.contains_key(*path));
+        others.try_for_each(|(path, schema)| add(path, schema, false))?;
 
         let mut schemas = Schemas::new();
         let index = compiler.compile(&format!("{BASE}payload"), &mut schemas);
         let index = index.map_err(|error| format!("{error:#}").replace(BASE, ""))?;
-        Ok(Self { source, compiled: Arc::new((schemas, index)) })
+
+        let described = types::type_of(&source, files);
+        Ok(Self { source, compiled: Arc::new(Compiled { schemas, index, rules, files: used, described }) })
     }
 
     /// All wrong fields of a payload, in order.
     #[must_use]
     pub fn errors(&self, payload: &Value) -> Vec<FieldError> {
-        let (schemas, index) = &*self.compiled;
-        let Err(error) = schemas.validate(payload, *index) else { return Vec::new() };
+        self.errors_in("payload", payload)
+    }
+
+    /// The paths of the fields begin with `name`.
+    fn errors_in(&self, name: &str, value: &Value) -> Vec<FieldError> {
+        let Compiled { schemas, index, rules, .. } = &*self.compiled;
+        rules.make_current();
+        let Err(error) = schemas.validate(value, *index) else { return Vec::new() };
+
         let mut errors = BTreeSet::new();
-        collect(&error, &mut errors);
+        collect(name, &error, &mut errors);
         errors.into_iter().take(ERRORS_MAX).collect()
     }
 
-    /// The fields that the schema describes, if all of them are in its `properties`.
-    #[must_use]
-    pub fn fields(&self) -> KnownFields {
-        // With these keywords, a schema can describe fields outside its `properties`.
-        const FURTHER: [&str; 11] = [
-            "$dynamicRef",
-            "$ref",
-            "additionalProperties",
-            "allOf",
-            "anyOf",
-            "dependentSchemas",
-            "else",
-            "oneOf",
-            "patternProperties",
-            "then",
-            "unevaluatedProperties",
-        ];
+    /// Says which fields of a value with this name are wrong, if any are.
+    pub(crate) fn mismatch(&self, name: &str, value: &Value) -> Option<String> {
+        let errors = self.errors_in(name, value);
+        let fields: Vec<String> =
+            errors.iter().map(|error| format!("`{}`: {}", error.field, error.message)).collect();
+        (!fields.is_empty()).then(|| format!("`{name}` does not match its schema: {}", fields.join("; ")))
+    }
 
-        let describes_others =
-            |keyword: &&str| self.source.get(*keyword).is_some_and(|value| value != &Value::Bool(false));
-        match self.source.get("properties").and_then(Value::as_object) {
-            Some(properties) if !FURTHER.iter().any(describes_others) => {
-                KnownFields::named(&properties.keys().map(String::as_str).collect::<Vec<_>>())
-            }
-            Some(_) | None => KnownFields::Any,
-        }
+    /// Checks a state or a row that a program has made.
+    ///
+    /// # Errors
+    /// [`ProgramError::Output`] with all wrong fields.
+    pub fn check(&self, name: &str, value: &Value) -> Result<(), ProgramError> {
+        self.mismatch(name, value).map_or(Ok(()), |detail| Err(ProgramError::Output { detail }))
+    }
+
+    /// The type of the values that it accepts.
+    #[must_use]
+    pub fn described(&self) -> &Type {
+        &self.compiled.described
+    }
+
+    /// The schema files that it uses, by path.
+    pub(crate) fn files(&self) -> &BTreeMap<String, Value> {
+        &self.compiled.files
+    }
+
+    /// A message and a help for each keyword that checks nothing, also in the files that it uses.
+    pub(crate) fn keywords_without_effect(&self) -> BTreeSet<(String, String)> {
+        keywords::without_effect(self.files().values().chain([&self.source]))
     }
 }
 
 /// The path of a JSON pointer, as expressions write it.
-fn path(pointer: &str) -> String {
-    let mut out = "payload".to_owned();
+fn path(root: &str, pointer: &str) -> String {
+    let mut out = root.to_owned();
     for part in pointer.split('/').skip(1) {
         // A JSON pointer writes `/` as `~1`, and `~` as `~0`.
         let part = part.replace("~1", "/").replace("~0", "~");
@@ -137,8 +176,8 @@ fn path(pointer: &str) -> String {
 
 /// Adds one entry for each wrong field in a tree of validation errors.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds describe themselves")]
-fn collect(error: &ValidationError<'_, '_>, out: &mut BTreeSet<FieldError>) {
-    let field = path(&error.instance_location.to_string());
+fn collect(root: &str, error: &ValidationError<'_, '_>, out: &mut BTreeSet<FieldError>) {
+    let field = path(root, &error.instance_location.to_string());
     let mut add =
         |field: String, message: &str| out.insert(FieldError { field, message: message.to_owned() });
     match &error.kind {
@@ -152,11 +191,14 @@ fn collect(error: &ValidationError<'_, '_>, out: &mut BTreeSet<FieldError>) {
                 add(format!("{field}.{name}"), "there is no such field");
             }
         }
+        ErrorKind::Format { want, err, .. } if want.starts_with(exact::PREFIX) => {
+            add(field, &err.to_string());
+        }
         // The parts of an alternative that did not match would say too much.
         kind @ (ErrorKind::AnyOf | ErrorKind::OneOf(_)) => {
             add(field, &kind.to_string());
         }
-        _ if !error.causes.is_empty() => error.causes.iter().for_each(|cause| collect(cause, out)),
+        _ if !error.causes.is_empty() => error.causes.iter().for_each(|cause| collect(root, cause, out)),
         kind => {
             add(field, &kind.to_string());
         }
@@ -193,7 +235,34 @@ mod tests {
             ["payload.from", "payload.guests[1].name", "payload.nights", "payload.nigths", "payload.room"];
         assert_eq!(fields, expected, "{errors:?}");
         assert_eq!(schema.errors(&json!({ "room": "r", "nights": 2 })), []);
-        assert!(schema.fields().missing(&["payload".to_owned(), "night".to_owned()]).is_some());
+    }
+
+    #[test]
+    fn bounds_apply_to_a_decimal_that_is_declared_elsewhere() {
+        let files = BTreeMap::from([(
+            "schemas/money.json".to_owned(),
+            json!({ "type": "string", "format": "decimal" }),
+        )]);
+        for schema in [
+            json!({ "$ref": "schemas/money.json", "minimum": 0 }),
+            json!({ "allOf": [{ "$ref": "schemas/money.json" }, { "minimum": 0 }] }),
+            json!({ "anyOf": [{ "$ref": "schemas/money.json" }, { "type": "null" }], "minimum": 0 }),
+            json!({ "$ref": "schemas/money.json", "not": { "maximum": 0 } }),
+        ] {
+            let compiled = PayloadSchema::compile(schema.clone(), &files).expect("a schema");
+            assert_eq!(compiled.errors(&json!("5")), [], "{schema}");
+            assert_ne!(compiled.errors(&json!("-5")), [], "{schema}");
+        }
+    }
+
+    #[test]
+    fn bounds_that_cannot_be_checked_are_an_error() {
+        let compile = |count: u32| {
+            let parts = (0..count).map(|maximum| json!({ "format": "decimal", "maximum": maximum }));
+            PayloadSchema::compile(json!({ "prefixItems": Vec::from_iter(parts) }), &BTreeMap::new())
+        };
+        assert!(compile(64).is_ok());
+        assert!(compile(65).is_err_and(|error| error.contains("more than 64")));
     }
 
     #[test]

@@ -1,9 +1,8 @@
 //! Reads typed values from a YAML tree. All errors are collected; reading does not stop at the first one.
 
-use crate::program::fields::{FieldRead, KnownFields};
-use crate::program::payload_reads::PayloadReads;
+use crate::cel::Finding;
 use crate::program::{Definitions, ExprError, Natives};
-use crate::source::diagnostic::Diagnostic;
+use crate::source::diagnostic::{Certainty, Diagnostic};
 use crate::source::suggest::{closest, proposal};
 use crate::source::yaml::{Key, Node, Span, Yaml};
 use cloudlysis_machine::calendar::Zones;
@@ -24,14 +23,12 @@ pub struct Reader<'f> {
     definitions: Definitions,
     /// The names of the definitions that compiled expressions have used.
     used_definitions: BTreeSet<String>,
-    /// What is known of the fields of variables, for warnings.
-    variables: BTreeMap<&'static str, KnownFields>,
-    /// What is known of the payloads of events, by aggregate and event type.
-    payloads: Arc<BTreeMap<(String, String), KnownFields>>,
+    /// The position of each line break in the file, if its text is known.
+    line_ends: Option<Vec<usize>>,
     /// The schemas in files, by path.
     schema_files: Arc<BTreeMap<String, Value>>,
-    /// What the expressions of the current program read of a payload.
-    pub(super) payload_reads: PayloadReads,
+    /// The paths for which the program that is being checked asks, with `has` or `.?`.
+    pub(super) asked: BTreeSet<Vec<String>>,
 }
 
 impl<'f> Reader<'f> {
@@ -45,10 +42,26 @@ impl<'f> Reader<'f> {
             keys: BTreeSet::new(),
             definitions: Definitions::default(),
             used_definitions: BTreeSet::new(),
-            variables: BTreeMap::new(),
-            payloads: Arc::default(),
+            line_ends: None,
             schema_files: Arc::default(),
-            payload_reads: PayloadReads::default(),
+            asked: BTreeSet::new(),
+        }
+    }
+
+    /// Adds the text of the file, so that errors at run time can name lines.
+    pub fn with_text(self, text: &str) -> Self {
+        Self { line_ends: Some(text.match_indices('\n').map(|(at, _)| at).collect()), ..self }
+    }
+
+    pub(crate) const fn file(&self) -> &str {
+        self.file
+    }
+
+    /// A position as `FILE:LINE`. A stored definition has no lines.
+    pub(crate) fn line_of(&self, span: Span) -> String {
+        match &self.line_ends {
+            Some(ends) => format!("{}:{}", self.file, ends.partition_point(|end| *end < span.start) + 1),
+            None => self.file.to_owned(),
         }
     }
 
@@ -113,11 +126,6 @@ impl<'f> Reader<'f> {
         std::mem::take(&mut self.used_definitions)
     }
 
-    /// Sets what is known of the fields of a variable, for the expressions that are read from now on.
-    pub fn set_fields(&mut self, variable: &'static str, fields: KnownFields) {
-        self.variables.insert(variable, fields);
-    }
-
     /// Adds the schemas in files, by path.
     pub(crate) fn with_schema_files(self, schema_files: &Arc<BTreeMap<String, Value>>) -> Self {
         Self { schema_files: Arc::clone(schema_files), ..self }
@@ -125,31 +133,6 @@ impl<'f> Reader<'f> {
 
     pub(crate) fn schema_files(&self) -> &BTreeMap<String, Value> {
         &self.schema_files
-    }
-
-    /// Sets what is known of the payloads of events.
-    pub(crate) fn set_payloads(&mut self, payloads: Arc<BTreeMap<(String, String), KnownFields>>) {
-        self.payloads = payloads;
-    }
-
-    /// What is known of the payload of an event.
-    pub(crate) fn payload(&self, aggregate: &str, event: &str) -> KnownFields {
-        self.payloads.get(&(aggregate.to_owned(), event.to_owned())).cloned().unwrap_or_default()
-    }
-
-    /// Records the fields that an expression reads, and adds a warning for each one that does not exist. The expression
-    /// starts `skipped` bytes after the beginning of the node's text.
-    pub(crate) fn check_reads(&mut self, node: &Node, skipped: usize, reads: &[FieldRead]) {
-        for FieldRead { path, at, len } in reads {
-            self.payload_reads.add(path);
-
-            let fields = path.first().and_then(|variable| self.variables.get(variable.as_str()));
-            if let Some((message, help)) = fields.and_then(|fields| fields.missing(path)) {
-                let start = (node.span.start + node.text_offset + skipped + at).min(node.span.end);
-                let span = Span { start, end: (start + len).min(node.span.end).max(start) };
-                self.warning(span, message, Some(help));
-            }
-        }
     }
 
     /// The native programs of the binary.
@@ -177,16 +160,45 @@ impl<'f> Reader<'f> {
         }
     }
 
+    /// Whether the file is a stored definition.
+    pub(crate) const fn is_stored(&self) -> bool {
+        self.is_stored
+    }
+
+    /// Whether warnings are wanted. Otherwise the work to find them can be saved.
+    pub(crate) const fn reports_findings(&self) -> bool {
+        !self.is_stored
+    }
+
+    /// Adds a warning about types.
+    pub fn type_warning(&mut self, span: Span, message: String, help: Option<String>) {
+        self.add_finding(span, message, help, Certainty::Probable);
+    }
+
+    /// Adds a finding of the type checker. `source` is the position of its expression.
+    pub(crate) fn finding(&mut self, source: Span, finding: Finding) {
+        let span = part_of(source, finding.span.start, finding.span.len());
+        self.add_finding(span, finding.message, finding.help, finding.certainty);
+    }
+
+    fn add_finding(&mut self, span: Span, message: String, help: Option<String>, certainty: Certainty) {
+        if !self.is_stored {
+            let error = Diagnostic::new(self.file, span, message);
+            self.errors.push(Diagnostic { help, is_warning: true, finding: Some(certainty), ..error });
+        }
+    }
+
     fn add(&mut self, span: Span, message: String, help: Option<String>, is_warning: bool) {
-        self.errors.push(Diagnostic { file: self.file.to_owned(), span, message, help, is_warning });
+        self.errors.push(Diagnostic { help, is_warning, ..Diagnostic::new(self.file, span, message) });
     }
 
     /// Adds an error inside an expression. The expression starts `skipped` bytes after the beginning of the node's text.
     pub fn expression_error(&mut self, node: &Node, skipped: usize, error: &ExprError) {
-        let base = node.span.start + node.text_offset + skipped;
-        let start = (base + error.at).min(node.span.end);
-        let end = (start + error.len).clamp(start, node.span.end.max(start));
-        self.error(Span { start, end }, error.message.clone(), error.help.clone());
+        self.error(
+            part_of(node.span_after(skipped), error.at, error.len),
+            error.message.clone(),
+            error.help.clone(),
+        );
     }
 
     pub fn text(&mut self, node: &Node) -> Option<String> {
@@ -281,6 +293,12 @@ impl<'f> Reader<'f> {
         self.error(node.span, format!("expected a list, found {}", node.kind()), None);
         &[]
     }
+}
+
+/// So many bytes from a position inside a span, and never beyond its end.
+fn part_of(whole: Span, at: usize, len: usize) -> Span {
+    let start = (whole.start + at).min(whole.end);
+    Span { start, end: (start + len).min(whole.end) }
 }
 
 /// The fields of an object. All fields that are not read are errors, with a proposal for the correct name.

@@ -9,8 +9,9 @@
 //! The definitions that a manifest uses become part of it, under `define`. So a saga instance keeps the definitions with
 //! which it started, and a view is rebuilt when a definition changes that it uses. A manifest can also have its own `define`.
 
+use super::GAS_MAX_DEFAULT;
 use super::reader::{Fields, Reader};
-use crate::program::Definitions;
+use crate::cel::{Checker, Definitions, Evaluator, Meter, Shapes, Variables};
 use crate::source::diagnostic::Diagnostic;
 use crate::source::yaml::{Key, Node, Span, Yaml};
 use serde_json::Value;
@@ -78,12 +79,7 @@ impl SharedDefinitions {
     pub(crate) fn read(node: &Node, reader: &mut Reader<'_>) -> Self {
         let entries = reader.entries(node);
         let definitions = compile(entries, reader);
-        let zones = reader.zones().clone();
-        for (key, value) in entries {
-            if let Err(error) = definitions.check_constant(&key.text, &zones) {
-                reader.error(value.span, format!("`{}` cannot be evaluated: {error}", key.text), None);
-            }
-        }
+        check(entries, &definitions, Reader::error, reader);
 
         let by_name = entries.iter().map(|(key, value)| {
             let (name, _) = signature(&key.text);
@@ -116,6 +112,7 @@ impl SharedDefinitions {
             reader.set_definitions(definitions);
         } else {
             let definitions = compile(&all, reader);
+            check(own, &definitions, Reader::warning, reader);
             reader.set_definitions(definitions);
         }
 
@@ -189,7 +186,9 @@ fn compile(entries: &[(Key, Node)], reader: &mut Reader<'_>) -> Definitions {
         }
 
         let mut uses = BTreeSet::new();
-        words(value, &mut uses);
+        if source_of(value, parameters.is_some()).is_some() {
+            words(value, &mut uses);
+        }
         uses.retain(|word| !parameters.iter().flatten().any(|parameter| parameter == word));
         pending.push((entry, uses));
     }
@@ -209,7 +208,10 @@ fn compile(entries: &[(Key, Node)], reader: &mut Reader<'_>) -> Definitions {
 
         for ((key, node), _) in ready {
             let (name, parameters) = signature(&key.text);
-            let (source, skipped) = source_of(node, parameters.is_some());
+            let Some((source, skipped)) = source_of(node, parameters.is_some()) else {
+                definitions.add_value(name, node.to_json());
+                continue;
+            };
             if let Err(error) = definitions.add(name, parameters, &source) {
                 reader.expression_error(node, skipped, &error);
             }
@@ -223,12 +225,48 @@ fn is_free(name: &str) -> bool {
     crate::program::is_free_name(name) && !VARIABLES.contains(&name)
 }
 
-/// The expression of a definition, and its position in the text. A constant without `=` stands for itself.
-fn source_of(node: &Node, is_function: bool) -> (String, usize) {
+/// Checks the types in definitions, and evaluates the constants. `report` adds the diagnostic for one that fails.
+fn check<'f>(
+    entries: &[(Key, Node)],
+    definitions: &Definitions,
+    report: fn(&mut Reader<'f>, Span, String, Option<String>),
+    reader: &mut Reader<'f>,
+) {
+    if !reader.reports_findings() {
+        return;
+    }
+
+    let zones = reader.zones().clone();
+    let (variables, shapes) = (Variables::new(), Shapes::new());
+    for (key, node) in entries {
+        let (name, parameters) = signature(&key.text);
+        let Some((parsed, count)) = definitions.expression(name) else { continue };
+
+        let mut evaluator = Evaluator::new(&[], &shapes, &zones, Meter::new(GAS_MAX_DEFAULT));
+        if parameters.is_none()
+            && count == 0
+            && let Err(fault) = evaluator.eval(&parsed.root)
+        {
+            report(reader, node.span, format!("`{name}` cannot be evaluated: {fault}"), None);
+            continue;
+        }
+
+        let mut checker = Checker::new(&variables, &zones).with_parameters(count);
+        checker.check(&parsed.root);
+        checker.check_constants(&parsed.root);
+        let skipped = source_of(node, parameters.is_some()).map_or(0, |(_, skipped)| skipped);
+        for finding in checker.findings {
+            reader.finding(node.span_after(skipped), finding);
+        }
+    }
+}
+
+/// The expression of a definition, and its position in the text. `None` for a constant without `=`: it stands for itself.
+fn source_of(node: &Node, is_function: bool) -> Option<(String, usize)> {
     match &node.value {
         Yaml::Text(text) if is_function || text.starts_with('=') => {
             let source = text.strip_prefix('=').unwrap_or(text).trim_start();
-            (source.to_owned(), text.len() - source.len())
+            Some((source.to_owned(), text.len() - source.len()))
         }
         // JSON is also an expression.
         Yaml::Text(_)
@@ -237,6 +275,6 @@ fn source_of(node: &Node, is_function: bool) -> (String, usize) {
         | Yaml::Int(_)
         | Yaml::Float(_)
         | Yaml::List(_)
-        | Yaml::Map(_) => (node.to_json().to_string(), 0),
+        | Yaml::Map(_) => is_function.then(|| (node.to_json().to_string(), 0)),
     }
 }

@@ -1,68 +1,85 @@
 //! Templates: YAML values that may contain expressions.
 //!
-//! A text that begins with `=` is an expression; every other value is a literal. In a list, an object with the key `if`
+//! A string that begins with `=` is an expression; every other value is a literal. In a list, an object with the key `if`
 //! is included only if its condition is true, and one with the key `for` once for each value of a list:
 //!
 //! ```yaml
 //! - { for: { room: = state.rooms }, if: room.open, name: reserve, … }
 //! ```
 
-use super::expr::{DECIMALS, Expr, Parsed};
-use super::gas::Gas;
+use super::expected::Expected;
+use super::expr::{Expr, Run, expression_in};
+use super::missing_equals;
 use super::reader::Reader;
-use super::value::to_cel;
-use super::{ProgramError, missing_equals};
-use crate::source::yaml::{Node, Yaml};
-use cel::Context;
-use serde_json::{Map, Value};
+use super::reads::Reads;
+use crate::cel::{Evaluator, Fault, OBJECT_GAS, Type, Value, Variables};
+use crate::source::yaml::{Node, Span, Yaml};
+use serde_json::{Map, Value as Json};
 
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Template {
-    Literal(Value),
+    Literal(Json),
     Expr(Expr),
     List(Vec<Item>),
     Object(Vec<(String, Template)>),
 }
 
 /// A list item, with an optional condition.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Item {
     /// The item is repeated: the variable, and the list of its values.
     each: Option<(String, Expr)>,
     when: Option<Expr>,
     template: Template,
+    /// The gas for each repetition, besides that of its expressions.
+    literal_gas: usize,
+    pub(super) span: Span,
 }
 
-/// The expression in a text that begins with `=`, and its byte offset within the text.
-pub(super) fn expression_in(text: &str) -> Option<(&str, usize)> {
-    let rest = text.strip_prefix('=')?;
-    let trimmed = rest.trim_start();
-    Some((trimmed, text.len() - trimmed.len()))
+/// Its place in the file is no part of what it does.
+impl PartialEq for Item {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.each, &self.when, &self.template) == (&other.each, &other.when, &other.template)
+    }
 }
 
 impl Template {
     /// Compiles a template. Errors are added to the reader; a placeholder then replaces the value.
     pub(super) fn compile(node: &Node, known: &[&str], reader: &mut Reader<'_>) -> Self {
         match &node.value {
-            Yaml::Text(text) => match expression_in(text) {
-                Some((source, skipped)) => parse(node, source, skipped, known, reader)
-                    .map(|parsed| Expr::prepare(parsed, known.contains(&DECIMALS)))
-                    .map_or(Self::Literal(Value::Null), Self::Expr),
-                None => {
-                    missing_equals::check(node, text, known, reader);
-                    Self::Literal(Value::String(text.clone()))
-                }
-            },
+            Yaml::Text(text) if expression_in(text).is_some() => {
+                Expr::compile(node, known, Expected::Value, reader)
+                    .map_or(Self::Literal(Json::Null), Self::Expr)
+            }
+            Yaml::Text(text) => {
+                missing_equals::check(node, text, known, reader);
+                Self::Literal(Json::String(text.clone()))
+            }
             Yaml::List(items) => {
                 Self::List(items.iter().map(|item| Item::compile(item, known, reader)).collect())
             }
-            Yaml::Map(entries) => Self::Object(
-                entries
+            Yaml::Map(entries) => {
+                let fields = entries
                     .iter()
-                    .map(|(key, value)| (key.text.clone(), Self::compile(value, known, reader)))
-                    .collect(),
-            ),
+                    .map(|(key, value)| (key.text.clone(), Self::compile(value, known, reader)));
+                Self::Object(fields.collect())
+            }
             Yaml::Null | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) => Self::Literal(node.to_json()),
+        }
+    }
+
+    /// Says what the expressions at a path are used as. The path leads through the items of lists.
+    pub(super) fn expect(&mut self, path: &[&str], expected: Expected) {
+        match (self, path) {
+            (Self::Expr(expr), []) => expr.expected = expected,
+            (Self::List(items), [_, ..]) => {
+                items.iter_mut().for_each(|item| item.template.expect(path, expected))
+            }
+            (Self::Object(fields), [first, rest @ ..]) => {
+                let named = fields.iter_mut().filter(|(name, _)| name == first);
+                named.for_each(|(_, field)| field.expect(rest, expected));
+            }
+            (Self::Literal(_) | Self::Expr(_) | Self::List(_) | Self::Object(_), _) => {}
         }
     }
 
@@ -75,78 +92,87 @@ impl Template {
         }
     }
 
-    /// Adds all variables that the template reads to `out`.
-    pub(super) fn variables<'t>(&'t self, out: &mut Vec<&'t str>) {
+    /// Calls `visit` for each expression, and says whether its result is a part of the output.
+    fn visit<'t>(&'t self, visit: &mut impl FnMut(&'t Expr, bool)) {
         match self {
             Self::Literal(_) => {}
-            Self::Expr(expr) => out.extend(expr.variables().iter().map(String::as_str)),
+            Self::Expr(expr) => visit(expr, true),
             Self::List(items) => {
                 for item in items {
-                    let expressions = item.when.iter().chain(item.each.iter().map(|(_, list)| list));
-                    out.extend(expressions.flat_map(|expr| expr.variables()).map(String::as_str));
-                    item.template.variables(out);
+                    item.each
+                        .iter()
+                        .map(|(_, list)| list)
+                        .chain(&item.when)
+                        .for_each(|expr| visit(expr, false));
+                    item.template.visit(visit);
                 }
             }
-            Self::Object(entries) => entries.iter().for_each(|(_, value)| value.variables(out)),
+            Self::Object(fields) => fields.iter().for_each(|(_, field)| field.visit(visit)),
         }
     }
 
-    /// As [`fill`](Self::fill) without an evaluator; `None` if one is needed, or the gas is used up.
-    pub(super) fn fill_directly(&self, inputs: &[(&str, &Value)], gas: &mut Gas) -> Option<Value> {
-        gas.charge(1).ok()?;
+    /// Adds all variables that the template reads to `out`.
+    pub(super) fn variables<'t>(&'t self, out: &mut Vec<&'t str>) {
+        self.visit(&mut |expr, _| out.extend(expr.variables()));
+    }
+
+    pub(super) fn add_reads(&self, reads: &mut Reads) {
+        self.visit(&mut |expr, is_output| {
+            if is_output { reads.add_output(expr) } else { reads.add_intermediate(expr) }
+        });
+    }
+
+    /// The gas for the memory of all that is written in it.
+    fn literal_gas(&self) -> usize {
+        let of_string = |text: &str| 2 + text.len() / 32;
         match self {
-            Self::Literal(value) => Some(value.clone()),
-            Self::Expr(expr) => expr.eval_directly(inputs, gas)?.ok(),
-            Self::List(_) => None,
-            Self::Object(entries) => {
-                let mut out = Map::new();
-                for (key, template) in entries {
-                    let value = template.fill_directly(inputs, gas)?;
-                    out.insert(key.clone(), value);
-                }
-                Some(out.into())
+            Self::Literal(value) => value.as_str().map_or(0, of_string),
+            Self::Expr(_) => 0,
+            Self::List(items) => 2 + items.iter().map(|item| 1 + item.literal_gas).sum::<usize>(),
+            Self::Object(fields) => {
+                OBJECT_GAS
+                    + fields
+                        .iter()
+                        .map(|(name, field)| 1 + of_string(name) + field.literal_gas())
+                        .sum::<usize>()
+            }
+        }
+    }
+
+    /// The type of its value in JSON. Findings are added to the reader.
+    pub(super) fn check(&self, variables: &Variables, reader: &mut Reader<'_>) -> Type {
+        match self {
+            Self::Literal(value) => Type::of_json(value),
+            Self::Expr(expr) => expr.check(variables, reader).stored(),
+            Self::List(items) => {
+                Type::list(Type::union(items.iter().map(|item| item.check(variables, reader))))
+            }
+            Self::Object(fields) => {
+                Type::record(fields.iter().map(|(name, field)| (name, field.check(variables, reader))))
             }
         }
     }
 
     /// Evaluates all expressions in the template.
-    pub(super) fn fill(
-        &self,
-        inputs: &[(&str, &Value)],
-        scope: &Context<'_, '_>,
-        gas: &mut Gas,
-    ) -> Result<Value, ProgramError> {
-        gas.charge(1)?;
+    pub(super) fn fill<'a>(&'a self, evaluator: &mut Evaluator<'a>) -> Run<'a, Json> {
+        evaluator.meter.charge(1)?;
 
         match self {
             Self::Literal(value) => Ok(value.clone()),
-            Self::Expr(expr) => expr.eval_directly(inputs, gas).unwrap_or_else(|| expr.eval_json(scope, gas)),
+            Self::Expr(expr) => expr.eval_json(evaluator),
             Self::List(items) => {
                 let mut out = Vec::with_capacity(items.len());
                 for item in items {
-                    let Some((variable, list)) = &item.each else {
-                        item.fill(inputs, scope, gas, &mut out)?;
-                        continue;
-                    };
-
-                    let Value::Array(values) = list.eval_json(scope, gas)? else {
-                        let detail = format!("`for: {{ {variable}: … }}` needs a list");
-                        return Err(ProgramError::Evaluation { detail });
-                    };
-                    for value in &values {
-                        let mut scope = scope.new_inner_scope();
-                        scope.add_variable_as_val(variable.as_str(), to_cel(value));
-                        item.fill(inputs, &scope, gas, &mut out)?;
-                    }
+                    item.fill(evaluator, &mut out)?;
                 }
-                Ok(Value::Array(out))
+                Ok(Json::Array(out))
             }
-            Self::Object(entries) => {
+            Self::Object(fields) => {
                 let mut out = Map::new();
-                for (key, template) in entries {
-                    out.insert(key.clone(), template.fill(inputs, scope, gas)?);
+                for (name, field) in fields {
+                    out.insert(name.clone(), field.fill(evaluator)?);
                 }
-                Ok(Value::Object(out))
+                Ok(Json::Object(out))
             }
         }
     }
@@ -154,32 +180,66 @@ impl Template {
 
 impl Item {
     fn compile(node: &Node, known: &[&str], reader: &mut Reader<'_>) -> Self {
-        let Yaml::Map(entries) = &node.value else {
-            return Self { each: None, when: None, template: Template::compile(node, known, reader) };
-        };
-
-        let field = |name: &str| entries.iter().find(|(key, _)| key.text == name).map(|(_, value)| value);
-        let each = field("for").and_then(|each| compile_each(each, known, reader));
+        let each = node.field("for").and_then(|each| compile_each(each, known, reader));
         let mut known = known.to_vec();
         known.extend(each.iter().map(|(variable, _)| variable.as_str()));
-        let when = field("if").and_then(|when| compile_expression(when, &known, reader));
+        let when = node.field("if").and_then(|when| Expr::compile(when, &known, Expected::Condition, reader));
 
-        let rest = entries.iter().filter(|(key, _)| !matches!(key.text.as_str(), "for" | "if"));
-        let rest = rest.map(|(key, value)| (key.text.clone(), Template::compile(value, &known, reader)));
-        let template = Template::Object(rest.collect());
-        Self { each, when, template }
+        let template = if let Yaml::Map(entries) = &node.value {
+            let rest = entries.iter().filter(|(key, _)| !matches!(key.text.as_str(), "for" | "if"));
+            Template::Object(
+                rest.map(|(key, value)| (key.text.clone(), Template::compile(value, &known, reader)))
+                    .collect(),
+            )
+        } else {
+            Template::compile(node, &known, reader)
+        };
+        Self { each, when, literal_gas: template.literal_gas(), template, span: node.span }
     }
 
-    fn fill(
-        &self,
-        inputs: &[(&str, &Value)],
-        scope: &Context<'_, '_>,
-        gas: &mut Gas,
-        out: &mut Vec<Value>,
-    ) -> Result<(), ProgramError> {
-        let is_included = self.when.as_ref().map_or(Ok(true), |when| when.eval_bool(scope, gas))?;
+    /// The type of the values that it adds to its list.
+    pub(super) fn check(&self, variables: &Variables, reader: &mut Reader<'_>) -> Type {
+        let extended = self.each.as_ref().map(|(variable, list)| {
+            let mut extended = variables.clone();
+            extended.insert(variable.clone(), list.check(variables, reader).stored().item());
+            extended
+        });
+        let variables = extended.as_ref().unwrap_or(variables);
+
+        if let Some(when) = &self.when {
+            when.check(variables, reader);
+        }
+        self.template.check(variables, reader)
+    }
+
+    fn fill<'a>(&'a self, evaluator: &mut Evaluator<'a>, out: &mut Vec<Json>) -> Run<'a, ()> {
+        let Some((variable, source)) = &self.each else { return self.fill_once(evaluator, 0, out) };
+
+        // The variable has each value as it would be stored, so that it is a string if it is a decimal or a time.
+        let values = source.eval(evaluator)?;
+        let values = source.locate(values.stored(&mut evaluator.meter))?;
+        let Value::List(values) = values else {
+            return source.locate(Err(Fault::expected("a list for `for`", &values)));
+        };
+
+        for value in values.iter() {
+            evaluator.named.push((variable, value));
+            self.fill_once(evaluator, self.literal_gas, out).map_err(|failure| failure.or_in(source))?;
+            evaluator.named.pop();
+        }
+        Ok(())
+    }
+
+    fn fill_once<'a>(
+        &'a self,
+        evaluator: &mut Evaluator<'a>,
+        gas: usize,
+        out: &mut Vec<Json>,
+    ) -> Run<'a, ()> {
+        let is_included = self.when.as_ref().map_or(Ok(true), |when| when.holds(evaluator))?;
         if is_included {
-            out.push(self.template.fill(inputs, scope, gas)?);
+            evaluator.meter.charge(gas)?;
+            out.push(self.template.fill(evaluator)?);
         }
         Ok(())
     }
@@ -197,55 +257,11 @@ fn compile_each(node: &Node, known: &[&str], reader: &mut Reader<'_>) -> Option<
         reader.error(key.span, message, None);
         return None;
     }
-    Some((key.text.clone(), compile_expression(list, known, reader)?))
+    Some((key.text.clone(), Expr::compile(list, known, Expected::List, reader)?))
 }
 
 /// Whether a name can be used in expressions.
 pub(super) fn is_identifier(name: &str) -> bool {
     let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_';
     name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || c.is_ascii_digit())
-}
-
-/// Compiles a value that is always an expression.
-pub(super) fn compile_expression(node: &Node, known: &[&str], reader: &mut Reader<'_>) -> Option<Expr> {
-    let parsed = parse_expression(node, known, reader)?;
-    Some(Expr::prepare(parsed, known.contains(&DECIMALS)))
-}
-
-/// Parses and checks a value that is always an expression.
-pub(super) fn parse_expression(node: &Node, known: &[&str], reader: &mut Reader<'_>) -> Option<Parsed> {
-    let source = match &node.value {
-        Yaml::Text(text) => text.clone(),
-        Yaml::Bool(value) => value.to_string(),
-        Yaml::Int(value) => value.to_string(),
-        Yaml::Float(value) => format!("{value:?}"),
-        Yaml::Null | Yaml::List(_) | Yaml::Map(_) => {
-            reader.error(node.span, format!("expected an expression, found {}", node.kind()), None);
-            return None;
-        }
-    };
-    // Here the `=` is optional, because the value can only be an expression.
-    let (source, skipped) = expression_in(&source).unwrap_or((&source, 0));
-    parse(node, source, skipped, known, reader)
-}
-
-/// Parses the expression in a node. Its text starts `skipped` bytes after the beginning of the node's text.
-fn parse(
-    node: &Node,
-    source: &str,
-    skipped: usize,
-    known: &[&str],
-    reader: &mut Reader<'_>,
-) -> Option<Parsed> {
-    match Parsed::read(source, known, reader.definitions()) {
-        Ok(parsed) => {
-            reader.check_reads(node, skipped, &parsed.reads);
-            reader.add_used_definitions(&parsed.uses);
-            Some(parsed)
-        }
-        Err(error) => {
-            reader.expression_error(node, skipped, &error);
-            None
-        }
-    }
 }

@@ -2,6 +2,7 @@
 
 use super::key;
 use super::parse::{self, SyntaxError};
+use crate::cel::Shape;
 use cloudlysis_machine::time::Wall;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -29,10 +30,13 @@ pub enum Function {
     Timestamp,
     Size,
     LowerAscii,
+    /// A decimal, a timestamp or a duration by its value, and any other value as it is. A field whose type is one of these
+    /// gets it without being asked.
+    Typed,
 }
 
 impl Function {
-    pub const ALL: [Self; 4] = [Self::Decimal, Self::Timestamp, Self::Size, Self::LowerAscii];
+    pub const ALL: [Self; 5] = [Self::Decimal, Self::Timestamp, Self::Size, Self::LowerAscii, Self::Typed];
 
     pub const fn name(self) -> &'static str {
         match self {
@@ -40,12 +44,18 @@ impl Function {
             Self::Timestamp => "timestamp",
             Self::Size => "size",
             Self::LowerAscii => "lowerAscii",
+            Self::Typed => "typed",
         }
     }
 
     /// Appends the key of the function's result. Writes nothing and returns `None` if the function does not accept the value.
     pub fn encode(self, value: &Value, out: &mut Vec<u8>) -> Option<()> {
         match (self, value) {
+            (Self::Typed, _) => {
+                if value.as_str().and_then(|text| encode_typed(text, out)).is_none() {
+                    key::value(value, out);
+                }
+            }
             (Self::Decimal, Value::Number(_)) => key::value(value, out),
             (Self::Decimal, _) => key::number(value.as_str()?, out)?,
             (Self::Timestamp, _) => key::time(&with_time(value.as_str()?), out)?,
@@ -56,6 +66,14 @@ impl Function {
         }
         Some(())
     }
+}
+
+/// Appends the key of a string that is a decimal, a timestamp or a duration. That of a duration is its seconds.
+fn encode_typed(text: &str, out: &mut Vec<u8>) -> Option<()> {
+    let seconds = || crate::cel::parse_duration(text).map(|duration| duration.as_secs_f64().to_string());
+    key::number(text, out)
+        .or_else(|| key::time(&with_time(text), out))
+        .or_else(|| key::number(&seconds()?, out))
 }
 
 /// A date stands for its beginning in UTC, as in expressions.
@@ -88,6 +106,26 @@ impl Field {
         self.function = self.function.or(other);
     }
 
+    /// Lets a decimal, a timestamp or a duration be compared by its value. `row` is the shape of the rows. Returns whether it
+    /// is one. The timestamps of the platform need nothing: they sort as strings.
+    pub fn apply_shape(&mut self, row: &Shape) -> bool {
+        let Some(path) = self.path().filter(|_| self.function.is_none()) else { return false };
+        let shape = path.iter().fold(row, |shape, name| innermost_item(shape).field(name));
+
+        let is_typed = shape.is_typed_string() && *shape != Shape::PlatformTime;
+        self.function = is_typed.then_some(Function::Typed);
+        is_typed
+    }
+
+    /// The same field as a manifest or a query writes it.
+    #[must_use]
+    pub fn as_written(&self) -> Self {
+        Self {
+            place: self.place.clone(),
+            function: self.function.filter(|function| *function != Function::Typed),
+        }
+    }
+
     /// The same field of the row, read as a time.
     pub fn as_time(&self) -> Option<Self> {
         let is_possible = self.path().is_some() && matches!(self.function, None | Some(Function::Timestamp));
@@ -112,20 +150,50 @@ impl Field {
         })
     }
 
+    /// Its values in the items of the lists on its path, as `lines.sku` has. `None` if there is no list on its path.
+    pub(super) fn find_in_lists<'r>(&self, row: RowRef<'r>) -> Option<Vec<Option<&'r Value>>> {
+        let mut has_list = false;
+        let mut found = Vec::new();
+        let mut pending = vec![(row.value, self.path()?)];
+        while let Some((value, path)) = pending.pop() {
+            match (value.as_array(), path.split_first()) {
+                (_, None) => found.push(Some(value)),
+                (Some(items), Some(_)) => {
+                    has_list = true;
+                    pending.extend(items.iter().map(|item| (item, path)));
+                }
+                (None, Some((name, rest))) => match value.get(name) {
+                    Some(inner) => pending.push((inner, rest)),
+                    None => found.push(None),
+                },
+            }
+        }
+        has_list.then_some(found)
+    }
+
     /// The value in this row after the function, encoded as a [`key`]. It counts as missing if the function refuses it.
     pub fn key(&self, row: RowRef<'_>) -> Vec<u8> {
+        self.key_of(self.find(row).as_deref())
+    }
+
+    /// The key for a value of this field.
+    pub(super) fn key_of(&self, value: Option<&Value>) -> Vec<u8> {
         let mut out = Vec::with_capacity(32);
-        match (self.find(row), self.function) {
+        match (value, self.function) {
             (None, _) => out.push(key::MISSING),
-            (Some(value), None) => key::value(&value, &mut out),
+            (Some(value), None) => key::value(value, &mut out),
             (Some(value), Some(function)) => {
-                if function.encode(&value, &mut out).is_none() {
+                if function.encode(value, &mut out).is_none() {
                     out.push(key::MISSING);
                 }
             }
         }
         out
     }
+}
+
+fn innermost_item(shape: &Shape) -> &Shape {
+    if let Shape::List(item) = shape { innermost_item(item) } else { shape }
 }
 
 impl fmt::Display for Field {

@@ -2,9 +2,13 @@
 //!
 //! A comparison with a missing field, or with a value of another type, is unknown. `!` of unknown is unknown, and a row
 //! matches only if the whole condition is true. `&&` and `||` treat unknown as CEL treats an error.
+//!
+//! A path through a list, such as `lines.sku`, has a value for each item. A test holds if it holds for any of them.
 
-use super::field::{Field, RowRef};
+use super::field::{Field, Function, RowRef};
 use super::key::{self, COLLECTION, MISSING, NULL};
+use crate::cel::Shape;
+use serde_json::Value;
 use std::cmp::Ordering;
 
 /// `<`, `<=`, `>`, `>=` or `==`.
@@ -57,57 +61,63 @@ impl Condition {
     /// `None` for unknown.
     pub fn test(&self, row: RowRef<'_>) -> Option<bool> {
         match self {
-            Self::All(parts) => Self::test_until(false, parts, row),
-            Self::Any(parts) => Self::test_until(true, parts, row),
+            Self::All(parts) => until(false, parts.iter().map(|part| part.test(row))),
+            Self::Any(parts) => until(true, parts.iter().map(|part| part.test(row))),
             Self::Not(inner) => inner.test(row).map(|value| !value),
-            Self::Compare(field, comparison, key) => comparison.holds(&field.key(row), key),
-            Self::CompareFields(left, comparison, right) => {
-                let left = left.key(row);
-                let right = right.key(row);
-                // `holds` would accept null on the right with any type. Between two fields, the types must be the same.
-                let is_same_type = left[0] == right[0];
-                if is_same_type { comparison.holds(&left, &right) } else { None }
+            Self::Compare(field, comparison, key) => {
+                test_values(field, row, |value| comparison.holds(&field.key_of(value), key))
             }
+            Self::CompareFields(left, comparison, right) => test_values(left, row, |value| {
+                let left = left.key_of(value);
+                test_values(right, row, |value| {
+                    // `holds` would accept null on the right with any type. Between two fields, the types must be the same.
+                    let right = right.key_of(value);
+                    if left[0] == right[0] { comparison.holds(&left, &right) } else { None }
+                })
+            }),
             Self::OneOf(field, keys) => {
-                let key = field.key(row);
-
-                // As for `==`, the list needs an item of the same type, or null. An empty list gives false.
-                let is_comparable =
-                    keys.is_empty() || keys.iter().any(|other| [key[0], NULL].contains(&other[0]));
-                (key[0] != MISSING && is_comparable).then(|| keys.binary_search(&key).is_ok())
+                test_values(field, row, |value| is_one_of(&field.key_of(value), keys))
             }
-            Self::HasItem(field, wanted) => {
-                let value = field.find(row)?;
-                let mut key = Vec::new();
-                let Some(items) = value.as_array() else {
-                    return Some(value.as_object()?.contains_key(&key::as_text(wanted)?));
-                };
-                Some(items.iter().any(|item| {
-                    key.clear();
-                    key::value(item, &mut key);
-                    key == *wanted
-                }))
-            }
-            Self::Has(field) => Some(field.key(row)[0] != MISSING),
-            Self::Text(field, test, part) => key::as_text(&field.key(row)).map(|text| match test {
-                TextTest::StartsWith => text.starts_with(part),
-                TextTest::EndsWith => text.ends_with(part),
-                TextTest::Contains => text.contains(part),
+            Self::HasItem(field, wanted) => test_values(field, row, |value| has_item(value?, wanted)),
+            Self::Has(field) => test_values(field, row, |value| Some(field.key_of(value)[0] != MISSING)),
+            Self::Text(field, test, part) => test_values(field, row, |value| {
+                key::as_text(&field.key_of(value)).map(|text| match test {
+                    TextTest::StartsWith => text.starts_with(part),
+                    TextTest::EndsWith => text.ends_with(part),
+                    TextTest::Contains => text.contains(part),
+                })
             }),
         }
     }
 
-    /// Tests the parts until one gives `decisive`. If none does, one unknown part makes the result unknown.
-    fn test_until(decisive: bool, parts: &[Self], row: RowRef<'_>) -> Option<bool> {
-        let mut result = Some(!decisive);
-        for part in parts {
-            match part.test(row) {
-                Some(value) if value == decisive => return Some(decisive),
-                Some(_) => {}
-                None => result = None,
+    /// Lets it compare decimals, timestamps and durations by their values. `row` is the shape of the rows.
+    pub fn apply_shape(&mut self, row: &Shape) {
+        match self {
+            Self::All(parts) | Self::Any(parts) => parts.iter_mut().for_each(|part| part.apply_shape(row)),
+            Self::Not(inner) => inner.apply_shape(row),
+            Self::Compare(field, comparison, key) => {
+                // A bound such as "2026-06" is no timestamp, and can only be meant as a string.
+                let typed = typed_key(key);
+                if (typed[0] != key::TEXT || *comparison == Comparison::EQUAL) && field.apply_shape(row) {
+                    *key = typed;
+                }
             }
+            Self::CompareFields(left, _, right) => {
+                // `|` converts both. If one is typed, the other must be read in the same way.
+                if left.apply_shape(row) | right.apply_shape(row) {
+                    left.function.get_or_insert(Function::Typed);
+                    right.function.get_or_insert(Function::Typed);
+                }
+            }
+            Self::OneOf(field, keys) => {
+                if field.apply_shape(row) {
+                    *keys = keys.iter().map(|key| typed_key(key)).collect();
+                    keys.sort_unstable();
+                    keys.dedup();
+                }
+            }
+            Self::HasItem(..) | Self::Has(_) | Self::Text(..) => {}
         }
-        result
     }
 
     /// The conditions that `&&` joins.
@@ -137,4 +147,58 @@ impl Condition {
             | Self::Text(field, ..) => vec![field],
         }
     }
+}
+
+/// Takes results until one is `decisive`. If none is, one unknown result makes the whole unknown.
+fn until(decisive: bool, results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+    let mut whole = Some(!decisive);
+    for result in results {
+        match result {
+            Some(value) if value == decisive => return Some(decisive),
+            Some(_) => {}
+            None => whole = None,
+        }
+    }
+    whole
+}
+
+/// Tests the value of a field, or its values in the items of lists. A missing value is `None`.
+fn test_values(
+    field: &Field,
+    row: RowRef<'_>,
+    test: impl Fn(Option<&Value>) -> Option<bool>,
+) -> Option<bool> {
+    if let Some(value) = field.find(row) {
+        return test(Some(&value));
+    }
+    match field.find_in_lists(row) {
+        Some(values) => until(true, values.into_iter().map(test)),
+        None => test(None),
+    }
+}
+
+/// As for `==`, the list needs an item of the same type, or null. An empty list gives false.
+fn is_one_of(key: &Vec<u8>, keys: &[Vec<u8>]) -> Option<bool> {
+    let is_comparable = keys.is_empty() || keys.iter().any(|other| [key[0], NULL].contains(&other[0]));
+    (key[0] != MISSING && is_comparable).then(|| keys.binary_search(key).is_ok())
+}
+
+fn has_item(value: &Value, wanted: &[u8]) -> Option<bool> {
+    let Some(items) = value.as_array() else {
+        return Some(value.as_object()?.contains_key(&key::as_text(wanted)?));
+    };
+
+    let mut key = Vec::new();
+    Some(items.iter().any(|item| {
+        key.clear();
+        key::value(item, &mut key);
+        key == wanted
+    }))
+}
+
+/// The key of a constant beside a typed field.
+fn typed_key(key: &[u8]) -> Vec<u8> {
+    let mut typed = Vec::new();
+    let encoded = key::as_text(key).and_then(|text| Function::Typed.encode(&text.into(), &mut typed));
+    if encoded.is_some() { typed } else { key.to_vec() }
 }

@@ -239,7 +239,7 @@ impl<'t> Parser<'t> {
     fn match_types(&self, field: &mut Field, key: &[u8], function: Option<Function>) -> Parsed<()> {
         field.convert_like(function);
         let (tag, what) = match (field.function, &field.place) {
-            (None, Place::Path(_)) => return Ok(()),
+            (None, Place::Path(_)) | (Some(Function::Typed), _) => return Ok(()),
             (None, Place::Id) | (Some(Function::LowerAscii), _) => (key::TEXT, "a text"),
             (None, Place::Seq) | (Some(Function::Decimal | Function::Size), _) => (key::NUMBER, "a number"),
             (Some(Function::Timestamp), _) => (key::TIME, "`timestamp(\"…\")`"),

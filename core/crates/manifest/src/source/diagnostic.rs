@@ -14,13 +14,31 @@ pub struct Diagnostic {
     pub help: Option<String>,
     /// Warnings do not prevent the application from being loaded.
     pub is_warning: bool,
+    /// If it is a warning of the type checker: how sure that is.
+    pub finding: Option<Certainty>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Certainty {
+    /// It is a mistake if the values have the types that the manifests show.
+    Probable,
+    /// It can never work. `validate` treats it as an error, but a node does not, because earlier releases accepted it.
+    Certain,
 }
 
 impl Diagnostic {
     /// An error without a proposal.
     #[must_use]
     pub fn new(file: &str, span: Span, message: String) -> Self {
-        Self { file: file.to_owned(), span, message, help: None, is_warning: false }
+        Self { file: file.to_owned(), span, message, help: None, is_warning: false, finding: None }
+    }
+
+    /// The line and the message. `text` is that of the file.
+    #[must_use]
+    pub fn describe(&self, text: &str) -> String {
+        let line = 1 + text.bytes().take(self.span.start).filter(|byte| *byte == b'\n').count();
+        let help = self.help.as_ref().map(|help| format!(" ({help})")).unwrap_or_default();
+        format!("line {line}: {}{help}", self.message)
     }
 }
 

@@ -5,7 +5,7 @@ pub mod exact;
 pub mod suggest;
 pub mod yaml;
 
-pub use diagnostic::Diagnostic;
+pub use diagnostic::{Certainty, Diagnostic};
 
 /// A file of the application's folder.
 #[derive(Clone, PartialEq, Eq, Debug)]

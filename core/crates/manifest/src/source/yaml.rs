@@ -61,6 +61,17 @@ impl Node {
         entries.iter().find(|(key, _)| key.text == name).map(|(_, value)| value)
     }
 
+    /// Whether it is a null that stands in the file, and not a value that was left out.
+    #[must_use]
+    pub fn is_written_null(&self) -> bool {
+        self.value == Yaml::Null && self.span.end - self.span.start >= "null".len()
+    }
+
+    /// Its position without the first bytes of its string.
+    pub(crate) fn span_after(&self, skipped: usize) -> Span {
+        Span { start: (self.span.start + self.text_offset + skipped).min(self.span.end), end: self.span.end }
+    }
+
     /// The kind of the value, for messages.
     #[must_use]
     pub const fn kind(&self) -> &'static str {

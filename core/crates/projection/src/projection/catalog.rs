@@ -21,6 +21,7 @@ use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::stream::ConsumerName;
+use cloudlysis_manifest::cel::Shape;
 use cloudlysis_manifest::program::fields::KnownFields;
 use cloudlysis_manifest::query::field::Field;
 use cloudlysis_manifest::query::index::Index;
@@ -123,6 +124,12 @@ pub struct Catalog {
     pub(super) last_number: u32,
     /// The fields that any version has had. Queries that name them stay valid.
     pub(crate) fields: KnownFields,
+    /// The same with the fields inside them. Earlier releases did not store it.
+    #[serde(default)]
+    pub(crate) nested_fields: Option<KnownFields>,
+    /// Which fields are decimals or times, by the manifest. The indexes of all versions follow it.
+    #[serde(default)]
+    pub(crate) shape: Shape,
     pub versions: Vec<VersionRecord>,
 }
 

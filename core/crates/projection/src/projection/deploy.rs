@@ -33,6 +33,7 @@ use cloudlysis_machine::wire::id::{Name, derive_hex};
 use cloudlysis_machine::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_machine::wire::subject::Filter;
 use cloudlysis_manifest::manifest::{ProjectionDef, StoredEventNames};
+use cloudlysis_manifest::program::fields::KnownFields;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -101,6 +102,10 @@ impl Projection {
         let mut catalog = Catalog::read(txn, &manifest.name)?
             .unwrap_or_else(|| Catalog { fields: manifest.row.clone(), ..Catalog::default() });
         catalog.fields = catalog.fields.or(manifest.row.clone());
+        let nested_fields =
+            catalog.nested_fields.into_iter().fold(manifest.nested_row.clone(), KnownFields::or);
+        catalog.nested_fields = Some(nested_fields);
+        catalog.shape = manifest.row_shape.clone();
 
         for mut record in std::mem::take(&mut catalog.versions) {
             let names = self.stored_event_names(&record.name, txn)?;

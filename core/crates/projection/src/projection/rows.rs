@@ -143,7 +143,11 @@ impl<'r, 't> Run<'r, 't> {
         item: Option<&Value>,
         gas: &mut Gas,
     ) -> Result<(), Failed> {
-        let id = source.view_id.run(&[("event", event), ("item", item.unwrap_or(&Value::Null))], gas)?;
+        let id = source.view_id.run(&[("event", event), ("item", item.unwrap_or(&Value::Null))], gas);
+        let id = id.map_err(|error| match error.kind() {
+            "output" => failed("view_id", error.to_string()),
+            _ => error.into(),
+        })?;
         let id = match id.as_str() {
             Some(id) => EntityId::parse(id).map_err(|error| failed("view_id", error.to_string()))?,
             // The program says that the event concerns no row.

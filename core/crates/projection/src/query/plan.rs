@@ -107,6 +107,7 @@ impl<'i> Plan<'i> {
             }
         }
 
+        fields.iter_mut().for_each(|one| one.field = one.field.as_written());
         let fields = SortField::list(&fields);
         let words: Vec<&str> =
             fields.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();

@@ -8,13 +8,14 @@ use crate::projection::{Catalog, ViewRow, indexes};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::Wall;
-use cloudlysis_machine::wire::id::{EntityId, derive_hex};
+use cloudlysis_machine::wire::id::{EntityId, Name, derive_hex};
 use cloudlysis_manifest::access::RowRules;
 use cloudlysis_manifest::query::field::{Field, Place, RowRef, SortField};
 use cloudlysis_manifest::query::filter::{Comparison, Condition};
 use cloudlysis_manifest::query::index::{self, Index};
 use cloudlysis_manifest::query::{key, parse};
 use serde_json::{Map, Value};
+use std::borrow::Cow;
 
 /// A parsed filter, sort order and list of fields.
 #[derive(Clone, PartialEq, Debug)]
@@ -62,6 +63,24 @@ impl Query {
         }
         Ok(Self { filter, sort, fields: fields.into_iter().map(|one| one.field).collect(), fingerprint })
     }
+
+    /// The same query, so that it compares the decimals and times of this view by their values, as its indexes do.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn typed(&self, txn: &dyn ReadTxn, view: &View) -> Result<Cow<'_, Self>, Halt> {
+        if self.fingerprint.is_none() {
+            return Ok(Cow::Borrowed(self));
+        }
+
+        let shape = Catalog::read(txn, &view.name)?.map(|catalog| catalog.shape).unwrap_or_default();
+        let mut query = self.clone();
+        query.filter.apply_shape(&shape);
+        for one in &mut query.sort {
+            one.field.apply_shape(&shape);
+        }
+        Ok(Cow::Owned(query))
+    }
 }
 
 /// A query of one caller, on one snapshot.
@@ -93,17 +112,14 @@ impl Search<'_> {
             ("sort", sort.iter().map(|one| &one.field).collect()),
             ("fields", fields.iter().collect()),
         ];
-        let known =
-            Catalog::read(self.txn, &self.view.name)?.map(|catalog| catalog.fields).unwrap_or_default();
+        let catalog = Catalog::read(self.txn, &self.view.name)?.unwrap_or_default();
 
         for (argument, field) in
             named.iter().flat_map(|(argument, fields)| fields.iter().map(move |field| (*argument, field)))
         {
-            let Some([first, ..]) = field.path() else { continue };
+            let Some(path) = field.path() else { continue };
 
-            if let Some((message, help)) =
-                known.missing(&[self.view.name.to_string(), format!("{first:.1000}")])
-            {
+            if let Some((message, help)) = unknown_field(&catalog, &self.view.name, path) {
                 // The help names other fields, and these may be hidden.
                 return Err(QueryError::invalid(
                     argument,
@@ -113,7 +129,7 @@ impl Search<'_> {
 
             // A hidden field may be selected: it is then just missing in the result.
             if argument != "fields" && self.is_hidden(field) {
-                return Err(QueryError::Hidden { argument, field: field.to_string() });
+                return Err(QueryError::Hidden { argument, field: field.as_written().to_string() });
             }
         }
         Ok(())
@@ -124,11 +140,7 @@ impl Search<'_> {
         let (path, text) = self.rules?.equality()?;
         let mut key = Vec::new();
         key::text(text, &mut key);
-        Some(Condition::Compare(
-            Field { place: Place::Path(path.to_vec()), function: None },
-            Comparison::EQUAL,
-            key,
-        ))
+        Some(Condition::Compare(Field { place: Place::Path(path), function: None }, Comparison::EQUAL, key))
     }
 
     /// The indexes that may be used for this caller, and the others.
@@ -194,6 +206,16 @@ impl Search<'_> {
         let has_no_filter = self.query.fingerprint.is_none();
         Ok(self.show(id.clone(), stored, has_no_filter, &mut 0)?)
     }
+}
+
+/// The message and the help for a path that no version of the view has had.
+fn unknown_field(catalog: &Catalog, view: &Name, path: &[String]) -> Option<(String, String)> {
+    let names = path.iter().map(|name| format!("{name:.1000}"));
+    let path: Vec<String> = [view.to_string()].into_iter().chain(names).collect();
+
+    // An earlier release may have given the view a field that only `fields` lists.
+    let nested = catalog.nested_fields.as_ref().filter(|nested| nested.missing(&path[..2]).is_none());
+    catalog.fields.missing(&path[..2]).or_else(|| nested?.missing(&path))
 }
 
 /// The parts of a value that the paths name. A path continues in every item of a list.

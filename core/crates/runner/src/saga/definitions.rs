@@ -7,7 +7,7 @@
 //!
 //! An instance reacts by the definition it started with until it finishes or an operator migrates it. A newer manifest
 //! does not change that. The stored form is the manifest without source positions and comments. It is compiled at every
-//! start.
+//! start. Its types are a row in `meta`, which each new instance brings up to date.
 //!
 //! Limit: [`DEFINITIONS_MAX`] definitions in use besides the current ones. With more, the partition does not start.
 
@@ -47,7 +47,7 @@ pub(super) fn recover(
     try_scan(txn, Table::SagaDefinition, b"", &mut |key, row| {
         let hash = text(key)?;
         if !by_hash.contains_key(hash) {
-            let mut definition = read(hash, row, natives)?;
+            let mut definition = read(hash, row, natives, txn)?;
             definition.names = names.clone();
             by_hash.insert(hash.to_owned(), Arc::new(definition));
         }
@@ -66,10 +66,16 @@ fn text(bytes: &[u8]) -> Result<&str, Halt> {
         .map_err(|error| Halt::Corrupt { table: Table::SagaDefinition, detail: error.to_string() })
 }
 
+/// The key in [`Table::Meta`] of the types with which a definition was compiled.
+pub(crate) fn types_key(hash: &str) -> Vec<u8> {
+    [b"saga_types:", hash.as_bytes()].concat()
+}
+
 /// Compiles a stored definition, and checks that it has the hash under which it is stored.
-fn read(hash: &str, row: &[u8], natives: &Natives) -> Result<SagaDef, Halt> {
+fn read(hash: &str, row: &[u8], natives: &Natives, txn: &dyn ReadTxn) -> Result<SagaDef, Halt> {
+    let types = txn.get(Table::Meta, &types_key(hash))?.map(text).transpose()?;
     let unreadable = |detail: String| Fence::DefinitionUnreadable { hash: hash.to_owned(), detail };
-    let definition = SagaDef::of_canonical(text(row)?, natives).map_err(unreadable)?;
+    let definition = SagaDef::of_canonical(text(row)?, types, natives).map_err(unreadable)?;
     if definition.hash != hash {
         let detail = format!("the hash of a stored definition is {}", definition.hash);
         return Err(Halt::Corrupt { table: Table::SagaDefinition, detail });
@@ -98,7 +104,7 @@ pub fn definition_of(
         return Ok(Some(Arc::clone(current)));
     }
     let row = txn.get(Table::SagaDefinition, instance.definition.as_bytes())?;
-    row.map(|row| read(&instance.definition, row, natives).map(Arc::new)).transpose()
+    row.map(|row| read(&instance.definition, row, natives, txn).map(Arc::new)).transpose()
 }
 
 impl Sagas {
@@ -170,6 +176,13 @@ impl Sagas {
             cx.put(Table::SagaDefinition, key, definition.canonical.as_bytes());
         }
         cx.put(Table::SagaPinned, key, &keys::position(before + 1));
+
+        let types_key = types_key(&definition.hash);
+        if let Some(types) = &definition.types
+            && cx.txn().get(Table::Meta, &types_key)? != Some(types.as_bytes())
+        {
+            cx.put(Table::Meta, &types_key, types.as_bytes());
+        }
         Ok(())
     }
 
@@ -180,6 +193,7 @@ impl Sagas {
         if after == 0 || self.config.faults.has(faults::SAGA_UNPINS_TOO_SOON) {
             cx.delete(Table::SagaPinned, key);
             cx.delete(Table::SagaDefinition, key);
+            cx.delete(Table::Meta, &types_key(hash));
         } else {
             cx.put(Table::SagaPinned, key, &keys::position(after));
         }

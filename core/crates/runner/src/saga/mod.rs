@@ -107,6 +107,7 @@ mod transition;
 pub use abandoned::abandoned;
 pub use buffer::{Incoming, Paused};
 pub use compensate::{CompensationStep, NextStep};
+pub(crate) use definitions::types_key;
 pub use definitions::{DEFINITIONS_MAX, definition_of};
 pub use dropped::ByOperator;
 pub(crate) use event::event;

@@ -11,6 +11,7 @@ use super::instance::{Instance, Status};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use cloudlysis_manifest::program::contract::Refusal;
 use cloudlysis_manifest::program::{Gas, contract};
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -26,6 +27,9 @@ pub enum SignalWithoutEffect {
     /// The instance is compensating, and the program for the signal would not change its state.
     #[error("the instance is compensating, and `signal.{signal}` would not change its state")]
     NoChange { signal: Name },
+    /// The payload does not match the schema of the signal.
+    #[error("{}", .0.message)]
+    InvalidPayload(Refusal),
 }
 
 /// The input of the program for a signal.
@@ -58,6 +62,11 @@ pub fn check_signal(
     }
     if instance.status.is_final() {
         return Some(SignalWithoutEffect::Finished { status: instance.status.as_str() });
+    }
+
+    let schema = definition.and_then(|definition| definition.schemas.signals.get(signal));
+    if let Some(errors) = schema.map(|schema| schema.errors(payload)).filter(|errors| !errors.is_empty()) {
+        return Some(SignalWithoutEffect::InvalidPayload(Refusal::invalid_payload(errors)));
     }
 
     // Messages that wait come first, and may change the result. They may also begin the next run.

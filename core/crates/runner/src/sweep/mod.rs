@@ -17,7 +17,7 @@
 
 pub mod tables;
 
-use crate::saga::Instance;
+use crate::saga::{Instance, types_key};
 use cloudlysis_consumer::consumer::erase::erase_members;
 use cloudlysis_consumer::dead_letters::erase as dead_letters;
 use cloudlysis_consumer::erasure::{Erased, ErasureId};
@@ -379,6 +379,7 @@ fn unpin(running: BTreeMap<String, u64>, txn: &dyn ReadTxn, batch: &mut WriteBat
             0 => {
                 batch.delete(Table::SagaPinned, hash.as_bytes());
                 batch.delete(Table::SagaDefinition, hash.as_bytes());
+                batch.delete(Table::Meta, &types_key(&hash));
             }
             remaining => batch.put(Table::SagaPinned, hash.as_bytes(), &keys::position(remaining)),
         }

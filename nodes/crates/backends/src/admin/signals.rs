@@ -194,6 +194,7 @@ fn signal_refusal(key: &Key, reason: &SignalWithoutEffect) -> AdminError {
         SignalWithoutEffect::Finished { .. } => (Kind::Refused, "already_finished"),
         SignalWithoutEffect::NoProgram { .. } => (Kind::NotFound, "unknown_signal"),
         SignalWithoutEffect::NoChange { .. } => (Kind::Refused, "signal_without_effect"),
+        SignalWithoutEffect::InvalidPayload(_) => (Kind::Refused, "invalid_payload"),
     };
     AdminError::new(kind, code, format!("saga `{}`, instance `{}`: {reason}", key.saga, key.correlation))
 }

@@ -140,7 +140,8 @@ impl Service {
         let now = self.shared.now();
         let is_late = &|| started.elapsed() > SEARCH_TIME_MAX;
         self.read(request, |txn, view| {
-            read(&Search { txn, view, query: &request.query, rules: rules.as_ref(), now, is_late })
+            let query = request.query.typed(txn, view)?;
+            read(&Search { txn, view, query: &query, rules: rules.as_ref(), now, is_late })
         })
     }
 

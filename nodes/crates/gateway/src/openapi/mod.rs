@@ -19,6 +19,7 @@ mod queries;
 mod responses;
 mod schemas;
 mod signals;
+mod types;
 
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::derive_hex;

@@ -5,10 +5,9 @@
 use super::Document;
 use super::names::{component, operation};
 use super::responses::{header, known_problem, parameter, parameters, problem, schema};
-use cloudlysis_core::manifest::{App, ProjectionDef};
-use cloudlysis_core::program::fields::KnownFields;
+use super::types::schema_of;
+use cloudlysis_core::manifest::{App, ProjectionDef, Subject};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
 
 const OF_PAGE: [&str; 6] = ["Filter", "Sort", "Limit", "After", "Count", "Explain"];
 const OF_ALL: [&str; 5] = ["Fields", "AtLeast", "WaitMs", "Stale", "Tenant"];
@@ -20,7 +19,7 @@ pub(super) fn add(app: &App, document: &mut Document<'_>) {
 
     let arguments = document.components.add("QueryArguments", arguments());
     for view in app.projections.values() {
-        add_view(view, &arguments, document);
+        add_view(view, app, &arguments, document);
     }
 }
 
@@ -63,9 +62,9 @@ fn page_schema(result: &str) -> Value {
 }
 
 /// Adds the schemas and the three operations of a view. `arguments` is the name of the component for the body of a search.
-fn add_view(view: &ProjectionDef, arguments: &str, document: &mut Document<'_>) {
+fn add_view(view: &ProjectionDef, app: &App, arguments: &str, document: &mut Document<'_>) {
     let name = view.name.as_str();
-    let row = document.components.add(&component(&[name, "row"]), row(view));
+    let row = document.components.add(&component(&[name, "row"]), row(view, app));
     let result = document.components.add(&component(&[name, "result"]), result_schema(&row));
     let page = document.components.add(&component(&[name, "page"]), page_schema(&result));
 
@@ -131,40 +130,9 @@ fn responses(found: &str, not_found: &[&str]) -> Value {
     })
 }
 
-/// The schema of a row. No field is required, because each event may write other ones.
-fn row(view: &ProjectionDef) -> Value {
-    let description = format!("A row of the view `{}`.", view.name);
-    match &view.row {
-        KnownFields::Any => json!({ "description": description }),
-        KnownFields::Only(fields) => {
-            let fields: Map<String, Value> =
-                fields.keys().map(|field| (field.clone(), written(view, field))).collect();
-            json!({ "type": "object", "description": description, "properties": fields })
-        }
-    }
-}
-
-/// The schema of a field. Its type is known if the manifest contains all its values.
-fn written(view: &ProjectionDef, field: &str) -> Value {
-    let values = view.on.values().flat_map(|source| source.project.written(&["view", "set"], field));
-
-    // A computed value is `None`. One of them makes the set `None`, and so the list empty.
-    let types: Option<BTreeSet<&str>> = values.map(|value| value.map(kind)).collect();
-    let types: Vec<&str> = types.into_iter().flatten().collect();
-    match types[..] {
-        [] => json!({}),
-        [only] => json!({ "type": only }),
-        _ => json!({ "type": types }),
-    }
-}
-
-const fn kind(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "boolean",
-        Value::Number(_) => "number",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
-    }
+/// The schema of a row. No field is required: each event may write other ones, and a query or a role may leave any out.
+fn row(view: &ProjectionDef, app: &App) -> Value {
+    let mut row = schema_of(&app.types.of(&Subject::Row(view.name.clone())));
+    row["description"] = format!("A row of the view `{}`.", view.name).into();
+    row
 }

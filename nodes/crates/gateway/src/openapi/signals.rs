@@ -1,33 +1,41 @@
 //! `POST /v1/signal/{saga}/{id}/{name}`: one operation for each signal that a saga reacts to.
 
 use super::Document;
-use super::names::operation;
+use super::names::{component, operation};
 use super::responses::{header, known_problem, parameter, problem, schema};
 use cloudlysis_core::manifest::{App, Trigger};
 use cloudlysis_core::wire::id::Name;
 use serde_json::{Value, json};
 
-const REFUSED: [&str; 3] = ["already_finished", "signal_id_reused", "signal_without_effect"];
+const REFUSED: [&str; 4] =
+    ["already_finished", "invalid_payload", "signal_id_reused", "signal_without_effect"];
 
-pub(super) fn add(app: &App, document: &mut Document<'_>) {
+pub(super) fn add<'a>(app: &'a App, document: &mut Document<'a>) {
     for saga in app.sagas.values() {
         for trigger in saga.on_event.keys() {
             let Trigger::Signal { signal } = trigger else { continue };
             let name = operation(&["signal", saga.name.as_str(), signal.as_str()]);
             let name = document.operations.unique(&name);
             let path = format!("/v1/signal/{}/{{id}}/{signal}", saga.name);
-            document.paths.insert(path, json!({ "post": send(&saga.name, signal, &name) }));
+            let payload = match saga.schemas.signals.get(signal) {
+                Some(schema) => {
+                    let name = component(&[signal.as_str(), saga.name.as_str(), "signal"]);
+                    document.components.payload(&name, &schema.source)
+                }
+                None => json!({ "description": "Any JSON." }),
+            };
+            document.paths.insert(path, json!({ "post": send(&saga.name, signal, &name, &payload) }));
         }
     }
 }
 
-/// The operation that sends this signal. `name` is its id.
-fn send(saga: &Name, signal: &Name, name: &str) -> Value {
+/// The operation that sends this signal. `name` is its id, and `payload` the schema of its payload.
+fn send(saga: &Name, signal: &Name, name: &str, payload: &Value) -> Value {
     let parameters = ["Id", "Tenant", "IdempotencyKey", "CorrelationId", "Traceparent", "Tracestate"];
     let body = json!({
         "type": "object",
         "properties": {
-            "payload": { "description": "Any JSON." },
+            "payload": payload,
             "signal_id": {
                 "type": "string",
                 "minLength": 1,

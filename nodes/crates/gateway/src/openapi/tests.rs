@@ -121,7 +121,7 @@ fn operations_have_the_codes_and_fields_of_the_manifests() {
     assert_eq!(document["paths"]["/v1/query/stays"]["post"]["operationId"], "search_stays");
     assert_eq!(document["components"]["schemas"]["QueryArguments"]["properties"]["stale"]["enum"][0], "ok");
     assert_eq!(document["paths"]["/v1/query/stays/{id}"]["get"]["operationId"], "get_stays");
-    let row = json!({ "room": {}, "status": { "type": "string" }, "paid": { "type": ["boolean", "null"] } });
+    let row = json!({ "room": { "type": "string" }, "status": { "type": "string" }, "paid": { "type": ["boolean", "null"] } });
     assert_eq!(document["components"]["schemas"]["StaysRow"]["properties"], row);
 }
 

@@ -149,7 +149,7 @@ impl File {
         let parsed = match path.extension().and_then(|extension| extension.to_str()) {
             Some("toml") => parse_toml(&text),
             Some("yaml" | "yml") => yaml::parse(&path.display().to_string(), &text)
-                .map_err(|diagnostic| diagnostic.to_string())
+                .map_err(|diagnostic| diagnostic.describe(&text))
                 .and_then(|node| from_json(node.to_json())),
             Some("json") => {
                 serde_json::from_str(&text).map_err(|error| error.to_string()).and_then(from_json)

@@ -42,6 +42,7 @@ impl Cluster {
                 SignalWithoutEffect::Finished { .. } => "already_finished",
                 SignalWithoutEffect::NoProgram { .. } => "unknown_signal",
                 SignalWithoutEffect::NoChange { .. } => "signal_without_effect",
+                SignalWithoutEffect::InvalidPayload(_) => "invalid_payload",
             };
             return refusal(code, reason.to_string());
         }

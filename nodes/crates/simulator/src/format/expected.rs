@@ -14,8 +14,10 @@
 //!   manual_action: [charge]                # effects that only an operator can continue
 //! ```
 
+use super::expected_types::{check_spelling, check_value};
 use super::names;
-use cloudlysis_core::manifest::{App, Trigger};
+use cloudlysis_core::cel::Type;
+use cloudlysis_core::manifest::{App, Subject, Trigger};
 use cloudlysis_core::program::reader::{Fields, Reader};
 use cloudlysis_core::source::yaml::{Node, Yaml};
 use cloudlysis_core::wire::id::Name;
@@ -85,6 +87,7 @@ impl Expected {
         for (section, node) in written {
             let Some(mut node) = node.cloned() else { continue };
             check(section, &mut node, app, reader);
+            check_spelling(&node, reader);
             sections.push((section, node));
         }
         Self(sections)
@@ -108,14 +111,20 @@ fn check(section: Section, node: &mut Node, app: &App, reader: &mut Reader<'_>) 
                 texts(node, "refusal", ["code", "message"], reader);
             }
         }
-        Section::Views => keys(node, "view", &app.projections, reader),
+        Section::Views => {
+            keys(node, "view", &app.projections, reader);
+            check_values(node, |view| app.types.of(&Subject::Row(view)), reader);
+        }
         Section::Work => each(node, reader, |item, reader| work(item, app, reader)),
         Section::Requests => {
             lower_case_headers(node);
             each(node, reader, |item, reader| request(item, app, reader));
         }
         Section::Sagas => sagas(node, app, reader),
-        Section::State => keys(node, "aggregate", &app.aggregates, reader),
+        Section::State => {
+            keys(node, "aggregate", &app.aggregates, reader);
+            check_values(node, |aggregate| app.state_type(&aggregate), reader);
+        }
         Section::Timers => each(node, reader, |item, reader| timer(item, app, reader)),
         Section::DeadLetters => dead_letters(node, reader),
         Section::ManualAction => each(node, reader, |item, reader| effect_name(item, app, reader)),
@@ -124,6 +133,11 @@ fn check(section: Section, node: &mut Node, app: &App, reader: &mut Reader<'_>) 
 
 fn sagas(node: &Node, app: &App, reader: &mut Reader<'_>) {
     keys(node, "saga", &app.sagas, reader);
+    let instance = |saga| {
+        Type::record([("state", app.types.of(&Subject::Instance(saga)))]).or(&Type::map(Type::never()))
+    };
+    check_values(node, instance, reader);
+
     for (_, instance) in reader.entries(node) {
         if instance.value != Yaml::Null {
             saga(instance, reader);
@@ -153,6 +167,16 @@ fn keys<D>(node: &Node, word: &str, defs: &BTreeMap<Name, Arc<D>>, reader: &mut 
     }
 }
 
+/// Checks the types of the values under keys of the form `NAME/ID`.
+fn check_values(node: &Node, type_of: impl Fn(Name) -> Type, reader: &mut Reader<'_>) {
+    let Yaml::Map(entries) = &node.value else { return };
+    for (key, value) in entries {
+        if let Some(name) = key.text.split_once('/').and_then(|(name, _)| Name::parse(name).ok()) {
+            check_value(value, &type_of(name), reader);
+        }
+    }
+}
+
 /// Checks an object whose fields are texts.
 fn texts<const N: usize>(node: &Node, what: &'static str, names: [&'static str; N], reader: &mut Reader<'_>) {
     let mut fields = Fields::of(node, what, reader);
@@ -167,11 +191,13 @@ fn event(node: &Node, app: &App, reader: &mut Reader<'_>) {
     let mut fields = Fields::of(node, "event", reader);
     let name = fields.required("event", reader);
     let id = fields.optional("id");
-    fields.allow("payload");
+    let payload = fields.optional("payload");
     fields.finish(reader);
 
-    if let Some(name) = name {
-        names::event(name, app, reader);
+    if let Some((aggregate, event)) = name.and_then(|name| names::event(name, app, reader))
+        && let Some(payload) = payload
+    {
+        check_value(payload, &app.types.of(&Subject::Event(aggregate, event)), reader);
     }
     if let Some(id) = id {
         names::id(id, reader);

@@ -4,6 +4,7 @@
 
 pub(crate) mod answers;
 mod expected;
+mod expected_types;
 pub(crate) mod names;
 pub(crate) mod step;
 

@@ -67,14 +67,13 @@ impl Simulation {
         simulation
     }
 
-    /// The schema of the payload of a message, if its aggregate declares one. Signals have none.
+    /// The schema of the payload of a message, if its aggregate or its saga declares one.
     pub(super) fn schema_of(&self, message: &MessageType) -> Option<&PayloadSchema> {
         let MessageType { kind, owner, name } = message;
-        let schemas = &self.app.aggregates.get(owner)?.schemas;
         match kind {
-            MessageKind::Command => schemas.commands.get(name),
-            MessageKind::Event => schemas.events.get(name),
-            MessageKind::Signal => None,
+            MessageKind::Command => self.app.aggregates.get(owner)?.schemas.commands.get(name),
+            MessageKind::Event => self.app.aggregates.get(owner)?.schemas.events.get(name),
+            MessageKind::Signal => self.app.sagas.get(owner)?.schemas.signals.get(name),
         }
     }
 

@@ -40,6 +40,7 @@ pub use story::{Story, StoryLine, Violation, duration_text};
 
 use crate::sources::{Invalid, Sources};
 use cloudlysis_core::manifest::{App, Diagnostic, SourceFile, Trigger};
+use cloudlysis_core::source::Certainty;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{InjectedFaults, Wall};
 use format::{Allowed, Client, Limits, Rule, Service};
@@ -81,6 +82,13 @@ pub struct Simulation {
     injected: InjectedFaults,
 }
 
+/// Keeps the diagnostics that prevent a run. A rule with a mistake would check nothing, so those are all but the probable
+/// findings of the type checker, which `validate` shows.
+pub(crate) fn keep_errors(diagnostics: &mut Vec<Diagnostic>) {
+    diagnostics.retain(|diagnostic| diagnostic.finding != Some(Certainty::Probable));
+    diagnostics.iter_mut().for_each(|diagnostic| diagnostic.is_warning = false);
+}
+
 impl Simulation {
     /// Reads the simulations of an application that was loaded from these manifests. Without files there is one, which is
     /// derived from the manifests.
@@ -99,10 +107,11 @@ impl Simulation {
 
         let mut errors = Vec::new();
         let all = Self::read_all(app, &sources, files, &mut errors);
+        keep_errors(&mut errors);
         if errors.is_empty() { Ok(all) } else { Err(Invalid { errors, files: files.to_vec() }) }
     }
 
-    /// Reads one simulation from each file. Problems are added to `errors`, where warnings become errors too.
+    /// Reads one simulation from each file. Errors and warnings are added to `errors`.
     pub(crate) fn read_all(
         app: &Arc<App>,
         sources: &Arc<Sources>,
@@ -114,9 +123,6 @@ impl Simulation {
         for file in files {
             all.extend(format::read(file, defaults.clone(), &all, errors));
         }
-
-        // A rule that reads a misspelt field would check nothing.
-        errors.iter_mut().for_each(|error| error.is_warning = false);
         all
     }
 

@@ -151,8 +151,16 @@ impl Generator<'_> {
         } else {
             between(self.rng, near.saturating_sub(2).max(low), near.saturating_add(9).min(high))
         };
-        let number = steps as f64 * step;
+        // Without rounding, 7 times 0.01 would be no multiple of 0.01.
+        let number: f64 = format!("{:.14e}", steps as f64 * step).parse().unwrap_or_default();
         if number.fract() == 0.0 { json!(number as i64) } else { json!(number) }
+    }
+
+    /// A decimal with at least two digits after the point, as amounts usually have.
+    fn amount(&mut self, schema: &Value) -> String {
+        let number = self.number(schema, 1.25).as_f64().unwrap_or_default();
+        let with_cents = format!("{number:.2}");
+        if with_cents.parse() == Ok(number) { with_cents } else { number.to_string() }
     }
 
     /// A text in the `format` of the schema; or else one for its `pattern`; or else a word, repeated to the least length.
@@ -166,6 +174,7 @@ impl Generator<'_> {
         match schema["format"].as_str().unwrap_or_default() {
             "date-time" => time.clone(),
             "date" => date.to_owned(),
+            "decimal" if schema["pattern"].is_null() => self.amount(schema),
             "time" => time_of_day.to_owned(),
             "duration" => format!("PT{number}H"),
             "email" | "idn-email" => format!("{word}@example.com"),

@@ -55,15 +55,26 @@ pub(super) fn define() -> Field {
     field("define", "none", text, json!({ "type": "object", "additionalProperties": value() }))
 }
 
+/// A JSON Schema, or the path of a file that has one.
+pub(super) fn schema() -> Value {
+    json!({ "type": ["object", "string", "boolean"] })
+}
+
+/// The section `schemas`.
+pub(super) fn schemas(text: &str, fields: Vec<Field>) -> Field {
+    field("schemas", "none", text, object("list of schemas", fields))
+}
+
 pub(super) fn aggregate() -> Value {
-    let schema = || by_name(json!({ "type": ["object", "string", "boolean"] }));
     let events = "the same for the payloads of events. Other payloads are an error of the program";
     let commands = "JSON Schema (2020-12) of the payload, or the path of a file in `schemas`. Other payloads are \
                     refused";
-    let schemas = object(
-        "list of schemas",
-        vec![field("commands", "none", commands, schema()), field("events", "none", events, schema())],
-    );
+    let state = "the same for the state after each command. Another state is an error of the program";
+    let declared = vec![
+        field("commands", "none", commands, by_name(schema())),
+        field("events", "none", events, by_name(schema())),
+        field("state", "none", state, schema()),
+    ];
 
     let decide = "a program that reads `state` and `command`, and gives `events` or a `refusal`";
     let evolve = "a program that reads `state` and `event`, and changes the state";
@@ -74,7 +85,7 @@ pub(super) fn aggregate() -> Value {
             field("initial_state", "required", "the state before the first event", value()),
             field("commands", "required", decide, programs::programs("command")),
             field("events", "required", evolve, programs::programs("event")),
-            field("schemas", "none", "schemas of payloads", schemas),
+            schemas("schemas of payloads and of the state", declared),
             define(),
         ],
     )
@@ -116,6 +127,15 @@ pub(super) fn projection() -> Value {
                 "`manual`: a new version answers queries only after `view promote`",
                 choice(&["auto", "manual"]),
             ),
+            schemas(
+                "the schema of a row",
+                vec![field(
+                    "row",
+                    "none",
+                    "JSON Schema of a row. Another row is an error of the program",
+                    schema(),
+                )],
+            ),
             define(),
         ],
     )
@@ -146,6 +166,23 @@ pub(super) fn saga() -> Value {
                 by_trigger(programs::of_saga("reaction")),
             ),
             field("compensation", "none", undo, by_name(programs::of_saga("compensation"))),
+            schemas(
+                "schemas of the state and of signals",
+                vec![
+                    field(
+                        "state",
+                        "none",
+                        "JSON Schema of the state. Another state is an error of the program",
+                        schema(),
+                    ),
+                    field(
+                        "signals",
+                        "none",
+                        "JSON Schema of the payload of a signal. Other payloads are refused",
+                        by_name(schema()),
+                    ),
+                ],
+            ),
             define(),
         ],
     )

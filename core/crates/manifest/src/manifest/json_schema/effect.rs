@@ -1,6 +1,6 @@
 //! The schema of effects.
 
-use super::application::define;
+use super::application::{define, schema, schemas};
 use super::parts::{
     Field, choice, expression, field, list, name, object, such_as, text, value, whole, with_one_of,
 };
@@ -64,6 +64,15 @@ pub(super) fn effect() -> Value {
             ),
             field("upstream", "host and port, or subject", upstream, name_or_expression),
             field("limits", "none", "limits for calls at once and in a second", limits()),
+            schemas(
+                "the schema of the response",
+                vec![field(
+                    "response",
+                    "none",
+                    "JSON Schema of the body of a success. Another body is a dead letter of its saga",
+                    schema(),
+                )],
+            ),
             define(),
         ],
     );

@@ -147,7 +147,7 @@ fn errors_in_definitions_are_reported_where_they_are() {
         ("state: 1", "`state` cannot be the name"),
         ("size(x): 1", "`size` cannot be the name"),
         ("a(1x): 1", "`1x` cannot be the name"),
-        ("a: = decimal('0,21')", "`a` cannot be evaluated: expression failed: `decimal`"),
+        ("a: = decimal('0,21')", "`a` cannot be evaluated: `decimal`"),
         ("nights_max: 15", "duplicate key `nights_max`"),
     ] {
         let definitions = format!("{DEFINITIONS}{definitions}\n");

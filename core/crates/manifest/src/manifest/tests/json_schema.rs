@@ -18,7 +18,7 @@ const COMMON: [&str; 2] = ["Programs", "Definitions"];
 const UNKNOWN: &str = "qqqqqqqqqqqq";
 
 /// Manifests with all objects that `examples/shop` does not have.
-const MORE: [(&str, &str); 5] = [
+const MORE: [(&str, &str); 6] = [
     (
         "aggregates/room.yaml",
         "
@@ -46,6 +46,7 @@ events:
         "sagas/stay.yaml",
         "
 saga: stay
+schemas: { state: {}, signals: {} }
 correlate: { room.opened: event.aggregate_id, room.booked: event.aggregate_id }
 starts_on: [room.booked]
 on_event:
@@ -72,11 +73,13 @@ compensation:
         "effects/ask.yaml",
         "
 effect: ask
+schemas: { response: {} }
 nats: { subject: rooms.ask, headers: { a: b }, body: {} }
 retry: { attempts_max: 3, total_ms_max: 1000, backoff_ms: 1, backoff_ms_max: 10 }
 limits: { key: = command.tenant_id, in_flight_max: 1, per_second: 1, burst: 1 }
 ",
     ),
+    ("projections/rows.yaml", "projection: rows\nschemas: { row: {} }\non: { room.opened: { view_id: event.aggregate_id, project: { delete: true } } }\n"),
     ("effects/fake.yaml", "effect: fake\nbuiltin: { status: 200, body: {}, delay_ms: 1 }\n"),
     (
         "schedules/nightly.yaml",

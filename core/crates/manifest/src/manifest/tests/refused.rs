@@ -246,11 +246,11 @@ fn an_invalid_file_is_reported_once() {
 
 #[test]
 fn errors_in_durations_and_patterns_describe_the_format() {
-    let errors = errors_with("sagas/s.yaml", &timers("{ name: late, after: 400d }"));
+    let errors = errors_with("sagas/s.yaml", &timers("{ name: late, after: 4y }"));
     assert_eq!(
         errors,
         [
-            "sagas/s.yaml@400d: \"400d\" is not a duration: use `h`, `m`, `s` and `ms`; a day is `24h` (for example `500ms`, `90s`, `15m` or `2h 30m`)"
+            "sagas/s.yaml@4y: \"4y\" is not a duration: use `d`, `h`, `m`, `s` and `ms` (for example `500ms`, `90s`, `15m` or `2h 30m`)"
         ]
     );
     let cron = |pattern: &str| {
@@ -385,8 +385,8 @@ fn warnings_of(on_event: &str) -> Vec<String> {
     let mut files = shop_files();
     let text = format!(
         "saga: back\ncorrelate: {{ order.order_placed: event.aggregate_id }}\nstarts_on: [order.order_placed]\non_event:\n  \
-         order.order_placed: {{ work: [{{ name: refund, effect: {{ name: refund_card }} }}, \
-         {{ name: sell, command: {{ aggregate: stock, id: tea, name: sell }} }}] }}\n{on_event}"
+         order.order_placed: {{ work: [{{ name: refund, effect: {{ name: refund_card, payload: = dyn(event.payload) }} }}, \
+         {{ name: sell, command: {{ aggregate: stock, id: tea, name: sell, payload: = dyn(event.payload) }} }}] }}\n{on_event}"
     );
     files.push(file("sagas/back.yaml", &text));
     let app = App::load(&files, &BTreeMap::new()).expect("it loads nevertheless");
@@ -426,5 +426,5 @@ fn what_a_saga_reacts_to_has_known_fields() {
 fn stored_saga_definitions_of_earlier_releases_can_be_read() {
     let stored = r#"{"saga":"s","correlate":{"order.order_placed":"event.aggregate_id"},"starts_on":["order.order_placed"],
         "on_event":{"order.order_placed":{"timers":[{"name":"late","after":30}]},"late.fired":{"complete":true}}}"#;
-    assert!(SagaDef::of_canonical(stored, &Natives::default()).is_ok());
+    assert!(SagaDef::of_canonical(stored, None, &Natives::default()).is_ok());
 }

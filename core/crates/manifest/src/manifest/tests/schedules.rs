@@ -101,7 +101,7 @@ fn errors_in_schedules_are_reported() {
         ),
         (
             "saga: { name: report, correlation: = 1 + 1 }",
-            "the values of an occurrence cannot be computed: invalid output: the correlation is 2",
+            "the values of an occurrence cannot be computed: invalid output: expected a string, but the value is 2",
         ),
         (
             "command: { aggregate: stock, id: \"\", name: add }",

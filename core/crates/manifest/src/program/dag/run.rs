@@ -1,91 +1,98 @@
 //! Runs a program: selects its case, evaluates the steps that the case needs, and fills its sections.
 
-use super::{DagProgram, Output, Step, bind};
+use super::{Case, DagProgram, Step};
+use crate::cel::Evaluator;
+use crate::program::expr::{Run, evaluate};
 use crate::program::{Gas, Inputs, Program, ProgramError};
-use cel::Context;
 use serde_json::{Map, Value};
 
 impl Program for DagProgram {
     fn run(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Value, ProgramError> {
-        if let Some(out) = self.run_directly(inputs, gas) {
-            return Ok(out);
-        }
+        self.check_payload(inputs)?;
+        self.evaluate(inputs, gas, |evaluator| match self.enter(evaluator)? {
+            Some(case) => case.fill(evaluator).map(Value::Object),
+            None => Ok(Value::Object(Map::new())),
+        })
+    }
 
-        let mut scope = bind(inputs, &self.zones);
-        let mut evaluated = vec![false; self.steps.len()];
-        let mut out = Map::new();
-        let Some(at) = self.select(&mut evaluated, &mut scope, gas)? else { return Ok(Value::Object(out)) };
-        self.coverage.reached(at);
+    fn check_value(&self, name: &str, value: &Value) -> Result<(), ProgramError> {
+        self.schemas.value.as_ref().map_or(Ok(()), |schema| schema.check(name, value))
+    }
 
-        let case = &self.cases[at];
-        evaluate(&self.steps, &case.needs, &mut evaluated, &mut scope, gas)?;
-        for (name, output) in &case.sections {
-            let value = match output {
-                Output::Template(template) => template.fill(inputs, &scope, gas)?,
-                Output::Expr(expr) => expr.eval_json(&scope, gas)?,
-            };
-            out.insert((*name).to_owned(), value);
-        }
-        Ok(Value::Object(out))
+    fn location(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Option<String> {
+        self.line_of_case(self.case_for(inputs, gas)?).map(str::to_owned)
     }
 }
 
 impl DagProgram {
-    /// The output, if the program only copies values. Many do, and need no evaluator. It uses the same gas.
-    fn run_directly(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Option<Value> {
-        let case = self.cases.first().filter(|case| case.when.is_none() && case.needs.is_empty())?;
-
-        // Use a copy of the gas: if this attempt gives up, the evaluator must start with the whole amount.
-        let mut rest = *gas;
-        let mut out = Map::new();
-        for (name, output) in &case.sections {
-            let Output::Template(template) = output else { return None };
-            out.insert((*name).to_owned(), template.fill_directly(inputs, &mut rest)?);
-        }
-        self.coverage.reached(0);
-        *gas = rest;
-        Some(out.into())
-    }
-
     /// The position of the case that applies to these inputs; `None` also if a condition fails.
     #[must_use]
     pub fn case_for(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Option<usize> {
-        self.select(&mut vec![false; self.steps.len()], &mut bind(inputs, &self.zones), gas).ok()?
+        self.evaluate(inputs, gas, |evaluator| self.select(evaluator)).ok()?
+    }
+
+    /// Checks the payload of a signal or a response against its schema.
+    fn check_payload(&self, inputs: &Inputs<'_>) -> Result<(), ProgramError> {
+        let Some(schema) = &self.schemas.payload else { return Ok(()) };
+        let event = inputs.iter().find(|(name, _)| *name == "event");
+
+        let mismatch = event.and_then(|(_, event)| schema.mismatch("payload", &event["payload"]));
+        let line = self.line_of_case(0).map(str::to_owned);
+        mismatch.map_or(Ok(()), |detail| Err(ProgramError::Evaluation { detail }.at(line)))
+    }
+
+    pub(super) fn evaluate<'a, T>(
+        &'a self,
+        inputs: &'a Inputs<'a>,
+        gas: &mut Gas,
+        steps: impl FnOnce(&mut Evaluator<'a>) -> Run<'a, T>,
+    ) -> Result<T, ProgramError> {
+        evaluate(inputs, (&self.reads.shapes, &self.zones), gas, steps)
+    }
+
+    /// The case that applies. The evaluator then has the steps that it needs.
+    pub(super) fn enter<'a>(&'a self, evaluator: &mut Evaluator<'a>) -> Run<'a, Option<&'a Case>> {
+        let Some(position) = self.select(evaluator)? else { return Ok(None) };
+        self.coverage.reached(position);
+
+        let case = &self.cases[position];
+        evaluate_steps(&self.steps, &case.needs, evaluator)?;
+        Ok(Some(case))
     }
 
     /// The position of the first case whose condition holds. Evaluates only the steps that the conditions up to it need.
-    fn select(
-        &self,
-        evaluated: &mut [bool],
-        scope: &mut Context<'_, '_>,
-        gas: &mut Gas,
-    ) -> Result<Option<usize>, ProgramError> {
-        for (at, case) in self.cases.iter().enumerate() {
-            evaluate(&self.steps, &case.when_needs, evaluated, scope, gas)?;
-            if case.when.as_ref().map_or(Ok(true), |when| when.eval_bool(scope, gas))? {
-                return Ok(Some(at));
+    fn select<'a>(&'a self, evaluator: &mut Evaluator<'a>) -> Run<'a, Option<usize>> {
+        for (position, case) in self.cases.iter().enumerate() {
+            evaluate_steps(&self.steps, &case.when_needs, evaluator)?;
+            if case.when.as_ref().map_or(Ok(true), |when| when.holds(evaluator))? {
+                return Ok(Some(position));
             }
         }
         Ok(None)
     }
 }
 
-/// Adds the values of the needed steps to the scope.
-pub(super) fn evaluate(
-    steps: &[Step],
-    needs: &[usize],
-    evaluated: &mut [bool],
-    scope: &mut Context<'_, '_>,
-    gas: &mut Gas,
-) -> Result<(), ProgramError> {
-    for at in needs {
-        if evaluated[*at] {
-            continue;
+impl Case {
+    pub(super) fn fill<'a>(&'a self, evaluator: &mut Evaluator<'a>) -> Run<'a, Map<String, Value>> {
+        let mut out = Map::new();
+        for (name, template) in &self.sections {
+            out.insert((*name).to_owned(), template.fill(evaluator)?);
         }
-        evaluated[*at] = true;
-        let step = &steps[*at];
-        let value = step.expr.eval(scope, gas)?.into_owned();
-        scope.add_variable_as_val(step.name.as_str(), value);
+        Ok(out)
+    }
+}
+
+/// Gives the evaluator the values of those needed steps that it does not have yet.
+pub(super) fn evaluate_steps<'a>(
+    steps: &'a [Step],
+    needs: &[usize],
+    evaluator: &mut Evaluator<'a>,
+) -> Run<'a, ()> {
+    for step in needs.iter().map(|position| &steps[*position]) {
+        if evaluator.named.iter().all(|(name, _)| *name != step.name) {
+            let value = step.expr.eval(evaluator)?;
+            evaluator.named.push((&step.name, value));
+        }
     }
     Ok(())
 }

@@ -141,8 +141,9 @@ impl Node {
     }
 
     pub(super) fn search<T>(&self, filter: &str, sort: &str, read: impl FnOnce(Search<'_>) -> T) -> T {
-        let (view, query) =
-            (&self.view().expect("it answers"), &Query::parse(filter, sort, "").expect(filter));
+        let view = &self.view().expect("it answers");
+        let parsed = Query::parse(filter, sort, "").expect(filter);
+        let query = &parsed.typed(&self.harness.store, view).expect("reads");
         read(Search {
             txn: &self.harness.store,
             view,

@@ -50,6 +50,32 @@ pub(super) fn an_index_is_added_without_a_replay() {
     assert_eq!(node.harness.store.table(Table::ViewIndex).count(), 19);
 }
 
+#[test]
+fn decimals_are_filtered_and_sorted_by_value() {
+    let mut node =
+        Node::new(view("indexes: { by_sum: [sum] }", "{ view: { sum: = decimal(event.payload) } }"));
+    for (id, sum) in [("a", "100"), ("b", "9.50"), ("c", "10.0"), ("d", "-20")] {
+        node.add(id, json!(sum));
+    }
+    node.settle();
+
+    assert_eq!(node.ids("", "sum", 2).expect("sorted"), ["d", "b", "c", "a"]);
+    assert_eq!(node.ids("sum > 9.5", "-sum", 2).expect("a range"), ["a", "c"]);
+    assert_eq!(node.ids("sum == '10'", "", 2).expect("equal"), ["c"]);
+}
+
+#[test]
+fn a_filter_reaches_into_lists() {
+    let mut node = Node::new(copying(""));
+    node.add("a", json!({ "lines": [{ "sku": "mug" }, { "sku": "tea" }] }));
+    node.add("b", json!({ "lines": [{ "sku": "mug" }] }));
+    node.add("c", json!({ "lines": [] }));
+    node.settle();
+
+    assert_eq!(node.ids("lines.sku == 'tea'", "", 5).expect("a page"), ["a"]);
+    assert_eq!(node.ids("has(lines.sku)", "", 5).expect("a page"), ["a", "b"]);
+}
+
 /// The numbers of damaged rows and of damaged entries.
 fn damage(store: &MemoryStore) -> (usize, usize) {
     let rows = store.table(Table::View).filter(|&(key, row)| check_row(store, key, row).is_err());

@@ -261,7 +261,10 @@ fn an_event_that_cannot_be_correlated_blocks_its_subject() {
     world.publish(&shipped);
     let delivery = next(&mut world, Source::Events);
     let first_answers = answers(&world.harness.turn([delivery]));
-    assert!(first_answers[0].contains("term 1: correlate: saga odd: 5 is not text"), "{first_answers:?}");
+    assert!(
+        first_answers[0].contains("term 1: correlate: saga odd: invalid output: expected a string"),
+        "{first_answers:?}"
+    );
     // An event is ignored if the program returns null as its instance.
     shipped.events[0].payload = json!({ "parcel": Value::Null });
     shipped.id = "o-2".parse().expect("an id");

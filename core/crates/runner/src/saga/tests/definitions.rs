@@ -161,8 +161,12 @@ fn unreadable_or_too_many_definitions_prevent_the_start() {
 #[test]
 fn every_stored_definition_can_be_read_back() {
     for saga in shop_with(&[]).sagas.values() {
-        let back = cloudlysis_manifest::manifest::SagaDef::of_canonical(&saga.canonical, &Natives::default())
-            .expect("reads");
+        let back = cloudlysis_manifest::manifest::SagaDef::of_canonical(
+            &saga.canonical,
+            saga.types.as_deref(),
+            &Natives::default(),
+        )
+        .expect("reads");
         assert_eq!(back.hash, saga.hash);
         assert_eq!(back.canonical, saga.canonical);
     }

@@ -6,11 +6,12 @@ use crate::named::Named as _;
 use crate::simulation::Simulation;
 use crate::simulation::scenario::{Message, MessageKind, MessageType, REQUESTS_MAX};
 use crate::sources::Location;
+use cloudlysis_core::cel::Variables;
 use cloudlysis_core::manifest::{App, SourceFile};
 use cloudlysis_core::program::dag::ValueTemplate;
-use cloudlysis_core::program::is_free_name;
 use cloudlysis_core::program::payload::PayloadSchema;
 use cloudlysis_core::program::reader::{Fields, Reader};
+use cloudlysis_core::program::{Expected, is_free_name};
 use cloudlysis_core::source::yaml::{Node, Span, Yaml};
 use serde_json::Value;
 
@@ -82,6 +83,18 @@ pub(super) fn read(
         .collect()
 }
 
+/// Compiles a template, and checks it. The types of chosen values are unknown.
+fn read_template(
+    node: &Node,
+    variables: &[&str],
+    expected: Expected,
+    reader: &mut Reader<'_>,
+) -> ValueTemplate {
+    let mut template = ValueTemplate::compile(node, variables, expected, reader);
+    template.infer(&Variables::new(), reader);
+    template
+}
+
 /// Reads one client with its followers. `inherited` is `None` at the top level, where only `VARIABLES` are known.
 fn read_client(
     node: &Node,
@@ -104,11 +117,11 @@ fn read_client(
     let id = fields.optional("id").map(|node| {
         // Only for its error: an id must be text.
         reader.text(node);
-        Id::Written(ValueTemplate::compile(node, &variables, reader))
+        Id::Written(read_template(node, &variables, Expected::Key, reader))
     });
     let payload = fields
         .optional("payload")
-        .map(|node| Payload::Written(ValueTemplate::compile(node, &variables, reader)));
+        .map(|node| Payload::Written(read_template(node, &variables, Expected::Value, reader)));
 
     let times = fields.optional("times").and_then(|node| reader.integer(node, 1, REQUESTS_MAX)).unwrap_or(1);
     let chance = fields.optional("chance").map_or(Some(1.0), |node| read_chance(node, reader));

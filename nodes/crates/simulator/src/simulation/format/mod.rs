@@ -59,7 +59,7 @@ pub(super) fn read(
     errors: &mut Vec<Diagnostic>,
 ) -> Option<Simulation> {
     let mut root = yaml::parse(&file.path, &file.text).map_err(|error| errors.push(*error)).ok()?;
-    let reader = &mut Reader::new(&file.path, errors);
+    let reader = &mut Reader::new(&file.path, errors).with_text(&file.text);
     if !matches!(root.value, Yaml::Map(_)) {
         let help = "begin the file with `simulation: NAME`".to_owned();
         reader.error(first_byte(&root), format!("expected a simulation, found {}", root.kind()), Some(help));
@@ -68,7 +68,6 @@ pub(super) fn read(
 
     let app = &Arc::clone(&simulation.app);
     app.definitions.add_to(&mut root, reader);
-    rules::declare_collections(app, reader);
     let mut fields = Fields::of(&root, "simulation", reader);
 
     // `add_to` has read this field.

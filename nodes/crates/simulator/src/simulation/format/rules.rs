@@ -4,9 +4,9 @@
 
 use crate::named::{Named as _, named_enum};
 use crate::sources::Location;
-use cloudlysis_core::manifest::{App, SourceFile};
+use cloudlysis_core::cel::{Kind, Object, Type, Variables};
+use cloudlysis_core::manifest::{App, SourceFile, Subject};
 use cloudlysis_core::program::dag::{Condition, NamedValues};
-use cloudlysis_core::program::fields::KnownFields;
 use cloudlysis_core::program::reader::{Fields, Reader};
 use cloudlysis_core::source::yaml::{Node, Yaml};
 use cloudlysis_core::wire::id::Name;
@@ -41,6 +41,56 @@ impl Collection {
             Self::Effects => app.effects.keys().collect(),
         }
     }
+
+    /// The type of an object with a list for each member. To read a misspelt member is an error.
+    pub(super) fn type_of(self, app: &App) -> Type {
+        let lists = self
+            .members(app)
+            .into_iter()
+            .map(|name| (name.to_string(), Type::list(self.item_type(name, app))));
+        Type::object(Object { fields: lists.collect(), is_exact: true, ..Object::default() })
+    }
+
+    /// The type of an item in the list of a member. A rule may ask for a string that must never occur.
+    fn item_type(self, name: &Name, app: &App) -> Type {
+        let of = |subject: fn(Name) -> Subject| app.types.of(&subject(name.clone()));
+        let string = || Type::from(Kind::String);
+        let item = match self {
+            Self::Aggregates => as_item(&app.state_type(name)),
+            Self::Views => as_item(&of(Subject::Row)),
+            Self::Sagas => Type::record([
+                ("id", string()),
+                ("status", string()),
+                ("state", of(Subject::Instance).or_null()),
+            ]),
+            Self::Effects => Type::record([
+                ("instance", string()),
+                ("payload", of(Subject::Call)),
+                ("request", Type::dynamic()),
+                ("answer", of(Subject::Response)),
+            ]),
+            Self::Events => {
+                let events = app.aggregates.get(name).into_iter().flat_map(|def| def.events.keys());
+                let payload = Type::union(
+                    events.map(|event| app.types.of(&Subject::Event(name.clone(), event.clone()))),
+                );
+                Type::record([
+                    ("id", string()),
+                    ("name", string()),
+                    ("payload", payload),
+                    ("timestamp", Kind::PlatformTime.into()),
+                ])
+            }
+        };
+        item.with_any_strings()
+    }
+}
+
+/// A state or a row has its `id` too. One that is no object is under `value`.
+fn as_item(value: &Type) -> Type {
+    let id = ("id", Type::from(Kind::String));
+    let is_object = value.kinds().all(|kind| kind == Kind::Map);
+    value.or(&if is_object { Type::record([id]) } else { Type::record([id, ("value", value.clone())]) })
 }
 
 #[derive(Clone, Debug)]
@@ -56,14 +106,6 @@ pub(in crate::simulation) struct Rule {
     pub(crate) reads: Vec<Collection>,
 }
 
-/// Makes misspelt names in collections an error.
-pub(super) fn declare_collections(app: &App, reader: &mut Reader<'_>) {
-    for collection in Collection::ALL {
-        let names: Vec<&str> = collection.members(app).into_iter().map(Name::as_str).collect();
-        reader.set_fields(collection.name(), KnownFields::named(&names));
-    }
-}
-
 /// Reads the rules. Each can use the collections, the bare names, and the `values` of the file.
 pub(super) fn read(
     fields: &mut Fields<'_>,
@@ -75,23 +117,18 @@ pub(super) fn read(
     let values_node = fields.optional("values");
 
     let lists_by_bare_name = bare_names(app, values_node);
-    let mut allowed_names: Vec<&str> = Collection::names().collect();
-    allowed_names.extend(lists_by_bare_name.keys());
-
-    let named_values = match values_node {
-        Some(node) => {
-            let Some(compiled) = NamedValues::compile(node, &allowed_names, reader) else {
-                return Vec::new();
-            };
-            compiled
-        }
-        None => NamedValues::default(),
-    };
+    let collections =
+        Collection::ALL.iter().map(|collection| (collection.name().to_owned(), collection.type_of(app)));
+    let items = lists_by_bare_name
+        .iter()
+        .map(|(bare, (collection, name))| ((*bare).to_owned(), collection.item_type(name, app)));
+    let inputs: Variables = collections.chain(items).collect();
+    let Some(named_values) = NamedValues::compile(values_node, inputs, reader) else { return Vec::new() };
 
     let mut rules = Vec::new();
     for (when, node) in written {
         for (name, node) in node.map(expressions).unwrap_or_default() {
-            let Some(condition) = Condition::compile(node, &allowed_names, &named_values, reader) else {
+            let Some(condition) = Condition::compile(node, &named_values, reader) else {
                 continue;
             };
 

@@ -1,10 +1,11 @@
 //! `services` of a simulation: how the service of each effect answers, and what can go wrong with it.
 
-use super::duration_field;
+use super::{Collection, duration_field};
 use crate::format::{names, step};
 use crate::simulation::scenario::RequestFault;
 use crate::sources::Location;
-use cloudlysis_core::manifest::{App, SourceFile};
+use cloudlysis_core::cel::Kind;
+use cloudlysis_core::manifest::{App, SourceFile, Subject};
 use cloudlysis_core::program::dag::{Contract, DagProgram, Section};
 use cloudlysis_core::program::reader::{Fields, Reader};
 use cloudlysis_core::source::yaml::Node;
@@ -45,11 +46,12 @@ pub(super) fn read(
 ) {
     for (key, node) in reader.entries(node) {
         let effect = names::find("effect", &key.text, &app.effects, key.span, reader);
-        let Some(service) = effect.and_then(|(name, _)| services.get_mut(&name)) else { continue };
+        let Some((effect, _)) = effect else { continue };
+        let Some(service) = services.get_mut(&effect) else { continue };
 
         let mut fields = Fields::of(node, "service", reader);
         if let Some(node) = fields.optional("answer") {
-            service.answer = Some((DagProgram::compile(node, ANSWER, reader), Location::of(file, node.span)));
+            service.answer = Some((read_answer(node, &effect, app, reader), Location::of(file, node.span)));
         }
         if let Some(node) = fields.optional("refusal") {
             service.refusal = node.to_json();
@@ -69,6 +71,20 @@ pub(super) fn read(
         service.faults.retain(|fault| !never.contains(fault));
         fields.finish(reader);
     }
+}
+
+/// Compiles `answer`, and checks its types.
+fn read_answer(node: &Node, effect: &Name, app: &App, reader: &mut Reader<'_>) -> DagProgram {
+    let inputs = [
+        ("payload", app.types.of(&Subject::Call(effect.clone()))),
+        ("effects", Collection::Effects.type_of(app)),
+        ("n", Kind::Int.into()),
+        ("tenant_id", Kind::String.into()),
+    ];
+
+    let mut program = DagProgram::compile(node, ANSWER, reader);
+    program.infer(&inputs.into_iter().map(|(name, of)| (name.to_owned(), of)).collect(), reader);
+    program
 }
 
 /// Reads `keys`: how long the service remembers an idempotency key, in milliseconds. `None` after an error.

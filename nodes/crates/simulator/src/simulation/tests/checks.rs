@@ -51,7 +51,7 @@ fn mistakes_are_found_without_any_rule() {
         shop().with(SIMULATION, "services:", "always: order.total > 0\nservices:"),
         booking.with(
             "schedules/nightly.yaml",
-            "id: = timestamp(occurrence.due_at)",
+            "id: = occurrence.due_at",
             "id: = timestamp(occurrence.due_at.replace('2026-01-02', 'x'))",
         ),
     ];

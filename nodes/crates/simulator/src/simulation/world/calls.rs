@@ -12,6 +12,7 @@
 use super::{CheckResult, Event, WorkKey, World};
 use crate::format::answers::status_with;
 use crate::simulation::format::Collection;
+use crate::simulation::payloads;
 use crate::simulation::scenario::RequestFault;
 use crate::simulation::story::{Violation, duration_text, payload_text};
 use cloudlysis_core::effect::operate::{Operation as EffectOperation, Verb};
@@ -24,6 +25,7 @@ use cloudlysis_core::runner::operate::Operation;
 use cloudlysis_core::wire::envelope::EffectOutcome;
 use cloudlysis_core::wire::id::{CommandId, Name};
 use cloudlysis_core::{Outcome, Token};
+use cloudlysis_io_sim::rng::Rng;
 use serde_json::{Value, json};
 
 /// How long the operator needs to look at an effect.
@@ -351,12 +353,24 @@ impl World<'_> {
         Ok(match &call.request {
             EffectRequest::Builtin(builtin) => Answered::new(builtin.status, builtin.body.clone()),
             EffectRequest::Http(_) | EffectRequest::Nats(_) => {
-                let fields = self.simulation.services[&call.effect].fields_read.iter();
-                Answered::new(
-                    success_status(def),
-                    fields.map(|field| (field, format!("made-up-{nth_call}"))).collect(),
-                )
+                Answered::new(success_status(def), self.made_up_body(def, nth_call)?)
             }
+        })
+    }
+
+    /// A body that matches the schema of the response. Without a schema, it has a string in each field that sagas read.
+    fn made_up_body(&self, def: &EffectDef, nth_call: usize) -> CheckResult<Value> {
+        let Some(schema) = &def.response else {
+            let fields = self.simulation.services[&def.name].fields_read.iter();
+            return Ok(fields.map(|field| (field, format!("made-up-{nth_call}"))).collect());
+        };
+
+        let files = &self.simulation.app.schema_files;
+        let body = payloads::generate(schema, files, self.cluster.now().wall, &mut Rng::new(nth_call as u64));
+        body.map_err(|error| {
+            let title = format!("the simulation cannot make the answer of {}", def.name);
+            Violation::new(title, None)
+                .with(format!("{error}: add `examples` to its schema, or write `answer`"))
         })
     }
 

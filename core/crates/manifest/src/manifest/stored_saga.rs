@@ -1,0 +1,116 @@
+//! The stored form of a saga. An instance keeps the definition with which it began, also after a deployment.
+//!
+//! That form is the manifest as JSON, with the definitions that it uses. Its [`StoredTypes`] are stored beside it, and are no
+//! part of its hash: they describe the events of today, and an earlier release can read the definition without them.
+
+use super::types::stored::StoredTypes;
+use super::{SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
+use crate::program::payload::PayloadSchema;
+use crate::program::reader::Reader;
+use crate::program::{Natives, Reads, shared_definitions};
+use crate::source::yaml::Node;
+use cloudlysis_machine::wire::id::Name;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+impl SagaDef {
+    /// Reads a stored definition ([`canonical`](Self::canonical)) with its [`types`](Self::types).
+    ///
+    /// # Errors
+    /// A message that says why the definition is invalid.
+    pub fn of_canonical(json: &str, stored_types: Option<&str>, natives: &Natives) -> Result<Self, String> {
+        let value: Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        let node = Node::of_json(&value);
+        let types: StoredTypes =
+            serde_json::from_str(stored_types.unwrap_or("{}")).map_err(|error| error.to_string())?;
+        let files = types.files();
+
+        let mut errors = Vec::new();
+        let place =
+            format!("an earlier definition of the saga `{}`", value["saga"].as_str().unwrap_or_default());
+        let reader = Reader::new(&place, &mut errors).for_stored_definition();
+        let mut reader = reader.with_natives(natives).with_schema_files(&files);
+        shared_definitions::use_stored(&node, &mut reader);
+        let definition = Self::read(&node, &mut reader);
+        if let Some(error) = errors.first() {
+            return Err(error.message.clone());
+        }
+
+        let mut responses = BTreeMap::new();
+        for (effect, schema) in &types.responses {
+            responses.insert(effect.clone(), PayloadSchema::compile(schema.clone(), &files)?);
+        }
+
+        let mut definition = definition.ok_or("it is not the definition of a saga")?;
+        definition.types = stored_types.map(str::to_owned);
+        types.restore(definition.reads_mut());
+        definition.set_schemas(&responses);
+        Ok(definition)
+    }
+
+    /// Records the inferred types. `responses` are the schemas of all effects, and `files` all schema files.
+    pub(super) fn set_types(
+        &mut self,
+        responses: &BTreeMap<Name, PayloadSchema>,
+        files: &BTreeMap<String, Value>,
+    ) {
+        self.set_schemas(responses);
+
+        let mut types = StoredTypes::of_programs(self.reads_mut());
+        let effects = self.effects();
+        let used = responses.iter().filter(|(effect, _)| effects.contains(effect));
+        types.responses =
+            used.clone().map(|(effect, schema)| (effect.clone(), schema.source.clone())).collect();
+        for schema in self
+            .schemas
+            .state
+            .iter()
+            .chain(self.schemas.signals.values())
+            .chain(used.map(|(_, schema)| schema))
+        {
+            types.add_files_of(schema, files);
+        }
+
+        self.types = types.to_json().map(|types| types.to_string());
+    }
+
+    /// Lets each program check its payload, and the state that it makes.
+    fn set_schemas(&mut self, responses: &BTreeMap<Name, PayloadSchema>) {
+        for (trigger, program) in &mut self.on_event {
+            let SagaProgram::Written(program) = program else { continue };
+            let payload = match trigger {
+                Trigger::Signal { signal } => self.schemas.signals.get(signal),
+                Trigger::Work { work, outcome: WorkOutcome::Succeeded } => match self.works.get(work) {
+                    Some((WorkKind::Effect { effect }, _)) => responses.get(effect),
+                    Some((WorkKind::Command { .. }, _)) | None => None,
+                },
+                Trigger::Work { .. }
+                | Trigger::Event { .. }
+                | Trigger::Timer { .. }
+                | Trigger::Schedule { .. } => None,
+            };
+            program.schemas.payload = payload.cloned();
+            program.schemas.value.clone_from(&self.schemas.state);
+        }
+    }
+
+    /// What its programs read, each with a name that does not change.
+    fn reads_mut(&mut self) -> Vec<(String, &mut Reads)> {
+        let reactions = self.on_event.iter_mut().map(|(trigger, program)| (trigger.to_string(), program));
+        let compensations =
+            self.compensation.iter_mut().map(|(work, program)| (format!("{work}/compensation"), program));
+        let programs = reactions.chain(compensations).filter_map(|(name, program)| match program {
+            SagaProgram::Written(program) => Some((name, &mut program.reads)),
+            SagaProgram::Native(_) => None,
+        });
+
+        let correlations = self.correlate.iter_mut();
+        programs
+            .chain(
+                correlations.map(|((aggregate, event), id)| {
+                    (format!("{aggregate}.{event}/correlate"), &mut id.reads)
+                }),
+            )
+            .collect()
+    }
+}

@@ -1,0 +1,400 @@
+//! Finds the types of an application, gives each program the shapes of its inputs, and reports the findings.
+//!
+//! Limit: [`ROUNDS_MAX`] rounds. A value needs one for each program that passes it back to an earlier one. After that, the types
+//! that still grow become `dyn`.
+
+use super::conformity::{self, Misfit};
+use super::inputs::{self, variables};
+use super::{Subject, Types};
+use crate::cel::{Kind, Type};
+use crate::manifest::parts::Parts;
+use crate::manifest::{
+    AggregateDef, EffectDef, ProjectionDef, SagaDef, SagaProgram, ScheduleDef, ScheduleTarget, Trigger,
+    WorkKind, WorkOutcome,
+};
+use crate::program::Reads;
+use crate::program::dag::Written;
+use crate::program::payload::PayloadSchema;
+use crate::program::reader::Reader;
+use crate::source::Diagnostic;
+use crate::source::yaml::Span;
+use cloudlysis_machine::calendar::Zones;
+use cloudlysis_machine::wire::id::Name;
+use std::collections::BTreeMap;
+
+const ROUNDS_MAX: usize = 48;
+
+/// Infers all types. The references between the definitions must be valid.
+pub(in crate::manifest) fn infer(parts: &mut Parts, zones: &Zones, findings: &mut Vec<Diagnostic>) -> Types {
+    let mut inference = Inference { types: declared_types(parts), sent: Vec::new() };
+    inference.grow(parts, zones);
+
+    // What no program writes may still exist: an event that is no longer made, for example.
+    let unwritten: Vec<Subject> =
+        read_subjects(parts).filter(|subject| !inference.types.written.contains_key(subject)).collect();
+    if !unwritten.is_empty() {
+        unwritten.into_iter().for_each(|subject| inference.types.add(subject, &Type::dynamic()));
+        inference.grow(parts, zones);
+    }
+
+    inference.round(parts, zones, Some(findings));
+    for sent in &inference.sent {
+        let mut reader = Reader::new(&sent.file, findings);
+        for (message, help) in sent.misfits(&inference.types, parts) {
+            reader.type_warning(sent.span, message, help);
+        }
+    }
+    inference.types
+}
+
+fn declared_types(parts: &Parts) -> Types {
+    let mut declared = BTreeMap::new();
+    let mut declare = |subject: Subject, schema: Option<&PayloadSchema>| {
+        declared.extend(schema.map(|schema| (subject, schema.described().clone())));
+    };
+
+    for AggregateDef { name, schemas, .. } in parts.aggregates.defs() {
+        declare(Subject::State(name.clone()), schemas.state.as_ref());
+        for (command, schema) in &schemas.commands {
+            declare(Subject::Command(name.clone(), command.clone()), Some(schema));
+        }
+        for (event, schema) in &schemas.events {
+            declare(Subject::Event(name.clone(), event.clone()), Some(schema));
+        }
+    }
+    for view in parts.projections.defs() {
+        declare(Subject::Row(view.name.clone()), view.schema.as_ref());
+    }
+    for SagaDef { name, schemas, .. } in parts.sagas.defs() {
+        declare(Subject::Instance(name.clone()), schemas.state.as_ref());
+        for (signal, schema) in &schemas.signals {
+            declare(Subject::Signal(name.clone(), signal.clone()), Some(schema));
+        }
+    }
+    for effect in parts.effects.defs() {
+        declare(Subject::Response(effect.name.clone()), effect.response.as_ref());
+    }
+    Types { declared, written: BTreeMap::new() }
+}
+
+/// The subjects that programs read, whether or not others write them.
+fn read_subjects(parts: &Parts) -> impl Iterator<Item = Subject> {
+    let events = parts
+        .aggregates
+        .defs()
+        .flat_map(|def| def.events.keys().map(|event| Subject::Event(def.name.clone(), event.clone())));
+    events.chain(parts.effects.defs().map(|def| Subject::Call(def.name.clone())))
+}
+
+/// A value that a program writes.
+struct Sent {
+    subject: Subject,
+    value: Type,
+    /// It replaces the whole value, and not only some fields.
+    is_whole: bool,
+    file: String,
+    span: Span,
+}
+
+impl Sent {
+    fn misfits(&self, types: &Types, parts: &Parts) -> Vec<Misfit> {
+        if let Some(declared) = types.declared.get(&self.subject) {
+            return conformity::misfits(self.name(), &self.value, declared, self.is_whole);
+        }
+
+        let (receiver, readers, reads_all): (String, Vec<&Reads>, bool) =
+            if let Subject::Command(aggregate, command) = &self.subject
+                && let Some(program) =
+                    parts.aggregates.get(aggregate).and_then(|def| def.commands.get(command))
+            {
+                (
+                    format!("the command `{aggregate}.{command}`"),
+                    vec![&program.reads],
+                    program.cases_with("events") == 1,
+                )
+            } else if let Subject::Call(effect) = &self.subject
+                && let Some(def) = parts.effects.get(effect)
+            {
+                (format!("the effect `{effect}`"), def.reads(), true)
+            } else {
+                return Vec::new();
+            };
+        conformity::missing_fields(&receiver, &self.value, &readers, reads_all)
+    }
+
+    /// The name of the value in expressions.
+    const fn name(&self) -> &'static str {
+        match self.subject {
+            Subject::State(_) | Subject::Instance(_) => "state",
+            Subject::Row(_) => "view",
+            Subject::Item(..) => "item",
+            Subject::Command(..)
+            | Subject::Event(..)
+            | Subject::Signal(..)
+            | Subject::Call(_)
+            | Subject::Response(_)
+            | Subject::Occurrence(_) => "payload",
+        }
+    }
+}
+
+struct Inference {
+    types: Types,
+    /// What the programs have written in the last round, if that one reports findings.
+    sent: Vec<Sent>,
+}
+
+impl Inference {
+    /// Repeats rounds until no type grows.
+    fn grow(&mut self, parts: &mut Parts, zones: &Zones) {
+        for round in 1.. {
+            let before = self.types.written.clone();
+            self.round(parts, zones, None);
+            if self.types.written == before {
+                return;
+            }
+
+            if round >= ROUNDS_MAX {
+                let growing =
+                    self.types.written.iter_mut().filter(|(subject, now)| before.get(subject) != Some(now));
+                growing.for_each(|(_, now)| *now = Type::opaque());
+            }
+        }
+    }
+
+    /// Checks every program once.
+    fn round(&mut self, parts: &mut Parts, zones: &Zones, mut findings: Option<&mut Vec<Diagnostic>>) {
+        let mut in_file = |file: &str, check: &mut dyn FnMut(&mut Self, &mut Reader<'_>)| {
+            let mut unwanted = Vec::new();
+            let reader = match findings.as_deref_mut() {
+                Some(findings) => Reader::new(file, findings),
+                None => Reader::new(file, &mut unwanted).for_stored_definition(),
+            };
+            check(self, &mut reader.with_zones(zones));
+        };
+
+        for (file, node, def) in parts.aggregates.entries_mut() {
+            let initial = node.field("initial_state").map_or(node.span, |initial| initial.span);
+            in_file(file, &mut |inference, reader| inference.aggregate(def, initial, reader));
+        }
+        for (file, node, def) in parts.schedules.entries_mut() {
+            let target =
+                ["command", "effect"].into_iter().find_map(|name| node.field(name)).unwrap_or(node).span;
+            in_file(file, &mut |inference, reader| inference.schedule(def, target, reader));
+        }
+        for (file, _, def) in parts.sagas.entries_mut() {
+            in_file(file, &mut |inference, reader| inference.saga(def, reader));
+        }
+        for (file, _, def) in parts.projections.entries_mut() {
+            in_file(file, &mut |inference, reader| inference.projection(def, reader));
+        }
+        for (file, _, def) in parts.effects.entries_mut() {
+            in_file(file, &mut |inference, reader| inference.effect(def, reader));
+        }
+    }
+
+    fn write(&mut self, subject: Subject, value: Type, (span, is_whole): (Span, bool), reader: &Reader<'_>) {
+        self.types.add(subject.clone(), &value);
+        if reader.reports_findings() {
+            self.sent.push(Sent { subject, value, is_whole, file: reader.file().to_owned(), span });
+        }
+    }
+
+    /// Records the sections that change a state or a row.
+    fn write_value(&mut self, subject: &Subject, written: &[Written], reader: &Reader<'_>) {
+        // With `set` in the same program, `state` may be only the base.
+        let has_set = written.iter().any(|written| written.section == "set");
+        for Written { value, span, .. } in
+            written.iter().filter(|written| matches!(written.section, "state" | "view" | "set"))
+        {
+            self.write(subject.clone(), value.clone(), (*span, !has_set), reader);
+        }
+    }
+
+    fn event(&self, aggregate: &Name, event: &Name) -> Type {
+        inputs::event(self.types.of(&Subject::Event(aggregate.clone(), event.clone())))
+    }
+
+    /// `initial` is the position of its initial state.
+    fn aggregate(&mut self, def: &mut AggregateDef, initial: Span, reader: &mut Reader<'_>) {
+        // The schema of the state holds from the first event on, so it need not fit the initial state.
+        let state = Subject::State(def.name.clone());
+        let initial_type = Type::of_json(&def.initial_state);
+        self.write(state.clone(), initial_type.without_nulls(), (initial, false), reader);
+        let current = |types: &Types| types.of(&state).or(&initial_type);
+
+        for (name, program) in &mut def.commands {
+            let command = inputs::command(self.types.of(&Subject::Command(def.name.clone(), name.clone())));
+            let written =
+                program.infer(&variables([("state", current(&self.types)), ("command", command)]), reader);
+
+            for Written { value, span, .. } in
+                written.into_iter().filter(|written| written.section == "events")
+            {
+                for event in def.events.keys().filter(|event| may_be_named(&value.field("type"), event)) {
+                    self.write(
+                        Subject::Event(def.name.clone(), event.clone()),
+                        field_or_null(&value, "payload"),
+                        (span, true),
+                        reader,
+                    );
+                }
+            }
+        }
+
+        for (name, program) in &mut def.events {
+            let event = self.event(&def.name, name);
+            let written =
+                program.infer(&variables([("state", current(&self.types)), ("event", event)]), reader);
+            self.write_value(&state, &written, reader);
+        }
+    }
+
+    fn projection(&mut self, def: &mut ProjectionDef, reader: &mut Reader<'_>) {
+        let row = Subject::Row(def.name.clone());
+        for ((aggregate, event), source) in &mut def.on {
+            let mut inputs = variables([("event", self.event(aggregate, event))]);
+            if let Some(list) = &mut source.for_each {
+                let item = list.infer(&inputs, reader).item();
+                inputs.insert("item".to_owned(), item);
+            }
+            source.view_id.infer(&inputs, reader);
+
+            inputs.insert("view".to_owned(), before_first_write(&self.types.of(&row)));
+            let written = source.project.infer(&inputs, reader);
+            self.write_value(&row, &written, reader);
+        }
+    }
+
+    fn saga(&mut self, def: &mut SagaDef, reader: &mut Reader<'_>) {
+        for ((aggregate, event), correlation) in &mut def.correlate {
+            correlation.infer(&variables([("event", self.event(aggregate, event))]), reader);
+        }
+
+        let SagaDef { name, on_event, compensation, works, .. } = def;
+        let saga = Saga { name, works };
+        for (trigger, program) in on_event {
+            let event = self.trigger(saga, trigger);
+            self.saga_program(saga, program, event, reader);
+        }
+        for (work, program) in compensation {
+            // A step is also undone if it has failed in doubt, or has not ended.
+            let done = works
+                .get(work)
+                .map(|(kind, _)| Trigger::Work { work: work.clone(), outcome: kind.outcomes().0 });
+            let event = done.map(|done| self.trigger(saga, &done)).unwrap_or_default().or(&Type::dynamic());
+            self.saga_program(saga, program, event, reader);
+        }
+    }
+
+    /// The type of `event` for a trigger.
+    fn trigger(&self, saga: Saga<'_>, trigger: &Trigger) -> Type {
+        match trigger {
+            Trigger::Event { aggregate, event } => self.event(aggregate, event),
+            Trigger::Timer { .. } => inputs::timer(),
+            Trigger::Signal { signal } => {
+                inputs::signal(self.types.of(&Subject::Signal(saga.name.clone(), signal.clone())))
+            }
+            Trigger::Schedule { schedule } => {
+                inputs::scheduled(self.types.of(&Subject::Occurrence(schedule.clone())))
+            }
+            Trigger::Work { work, outcome } => {
+                let payload = match (outcome, saga.works.get(work)) {
+                    (WorkOutcome::Accepted, _) => inputs::accepted(),
+                    (WorkOutcome::Refused, _) => inputs::refused(),
+                    (WorkOutcome::Failed, _) => inputs::failed(),
+                    (WorkOutcome::Succeeded, Some((WorkKind::Effect { effect }, _))) => {
+                        self.types.of(&Subject::Response(effect.clone()))
+                    }
+                    (WorkOutcome::Succeeded, Some((WorkKind::Command { .. }, _)) | None) => Type::dynamic(),
+                };
+                inputs::outcome(payload, self.types.of(&Subject::Item(saga.name.clone(), work.clone())))
+            }
+        }
+    }
+
+    fn saga_program(
+        &mut self,
+        saga: Saga<'_>,
+        program: &mut SagaProgram,
+        event: Type,
+        reader: &mut Reader<'_>,
+    ) {
+        let state = Subject::Instance(saga.name.clone());
+        let written = match program {
+            SagaProgram::Written(program) => program.infer(
+                &variables([("state", before_first_write(&self.types.of(&state))), ("event", event)]),
+                reader,
+            ),
+            SagaProgram::Native(_) => ["state", "work"]
+                .map(|section| Written { section, value: Type::dynamic(), span: Span::default() })
+                .into(),
+        };
+        self.write_value(&state, &written, reader);
+
+        for Written { value, span, .. } in written.into_iter().filter(|written| written.section == "work") {
+            for (work, (kind, _)) in
+                saga.works.iter().filter(|(work, _)| may_be_named(&value.field("name"), work))
+            {
+                self.types
+                    .add(Subject::Item(saga.name.clone(), work.clone()), &field_or_null(&value, "item"));
+
+                let (subject, target) = match kind {
+                    WorkKind::Command { aggregate, command } => {
+                        (Subject::Command(aggregate.clone(), command.clone()), "command")
+                    }
+                    WorkKind::Effect { effect } => (Subject::Call(effect.clone()), "effect"),
+                };
+                self.write(subject, field_or_null(&value.field(target), "payload"), (span, true), reader);
+            }
+        }
+    }
+
+    /// `target` is the position of what it starts.
+    fn schedule(&mut self, def: &mut ScheduleDef, target: Span, reader: &mut Reader<'_>) {
+        let (subject, id, payload) = match &mut def.target {
+            ScheduleTarget::Saga { correlation, payload, .. } => {
+                (Subject::Occurrence(def.name.clone()), correlation.as_mut(), payload)
+            }
+            ScheduleTarget::Command { aggregate, id, command, payload } => {
+                (Subject::Command(aggregate.clone(), command.clone()), Some(id), payload)
+            }
+            ScheduleTarget::Effect { effect, payload } => (Subject::Call(effect.clone()), None, payload),
+        };
+
+        let inputs = variables([("occurrence", inputs::occurrence())]);
+        if let Some(id) = id {
+            id.infer(&inputs, reader);
+        }
+        let payload = payload.infer(&inputs, reader);
+        self.write(subject, payload, (target, true), reader);
+    }
+
+    fn effect(&self, def: &mut EffectDef, reader: &mut Reader<'_>) {
+        let command = inputs::call(self.types.of(&Subject::Call(def.name.clone())));
+        def.infer(&variables([("command", command)]), reader);
+    }
+}
+
+/// The parts of a saga that its programs need while they are changed.
+#[derive(Clone, Copy)]
+struct Saga<'s> {
+    name: &'s Name,
+    works: &'s BTreeMap<Name, (WorkKind, Span)>,
+}
+
+/// A row or the state of a saga is null at first, and a missing field should be reported as such.
+fn before_first_write(value: &Type) -> Type {
+    value.or_null().or(&Type::record::<String>([]))
+}
+
+fn may_be_named(written: &Type, name: &Name) -> bool {
+    let is_known = !written.is_dynamic() && written.strings().is_some();
+    !written.is_never() && (!is_known || written.strings().is_some_and(|names| names.contains(name.as_str())))
+}
+
+/// The type of a field that is null if it is left out.
+fn field_or_null(object: &Type, name: &str) -> Type {
+    let is_left_out = object.as_object().is_some_and(|object| !object.fields.contains_key(name));
+    if is_left_out { object.field(name).or(&Kind::Null.into()) } else { object.field(name) }
+}

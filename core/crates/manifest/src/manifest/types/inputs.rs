@@ -1,0 +1,93 @@
+//! The types of the values that the platform gives to programs.
+
+use crate::cel::{Kind, Object, Type, Variables};
+
+fn string() -> Type {
+    Kind::String.into()
+}
+
+fn time() -> Type {
+    Kind::PlatformTime.into()
+}
+
+pub(in crate::manifest) fn variables<const N: usize>(types: [(&str, Type); N]) -> Variables {
+    types.into_iter().map(|(name, of)| (name.to_owned(), of)).collect()
+}
+
+/// An object with these strings, and with further fields.
+fn record(strings: &[&'static str], further: impl IntoIterator<Item = (&'static str, Type)>) -> Type {
+    Type::record(strings.iter().map(|name| (*name, string())).chain(further))
+}
+
+/// A command of an aggregate.
+pub(super) fn command(payload: Type) -> Type {
+    record(&["name", "id", "command_id", "tenant_id"], [("payload", payload), ("timestamp", time())])
+}
+
+/// The `command` of an effect.
+pub(super) fn call(payload: Type) -> Type {
+    record(&["name", "command_id", "tenant_id"], [("payload", payload), ("timestamp", time())])
+}
+
+/// An event of an aggregate.
+pub(in crate::manifest) fn event(payload: Type) -> Type {
+    message(&["aggregate_type", "aggregate_id"], payload, [("version", Kind::Int.into())])
+}
+
+/// What a saga reacts to.
+fn message<const N: usize>(
+    strings: &[&'static str],
+    payload: Type,
+    further: [(&'static str, Type); N],
+) -> Type {
+    let common = [("payload", payload), ("timestamp", time())];
+    record(&[&["type", "name", "tenant_id"], strings].concat(), common.into_iter().chain(further))
+}
+
+/// The end of a work item.
+pub(super) fn outcome(payload: Type, item: Type) -> Type {
+    let further = [("in_doubt", Kind::Bool.into()), ("item", item), ("remaining", Kind::Int.into())];
+    message(&["work", "command_id"], payload, further)
+}
+
+/// An object with these fields. An operator or an earlier release may have given it others.
+fn usual(fields: Type) -> Type {
+    let fields = fields.as_object().map(|object| object.fields.clone()).unwrap_or_default();
+    Type::object(Object { fields, others: Type::dynamic(), ..Object::default() })
+}
+
+/// The payload of `WORK.accepted`.
+pub(super) fn accepted() -> Type {
+    usual(record(&[], [("seq", Kind::Int.into()), ("version", Kind::Int.into())]))
+}
+
+/// The payload of `WORK.refused`.
+pub(super) fn refused() -> Type {
+    usual(record(&["code", "message"], [("errors", Kind::List.into())]))
+}
+
+/// The payload of `WORK.failed`.
+pub(super) fn failed() -> Type {
+    usual(record(&["error"], [("status", Kind::Int.into()), ("body", Type::dynamic())]))
+}
+
+pub(super) fn timer() -> Type {
+    message(&["timer"], Kind::Null.into(), [("due_at", time())])
+}
+
+pub(super) fn signal(payload: Type) -> Type {
+    message(&["signal"], payload, [])
+}
+
+/// An occurrence, as a saga gets it.
+pub(super) fn scheduled(payload: Type) -> Type {
+    message(&["schedule"], payload, [("occurrence", occurrence())])
+}
+
+pub(super) fn occurrence() -> Type {
+    let by = Type::union(["calendar", "trigger", "backfill"].map(Type::string));
+    record(
+        &["id", "schedule", "tenant_id", "date", "local"],
+        [("due_at", time()), ("timestamp", time()), ("by", by)],
+    )
+}

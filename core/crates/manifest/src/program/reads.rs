@@ -1,0 +1,160 @@
+//! What the expressions of a program read of their inputs, and the shapes that the evaluator gets for that.
+//!
+//! The shapes cover only the paths whose values are calculated with. So the hash of a view or a state, which includes them,
+//! does not change with the type of a field that is only copied, or not read at all.
+
+use super::expr::Expr;
+use super::payload::FieldError;
+use crate::cel::{Form, Literal, Node, Shape, Shapes, Variables};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// The most fields that are reported for a program that has failed.
+const FIELDS_MAX: usize = 50;
+
+/// A variable, and the names of fields.
+type Path = Vec<String>;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Reads {
+    /// The paths whose values are calculated with.
+    used: BTreeSet<Path>,
+    /// The paths whose values become ids or addresses.
+    named: BTreeSet<Path>,
+    /// The paths that an expression reads without asking for them.
+    required: BTreeSet<Path>,
+    /// The paths that an expression asks for, with `has` or `.?`.
+    pub(super) asked: BTreeSet<Path>,
+    /// An expression does more than copy a value.
+    calculates: bool,
+    pub(super) shapes: Shapes,
+}
+
+fn owned(path: &[&str]) -> Path {
+    path.iter().map(|name| (*name).to_owned()).collect()
+}
+
+impl Reads {
+    /// Adds an expression whose result is a part of the output.
+    pub(super) fn add_output(&mut self, expr: &Expr) {
+        match expr.root().path() {
+            Some(path) if expr.expected.is_name() => drop(self.named.insert(owned(&path))),
+            Some(_) => {}
+            None => self.add_used(expr.root()),
+        }
+        self.add_presence(expr.root());
+    }
+
+    /// Adds an expression whose result other expressions read.
+    pub(super) fn add_intermediate(&mut self, expr: &Expr) {
+        self.add_used(expr.root());
+        self.add_presence(expr.root());
+    }
+
+    fn add_used(&mut self, node: &Node) {
+        if let Some(path) = node.path() {
+            self.used.insert(owned(&path));
+            return;
+        }
+        self.calculates |= !matches!(node.form, Form::Literal(_));
+
+        // Whether a value exists does not depend on its type.
+        let children = node.children();
+        let has_null = children.iter().any(|child| matches!(child.form, Form::Literal(Literal::Null)));
+        let asks_only =
+            matches!(node.form, Form::Has(_)) || (matches!(node.form, Form::Compare(..)) && has_null);
+        for child in children.into_iter().filter(|child| !asks_only || child.path().is_none()) {
+            self.add_used(child);
+        }
+    }
+
+    fn add_presence(&mut self, root: &Node) {
+        let mut required = BTreeSet::new();
+        let mut asked = BTreeSet::new();
+        let mut pending = vec![(root, false)];
+        while let Some((node, is_in_has)) = pending.pop() {
+            match node.path() {
+                Some(path) if is_in_has || node.is_optional_path() => drop(asked.insert(owned(&path))),
+                Some(path) => drop(required.insert(owned(&path))),
+                None => {
+                    let is_has = matches!(node.form, Form::Has(_));
+                    pending.extend(node.children().into_iter().map(|child| (child, is_has)));
+                }
+            }
+        }
+
+        self.required.extend(required.difference(&asked).cloned());
+        self.asked.append(&mut asked);
+    }
+
+    /// Derives the shapes from the types of the inputs.
+    pub(super) fn set_types(&mut self, inputs: &Variables) {
+        self.shapes.clear();
+        for (variable, of_variable) in inputs {
+            let inside = |path: &'_ Path| path.first() == Some(variable);
+            if !self.used.iter().chain(&self.named).any(inside) {
+                continue;
+            }
+
+            // Of all copies, only that of a timestamp differs as an id.
+            let shape = of_variable.shape();
+            let is_time = |path: &&Path| *shape.at(&path[1..]) == Shape::Timestamp;
+            let paths = self.used.iter().chain(self.named.iter().filter(is_time)).filter(|path| inside(path));
+
+            let needed = shape.only(&paths.map(|path| &path[1..]).collect::<Vec<_>>());
+            if needed != Shape::Unknown {
+                self.shapes.insert(variable.clone(), needed);
+            }
+        }
+    }
+
+    /// The shapes, if the result can depend on them or on the rules of the language.
+    #[must_use]
+    pub fn shapes(&self) -> Option<&Shapes> {
+        (self.calculates || !self.shapes.is_empty()).then_some(&self.shapes)
+    }
+
+    /// Sets the shapes that were stored with a definition.
+    pub(crate) fn set_shapes(&mut self, shapes: Shapes) {
+        self.shapes = shapes;
+    }
+
+    /// The required paths inside the payload of a command or an event.
+    fn in_payload(&self) -> impl Iterator<Item = &[String]> {
+        self.required.iter().filter_map(|path| match path.as_slice() {
+            [variable, field, inside @ ..]
+                if matches!(variable.as_str(), "command" | "event") && field == "payload" =>
+            {
+                Some(inside).filter(|inside| !inside.is_empty())
+            }
+            _ => None,
+        })
+    }
+
+    /// The fields of the payload that it reads, and for which no expression asks.
+    pub(crate) fn payload_fields(&self) -> impl Iterator<Item = &str> {
+        let is_asked =
+            |name: &&str| self.asked.iter().any(|path| path.get(2).is_some_and(|asked| asked == name));
+        self.in_payload().map(|path| path[0].as_str()).filter(move |name| !is_asked(name))
+    }
+
+    /// The fields of a payload that may have made the program fail: those that are missing or null, or else all that it
+    /// reads. The result depends only on the manifest and on the payload, so it shows nothing of a state.
+    pub(super) fn payload_errors(&self, payload: &Value) -> Vec<FieldError> {
+        let mut absent = Vec::new();
+        let mut present = Vec::new();
+        for path in self.in_payload().collect::<BTreeSet<_>>() {
+            let field = format!("payload.{}", path.join("."));
+            let (errors, message) = match path.iter().try_fold(payload, |value, name| value.get(name)) {
+                None => (&mut absent, "it is missing"),
+                Some(Value::Null) => (&mut absent, "it is null"),
+                Some(_) => (&mut present, "the program that failed reads it"),
+            };
+            errors.push(FieldError { field, message: message.to_owned() });
+        }
+
+        let mut errors = if absent.is_empty() { present } else { absent };
+        errors.truncate(FIELDS_MAX);
+        errors
+    }
+}
