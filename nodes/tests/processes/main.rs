@@ -94,6 +94,7 @@ mod restarts;
 mod restored_streams;
 mod rolling;
 mod schedules;
+mod schemas;
 mod secrets;
 mod separate_nodes;
 mod signals;

@@ -67,6 +67,14 @@ impl Shape {
         matches!(self, Self::Decimal | Self::Timestamp | Self::DateTime | Self::PlatformTime | Self::Duration)
     }
 
+    /// Whether it, or a shape inside it, is of this kind.
+    pub(crate) fn contains(&self, is_wanted: fn(&Self) -> bool) -> bool {
+        if let Self::Object(fields, others) = self {
+            return fields.values().chain([&**others]).any(|shape| shape.contains(is_wanted));
+        }
+        if let Self::List(item) = self { item.contains(is_wanted) } else { is_wanted(self) }
+    }
+
     #[must_use]
     pub fn item(&self) -> &Self {
         if let Self::List(item) = self { item } else { self.inherited() }

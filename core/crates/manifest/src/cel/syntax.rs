@@ -1,6 +1,6 @@
 //! The syntax tree of an expression. The parser has resolved all names in it.
 
-use super::definitions::Definition;
+use super::definitions::{Body, Definition};
 use super::functions::Function;
 use super::pattern::Pattern;
 use std::ops::Range;
@@ -241,6 +241,42 @@ impl Node {
             }
             Form::Loop(body) => [&body.range].into_iter().chain(&body.filter).chain([&body.body]).collect(),
         }
+    }
+
+    /// Whether a release without types may have given another value for it, with inputs of unknown type.
+    pub(crate) fn may_differ_without_types(&self) -> bool {
+        let is_number = |node: &Self| {
+            matches!(node.form, Form::Literal(Literal::Int(_) | Literal::UInt(_) | Literal::Double(_)))
+        };
+        let differs = match &self.form {
+            Form::Literal(_)
+            | Form::Variable(_)
+            | Form::Local(_)
+            | Form::Select { .. }
+            | Form::Has(_)
+            | Form::Index { .. }
+            | Form::Not(_)
+            | Form::Negate(_)
+            | Form::And(_)
+            | Form::Or(_)
+            | Form::Conditional(_)
+            | Form::Get(_)
+            | Form::OrElse { .. } => false,
+            Form::Arithmetic(first, terms) => {
+                let may_join =
+                    |term: &Term| term.operator == Operator::Add && !term.joins && !is_number(&term.operand);
+                !is_number(first) && terms.iter().any(may_join)
+            }
+            Form::Call(function, _) => !["decimal", "size"].contains(&function.name),
+            Form::Definition(definition, _) => matches!(definition.body, Body::Expression(..)),
+            Form::List(_)
+            | Form::Map(_)
+            | Form::Compare(..)
+            | Form::Matches(..)
+            | Form::Bind(..)
+            | Form::Loop(_) => true,
+        };
+        differs || self.children().into_iter().any(Self::may_differ_without_types)
     }
 
     /// The names in `variable.field.?field`, if the node is nothing else.

@@ -87,7 +87,7 @@ impl AggregateDef {
         let events = self.events.iter_mut().map(|(name, program)| (name.to_string(), &mut program.reads));
         let upcasts =
             self.upcasts.iter_mut().map(|(name, upcast)| (format!("{name}/upcast"), upcast.reads_mut()));
-        if let Some(types) = StoredTypes::of_programs(events.chain(upcasts).collect()).to_json() {
+        if let Some(types) = StoredTypes::of_fold(events.chain(upcasts).collect()).to_json() {
             self.fold = derive_hex(&["typed", &self.fold, &types.to_string()]);
         }
     }

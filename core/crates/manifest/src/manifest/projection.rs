@@ -154,7 +154,7 @@ impl ProjectionDef {
 
     /// Makes the inferred types a part of the definition. `node` is its manifest, and `row` the type of its rows.
     pub(super) fn set_types(&mut self, node: &Node, row: &Type, reader: &mut Reader<'_>) {
-        let mut types = StoredTypes::of_programs(self.reads_mut());
+        let mut types = StoredTypes::of_fold(self.reads_mut());
         self.schema.iter().for_each(|schema| types.add_files_of(schema, reader.schema_files()));
         if let Some(types) = types.to_json() {
             self.manifest[stored::FIELD] = types;

@@ -41,7 +41,8 @@ struct Compiled {
 /// Its place in the file is no part of what it does.
 impl PartialEq for Expr {
     fn eq(&self, other: &Self) -> bool {
-        let (own, other) = (&self.compiled, &other.compiled);
+        let own = &self.compiled;
+        let other = &other.compiled;
         own.source == other.source
             && own.parsed.uses.iter().all(|name| own.definitions.agree_on(&other.definitions, name))
     }

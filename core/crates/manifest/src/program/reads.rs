@@ -5,7 +5,7 @@
 
 use super::expr::Expr;
 use super::payload::FieldError;
-use crate::cel::{Form, Literal, Node, Shape, Shapes, Variables};
+use crate::cel::{Form, Literal, Node, Operator, Shape, Shapes, Variables};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -27,6 +27,10 @@ pub struct Reads {
     pub(super) asked: BTreeSet<Path>,
     /// An expression does more than copy a value.
     calculates: bool,
+    /// A release without types may have given another value for an expression.
+    may_differ: bool,
+    /// The paths whose values may be divided.
+    divided: BTreeSet<Path>,
     pub(super) shapes: Shapes,
 }
 
@@ -40,20 +44,23 @@ impl Reads {
         match expr.root().path() {
             Some(path) if expr.expected.is_name() => drop(self.named.insert(owned(&path))),
             Some(_) => {}
-            None => self.add_used(expr.root()),
+            None => self.add_used(expr.root(), false),
         }
+        self.may_differ |= expr.root().may_differ_without_types();
         self.add_presence(expr.root());
     }
 
     /// Adds an expression whose result other expressions read.
     pub(super) fn add_intermediate(&mut self, expr: &Expr) {
-        self.add_used(expr.root());
+        self.add_used(expr.root(), true);
+        self.may_differ |= expr.root().may_differ_without_types();
         self.add_presence(expr.root());
     }
 
-    fn add_used(&mut self, node: &Node) {
+    fn add_used(&mut self, node: &Node, is_divided: bool) {
         if let Some(path) = node.path() {
             self.used.insert(owned(&path));
+            self.divided.extend(is_divided.then(|| owned(&path)));
             return;
         }
         self.calculates |= !matches!(node.form, Form::Literal(_));
@@ -63,8 +70,9 @@ impl Reads {
         let has_null = children.iter().any(|child| matches!(child.form, Form::Literal(Literal::Null)));
         let asks_only =
             matches!(node.form, Form::Has(_)) || (matches!(node.form, Form::Compare(..)) && has_null);
+        let divides = matches!(&node.form, Form::Arithmetic(_, terms) if terms.iter().any(|term| term.operator == Operator::Divide));
         for child in children.into_iter().filter(|child| !asks_only || child.path().is_none()) {
-            self.add_used(child);
+            self.add_used(child, is_divided || divides);
         }
     }
 
@@ -112,6 +120,18 @@ impl Reads {
     #[must_use]
     pub fn shapes(&self) -> Option<&Shapes> {
         (self.calculates || !self.shapes.is_empty()).then_some(&self.shapes)
+    }
+
+    /// Whether its results can differ from those of a release without types, or with other types of its inputs.
+    pub(crate) fn depends_on_types(&self) -> bool {
+        // Only a division tells 3 from 3.0 by more than its spelling.
+        let divides_integer = |path: &Path| {
+            let shape = self.shapes.get(&path[0]).map(|shape| shape.at(&path[1..]));
+            shape.is_some_and(|shape| shape.contains(|part| *part == Shape::Integer))
+        };
+        self.may_differ
+            || self.shapes.values().any(|shape| shape.contains(Shape::is_typed_string))
+            || self.divided.iter().any(divides_integer)
     }
 
     /// Sets the shapes that were stored with a definition.

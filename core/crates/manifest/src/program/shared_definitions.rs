@@ -237,7 +237,8 @@ fn check<'f>(
     }
 
     let zones = reader.zones().clone();
-    let (variables, shapes) = (Variables::new(), Shapes::new());
+    let variables = Variables::new();
+    let shapes = Shapes::new();
     for (key, node) in entries {
         let (name, parameters) = signature(&key.text);
         let Some((parsed, count)) = definitions.expression(name) else { continue };

@@ -253,6 +253,26 @@ fn usual_mistakes_are_found_in_their_file() {
     }
 }
 
+#[test]
+fn only_a_view_whose_rows_can_change_gets_another_hash() {
+    let has_types = |expression: &str| {
+        let app = load_with(
+            "view.?sum.orValue(0) + event.payload.amount\n        late: = event.payload.due < event.timestamp",
+            expression,
+        );
+        first(&app.projections).manifest.get("types").is_some()
+    };
+
+    for unchanged in ["event.payload.amount", "view.?sum.orValue(0) + 1", "decimal(event.version) * 100"] {
+        assert!(!has_types(unchanged), "{unchanged}");
+    }
+    for changed in
+        ["event.payload.amount * 2", "100 / event.payload.share", "event.aggregate_id + event.tenant_id"]
+    {
+        assert!(has_types(changed), "{changed}");
+    }
+}
+
 /// Programs that are applied in place, and some that only look like them.
 const EVOLVE: [&str; 9] = [
     "set: { items: = state.items + event.payload }",

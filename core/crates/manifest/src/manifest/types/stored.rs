@@ -1,7 +1,7 @@
 //! What a stored definition needs of the rest of its application, so that it gives the same results for ever.
 //!
-//! It is stored with sagas and views, and is a part of the hashes of views and states. A definition that only copies values has
-//! none, so its hash is that of earlier releases.
+//! It is stored with sagas and views, and is a part of the hashes of views and states. A view or a state whose results do not
+//! depend on types has none, so its hash is that of earlier releases, and it is not computed again.
 
 use crate::cel::Shapes;
 use crate::program::Reads;
@@ -33,6 +33,12 @@ impl StoredTypes {
     pub(in crate::manifest) fn of_programs(programs: Vec<(String, &mut Reads)>) -> Self {
         let inputs = programs.into_iter().filter_map(|(name, reads)| Some((name, reads.shapes()?.clone())));
         Self { inputs: inputs.collect(), ..Self::default() }
+    }
+
+    /// The same for the programs of a view or a state.
+    pub(in crate::manifest) fn of_fold(programs: Vec<(String, &mut Reads)>) -> Self {
+        let depends_on_types = programs.iter().any(|(_, reads)| reads.depends_on_types());
+        if depends_on_types { Self::of_programs(programs) } else { Self::default() }
     }
 
     /// Reads the field of a stored definition. One of an earlier release has none.
