@@ -126,3 +126,7 @@ test("a template has the required fields of all parts of its schema, and names t
 test("the default tenant has the same name in an address as on a page", () => {
   expect(parseRoute("#/sagas?tenant=_").parameters).toEqual({ tenant: "" });
 });
+
+test("a decimal in a template is a string within its bounds", () => {
+  expect(template({ type: "string", format: "decimal", minimum: 0.01 })).toEqual(["0.01"]);
+});

@@ -8,6 +8,7 @@ const ITEMS_MAX = 10;
 const FORMATS: Partial<Record<string, string>> = {
   date: "2030-01-31",
   "date-time": "2030-01-31T12:00:00Z",
+  duration: "PT1H",
   time: "12:00:00Z",
   email: "name@example.com",
   uri: "https://example.com/",
@@ -97,6 +98,7 @@ export function payloadTemplate(description: Description, aggregate: string, com
     }
     if (type === "integer" || type === "number") return numberOf(all);
     if (type === "boolean") return false;
+    if (all.format === "decimal") return String(numberOf(all));
     return type === "string" ? (FORMATS[all.format ?? ""] ?? "") : undefined;
   };
   const request = description.paths[`/v1/commands/${aggregate}/{id}`]?.post?.requestBody.content["application/json"];

@@ -48,8 +48,9 @@ async fn amounts_are_added_and_sorted_and_wrong_values_are_refused() {
     ]);
     let node = world.dev_of(&app, "data").await;
     let shop = node.shop();
-    let add =
-        |id: &str, amount: &str| Command::new("acme", "wallet", id, "add").with(json!({ "amount": amount }));
+    let add = |id: &str, amount: &str| {
+        Command::new("acme", "wallet", id, "add").with_command_id(amount).with(json!({ "amount": amount }))
+    };
 
     shop.accepted(&add("b", "9.50")).await;
     let overdrawn = shop.command(&add("b", "-9.51")).await;
