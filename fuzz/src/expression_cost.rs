@@ -1,7 +1,7 @@
 //! Searches for an expression that takes too much time or memory for its gas. An input is an expression that reads a large `state`.
 //!
-//! With the default budget, an expression may take 50 ms in a release build, and 64 MiB. The fuzzer is no release build,
-//! so it compares the CPU time with that of [`REFERENCE`]. Tests replay the seeds without measuring.
+//! An expression may take [`SLOWER_MAX`] times the CPU time of [`REFERENCE`] for the same gas, and 64 MiB with the default
+//! budget. Tests replay the seeds without measuring.
 
 use super::expressions::compile;
 use cloudlysis_core::program::dag::Expression;
@@ -12,7 +12,7 @@ use std::fs;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// Uses up the default budget in about 12 ms in a release build.
+/// Plain arithmetic, which sets the time for one unit of gas.
 const REFERENCE: &str = "i + 1 > 2 * i";
 /// How many times slower than [`REFERENCE`] an expression may be.
 const SLOWER_MAX: u32 = 4;

@@ -98,7 +98,7 @@ impl Coverage {
 /// A program that is written in the manifest; `None` if it is compiled into the binary.
 fn written((name, program): (String, &SagaProgram)) -> Option<(String, &DagProgram)> {
     match program {
-        SagaProgram::Written(program) => Some((name, program)),
+        SagaProgram::Written(program) => Some((name, program.as_ref())),
         SagaProgram::Native(_) => None,
     }
 }

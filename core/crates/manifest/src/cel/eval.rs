@@ -9,6 +9,7 @@ use super::definitions::{Body, Definition};
 use super::fault::{Fault, Outcome, shortened};
 use super::functions::Function;
 use super::meter::Meter;
+use super::pattern::Pattern;
 use super::shape::{Shape, Shapes, UNKNOWN};
 use super::syntax::{Binding, Element, Form, Literal, Node, Operator, Relation, Term};
 use super::value::Value;
@@ -43,6 +44,7 @@ impl<'a> Evaluator<'a> {
 
     pub(crate) fn eval(&mut self, node: &'a Node) -> Outcome<Value<'a>> {
         self.meter.charge(1)?;
+
         match &node.form {
             Form::Literal(literal) => self.literal(literal),
             Form::Variable(name) => self.variable(name),
@@ -67,19 +69,20 @@ impl<'a> Evaluator<'a> {
             Form::Arithmetic(first, terms) => self.chain(first, terms),
             Form::Compare(relation, operands) => self.compare(*relation, operands).map(Value::Bool),
             Form::Call(function, arguments) => self.call(function, arguments),
-            Form::Matches(operand, pattern) => {
-                let operand = self.eval(operand)?;
-                let text = operand
-                    .as_str()
-                    .ok_or_else(|| Fault::expected("a string", &operand).in_function("matches"))?;
-                pattern.is_match(text, &mut self.meter).map(Value::Bool)
-            }
+            Form::Matches(operand, pattern) => self.matches(operand, pattern).map(Value::Bool),
             Form::Get(operands) => self.get(operands),
             Form::OrElse { operands, stays_optional } => self.or_else(operands, *stays_optional),
             Form::Definition(definition, arguments) => self.definition(definition, arguments),
             Form::Bind(binding, operands) => self.bind(*binding, operands),
             Form::Loop(repetition) => self.repeat(repetition),
         }
+    }
+
+    fn matches(&mut self, operand: &'a Node, pattern: &Pattern) -> Outcome<bool> {
+        let operand = self.eval(operand)?;
+        let text =
+            operand.as_str().ok_or_else(|| Fault::expected("a string", &operand).in_function("matches"))?;
+        pattern.is_match(text, &mut self.meter)
     }
 
     pub(crate) fn condition(&mut self, node: &'a Node) -> Outcome<bool> {

@@ -69,17 +69,8 @@ impl<'a> Value<'a> {
             Self::Optional(content) => {
                 content.as_ref().map_or(Ok(Self::Null), |content| content.stored(meter))
             }
-            Self::List(list @ List::Built(_)) => {
-                let items =
-                    list.items(meter)?.iter().map(|item| item.stored(meter)).collect::<Outcome<_>>()?;
-                Self::list(items, meter)
-            }
-            Self::Map(map @ Map::Built(_)) => {
-                let entries =
-                    map.entries(meter)?.into_iter().map(|(key, value)| Ok((key, value.stored(meter)?)));
-                let entries = entries.collect::<Outcome<_>>()?;
-                Self::sorted_map(entries, meter)
-            }
+            Self::List(list @ List::Built(_)) => Self::stored_list(list, meter),
+            Self::Map(map @ Map::Built(_)) => Self::stored_map(map, meter),
             Self::Null
             | Self::Bool(_)
             | Self::Int(_)
@@ -91,6 +82,20 @@ impl<'a> Value<'a> {
             | Self::Map(Map::Input(..))
             | Self::Type(_) => Ok(self.clone()),
         }
+    }
+
+    fn stored_list(list: &List<'a>, meter: &mut Meter) -> Outcome<Self> {
+        let items = list.items(meter)?;
+        let stored = items.iter().map(|item| item.stored(meter)).collect::<Outcome<_>>()?;
+        Self::list(stored, meter)
+    }
+
+    fn stored_map(map: &Map<'a>, meter: &mut Meter) -> Outcome<Self> {
+        let mut entries = map.entries(meter)?;
+        for (_, value) in &mut entries {
+            *value = value.stored(meter)?;
+        }
+        Self::sorted_map(entries, meter)
     }
 
     fn to_json_at(&self, depth: usize, meter: &mut Meter) -> Outcome<Json> {

@@ -44,19 +44,22 @@ impl<'a> Evaluator<'a> {
                 })?;
                 Value::sorted_map(entries, &mut self.meter)
             }
-            LoopKind::SortBy => {
-                let pairs = self.collect(repetition, |round| Ok(Some((round.outcome?, round.item))))?;
-                let (keys, items): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
-                let sorted = compare::sort(&keys, &items, &mut self.meter)
-                    .map_err(|fault| fault.in_function("sortBy"))?;
-                Value::list(sorted, &mut self.meter)
-            }
+            LoopKind::SortBy => self.sort_by(repetition),
             LoopKind::GroupBy => {
                 let pairs =
                     self.collect(repetition, |round| Ok(Some((round.outcome?.into_key()?, round.item))))?;
                 self.group(pairs)
             }
         }
+    }
+
+    fn sort_by(&mut self, repetition: &'a Loop) -> Outcome<Value<'a>> {
+        let pairs = self.collect(repetition, |round| Ok(Some((round.outcome?, round.item))))?;
+        let (keys, items): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
+
+        let sorted =
+            compare::sort(&keys, &items, &mut self.meter).map_err(|fault| fault.in_function("sortBy"))?;
+        Value::list(sorted, &mut self.meter)
     }
 
     /// Evaluates the body until it gives `decisive`.

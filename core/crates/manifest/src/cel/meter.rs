@@ -1,4 +1,4 @@
-//! Counts the gas of an evaluation. One unit stands for at most 50 ns and 48 bytes.
+//! Counts the gas of an evaluation. One unit stands for the time of one simple operation, and at most 48 bytes.
 //!
 //! | what | gas |
 //! |---|---|

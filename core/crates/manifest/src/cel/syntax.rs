@@ -118,6 +118,13 @@ pub(crate) struct Term {
     pub(super) joins: bool,
 }
 
+impl Term {
+    /// Whether it is a `+` that a release without types may have applied to two amounts as strings.
+    fn may_join_amounts(&self) -> bool {
+        self.operator == Operator::Add && !self.joins && !self.operand.is_number_literal()
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Operator {
     Add,
@@ -245,9 +252,6 @@ impl Node {
 
     /// Whether a release without types may have given another value for it, with inputs of unknown type.
     pub(crate) fn may_differ_without_types(&self) -> bool {
-        let is_number = |node: &Self| {
-            matches!(node.form, Form::Literal(Literal::Int(_) | Literal::UInt(_) | Literal::Double(_)))
-        };
         let differs = match &self.form {
             Form::Literal(_)
             | Form::Variable(_)
@@ -263,9 +267,7 @@ impl Node {
             | Form::Get(_)
             | Form::OrElse { .. } => false,
             Form::Arithmetic(first, terms) => {
-                let may_join =
-                    |term: &Term| term.operator == Operator::Add && !term.joins && !is_number(&term.operand);
-                !is_number(first) && terms.iter().any(may_join)
+                !first.is_number_literal() && terms.iter().any(Term::may_join_amounts)
             }
             Form::Call(function, _) => !["decimal", "size"].contains(&function.name),
             Form::Definition(definition, _) => matches!(definition.body, Body::Expression(..)),
@@ -276,7 +278,12 @@ impl Node {
             | Form::Bind(..)
             | Form::Loop(_) => true,
         };
+
         differs || self.children().into_iter().any(Self::may_differ_without_types)
+    }
+
+    const fn is_number_literal(&self) -> bool {
+        matches!(self.form, Form::Literal(Literal::Int(_) | Literal::UInt(_) | Literal::Double(_)))
     }
 
     /// The names in `variable.field.?field`, if the node is nothing else.

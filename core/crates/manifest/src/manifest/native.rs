@@ -35,7 +35,7 @@ pub(super) const SETS: &str = "sets";
 #[derive(Clone, PartialEq, Debug)]
 pub enum SagaProgram {
     /// The program is written in the manifest.
-    Written(DagProgram),
+    Written(Box<DagProgram>),
     /// The program is compiled into the binary.
     Native(Native),
 }
@@ -61,7 +61,7 @@ impl SagaProgram {
         if is_native {
             return Native::read(node, reader).map(Self::Native);
         }
-        Some(Self::Written(DagProgram::compile(node, contract, reader)))
+        Some(Self::Written(Box::new(DagProgram::compile(node, contract, reader))))
     }
 }
 

@@ -57,6 +57,16 @@ pub enum Condition {
     Text(Field, TextTest, String),
 }
 
+impl TextTest {
+    fn holds(self, text: &str, part: &str) -> bool {
+        match self {
+            Self::StartsWith => text.starts_with(part),
+            Self::EndsWith => text.ends_with(part),
+            Self::Contains => text.contains(part),
+        }
+    }
+}
+
 impl Condition {
     /// `None` for unknown.
     pub fn test(&self, row: RowRef<'_>) -> Option<bool> {
@@ -80,13 +90,9 @@ impl Condition {
             }
             Self::HasItem(field, wanted) => test_values(field, row, |value| has_item(value?, wanted)),
             Self::Has(field) => test_values(field, row, |value| Some(field.key_of(value)[0] != MISSING)),
-            Self::Text(field, test, part) => test_values(field, row, |value| {
-                key::as_text(&field.key_of(value)).map(|text| match test {
-                    TextTest::StartsWith => text.starts_with(part),
-                    TextTest::EndsWith => text.ends_with(part),
-                    TextTest::Contains => text.contains(part),
-                })
-            }),
+            Self::Text(field, test, part) => {
+                test_values(field, row, |value| Some(test.holds(&key::as_text(&field.key_of(value))?, part)))
+            }
         }
     }
 

@@ -110,19 +110,19 @@ impl<'c> Checker<'c> {
                 let [container, index, default] = &**operands;
                 self.index(node, container, index, true).content().or(&self.check(default))
             }
-            Form::OrElse { operands, stays_optional } => {
-                let [optional, default] = &**operands;
-                let optional = self.argument(
-                    if *stays_optional { "or" } else { "orValue" },
-                    Parameter::Optional,
-                    optional,
-                );
-                if *stays_optional { optional } else { optional.content() }.or(&self.check(default))
-            }
+            Form::OrElse { operands, stays_optional } => self.or_else(operands, *stays_optional),
             Form::Definition(definition, arguments) => self.definition(node, definition, arguments),
             Form::Bind(binding, operands) => self.bind(*binding, operands),
             Form::Loop(repetition) => self.repeat(repetition),
         }
+    }
+
+    fn or_else(&mut self, [optional, default]: &[Node; 2], stays_optional: bool) -> Type {
+        let function = if stays_optional { "or" } else { "orValue" };
+        let optional = self.argument(function, Parameter::Optional, optional);
+
+        let present = if stays_optional { optional } else { optional.content() };
+        present.or(&self.check(default))
     }
 
     fn condition(&mut self, node: &Node) -> Type {

@@ -10,6 +10,7 @@ use crate::cel::decimal::Decimal;
 use crate::cel::duration;
 use crate::cel::fault::{Fault, Outcome, quoted};
 use crate::cel::meter::Meter;
+use crate::cel::shape::UNKNOWN;
 use crate::cel::syntax::{Form, Literal, Node, Operator, Relation, Term};
 use crate::cel::timestamp::Timestamp;
 use crate::cel::types::{Kind, Type};
@@ -23,6 +24,8 @@ const AMOUNTS_HELP: &str = "write `decimal(x)`, or give the field `format: decim
 /// Values that stand for all values of a type. `amount` is the sample of a string that looks like an amount.
 fn samples<'t>(of: &'t Type, amount: &'static str) -> Vec<Value<'t>> {
     let string = |text, origin| Value::String(Text::Borrowed(text, origin));
+    let list = || Value::List(List::Input(&[], &UNKNOWN));
+
     let mut samples = Vec::new();
     for kind in of.kinds() {
         match kind {
@@ -34,7 +37,7 @@ fn samples<'t>(of: &'t Type, amount: &'static str) -> Vec<Value<'t>> {
             Kind::Timestamp => samples.push(Value::Timestamp(Timestamp::EPOCH)),
             Kind::Duration => samples.push(Value::Duration(SignedDuration::from_secs(2))),
             Kind::Bytes => samples.push(Value::Bytes([].into())),
-            Kind::List => samples.push(Value::List(List::Input(&[], &crate::cel::shape::UNKNOWN))),
+            Kind::List => samples.push(list()),
             Kind::Null => samples.push(Value::Null),
             Kind::Map | Kind::Optional | Kind::Type => samples.push(Value::Type("")),
             Kind::StoredDecimal => samples.push(string("2", Origin::Decimal)),
@@ -52,7 +55,7 @@ fn samples<'t>(of: &'t Type, amount: &'static str) -> Vec<Value<'t>> {
             Kind::Dyn => {
                 samples.extend([Value::Int(2), Value::Double(2.0), Value::Timestamp(Timestamp::EPOCH)]);
                 samples.extend(["word", "2", "2s"].map(|text| string(text, Origin::Untyped)));
-                samples.push(Value::List(List::Input(&[], &crate::cel::shape::UNKNOWN)));
+                samples.push(list());
             }
             Kind::Opaque => {}
         }

@@ -147,6 +147,7 @@ pub(super) fn saga() -> Value {
     let starts =
         "events that begin an instance. They must be in `correlate`. `schedule.NAME` needs no `correlate`";
     let undo = "a program that gives the `work` which undoes this step. A step without one is not undone";
+
     object(
         "saga",
         vec![
@@ -166,25 +167,18 @@ pub(super) fn saga() -> Value {
                 by_trigger(programs::of_saga("reaction")),
             ),
             field("compensation", "none", undo, by_name(programs::of_saga("compensation"))),
-            schemas(
-                "schemas of the state and of signals",
-                vec![
-                    field(
-                        "state",
-                        "none",
-                        "JSON Schema of the state. Another state is an error of the program",
-                        schema(),
-                    ),
-                    field(
-                        "signals",
-                        "none",
-                        "JSON Schema of the payload of a signal. Other payloads are refused",
-                        by_name(schema()),
-                    ),
-                ],
-            ),
+            schemas_of_saga(),
             define(),
         ],
+    )
+}
+
+fn schemas_of_saga() -> Field {
+    let state = "JSON Schema of the state. Another state is an error of the program";
+    let signals = "JSON Schema of the payload of a signal. Other payloads are refused";
+    schemas(
+        "schemas of the state and of signals",
+        vec![field("state", "none", state, schema()), field("signals", "none", signals, by_name(schema()))],
     )
 }
 

@@ -127,7 +127,7 @@ fn react(saga: &SagaDef, trigger: &str, payload: &Value) -> Result<Value, String
     let Some((_, SagaProgram::Written(program))) = found else { panic!("{trigger}") };
 
     let event = json!({ "payload": payload });
-    let reaction = contract::react(program, &json!({ "open": "10" }), &event, &mut gas());
+    let reaction = contract::react(program.as_ref(), &json!({ "open": "10" }), &event, &mut gas());
     reaction.map(|reaction| json!(reaction.state)).map_err(|error| error.to_string())
 }
 

@@ -55,6 +55,7 @@ impl Collection {
     fn item_type(self, name: &Name, app: &App) -> Type {
         let of = |subject: fn(Name) -> Subject| app.types.of(&subject(name.clone()));
         let string = || Type::from(Kind::String);
+
         let item = match self {
             Self::Aggregates => as_item(&app.state_type(name)),
             Self::Views => as_item(&of(Subject::Row)),
