@@ -1,6 +1,6 @@
 //! Searches for an expression that takes too much time or memory for its gas. An input is an expression that reads a large `state`.
 //!
-//! An expression may take [`SLOWER_MAX`] times the CPU time of [`REFERENCE`] for the same gas, and 64 MiB with the default
+//! An expression may take `SLOWER_MAX` times the CPU time of `REFERENCE` for the same gas, and 64 MiB with the default
 //! budget. Tests replay the seeds without measuring.
 
 use super::expressions::compile;

@@ -55,7 +55,10 @@ async fn amounts_are_added_and_sorted_and_wrong_values_are_refused() {
     shop.accepted(&add("b", "9.50")).await;
     let overdrawn = shop.command(&add("b", "-9.51")).await;
     assert_eq!((overdrawn.status, overdrawn.problem()), (422, "program_failed"), "{overdrawn:?}");
-    assert!(overdrawn.body.to_string().contains("state.total"), "{overdrawn:?}");
+    eventually("the log names the field", async || {
+        node.log().contains("`state.total`").then_some(()).ok_or_else(|| node.log())
+    })
+    .await;
 
     shop.accepted(&add("a", "10")).await;
     shop.accepted(&add("a", "20")).await;
