@@ -38,6 +38,7 @@ impl Timers {
     pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
         for change in changes.iter().filter(|change| change.table == Table::TimerDue) {
             match (timer(change.before.as_ref()), timer(change.after.as_ref())) {
+                (None, Some(new)) if leaves_deferred(changes, &new) => {}
                 (None, Some(new)) => self.check_new(turn, &new)?,
                 (Some(removed), None) => {
                     check_removed(turn, changes, &removed)?;
@@ -76,19 +77,27 @@ impl Timers {
     }
 }
 
+/// Whether the commit takes the timer out of the deferred messages. Its instance has not received it then.
+fn leaves_deferred(changes: &[Change], timer: &Timer) -> bool {
+    let removed = changes.iter().filter(|change| change.table == Table::Deferred && change.after.is_none());
+    removed.filter_map(|change| change.before.as_ref()).any(|row| mentions(row, timer))
+}
+
+fn mentions(row: &[u8], timer: &Timer) -> bool {
+    let id = timer.id.as_str().as_bytes();
+    row.windows(id.len()).any(|part| part == id)
+}
+
 /// Checks INV-SCH-2: the saga no longer waits for a timer that has left the schedule, or its event is stored for later.
 fn check_removed(turn: &Turn<'_>, changes: &[Change], timer: &Timer) -> Result<(), Violation> {
     let key = keys::saga(&timer.tenant, &timer.saga, &timer.correlation);
     let row = turn.rows.get(Table::Saga, &key).ok().flatten().map(<[u8]>::to_vec);
-    let id = timer.id.as_str().as_bytes();
 
     // The event can be stored in several tables, so the other rows of this commit are searched for the id of the timer.
     let is_stored = || {
         let other_changes =
             changes.iter().filter(|change| !matches!(change.table, Table::Saga | Table::Timer));
-        other_changes
-            .filter_map(|change| change.after.as_ref())
-            .any(|row| row.windows(id.len()).any(|part| part == id))
+        other_changes.filter_map(|change| change.after.as_ref()).any(|row| mentions(row, timer))
     };
     let is_late = || {
         let instance = row.as_ref().and_then(|row| Instance::decode(row).ok());

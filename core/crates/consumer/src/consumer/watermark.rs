@@ -7,6 +7,8 @@
 //! A silent consumer proves nothing: its messages may be on their way, or lost. So the broker is asked. The watermark is
 //! a moment of our monotonic clock, so it does not depend on the clock of the broker.
 //!
+//! A server that has lost its cluster can report an old end of the stream. So the counts of the consumer decide, if it has any.
+//!
 //! Only a consumer whose owner has requested a watermark keeps one. Not persisted. Limit: [`ENDS_MAX`].
 
 use super::audit::Audit;
@@ -121,23 +123,22 @@ impl CheckpointedConsumer {
         if self.catch_up().is_some() {
             return false;
         }
-        if self.checkpoint.seq >= goal.last_seq {
-            return true;
-        }
 
-        // The filters exclude the end of the stream, so only the broker's counts can tell.
+        // The counts of the consumer are newer than the end of the stream, and they know about its filters.
+        let is_at_end = self.checkpoint.seq >= goal.last_seq;
+        let Some(consumer) = &goal.consumer else { return is_at_end };
         let Phase::Bound(bound) = &self.phase else { return false };
-        let Some(consumer) = &goal.consumer else { return false };
         if bound.generation != goal.start.generation {
             return false;
         }
 
         let received = bound.next_consumer_seq - 1;
         if consumer.pending == 0 {
-            received >= consumer.delivered
-        } else {
-            // Redeliveries count as deliveries, so a sum would be reached too soon. A later delivery says what is left.
-            received > consumer.delivered && self.pending == 0
+            return received >= consumer.delivered;
         }
+
+        // Redeliveries count as deliveries, so the sum alone could be reached too soon. A later delivery says what is left.
+        let has_sum = received >= consumer.delivered.saturating_add(consumer.pending);
+        (has_sum && is_at_end) || (received > consumer.delivered && self.pending == 0)
     }
 }

@@ -110,7 +110,9 @@ impl Runner {
             }
             Some((&INCOMING, message)) => {
                 let incoming = Incoming::decode(message).map_err(|error| corrupt(error.to_string()))?;
-                self.on_received(now, &incoming, cx)?;
+                if !self.put_timer_back(now, &incoming, cx)? {
+                    self.on_received(now, &incoming, cx)?;
+                }
             }
             Some(_) | None => {
                 return Err(corrupt("it is neither an event nor a message for an instance".to_owned()));

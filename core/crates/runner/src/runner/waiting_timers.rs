@@ -11,11 +11,12 @@
 //! Messages that are stored meanwhile wait for the timer (`saga::late`).
 //!
 //! No timer waits for an instance that is blocked, paused or deferred. It joins the same queue as the earlier messages.
+//! But a deferred event can still become a dead letter without an instance. A timer behind it then returns to the schedule.
 
 use super::registry::faults;
 use super::tick::on_timer_due;
 use super::{Input, Output, Runner, Source};
-use crate::saga::{self, Incoming, Sagas, Work, WorkEnded, WorkState};
+use crate::saga::{self, Incoming, Instance, Sagas, TimerFired, Work, WorkEnded, WorkState};
 use crate::schedule::{self, Timer, Timers};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
@@ -165,6 +166,29 @@ impl Runner {
         fired.into_iter().try_for_each(|timer| on_timer_due(now, timer, cx))
     }
 
+    /// Returns a deferred timer to the schedule, if it must now wait for a dead letter. Returns whether it did.
+    pub(super) fn put_timer_back(
+        &mut self,
+        now: Now,
+        deferred: &Incoming,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<bool, Halt> {
+        let Incoming::TimerFired(fired) = deferred else { return Ok(false) };
+        if self.dead_letters.keys() == 0 {
+            return Ok(false);
+        }
+
+        let instance = saga::queries::show(cx.txn(), &fired.tenant, &fired.saga, &fired.correlation)?;
+        let Some(timer) = instance.and_then(|instance| timer_of(fired, instance)) else { return Ok(false) };
+
+        let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
+        let must_wait = obstacles.awaits_dead_letter(&timer)?;
+        if must_wait {
+            schedule.set(now, &timer, cx)?;
+        }
+        Ok(must_wait)
+    }
+
     /// Sends the end of a work item to its instance, with the timers that have waited for it. Those that were due before the
     /// command was stored come first. `stream_seq` is that of its events, if their time counts.
     pub(super) fn on_outbox_work_ended(
@@ -221,4 +245,18 @@ impl Runner {
         timers.sort_by_key(|timer| timer.due);
         Ok(timers)
     }
+}
+
+/// A timer that has fired, as the schedule had it. `None` if its instance no longer waits for it.
+fn timer_of(fired: &TimerFired, instance: Instance) -> Option<Timer> {
+    let pending = instance.timers.into_iter().find(|pending| pending.id == fired.id)?;
+    Some(Timer {
+        id: pending.id,
+        tenant: fired.tenant.clone(),
+        saga: fired.saga.clone(),
+        correlation: fired.correlation.clone(),
+        name: pending.name,
+        due: pending.due,
+        context: instance.context,
+    })
 }

@@ -181,6 +181,13 @@ impl Instance {
             .any(|late| matches!(&late.message, Incoming::TimerFired(fired) if fired.id == timer.id))
     }
 
+    /// Whether a late message loses its grace period with an old event. A signal does not: the stream says nothing about it.
+    /// A timer does if it stands behind the event only because it had not fired, or if it was cancelled since.
+    fn has_place_of_event(&self, late: &LateMessage) -> bool {
+        let Incoming::TimerFired(fired) = &late.message else { return late.message.event_seq().is_some() };
+        self.is_unconfirmed(&fired.id) || self.timers.iter().all(|timer| timer.id != fired.id)
+    }
+
     /// Records the commands that a timer has requested, which fired late.
     pub(super) fn note_overdue_commands(&mut self, requests: &Requests) {
         let works = &self.works;
@@ -331,8 +338,7 @@ impl Sagas {
         let place_for_events = place.map(|place| Wall::from_ms(place.as_ms().saturating_sub(lost_ms)));
 
         instance.late.iter().rposition(|late| {
-            // Only events can lose their grace period. The stream says nothing about a signal.
-            let place = if late.message.event_seq().is_some() { place_for_events } else { place };
+            let place = if instance.has_place_of_event(late) { place_for_events } else { place };
             late.precedes(incoming, place) || self.came_before_timer(instance, late, incoming)
         })
     }
