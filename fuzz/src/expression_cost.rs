@@ -1,7 +1,7 @@
 //! Searches for an expression that takes too much time or memory for its gas. An input is an expression that reads a large `state`.
 //!
 //! An expression may take `SLOWER_MAX` times the CPU time of `REFERENCE` for the same gas, and 64 MiB with the default
-//! budget. Tests replay the seeds without measuring.
+//! budget. Tests replay the seeds without measuring, and `benches/gas.rs` prints their cost.
 
 use super::expressions::compile;
 use cloudlysis_core::program::dag::Expression;
@@ -36,7 +36,7 @@ static STATE: LazyLock<Value> = LazyLock::new(|| {
 
 static REFERENCE_TIME: LazyLock<Duration> = LazyLock::new(|| {
     let reference = repeated(REFERENCE).expect("it compiles");
-    (0..10).map(|_| time_of(&reference)).min().expect("ten times")
+    (0..10).map(|_| time_of(&reference, TIMED_GAS)).min().expect("ten times")
 });
 
 pub fn run(data: &[u8]) {
@@ -48,8 +48,8 @@ pub fn run(data: &[u8]) {
 
     // A slow run is repeated, because other processes slow this one down.
     let allowed = *REFERENCE_TIME * SLOWER_MAX;
-    let is_fast = (0..5).any(|_| time_of(&expression) <= allowed);
-    assert!(is_fast, "{:?} instead of at most {allowed:?}", time_of(&expression));
+    let is_fast = (0..5).any(|_| time_of(&expression, TIMED_GAS) <= allowed);
+    assert!(is_fast, "{:?} instead of at most {allowed:?}", time_of(&expression, TIMED_GAS));
 
     if let Some(expression) = compile(source) {
         let memory = memory_kib_of(&expression);
@@ -57,9 +57,25 @@ pub fn run(data: &[u8]) {
     }
 }
 
+/// What an expression needs with the default budget of gas.
+pub struct Cost {
+    /// The shortest CPU time of several runs that use the whole budget.
+    pub time: Duration,
+    pub memory_kib: u64,
+}
+
+/// Measures an expression. `None` if it is invalid.
+#[must_use]
+pub fn cost_of(source: &str) -> Option<Cost> {
+    let memory_kib = memory_kib_of(&compile(source)?);
+    let expression = repeated(source)?;
+    let time = (0..10).map(|_| time_of(&expression, GAS_MAX_DEFAULT)).min()?;
+    Some(Cost { time, memory_kib })
+}
+
 /// An expression that evaluates `source` until its gas is used up, also if it fails.
 fn repeated(source: &str) -> Option<Expression> {
-    compile(&format!("state.ids.all(i, size([{source}\n]) == 1 || true)"))
+    compile(&format!("[1, 2, 3, 4, 5].all(round, state.ids.all(i, size([{source}\n]) == 1 || true))"))
 }
 
 fn evaluate(expression: &Expression, gas: u64) {
@@ -68,15 +84,16 @@ fn evaluate(expression: &Expression, gas: u64) {
     assert!(budget.used() <= gas);
 }
 
-fn time_of(expression: &Expression) -> Duration {
+fn time_of(expression: &Expression, gas: u64) -> Duration {
     let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("it is not negative");
     let start = now();
-    evaluate(expression, TIMED_GAS);
+    evaluate(expression, gas);
     now().saturating_sub(start)
 }
 
 /// By how much the peak of the resident memory grows. It needs Linux.
 fn memory_kib_of(expression: &Expression) -> u64 {
+    LazyLock::force(&STATE);
     fs::write("/proc/self/clear_refs", "5").expect("the peak can be reset");
     let before = peak_kib();
     evaluate(expression, GAS_MAX_DEFAULT);

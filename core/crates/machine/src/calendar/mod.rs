@@ -22,7 +22,7 @@ use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, OnceLock};
 
 /// Minimum time between two occurrences, in milliseconds.
 pub const PERIOD_MS_MIN: u64 = 1_000;
@@ -36,7 +36,11 @@ const CHANGES_MAX: usize = 64;
 /// The zone of this name, spelled exactly.
 #[must_use]
 pub fn zone(name: &str) -> Option<TimeZone> {
-    TimeZoneDatabase::bundled().get(name).ok().filter(|zone| zone.iana_name() == Some(name))
+    // The database parses a zone each time that it is asked for it, which takes longer than a hundred operations.
+    static PARSED: LazyLock<BTreeMap<String, OnceLock<Option<TimeZone>>>> =
+        LazyLock::new(|| zone_names().into_iter().map(|name| (name, OnceLock::new())).collect());
+
+    PARSED.get(name)?.get_or_init(|| TimeZoneDatabase::bundled().get(name).ok()).clone()
 }
 
 /// The names of all zones.

@@ -230,6 +230,8 @@ fn string_order(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome
     check_has_value(left)?;
     check_has_value(right)?;
 
+    // The tests for other readings take longer than the comparison.
+    meter.charge(1)?;
     meter.read(left.len().min(right.len()))?;
     let as_strings = (**left).cmp(&**right);
     let (by_value, kind) = match left.durations_with(right, meter)? {
@@ -338,7 +340,7 @@ fn merge(
     meter: &mut Meter,
 ) -> Outcome<()> {
     while let ([left, first_rest @ ..], [right, second_rest @ ..]) = (first, second) {
-        meter.charge(1)?;
+        meter.charge(2)?;
         if order(&keys[*left], &keys[*right], meter)?.is_le() {
             out.push(*left);
             first = first_rest;

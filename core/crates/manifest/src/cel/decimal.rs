@@ -290,10 +290,22 @@ impl Decimal {
         }
     }
 
-    /// Whether it is an integer times `step`. `None` if the numbers are too far apart.
+    /// Whether it is an integer times `step`. `None` if the step is zero.
     pub(crate) fn is_multiple_of(self, step: Self) -> Option<bool> {
-        let (units, step, _) = self.aligned(step).ok()?;
-        Some(units.checked_rem(step)? == 0)
+        if step.digits < self.digits {
+            // A step that is too large for these digits is larger than the number.
+            let Ok(step) = step.with_digits(self.digits) else { return Some(self.is_zero()) };
+            return Some(self.units.checked_rem(step)? == 0);
+        }
+
+        // Each missing digit would multiply the units by ten, which can overflow. So those factors leave the step instead.
+        let mut step_units = step.units;
+        for factor in (self.digits..step.digits).flat_map(|_| [2, 5]) {
+            if step_units % factor == 0 {
+                step_units /= factor;
+            }
+        }
+        Some(self.units.checked_rem(step_units)? == 0)
     }
 }
 
@@ -336,6 +348,22 @@ mod tests {
             (decimal("100").divide(decimal("3"), 2, Rounding::HalfUp), "33.33"),
         ] {
             assert_eq!(result.map(|result| result.to_string()), Ok(expected.to_owned()));
+        }
+    }
+
+    #[test]
+    fn multiples_are_exact_at_any_size() {
+        let huge = format!("1{}", "0".repeat(37));
+        for (number, step, expected) in [
+            ("19.99", "0.01", true),
+            ("0.3", "0.25", false),
+            ("3", "0.75", true),
+            ("1.001", "0.01", false),
+            (huge.as_str(), "0.07", false),
+            (huge.as_str(), "0.08", true),
+            ("0.05", huge.as_str(), false),
+        ] {
+            assert_eq!(decimal(number).is_multiple_of(decimal(step)), Some(expected), "{number} and {step}");
         }
     }
 

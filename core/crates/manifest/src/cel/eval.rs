@@ -132,7 +132,7 @@ impl<'a> Evaluator<'a> {
         match operand {
             None | Some(Value::Null) => Ok(None),
             Some(Value::Map(map)) => {
-                self.meter.charge(map.search_gas(name.len()))?;
+                self.meter.charge(1 + map.search_gas(name.len()))?;
                 Ok(map.field(name))
             }
             Some(other) => Err(Fault::of_type(format!("{} has no field `{name}`", other.kind().described()))),

@@ -107,7 +107,7 @@ impl<'a> Evaluator<'a> {
             pairs_of(&range).ok_or_else(|| Fault::expected("a list or an object for a loop", &range))?;
 
         for (key, value) in pairs {
-            self.meter.charge(1)?;
+            self.meter.charge(if is_list { 1 } else { 3 })?;
             let item = if is_list { value.clone() } else { key.clone() };
 
             let outer = self.locals.len();

@@ -3,7 +3,7 @@
 //! | what | gas |
 //! |---|---|
 //! | a node of the syntax tree, each time that it is evaluated | 1 |
-//! | an item of a list or a field of an object that is read, compared or created | 1 or 2 |
+//! | an item of a list or a field of an object that is read, compared or created | 1 to 3 |
 //! | a string that is read | 1 for 64 bytes |
 //! | a string that is created | 2, and 1 for 32 bytes |
 //! | a function that parses, prints or uses a time zone | up to 40 more |

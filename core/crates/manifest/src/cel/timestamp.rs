@@ -12,6 +12,7 @@ use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use std::fmt;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+const DAY_S: i32 = 86_400;
 const DATE_BYTES: usize = "2026-06-01".len();
 /// More than a timestamp with nanoseconds, an offset and the name of a time zone has.
 const TEXT_BYTES_MAX: usize = 128;
@@ -41,7 +42,9 @@ impl Timestamp {
         if text.len() == DATE_BYTES {
             return Self::at_offset(pieces.date().into(), Offset::UTC).ok();
         }
-        Self::at_offset(pieces.date().to_datetime(pieces.time()?), pieces.to_numeric_offset()?).ok()
+
+        let offset = pieces.to_numeric_offset().filter(|offset| offset.seconds().abs() < DAY_S)?;
+        Self::at_offset(pieces.date().to_datetime(pieces.time()?), offset).ok()
     }
 
     /// Parses a date, or a date with a time but without an offset.

@@ -21,6 +21,8 @@ use std::rc::Rc;
 
 const DEPTH_MAX: usize = 128;
 
+// With a tag of one byte, a value is moved in unaligned pieces, which stalls the CPU.
+#[repr(u64)]
 #[derive(Clone, Debug)]
 pub(crate) enum Value<'a> {
     Null,

@@ -147,7 +147,7 @@ pub(super) fn max<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {
 pub(super) fn sum<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {
     let mut sum = None;
     for item in call.list(0)?.iter() {
-        call.meter.charge(1)?;
+        call.meter.charge(2)?;
         let item = addend(item, call.meter)?;
         sum = Some(match sum {
             Some(sum) => calculate(Operator::Add, false, [&sum, &item], call.meter)?,

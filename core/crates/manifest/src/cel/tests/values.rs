@@ -177,6 +177,7 @@ fn times_reach_to_the_end_of_9999_and_follow_their_zones() {
         &[
             ("timestamp('9999-12-31T23:59:59Z').date('America/New_York')", r#""9999-12-31""#),
             ("timestamp('9999-12-31').addDays(-1).strftime('%d.%m.%Y %z')", r#""30.12.9999 +0000""#),
+            ("timestamp('2026-06-01T10:00:00+25:00')", "!is not an RFC 3339 time"),
             ("timestamp('9999-12-31').addDays(1)", "!not in the years 1 to 9999"),
             ("timestamp('2026-03-29T02:30', 'Europe/Amsterdam')", r#""2026-03-29T01:30:00.000Z""#),
             ("timestamp('2026-10-25T02:30', 'Europe/Amsterdam')", r#""2026-10-25T00:30:00.000Z""#),
