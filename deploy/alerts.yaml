@@ -1,4 +1,4 @@
-# Alerting rules for Prometheus; docs/operations/monitoring.md explains them. `dashboard` is a path in Grafana.
+# Alerting rules for Prometheus; docs/operations/monitoring.md is about monitoring. `dashboard` is a path in Grafana.
 groups:
   - name: cloudlysis
     rules:
@@ -7,7 +7,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} does not answer. Run `cloudlysis doctor`."
+          summary: "{{ $labels.instance }} does not respond. Run `cloudlysis doctor`."
           dashboard: /d/cloudlysis?viewPanel=1
       # A pod that cannot start is no target, so `up` does not show it. With several partitions, compare a count.
       - alert: CloudlysisNoRunner
@@ -21,20 +21,20 @@ groups:
         expr: cloudlysis_partition_halted == 1
         labels: { severity: critical }
         annotations:
-          summary: "The {{ $labels.node }} on {{ $labels.instance }} has halted. /health contains the reason."
+          summary: "The {{ $labels.node }} on {{ $labels.instance }} has halted. /health contains the reason. See docs/operations/recovery.md."
           dashboard: /d/cloudlysis?viewPanel=2
       - alert: CloudlysisBrokerAway
         expr: cloudlysis_nats_connected == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has no connection to the NATS server."
+          summary: "{{ $labels.instance }} has no connection to the NATS server. The log says why."
           dashboard: /d/cloudlysis?viewPanel=3
       - alert: CloudlysisBrokerFlaps
         expr: increase(cloudlysis_nats_reconnects_total[15m]) > 5
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} often loses its connection to the NATS server."
+          summary: "{{ $labels.instance }} often loses its connection to the NATS server. Check the network and the server."
           dashboard: /d/cloudlysis-node?viewPanel=12
       - alert: CloudlysisGatewayErrors
         expr: sum(rate(cloudlysis_gateway_requests_total{status=~"5.."}[5m])) / sum(rate(cloudlysis_gateway_requests_total[5m])) > 0.05
@@ -48,14 +48,14 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.consumer }} has messages to apply, but applies none."
+          summary: "{{ $labels.consumer }} has messages to apply, but applies none. Check /ready of its node."
           dashboard: /d/cloudlysis?viewPanel=11
       - alert: CloudlysisConsumerLagGrows
         expr: cloudlysis_consumer_lag_messages > 1000 and deriv(cloudlysis_consumer_lag_messages[15m]) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.consumer }} is {{ $value }} messages behind, and its lag grows."
+          summary: "{{ $labels.consumer }} is {{ $value }} messages behind, and its lag grows. Check the load of its node."
           dashboard: /d/cloudlysis?viewPanel=11
       - alert: CloudlysisDeadLetters
         expr: cloudlysis_deadletter_keys > 0
@@ -68,7 +68,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "A tenant of {{ $labels.instance }} needs more processor time than it gets. The log names it."
+          summary: "A tenant of {{ $labels.instance }} needs more CPU time than it gets. The log names it."
           dashboard: /d/cloudlysis-node?viewPanel=6
       - alert: CloudlysisAggregateUnreadable
         expr: sum by (aggregate) (increase(cloudlysis_commands_unreadable_total[15m])) > 0
@@ -86,41 +86,41 @@ groups:
         expr: sum by (effect) (increase(cloudlysis_effect_attempts_total{outcome="unknown"}[15m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: "Calls of {{ $labels.effect }} had no answer. The service may have carried them out."
+          summary: "Calls of {{ $labels.effect }} had no response. The service may have carried them out. Check the service."
           dashboard: /d/cloudlysis?viewPanel=13
       - alert: CloudlysisEffectsUnauthorized
         expr: increase(cloudlysis_marks_total{mark="effect_unauthorized"}[15m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "A service does not accept the credentials of an effect. The log of the runner names it."
+          summary: "A service does not accept the credentials of an effect. The log of the runner names it. Replace the secret."
           dashboard: /d/cloudlysis?viewPanel=13
       - alert: CloudlysisEffectsWaitUnderLimits
         expr: cloudlysis_effects_queued > 0 and deriv(cloudlysis_effects_queued[15m]) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "The application requests more calls than the `limits` of an effect allow."
+          summary: "The application requests more calls than the `limits` of an effect allow. Raise them."
           dashboard: /d/cloudlysis-node?viewPanel=7
       - alert: CloudlysisUpstreamAway
         expr: cloudlysis_effect_circuit_state > 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "The service {{ $labels.upstream }} does not answer, and its effects wait."
+          summary: "The service {{ $labels.upstream }} does not respond, and its effects wait. Check the service."
           dashboard: /d/cloudlysis-node?viewPanel=9
       - alert: CloudlysisServiceHangs
         expr: cloudlysis_effects_in_flight > 0 and on (instance) sum by (instance) (increase(cloudlysis_effect_attempts_total[5m])) == 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} calls to services are in flight, and none has ended for minutes."
+          summary: "{{ $value }} calls to services are in flight, and none has ended for minutes. Check the services."
           dashboard: /d/cloudlysis-node?viewPanel=7
       - alert: CloudlysisOutboxStuck
         expr: cloudlysis_outbox_oldest_age_seconds > 60
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "A command or message of {{ $labels.instance }} has been waiting for {{ $value }} s."
+          summary: "A command or message of {{ $labels.instance }} has been waiting for {{ $value }} s. Check the gateway and the NATS server."
           dashboard: /d/cloudlysis?viewPanel=12
       - alert: CloudlysisScheduleMissed
         expr: sum by (schedule) (increase(cloudlysis_schedule_occurrences_total{outcome=~"missed|failed"}[15m])) > 0
@@ -132,7 +132,7 @@ groups:
         expr: cloudlysis_schedule_lag_seconds > 60
         labels: { severity: warning }
         annotations:
-          summary: "The schedule {{ $labels.schedule }} fired {{ $value }} s late."
+          summary: "The schedule {{ $labels.schedule }} fired {{ $value }} s late. Check the load and the clock of the runner."
           dashboard: /d/cloudlysis?viewPanel=17
       - alert: CloudlysisCommitsFail
         expr: increase(cloudlysis_storage_commit_failures_total[15m]) > 0
@@ -151,7 +151,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "The store of the {{ $labels.node }} on {{ $labels.instance }} is nearly full, and does not grow."
+          summary: "The store of the {{ $labels.node }} on {{ $labels.instance }} is nearly full, and does not grow. Place new tenants in another partition."
           dashboard: /d/cloudlysis-node?viewPanel=5
       - alert: CloudlysisStreamFills
         expr: cloudlysis_stream_bytes / (cloudlysis_stream_max_bytes > 0) > 0.8
@@ -172,5 +172,5 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "The view {{ $labels.view }} answers no queries. /ready of its node says why."
+          summary: "The view {{ $labels.view }} serves no queries. /ready of its node says why."
           dashboard: /d/cloudlysis?viewPanel=6

@@ -1,5 +1,5 @@
 //! The default limits of the machines. The settings of nodes start from them, and so do the tests and simulations of
-//! applications. `docs/operations/settings.md` describes each one.
+//! applications. `docs/reference/settings.md` describes each one.
 
 use cloudlysis_aggregate::aggregate;
 use cloudlysis_consumer::consumer;

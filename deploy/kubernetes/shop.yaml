@@ -144,7 +144,7 @@ spec:
               app.kubernetes.io/component: aggregate
       containers:
         - name: aggregate
-          image: "cloudlysis-shop:0.2.0"
+          image: "cloudlysis-shop:0.3.0"
           args:
             - serve
             - aggregate
@@ -215,7 +215,7 @@ spec:
               app.kubernetes.io/component: gateway
       containers:
         - name: gateway
-          image: "cloudlysis-shop:0.2.0"
+          image: "cloudlysis-shop:0.3.0"
           args:
             - serve
             - gateway
@@ -260,7 +260,7 @@ spec:
         app.kubernetes.io/name: shop-services
     spec:
       containers:
-      - image: 'cloudlysis-shop-services:0.2.0'
+      - image: 'cloudlysis-shop-services:0.3.0'
         name: services
         securityContext:
           allowPrivilegeEscalation: false
@@ -307,7 +307,7 @@ spec:
         { runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: runner
-          image: "cloudlysis-shop:0.2.0"
+          image: "cloudlysis-shop:0.3.0"
           args:
             - serve
             - runner
@@ -372,7 +372,7 @@ spec:
         { runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: projection
-          image: "cloudlysis-shop:0.2.0"
+          image: "cloudlysis-shop:0.3.0"
           args:
             - serve
             - projection

@@ -3,7 +3,7 @@
     python3 deploy/tests/sizing.py PROGRAMS orders COUNT PER_SECOND     the nodes of the shop, on a real NATS server
     python3 deploy/tests/sizing.py PROGRAMS broker COUNT                the built-in NATS server, started after a crash
 
-PROGRAMS is a folder that deploy/build has filled.
+PROGRAMS is target/release, or a folder that deploy/build has filled.
 """
 
 import contextlib

@@ -77,7 +77,7 @@ def alerts(deploy):
 
 
 def dashboards(deploy):
-    known = set(re.findall(r"cloudlysis_\w+", (ROOT / "docs/operations/metrics.md").read_text()))
+    known = set(re.findall(r"cloudlysis_\w+", (ROOT / "docs/reference/metrics.md").read_text()))
     rules = []
     for path in (deploy / "dashboards").iterdir():
         for metric in re.findall(r"cloudlysis_\w+", path.read_text()):
@@ -157,3 +157,8 @@ class Files(unittest.TestCase):
                     self.assertIn(old, text)
                     (deploy / name).write_text(text.replace(old, new))
                     self.assertRaises(Failed, check, deploy)
+
+    def test_the_release_workflow_is_valid(self):
+        workflow = (ROOT / ".github/workflows/release.yaml").read_text()
+        run("actionlint", "-", input=workflow)
+        self.assertRaises(Failed, run, "actionlint", "-", input=workflow.replace("matrix.os", "matrix.system"))

@@ -1,4 +1,4 @@
-"""Installs the product outside the checkout in three ways, and ships an order with each program.
+"""Installs the product outside the checkout in four ways, and runs each program.
 
 The first two use the last commit, not changes that are not committed.
 """
@@ -6,7 +6,9 @@ The first two use the last commit, not changes that are not committed.
 import json
 import os
 import re
+import shutil
 import subprocess
+import sys
 import tempfile
 import unittest
 from pathlib import Path
@@ -22,6 +24,11 @@ def published_packages(workspace):
     return [package["name"] for package in metadata["packages"] if package["publish"] != []]
 
 
+def package(folder):
+    """Packs the archive and the wheel, and returns their checksums."""
+    return run(sys.executable, DEPLOY / "package.py", programs(), folder)
+
+
 def shop_services():
     """Builds only the services, which is much quicker than `programs()`."""
     run("cargo", "build", "--locked", "--package=shop-services", cwd=ROOT, env=CARGO)
@@ -32,11 +39,11 @@ class Installation(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
-    def serve(self, name, *command):
+    def serve(self, name, *command, env=None):
         """Starts a program, and returns the address that it prints."""
         log = self.folder / f"{name}.log"
         with open(log, "w") as out:
-            process = self.enterContext(subprocess.Popen(command, stdout=out, stderr=out, cwd=self.folder))
+            process = self.enterContext(subprocess.Popen(command, stdout=out, stderr=out, cwd=self.folder, env=env))
         self.addCleanup(process.kill)
 
         def address():
@@ -93,7 +100,7 @@ class Installation(unittest.TestCase):
         self.assert_works(program, clone / "examples/shop")
 
     def test_from_the_archive(self):
-        checksums = [run(DEPLOY / "archive", programs(), self.folder / name) for name in ["one", "two"]]
+        checksums = [package(self.folder / name) for name in ["one", "two"]]
         self.assertEqual(*checksums)
         (archive,) = (self.folder / "one").glob("*.tar.gz")
         run("tar", "-xf", archive, "-C", self.folder)
@@ -105,3 +112,28 @@ class Installation(unittest.TestCase):
         self.assertNotIn("cargo", (top / "examples/shop/app.yaml").read_text())
         self.assertTrue(os.access(top / "deploy/make-secrets", os.X_OK))
         self.assert_works(top / "bin/cloudlysis", top / "examples/shop")
+
+    def test_from_the_wheel(self):
+        package(self.folder / "dist")
+        (wheel,) = (self.folder / "dist").glob("*.whl")
+        run(sys.executable, "-m", "venv", self.folder / "venv")
+        run(self.folder / "venv/bin/pip", "install", "--no-index", wheel)
+        without_cargo = {"PATH": str(self.folder / "venv/bin")}
+        self.assertIsNone(shutil.which("cargo", path=without_cargo["PATH"]))
+
+        def cloudlysis(*words):
+            return run("cloudlysis", *words, cwd=self.folder, env=without_cargo)
+
+        templates = [path.parent.name for path in (ROOT / "nodes/templates").glob("*/app.yaml")]
+        self.assertGreaterEqual(len(templates), 3)
+        for template in templates:
+            with self.subTest(template):
+                cloudlysis("new", template, "--template", template)
+                self.assertIn("passed", cloudlysis("test", template))
+                self.assertIn("passed", cloudlysis("simulate", template, "--seeds=50"))
+                options = [f"--data={template}-data", "--listen=127.0.0.1:0", "--broker-listen=127.0.0.1:0"]
+                node = self.serve(template, "cloudlysis", "dev", template, *options, env=without_cargo)
+                cloudlysis("health", "--ready", "--wait=120", f"--node=http://{node}")
+
+        uv = {"UV_CACHE_DIR": str(self.folder / "uv"), "UV_TOOL_DIR": str(self.folder / "tools"), "UV_PYTHON": sys.executable}
+        self.assertEqual(run("uvx", "--offline", "--from", wheel, "cloudlysis", "-V", env=uv), cloudlysis("-V"))

@@ -56,7 +56,7 @@ fn json_of(bytes: &[u8]) -> Option<Value> {
     let text = std::str::from_utf8(bytes).ok()?;
 
     if let Err(error) = check_payload_depth(bytes) {
-        tracing::warn!(%error, "an answer is nested too deeply: the saga gets it as text");
+        tracing::warn!(%error, "a response is nested too deeply: the saga gets it as a string");
         return None;
     }
 

@@ -76,7 +76,7 @@ pub enum ArchiveError {
     #[error("the broker has refused: {0}")]
     Refused(String),
     #[error(
-        "the broker does not answer; check that it runs, and that this user has the permissions of `operator`"
+        "the broker does not respond; check that it runs, and that this user has the permissions of `operator`"
     )]
     NoAnswer,
     #[error(

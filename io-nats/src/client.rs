@@ -137,7 +137,7 @@ impl JetStreamClient {
         match serde_json::from_slice(&message.payload) {
             Ok(answer) => ApiAnswer::Ok(answer),
             Err(error) => {
-                tracing::error!(endpoint, %error, "an answer of the broker cannot be read");
+                tracing::error!(endpoint, %error, "a response of the broker cannot be read");
                 ApiAnswer::NoAnswer
             }
         }

@@ -58,7 +58,7 @@ pub enum ErasureError {
     /// The broker refused the request.
     #[error("the broker refused {what}: {} ({})", error.description, error.err_code)]
     Refused { what: String, error: ApiError },
-    #[error("the broker does not answer; retry later")]
+    #[error("the broker does not respond; retry later")]
     NoAnswer,
     /// The bucket or the disk is full.
     #[error("the broker has no space left for bucket {BUCKET}")]

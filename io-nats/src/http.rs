@@ -229,7 +229,7 @@ async fn answered(mut response: reqwest::Response, timeout: Duration) -> CallRes
         tracing::warn!(
             status,
             bytes_max = answer::BODY_BYTES_MAX,
-            "an answer is too long: its body is ignored"
+            "a response is too long: its body is ignored"
         );
         Value::Null
     });
@@ -279,7 +279,7 @@ fn not_connected(error: reqwest::Error) -> String {
 
 fn interrupted(error: reqwest::Error, timeout: Duration) -> String {
     if error.is_timeout() {
-        return format!("no complete answer within {} ms", timeout.as_millis());
+        return format!("no complete response within {} ms", timeout.as_millis());
     }
     causes(error)
 }

@@ -39,7 +39,7 @@ pub enum BucketError {
     /// The broker refused the request.
     #[error("the broker refused bucket {BUCKET}: {} ({})", .0.description, .0.err_code)]
     Refused(ApiError),
-    #[error("the broker does not answer; retry later")]
+    #[error("the broker does not respond; retry later")]
     NoAnswer,
     /// The bucket or the disk is full.
     #[error("the broker has no space left for bucket {BUCKET}")]

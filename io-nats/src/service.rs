@@ -74,7 +74,7 @@ impl ServiceProvider {
             Err(_) => {
                 let stored = stored_by.map(|stream| format!("; stream `{stream}` stored the request"));
                 CallResult::unknown(format!(
-                    "no service answered within {} ms{}",
+                    "no service responded within {} ms{}",
                     timeout.as_millis(),
                     stored.unwrap_or_default()
                 ))

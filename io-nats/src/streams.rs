@@ -68,7 +68,7 @@ pub enum StreamsError {
         error.description, error.err_code
     )]
     Refused { stream: PlatformStream, error: ApiError },
-    #[error("the broker does not answer about stream {0}: is JetStream enabled (`nats-server -js`)?")]
+    #[error("the broker gives no response for stream {0}: is JetStream enabled (`nats-server -js`)?")]
     NoAnswer(PlatformStream),
 }
 

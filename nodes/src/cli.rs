@@ -122,7 +122,7 @@ pub enum Verb {
     Serve(Box<Serve>),
     /// Send a command to an aggregate.
     ///
-    /// If there is no answer, it is sent again with the same id, so that it is carried out once.
+    /// If there is no response, it is sent again with the same id, so that it is carried out once.
     Command(CommandArguments),
     /// Read the rows of a view.
     Query(QueryArguments),
@@ -160,7 +160,7 @@ pub enum Verb {
     ///
     /// Name a gateway with --node: the other nodes are found from its settings. The exit code is 1 if there is an error.
     Doctor(DoctorArguments),
-    /// Check that a node answers, for the health check of a container.
+    /// Check that a node responds, for the health check of a container.
     ///
     /// The exit code of a failed check is always 1.
     Health(HealthArguments),
@@ -343,7 +343,7 @@ pub enum Saga {
     /// End an instance without compensation.
     ///
     /// Later messages for the instance are ignored. Commands and effects that it has already requested are still carried
-    /// out: the answer lists them.
+    /// out: the response lists them.
     Kill {
         #[command(flatten)]
         node: NodeArguments,
@@ -458,7 +458,7 @@ pub enum NodeVerb {
     },
     /// Reload the manifests of a runner or of `dev`.
     ///
-    /// If the new manifests cannot be used, the node continues with the old ones, and the answer says why.
+    /// If the new manifests cannot be used, the node continues with the old ones, and the response says why.
     Reload {
         #[command(flatten)]
         node: NodeArguments,

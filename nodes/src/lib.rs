@@ -6,7 +6,7 @@
 //! | [`verbs`] | what each verb does |
 //! | `test_suite`, `test_report` | loads the tests of an application; prints their results |
 //!
-//! The nodes themselves are in the crates of the folder `crates`; `docs/architecture.md` has their graph. They make no
+//! The nodes themselves are in the crates of the folder `crates`; `docs/internals/architecture.md` has their graph. They make no
 //! business decisions: a node collects inputs in a channel, runs a turn of its machine, and performs the released outputs.
 
 /// Rows, messages and JSON trees are small, numerous and short-lived, and are often freed on another thread. With the

@@ -1,5 +1,5 @@
 # The image of the application. A digest is used before the tag.
-image: { repository: cloudlysis-shop, tag: "0.2.0", digest: "", pullSecrets: [] }
+image: { repository: cloudlysis-shop, tag: "0.3.0", digest: "", pullSecrets: [] }
 
 # The Secret with the files of deploy/make-secrets.
 secret: cloudlysis
@@ -20,7 +20,7 @@ streams: { bootstrap: true, replicas: 3, eventsGib: 16, workflowGib: 4 }
 # Use a class of local or block storage, not a network file system.
 storageClass: ""
 
-# `settings` are those of docs/operations/settings.md, such as `consumer.batch: 64`.
+# `settings` are those of docs/reference/settings.md, such as `consumer.batch: 64`.
 gateway:
   replicas: 2
   settings: {}

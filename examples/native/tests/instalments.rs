@@ -45,7 +45,7 @@ async fn an_order_is_paid_in_instalments(example: [&str; 2]) {
     let (mut first, client) = dev(example, dir.path()).await;
     client.ready().await;
     let place = json!({ "command": "place", "payload": { "cents": 900 } });
-    let placed = client.post("/v1/commands/order/o-1", place.to_string()).await.expect("an answer");
+    let placed = client.post("/v1/commands/order/o-1", place.to_string()).await.expect("a response");
     assert!((200..300).contains(&placed.status), "{placed:?}");
     first.kill();
 

@@ -106,7 +106,7 @@ async fn a_body_that_is_too_long_is_dropped_and_the_status_is_returned() {
         let body = format!("\"{}\"", "x".repeat(bytes - 2));
         answering_once(format!("HTTP/1.1 201 Created\r\ncontent-length: {bytes}\r\n\r\n{body}"))
     };
-    let Outcome::Done(longest) = call(&answering_with(BODY_BYTES_MAX)).await else { panic!("no answer") };
+    let Outcome::Done(longest) = call(&answering_with(BODY_BYTES_MAX)).await else { panic!("no response") };
     assert_eq!(longest.body.as_str().map(str::len), Some(BODY_BYTES_MAX - 2));
     for bytes in [BODY_BYTES_MAX + 1, ANSWER_BYTES_MAX, ANSWER_BYTES_MAX + 1, 3 * ANSWER_BYTES_MAX] {
         let outcome = call(&answering_with(bytes)).await;
@@ -118,7 +118,7 @@ async fn a_body_that_is_too_long_is_dropped_and_the_status_is_returned() {
 async fn retry_after_is_read_as_seconds_or_as_a_date() {
     let address =
         answering_once("HTTP/1.1 503 Service Unavailable\r\nretry-after: 7\r\ncontent-length: 0\r\n\r\n");
-    let Outcome::Done(answered) = call(&address).await else { panic!("no answer") };
+    let Outcome::Done(answered) = call(&address).await else { panic!("no response") };
     assert_eq!((answered.status, answered.retry_after_ms), (503, Some(7_000)));
     let now = UNIX_EPOCH + Duration::from_secs(784_111_777);
     for (value, wait_ms) in [
@@ -202,7 +202,7 @@ async fn an_error_after_the_request_was_sent_is_unknown_and_has_a_reason() {
     }
     let (address, _requests) = keeping_connections_open(true);
     let called = called(&address, &request(&format!("http://{address}/x")), 50).await;
-    assert_eq!(called, CallResult::unknown("no complete answer within 50 ms".into()));
+    assert_eq!(called, CallResult::unknown("no complete response within 50 ms".into()));
 }
 
 #[tokio::test]

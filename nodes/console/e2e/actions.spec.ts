@@ -108,8 +108,8 @@ test("each button works, and names a command that exists", async ({ page, system
   await go(page, "Nodes");
   await press(page, "node reload", "projection open_orders changed");
   await go(page, "Views");
-  await press(row(page, "retired"), "view rollback", "Version 1 answers");
-  await press(row(page, "ready"), "view promote", "Version 2 answers");
+  await press(row(page, "retired"), "view rollback", "Version 1 serves");
+  await press(row(page, "ready"), "view promote", "Version 2 serves");
   await press(row(page, "retired"), "view drop", "Version 1 is being deleted");
   await press(row(page, "stock_level"), "view rebuild", "Version 2 is being built");
   await go(page, "Nodes");

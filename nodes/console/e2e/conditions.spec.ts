@@ -55,7 +55,7 @@ test("a caller sees only its tenants and its actions, also behind a proxy under 
   await signIn(page, key("reader"));
   await expect(page.locator("[data-row]")).toHaveText([/acme-1/]);
   await link(page, "checkout acme-1").click();
-  await expect(page.getByText("needs manual action")).toBeVisible();
+  await expect(page.getByText("is parked")).toBeVisible();
   await expect(page.getByRole("main").getByRole("button")).toHaveCount(0);
   const instance = page.url();
   const sections = page.getByRole("navigation", { name: "Sections" }).getByRole("link");
@@ -144,7 +144,7 @@ test("strange ids stay text, the keyboard is enough, seven tabs load, and a rest
   );
 
   await kill(dev.process);
-  await expect(page.getByRole("alert")).toContainText("The gateway does not answer.The data below is old.");
+  await expect(page.getByRole("alert")).toContainText("The gateway does not respond.The data below is old.");
   await system.dev("--listen", address);
   await expect(page.getByRole("alert")).toHaveCount(0);
 });
@@ -236,11 +236,11 @@ test("three partitions are shown together, and a missing node is named", async (
   await expect(row(page, "blocked")).toHaveText([/acme/]);
 
   await Promise.all(runners.slice(1, 2).map(({ process }) => kill(process)));
-  await expect(page.getByRole("alert")).toContainText("This page is incomplete. No answer from: runner[1].");
+  await expect(page.getByRole("alert")).toContainText("This page is incomplete. No response from: runner[1].");
   await expect(row(page, "blocked")).toHaveText([/acme/]);
   await go(page, "Overview");
   await link(page, "runner[1] is not ready").click();
-  await expect(page.getByRole("region", { name: "runner[1]" })).toContainText("no answer");
+  await expect(page.getByRole("region", { name: "runner[1]" })).toContainText("no response");
 });
 
 const ITEM = `

@@ -31,7 +31,7 @@ test("an order is followed, a payment fails and is repaired, and dead letters ar
     await page.getByLabel("Id of the aggregate").fill("o-1");
     await page.getByLabel("Payload").fill('{"sku": "tea", "qty": 0, "cents": 900}');
     await page.getByRole("button", { name: "Send command" }).click();
-    await expect(page.getByRole("alert")).toContainText("qty must be a whole number");
+    await expect(page.getByRole("alert")).toContainText("qty must be an integer");
     await look(page, "send");
     await page.getByLabel("Payload").fill('{"sku": "tea", "qty": 2, "cents": 900}');
     await page.getByRole("button", { name: "Send command" }).click();
@@ -62,21 +62,21 @@ test("an order is followed, a payment fails and is repaired, and dead letters ar
     system.payments = "down";
     await system.place("acme", "o-2", { "x-correlation-id": "basket-17" });
     await go(page, "Sagas");
-    await expect(row(page, "o-2")).toContainText(/charge_card.*needs action/);
+    await expect(row(page, "o-2")).toContainText(/charge_card.*parked/);
     await go(page, "Overview");
-    await link(page, "charge_card needs manual action: 1 effect").click();
+    await link(page, "charge_card is parked: 1 effect").click();
     await page.getByLabel("Stage").selectOption("");
     await page.getByRole("combobox", { name: "Effect" }).selectOption("");
     await expect(row(page, "succeeded")).toHaveCount(3);
     await look(page, "effects");
-    await link(row(page, "needs action"), "charge_card").click();
+    await link(row(page, "parked"), "charge_card").click();
     await expect(row(page, "maintenance")).toHaveCount(3);
     await look(page, "effect");
     await link(page, "checkout o-2").click();
-    await expect(why).toContainText("It waits for its step charge. The effect charge_card needs manual action.");
+    await expect(why).toContainText("It waits for its step charge. The effect charge_card is parked.");
     await look(page, "saga");
     if (config.updateSnapshots === "all")
-      await page.screenshot({ path: join(ROOT, "docs/console.png"), fullPage: true });
+      await page.screenshot({ path: join(ROOT, "docs/images/console.png"), fullPage: true });
     await page.getByLabel("Only failures").check();
     await expect(page.locator("[data-row]")).toHaveCount(3);
     await page.getByLabel("Only failures").uncheck();

@@ -164,7 +164,7 @@ function MissingNodes() {
   const names = useStore(missingNodes);
   useEffect(() => () => missingNodes.set([]), []);
   if (names.length === 0) return null;
-  return <ErrorNotice error={new Error(`This page is incomplete. No answer from: ${names.join(", ")}.`)} />;
+  return <ErrorNotice error={new Error(`This page is incomplete. No response from: ${names.join(", ")}.`)} />;
 }
 
 function Page({ route }: { route: Route }) {

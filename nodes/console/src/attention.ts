@@ -126,7 +126,7 @@ export const CHECKS: [string, string, (session: Session) => Promise<(Finding | u
         const same = items.filter((item) => item.effect === effect);
         return {
           tone: "bad",
-          title: `${effect} needs manual action: ${atLeast(next.length > 0)}${count(same.length, "effect")}`,
+          title: `${effect} is parked: ${atLeast(next.length > 0)}${count(same.length, "effect")}`,
           detail: [same[0]?.reason, same[0]?.last].filter(Boolean).join("; "),
           link: ["effects", { effect, stage: "parked" }],
         };

@@ -15,7 +15,7 @@ pub enum Bench {
     Saga(BenchSagaArguments),
     /// Measure commands and queries over HTTP, with and without access rules, and under overload.
     Gateway(BenchGatewayArguments),
-    /// Measure how fast a view is built, and how fast it answers a query with a filter.
+    /// Measure how fast a view is built, and how fast it serves a query with a filter.
     View(BenchViewArguments),
     /// Run the plain HTTP service that the other benchmarks start.
     #[command(hide = true)]
@@ -97,7 +97,7 @@ pub struct BenchBrokerArguments {
     /// Number of subjects for the memory row.
     #[arg(long, default_value_t = 64)]
     pub subjects: usize,
-    /// Measure only rows whose name contains this text.
+    /// Measure only rows whose name contains this string.
     #[arg(long, default_value = "")]
     pub only: String,
     /// Print JSON.

@@ -103,7 +103,7 @@ pub enum Dlq {
     },
     /// Discard dead letters.
     ///
-    /// If a discarded message is the refusal of a compensation step, the step counts as done by hand. The answer lists the
+    /// If a discarded message is the refusal of a compensation step, the step counts as done by hand. The response lists the
     /// first of these steps.
     #[command(override_usage = "cloudlysis dlq discard <SELECTION> [OPTIONS]\n       \
                                 cloudlysis dlq discard <--group ID|--key KEY|--all> --reason <REASON> [OPTIONS]")]

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 pub enum Stage {
     /// It is not settled: the service is called, or will be called.
     Open,
-    /// It needs manual action.
+    /// It is parked.
     Parked,
     /// It succeeded or failed.
     Settled,
@@ -33,7 +33,7 @@ pub enum Effect {
         /// Command id of the effect.
         id: String,
     },
-    /// Retry effects that need manual action.
+    /// Retry parked effects.
     ///
     /// The idempotency key stays the same; attempts and time limits start again. The command prints a warning if the service
     /// may have forgotten the key, or if no saga waits for the effect any more.
@@ -59,7 +59,7 @@ pub enum Effect {
         /// Outcome of the effect.
         #[arg(value_enum)]
         outcome: Outcome,
-        /// Result that the saga receives instead of an answer of the service, as JSON; by default, `{}`.
+        /// Result that the saga receives instead of a response of the service, as JSON; by default, `{}`.
         #[arg(long)]
         payload: Option<String>,
         #[command(flatten)]
@@ -72,7 +72,7 @@ pub struct RetriedEffects {
     /// Command ids of the effects.
     #[arg(required_unless_present = "parked", conflicts_with = "parked")]
     pub ids: Vec<String>,
-    /// Retry all effects that need manual action.
+    /// Retry all parked effects.
     ///
     /// Without --tenant, the effects of all tenants are included.
     #[arg(long)]

@@ -92,7 +92,7 @@ pub struct HealthArguments {
     /// Address of the node. No credentials are sent, and its certificate is not verified.
     #[arg(long, value_name = "URL", default_value = super::DEFAULT_NODE, env = "CLOUDLYSIS_NODE", hide_env_values = true)]
     pub node: Address,
-    /// Succeed if the node answers, even if its partition has halted. This is the default.
+    /// Succeed if the node responds, even if its partition has halted. This is the default.
     #[arg(long, conflicts_with = "ready")]
     pub live: bool,
     /// Succeed only if the node accepts work.

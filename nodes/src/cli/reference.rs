@@ -1,4 +1,4 @@
-//! The exit codes in the help of every command, and the reference `docs/cli.md`, which is generated from the same help.
+//! The exit codes in the help of every command, and the reference `docs/reference/cli.md`, which is generated from the same help.
 //!
 //! A test compares the page with the program. `CLOUDLYSIS_WRITE_DOCS=1` writes it.
 
@@ -175,7 +175,7 @@ pub fn parse() -> Cli {
     read(command().get_matches()).unwrap_or_else(|error| error.exit())
 }
 
-/// The page `docs/cli.md`.
+/// The page `docs/reference/cli.md`.
 #[must_use]
 pub fn markdown() -> String {
     let mut root = command();
@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn the_reference_of_the_command_line_is_up_to_date() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/cli.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/cli.md");
         let expected = markdown();
         if std::env::var_os("CLOUDLYSIS_WRITE_DOCS").is_some() {
             fs::write(&path, expected).expect("written");
@@ -294,7 +294,7 @@ mod tests {
             let text = fs::read_to_string(&path).expect("the documentation");
             assert_eq!(
                 text, expected,
-                "docs/cli.md is outdated; run this test with CLOUDLYSIS_WRITE_DOCS=1 to update it"
+                "docs/reference/cli.md is outdated; run this test with CLOUDLYSIS_WRITE_DOCS=1 to update it"
             );
         }
     }

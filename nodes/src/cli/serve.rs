@@ -12,7 +12,7 @@ use std::path::PathBuf;
 pub enum Serve {
     /// Run an aggregate node: it receives commands and stores events.
     Aggregate(AggregateFlags),
-    /// Run a projection node: it updates views and answers queries.
+    /// Run a projection node: it updates views and serves queries.
     Projection(ProjectionFlags),
     /// Run a runner node: it executes sagas, schedules and effects.
     Runner(RunnerFlags),
@@ -34,7 +34,7 @@ pub struct NodeFlags {
     pub config: Option<PathBuf>,
     /// Change a setting; can be repeated.
     ///
-    /// docs/operations/settings.md lists all settings.
+    /// docs/reference/settings.md lists all settings.
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = super::parse_var)]
     pub set: Vec<(String, String)>,
     /// Print all settings with their values and origins, and exit.

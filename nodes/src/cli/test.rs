@@ -8,7 +8,7 @@ use std::path::PathBuf;
 pub struct TestArguments {
     #[command(flatten)]
     pub application: ApplicationArguments,
-    /// Run only tests whose file and name, as in `tests/booking.yaml: a booking is refunded`, contain this text.
+    /// Run only tests whose file and name, as in `tests/booking.yaml: a booking is refunded`, contain this string.
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
     /// Also list the cases of programs that no test reached.

@@ -10,7 +10,7 @@ pub enum View {
         #[command(flatten)]
         node: NodeArguments,
     },
-    /// Build a new version of a view, while the current one answers queries.
+    /// Build a new version of a view, while the current one serves queries.
     Rebuild {
         #[command(flatten)]
         change: ViewChange,
@@ -31,11 +31,11 @@ pub enum View {
         #[arg(long, value_name = "NUMBER")]
         sample: Option<usize>,
     },
-    /// Let the new version answer queries.
+    /// Let the new version serve queries.
     Promote(ViewSwitch),
-    /// Let the retired version answer queries again.
+    /// Let the retired version serve queries again.
     Rollback(ViewSwitch),
-    /// Remove a version that answers no queries, with its rows, its consumer and its dead letters.
+    /// Remove a version that serves no queries, with its rows, its consumer and its dead letters.
     Drop {
         #[command(flatten)]
         change: ViewChange,

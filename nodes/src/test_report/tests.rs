@@ -9,8 +9,8 @@ use std::fs;
 use std::path::Path;
 use tempfile::TempDir;
 
-const MANIFESTS: &str = include_str!("../../../docs/manifests.md");
-const TESTING: &str = include_str!("../../../docs/testing.md");
+const MANIFESTS: &str = include_str!("../../../docs/reference/manifests.md");
+const TESTING: &str = include_str!("../../../docs/guides/testing.md");
 
 /// The application of the manifest reference with the tests of the page about tests, changed by `edit`.
 fn box_office(edit: impl Fn(&str) -> String) -> TempDir {

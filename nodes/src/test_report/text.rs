@@ -58,7 +58,7 @@ pub(crate) fn report(results: &[TestResult]) -> Vec<Line> {
 }
 
 const fn legend(failure: &Failure) -> &'static str {
-    if failure.differences.is_empty() { "" } else { " (- expected, + came)" }
+    if failure.differences.is_empty() { "" } else { " (- expected, + actual)" }
 }
 
 /// The failed step, and what was not as expected.

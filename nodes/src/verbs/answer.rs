@@ -93,7 +93,7 @@ mod tests {
     fn an_answer_keeps_fields_of_later_releases() {
         let answer: Answer<GapAccepted> = Answer::new(json!({ "changed": true, "added": 1 }));
         assert_eq!(answer.to_string(), r#"{"added":1,"changed":true}"#);
-        assert_eq!(answer.read().expect("an answer"), GapAccepted { changed: true });
+        assert_eq!(answer.read().expect("a response"), GapAccepted { changed: true });
     }
 
     #[test]
@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(error.exit_code(), 1);
         assert_eq!(
             error.to_string(),
-            "the answer of the node cannot be read (missing field `changed`): the node and the command line may have \
+            "the response of the node cannot be read (missing field `changed`): the node and the command line may have \
              different versions"
         );
     }

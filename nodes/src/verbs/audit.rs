@@ -161,5 +161,5 @@ fn doubtful_line(doubtful: &Doubtful) -> String {
         None => String::new(),
     };
     let verdict = verdict_text(*verdict);
-    format!("  {verdict} {effect} {command_id}: {attempts} attempts, {ambiguous} without an answer{detail}")
+    format!("  {verdict} {effect} {command_id}: {attempts} attempts, {ambiguous} without a response{detail}")
 }

@@ -263,7 +263,7 @@ fn row(ListedEffect { effect, abandoned: _ }: ListedEffect) -> String {
 
     let since = effect.since;
     let mut details =
-        format!("since {since} · {} attempts, {} without an answer", effect.attempts, effect.ambiguous);
+        format!("since {since} · {} attempts, {} without a response", effect.attempts, effect.ambiguous);
     if effect.in_doubt {
         details.push_str(" · in doubt: may have been carried out");
     }

@@ -149,7 +149,11 @@ impl Run {
             return Ok(());
         }
         for node in &nodes {
-            print(&format!("{:<20} {}", node.name(), rows(node.report.counted.as_ref(), "has not answered")));
+            print(&format!(
+                "{:<20} {}",
+                node.name(),
+                rows(node.report.counted.as_ref(), "has not responded")
+            ));
         }
         for (stream, counts) in streams {
             print(&format!("{stream:<20} {} message(s)", counts["messages"]));

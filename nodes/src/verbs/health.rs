@@ -42,8 +42,8 @@ pub(super) async fn run(arguments: &HealthArguments) -> Result<(), VerbError> {
                     "--node: invalid address `{node}`; use http://host:port"
                 )));
             }
-            Err(error) if error.is_decode() => format!("{node} answers, but it is not a node"),
-            Err(error) => format!("{node} does not answer: {}", http::with_causes(&error.without_url())),
+            Err(error) if error.is_decode() => format!("{node} responds, but it is not a node"),
+            Err(error) => format!("{node} does not respond: {}", http::with_causes(&error.without_url())),
         };
 
         if Instant::now() >= deadline {

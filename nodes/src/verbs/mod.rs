@@ -93,7 +93,7 @@ pub enum VerbError {
         /// Number of tests that ran.
         of: usize,
     },
-    #[error("--filter: no file and no name of a test contains this text")]
+    #[error("--filter: no file and no name of a test contains this string")]
     NoTestSelected,
     /// A file with results cannot be written.
     #[error("{}: {source}", file.display())]
@@ -212,7 +212,7 @@ pub enum VerbError {
     /// The file in `--payload` cannot be read.
     #[error("--payload {name}: {source}")]
     PayloadFile { name: String, source: std::io::Error },
-    #[error("the answer cannot be read: {0}; the node and the command line may have different versions")]
+    #[error("the response cannot be read: {0}; the node and the command line may have different versions")]
     Answer(serde_json::Error),
 }
 

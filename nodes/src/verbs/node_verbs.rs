@@ -91,7 +91,7 @@ fn reload_text(report: ReloadReport) -> String {
         "the new manifests are active".to_owned()
     } else {
         format!(
-            "the new manifests are active; {in_flight} call(s) in flight had no answer and are checked again"
+            "the new manifests are active; {in_flight} call(s) in flight had no response and are checked again"
         )
     });
     lines.join("\n")

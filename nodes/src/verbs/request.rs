@@ -38,11 +38,11 @@ pub enum RequestError {
     #[error("{0}")]
     Http(#[from] SetupError),
     #[error(
-        "{url} does not answer: {}; check that the node is running, and its address (--node)",
+        "{url} does not respond: {}; check that the node is running, and its address (--node)",
         http::with_causes(source)
     )]
     NoAnswer { url: Address, source: reqwest::Error },
-    #[error("the node has stopped sending its answer")]
+    #[error("the node has stopped sending its response")]
     Stalled,
     #[error("{flags}: {detail}")]
     Pem { flags: &'static str, detail: String },
@@ -57,7 +57,7 @@ pub enum RequestError {
     #[error("{source}; to repeat the same request, add --id {id}")]
     Repeatable { source: Box<RequestError>, id: String },
     #[error(
-        "the answer of the node cannot be read ({0}): the node and the command line may have different versions"
+        "the response of the node cannot be read ({0}): the node and the command line may have different versions"
     )]
     Unreadable(serde_json::Error),
     /// The node refused the request with a problem document.

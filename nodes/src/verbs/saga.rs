@@ -153,11 +153,11 @@ async fn restart(node: &NodeArguments, instance: &SagaInstance, body: RestartBod
     Ok(())
 }
 
-/// The state of an instance: `running`, or `running, paused`, or `running, quarantined`.
-fn state(status: &str, is_paused: bool, is_quarantined: bool) -> String {
+/// The state of an instance: `running`, or `running, paused`, or `running, blocked`.
+fn state(status: &str, is_paused: bool, is_blocked: bool) -> String {
     let paused = if is_paused { ", paused" } else { "" };
-    let quarantined = if is_quarantined { ", quarantined" } else { "" };
-    format!("{status}{paused}{quarantined}")
+    let blocked = if is_blocked { ", blocked" } else { "" };
+    format!("{status}{paused}{blocked}")
 }
 
 /// The number of a run, as it follows the state. Empty for the first run.
@@ -329,7 +329,7 @@ fn waits_for_text(item: &WaitsFor) -> String {
         WaitsFor::Timer { name, due, overdue, blocked_by } => {
             let delay = match blocked_by {
                 Some(key) => format!("; overdue: it waits for a dead letter, see `dlq show '{key}'`"),
-                None if *overdue => "; overdue: it waits for earlier messages and answers".to_owned(),
+                None if *overdue => "; overdue: it waits for earlier messages and responses".to_owned(),
                 None => String::new(),
             };
             format!("waits for timer `{name}`, due {}{delay}", due.rfc3339())
@@ -364,13 +364,13 @@ fn effect_text(effect: Option<&EffectWaited>, command_id: &CommandId) -> String 
     let last = last.as_ref().map_or(String::new(), |last| format!(", last: {last}"));
     match stage {
         Stage::NeedsAttention => format!(
-            ": effect `{effect}` needs manual action: {}{last}; `effect retry {command_id} --reason WHY` or \
+            ": effect `{effect}` is parked: {}{last}; `effect retry {command_id} --reason WHY` or \
              `effect settle {command_id} succeeded|failed --reason WHY`",
             reason.as_deref().unwrap_or_default()
         ),
         Stage::Open => {
             let mut text =
-                format!(": effect `{effect}`, {attempts} attempts, {ambiguous} without an answer{last}");
+                format!(": effect `{effect}`, {attempts} attempts, {ambiguous} without a response{last}");
             if *unauthorized {
                 text.push_str("; waits for new credentials: replace its secret");
             }

@@ -111,14 +111,14 @@ impl Running {
         let mut is_reported = false;
         while !is_ready(client, &service.ready).await {
             if let Ok(Some(status)) = self.child.try_wait() {
-                return Err(service_error(format!("it exited before {} answered: {status}", service.ready)));
+                return Err(service_error(format!("it exited before {} responded: {status}", service.ready)));
             }
             if started.elapsed() > READY_WITHIN {
-                return Err(service_error(format!("{} does not answer", service.ready)));
+                return Err(service_error(format!("{} does not respond", service.ready)));
             }
             if started.elapsed() > REPORT_AFTER && !is_reported {
                 is_reported = true;
-                print(&format!("  service   waiting for {} to answer at {}", service.name, service.ready));
+                print(&format!("  service   waiting for {} to respond at {}", service.name, service.ready));
             }
             tokio::time::sleep(POLL).await;
         }

@@ -27,11 +27,11 @@ pub(super) async fn run(command: View) -> Result<(), VerbError> {
         }
         View::Promote(ViewSwitch { change, force }) => {
             let body = OperationBody { force, ..OperationBody::default() };
-            operate(change, Operation::ViewPromote, body, "answers queries").await
+            operate(change, Operation::ViewPromote, body, "serves queries").await
         }
         View::Rollback(ViewSwitch { change, force }) => {
             let body = OperationBody { force, ..OperationBody::default() };
-            operate(change, Operation::ViewRollback, body, "answers queries again").await
+            operate(change, Operation::ViewRollback, body, "serves queries again").await
         }
         View::Drop { change, number } => {
             let body = OperationBody { version: Some(number), ..OperationBody::default() };

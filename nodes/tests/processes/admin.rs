@@ -99,7 +99,7 @@ async fn services(node: &Node) -> Vec<String> {
     let request = ServerReflectionRequest { host: String::new(), message_request: Some(all) };
     let mut client = ServerReflectionClient::new(channel(node).await);
     let answers = client.server_reflection_info(stream::iter([request])).await.expect("reflection");
-    let answer = answers.into_inner().message().await.expect("an answer").expect("one").message_response;
+    let answer = answers.into_inner().message().await.expect("a response").expect("one").message_response;
     let Some(MessageResponse::ListServicesResponse(list)) = answer else { panic!("{answer:?}") };
     list.service.into_iter().map(|service| service.name).collect()
 }
@@ -340,7 +340,7 @@ pub(crate) async fn a_runner_without_sagas_refuses_saga_requests(world: World) {
     let audited = operator.audit_effects(wire::AuditEffectsRequest::default()).await.expect("a page");
     assert_eq!(audited.into_inner(), wire::AuditEffectsResponse::default());
     let unknown = operator.find_unknown_effects(wire::FindUnknownEffectsRequest::default()).await;
-    assert_eq!(unknown.expect("an answer").into_inner().stored, 0);
+    assert_eq!(unknown.expect("a response").into_inner().stored, 0);
     let long = wire::ReloadRequest { deadline_ms: Some(u64::MAX) };
     assert_eq!(refusal(operator.reload(long).await), expected(Code::InvalidArgument, "invalid_deadline_ms"));
     let reloaded = operator.reload(wire::ReloadRequest::default()).await.expect("reloaded").into_inner();

@@ -81,7 +81,7 @@ pub(crate) async fn ambiguous_calls_are_compensated_or_need_manual_action(world:
     next(&mut parcels).await;
     answer(&next(&mut parcels).await, "404").await;
     let listed = ["ls", "--stage", "parked", "--json"];
-    let parcel: Value = eventually("the parcel needs manual action", async || {
+    let parcel: Value = eventually("the parcel is parked", async || {
         let (_, output) = node.run_for_acme(&world, "effect", &listed).await;
         serde_json::from_str(output.trim()).map_err(|_| output)
     })

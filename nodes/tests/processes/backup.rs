@@ -182,7 +182,7 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
 
     let query = async |position: &serde_json::Value| {
         let arguments = json!({ "at_least": position, "wait_ms": 20_000 }).to_string();
-        shop.post_as("acme", "/v1/query/order_summary", arguments).await.expect("an answer")
+        shop.post_as("acme", "/v1/query/order_summary", arguments).await.expect("a response")
     };
     assert!(query(&kept_position).await.body["rows"].is_array());
     assert_eq!(query(&lost_position).await.problem(), "other_stream", "INV-PRJ-7");
@@ -247,7 +247,7 @@ pub(crate) async fn an_interrupted_restore_stops_nodes_and_can_be_repeated(mut w
     expect_refusal(&world, &["serve", "aggregate"], "has not finished").await;
 
     expect(&world, &["restore", "--from", &folder, "--broker", &world.broker_url()], 0, "begins again").await;
-    let restored = archive::describe(&broker, name).await.expect("an answer").expect("a stream");
+    let restored = archive::describe(&broker, name).await.expect("a response").expect("a stream");
     assert!(restored.last_seq() >= saved.last_seq(), "{restored:?}");
     assert_eq!(restored.metadata(RESTORING_METADATA), None);
 }

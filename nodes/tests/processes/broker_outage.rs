@@ -39,7 +39,7 @@ pub(crate) async fn a_node_waits_quietly_for_its_broker_and_continues(mut world:
         note(&format!(
             "broker away for {AWAY:?} after {at_least} orders: {cpu:?} of processor, {lines} lines of log"
         ));
-        let (status, body) = shop.get("/health").await.expect("an answer");
+        let (status, body) = shop.get("/health").await.expect("a response");
         assert_eq!(
             (status, &body["nats"]["connected"]),
             (200, &false.into()),
@@ -73,13 +73,13 @@ pub(crate) async fn a_node_answers_probes_before_it_has_a_broker(mut world: Worl
         })
         .await;
         let shop = Shop::of(url);
-        let (status, body) = shop.get("/health").await.expect("an answer");
+        let (status, body) = shop.get("/health").await.expect("a response");
         assert_eq!((status, &body["nats"]["connected"]), (200, &false.into()), "{body}");
         assert_eq!((&body["storage"], body["nats"]["since"].is_string()), (&"writable".into(), true));
-        let (status, body) = shop.get("/ready").await.expect("an answer");
+        let (status, body) = shop.get("/ready").await.expect("a response");
         assert_eq!(status, 503, "{body}");
         assert_eq!(body["reasons"], serde_json::json!(["broker_disconnected", "aggregate: starting"]));
-        let (status, body) = shop.get("/admin/anything").await.expect("an answer");
+        let (status, body) = shop.get("/admin/anything").await.expect("a response");
         assert_eq!((status, &body["code"], &body["retryable"]), (503, &"starting".into(), &true.into()));
         if broker_starts {
             world.broker_process().restart().await;

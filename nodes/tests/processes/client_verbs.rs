@@ -128,7 +128,7 @@ async fn without_the_first_answer(node: &Node) -> String {
                     server.write_all(&bytes[..count]).await.expect("forwarded");
                 }
                 answered = server.read(&mut answer) => {
-                    answered.expect("an answer");
+                    answered.expect("a response");
                     break;
                 }
             }

@@ -127,7 +127,7 @@ async fn key_values(context: &Context) {
     assert_eq!(value(&store, "shop.colour").await.as_deref(), Some("grey"));
     store.delete("shop.colour").await.expect("deleted");
     assert_eq!(value(&store, "shop.colour").await, None);
-    let entry = store.entry("shop.colour").await.expect("an answer").expect("the entry of the deletion");
+    let entry = store.entry("shop.colour").await.expect("a response").expect("the entry of the deletion");
     assert_eq!((entry.operation, entry.revision), (Operation::Delete, 6));
 
     // The bucket keeps the last three revisions of each key.
@@ -165,7 +165,7 @@ async fn key_values(context: &Context) {
 }
 
 async fn value(store: &Store, key: &str) -> Option<String> {
-    let value = store.get(key).await.expect("an answer");
+    let value = store.get(key).await.expect("a response");
     value.map(|bytes| String::from_utf8(bytes.to_vec()).expect("text"))
 }
 

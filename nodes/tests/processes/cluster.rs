@@ -118,7 +118,7 @@ pub(crate) async fn each_order_is_charged_once_despite_server_failures(mut world
     note(&format!("{final_state}"));
     final_state.assert_consistent(&workload);
     for node in [&fleet.aggregate, &fleet.projection, &runner] {
-        let (status, ready) = node.shop().get("/ready").await.expect("an answer");
+        let (status, ready) = node.shop().get("/ready").await.expect("a response");
         assert_eq!(status, 200, "{ready}");
     }
 }

@@ -35,7 +35,7 @@ pub(crate) async fn a_timeline_has_the_attempts_and_the_operators_of_an_instance
     output(&world, &node, &format!("effect settle {id} failed --reason closed"), "").await;
     output(&world, &node, "saga ls --status finished --id o-1", "compensated").await;
     let (status, refused) =
-        node.shop().get("/admin/runner/sagas?status=finished&after=o-1").await.expect("an answer");
+        node.shop().get("/admin/runner/sagas?status=finished&after=o-1").await.expect("a response");
     assert_eq!((status, &refused["code"]), (400, &json!("invalid_query")), "{refused}");
     node.kill();
     node.restart().await;
@@ -82,7 +82,7 @@ pub(crate) async fn a_gateway_lists_its_nodes_and_shows_current_aggregates(world
         assert_eq!(gateway.shop().get("/console/").await.map(|(status, _)| status), Ok(status));
     }
     fleet.projection.kill();
-    let nodes = output(&world, &fleet.gateway, "node ls", "no answer").await;
+    let nodes = output(&world, &fleet.gateway, "node ls", "no response").await;
     let states: Vec<_> =
         nodes.lines().map(|line| (line.split(' ').next(), line.contains("not ready;"))).collect();
     let expected = [("gateway", false), ("aggregate", false), ("projection[0]", true)];

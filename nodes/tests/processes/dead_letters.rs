@@ -49,7 +49,7 @@ pub(crate) async fn an_unanswered_command_is_a_dead_letter_until_it_is_replayed(
         "{code:?} {explanation}"
     );
     let (_, list) = run_command(&world, &runner, &["saga", "ls"]).await;
-    assert!(list.contains("running, quarantined"), "{list}");
+    assert!(list.contains("running, blocked"), "{list}");
 
     runner.kill();
     // With the usual settings, so that a slow answer does not become a new dead letter.
@@ -118,7 +118,7 @@ pub(crate) async fn discarded_dead_letters_are_deleted_and_the_operation_is_reco
         runner_shop.get("/admin/runner/dlq").await.map(|(_, body)| body["keys"][0].is_null()),
         Ok(true)
     );
-    let (_, answer) = runner_shop.get("/admin/runner/dlq/selections").await.expect("an answer");
+    let (_, answer) = runner_shop.get("/admin/runner/dlq/selections").await.expect("a response");
     let last = answer["selections"].as_array().and_then(|all| all.last()).cloned().unwrap_or_default();
     assert_eq!((&last["state"], &last["reason"]), (&"ended".into(), &"a rehearsal".into()), "{answer}");
 }

@@ -52,7 +52,7 @@ pub(crate) async fn doctor_finds_the_nodes_behind_a_gateway_and_their_problems(w
     assert_eq!(run(&world, &["health", "--node", &runner_url]).await.0, 1);
     let (code, output) = run(&world, &["doctor", "--node", &gateway_url]).await;
     assert!(
-        code == 1 && output.starts_with(&format!(" 1. error: node at {runner_url}: it does not answer")),
+        code == 1 && output.starts_with(&format!(" 1. error: node at {runner_url}: it does not respond")),
         "{output}"
     );
 

@@ -3,6 +3,7 @@
 //! | code block | what the test does |
 //! |---|---|
 //! | `yaml` that begins with `# FILE` | writes the file |
+//! | `yaml` that begins with ``# FILE, after the line `LINE` `` or ``# FILE, instead of `KEY` `` | changes the file |
 //! | `console`, a line after `$ ` | runs the command and compares its output; `…` matches any text |
 //! | `text` | waits until `cloudlysis dev` has printed these lines |
 //!
@@ -14,8 +15,9 @@ use cloudlysis_testkit::{eventually, needs, note};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The first command of the README, which starts the example with its services.
+/// Starts the example shop with its services.
 const EXAMPLE: &str = "cargo run -- dev examples/shop --services";
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
 
 struct Reader<'w> {
     world: &'w World,
@@ -43,8 +45,12 @@ impl Reader<'_> {
     }
 
     fn write(&self, block: &[&str]) {
-        let name = block[0].strip_prefix("# ").expect("the name of a file");
-        let path = self.folder.join(name);
+        let header = block[0].strip_prefix("# ").expect("the name of a file");
+        if let Some((name, place)) = header.split_once(", ") {
+            return change(&self.folder.join(name), place, &block[1..]);
+        }
+
+        let path = self.folder.join(header);
         std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
         std::fs::write(path, block.join("\n")).expect("written");
     }
@@ -79,7 +85,10 @@ impl Reader<'_> {
         } else if command == EXAMPLE {
             self.node = Some(self.world.dev("data").await);
         } else if let Some(options) = command.strip_prefix("cloudlysis dev .") {
-            self.restart_dev(options).await;
+            self.restart_dev(&self.folder.clone(), options).await;
+        } else if let Some(arguments) = command.strip_prefix("cargo run -- dev examples/") {
+            let (example, _data) = arguments.split_once(" --data ").expect("a data directory");
+            self.restart_dev(&Path::new(EXAMPLES).join(example), "").await;
         } else if command.contains("POST") || command.contains(" command ") {
             // It changes something, so it cannot be repeated.
             self.compare(command, expected).unwrap_or_else(|output| panic!("{command}: {output}"));
@@ -88,7 +97,7 @@ impl Reader<'_> {
         }
     }
 
-    async fn restart_dev(&mut self, options: &str) {
+    async fn restart_dev(&mut self, application: &Path, options: &str) {
         if let Some(mut node) = self.node.take() {
             node.terminate();
             node.exit().await;
@@ -97,7 +106,7 @@ impl Reader<'_> {
         let folder = self.folder.to_str().expect("a path that is text");
         let data = format!("{folder}/.cloudlysis");
         let options = options.replace("./", &format!("{folder}/"));
-        let mut arguments = vec!["dev", folder, "--data", &data];
+        let mut arguments = vec!["dev", application.to_str().expect("a path in UTF-8"), "--data", &data];
         arguments.extend(["--listen", "127.0.0.1:0", "--broker-listen", "127.0.0.1:0"]);
         arguments.extend(options.split_whitespace());
         let arguments: Vec<String> = arguments.into_iter().map(str::to_owned).collect();
@@ -117,6 +126,7 @@ impl Reader<'_> {
         let url = self.node.as_ref().map_or_else(String::new, Node::url);
         let command = command.replace("localhost:8080", url.trim_start_matches("http://"));
         let command = command.replace("cargo run -- ", "cloudlysis ");
+        let command = command.replace(" examples/", &format!(" {EXAMPLES}/"));
 
         let programs = Path::new(env!("CARGO_BIN_EXE_cloudlysis")).parent().expect("a folder");
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
@@ -130,6 +140,21 @@ impl Reader<'_> {
         note(&String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
+}
+
+/// Puts lines into a file: after the line that `place` quotes, or instead of that key and its value.
+fn change(path: &Path, place: &str, new_lines: &[&str]) {
+    let text = std::fs::read_to_string(path).expect("a file");
+    let mut lines: Vec<&str> = text.lines().collect();
+
+    let quoted = place.split('`').nth(1).expect("a quoted line");
+    let at = lines.iter().position(|line| line.trim() == quoted).expect("the quoted line");
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    let value_lines = lines[at + 1..].iter().take_while(|line| indent(line) > indent(lines[at])).count();
+
+    let replaced = if place.starts_with("instead of") { at..at + 1 + value_lines } else { at + 1..at + 1 };
+    lines.splice(replaced, new_lines.iter().copied());
+    std::fs::write(path, lines.join("\n")).expect("written");
 }
 
 /// Whether the text matches a pattern in which `…` stands for any text.
@@ -155,13 +180,13 @@ async fn execute(page: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs curl"]
 async fn the_tutorial_works_as_written() {
-    execute(include_str!("../../../docs/tutorial.md")).await;
+    execute(include_str!("../../../docs/start/tutorial.md")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs curl"]
 async fn the_tutorial_on_access_works_as_written() {
-    execute(include_str!("../../../docs/tutorial-access.md")).await;
+    execute(include_str!("../../../docs/start/tutorial-access.md")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,12 +215,52 @@ async fn the_commands_in_the_readme_of_a_new_application_work() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs curl"]
 async fn the_examples_of_the_api_page_work() {
-    execute(include_str!("../../../docs/api.md")).await;
+    execute(include_str!("../../../docs/reference/api.md")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs curl"]
 async fn the_examples_of_the_pages_on_views_work() {
-    execute(include_str!("../../../docs/queries.md")).await;
-    execute(include_str!("../../../docs/views.md")).await;
+    execute(include_str!("../../../docs/reference/queries.md")).await;
+    execute(include_str!("../../../docs/guides/summary-views.md")).await;
+}
+
+/// Runs the program, and returns what it prints. It must succeed.
+fn printed(arguments: &[&str], folder: &Path) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_cloudlysis"))
+        .args(arguments)
+        .arg(folder)
+        .output()
+        .expect("a program");
+    let out = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success(),
+        "{}: {out}{}",
+        folder.display(),
+        String::from_utf8_lossy(&output.stderr)
+    );
+    out.into_owned()
+}
+
+#[test]
+fn the_recipes_are_valid_and_pass_their_tests_and_simulations() {
+    let page = include_str!("../../../docs/guides/recipes.md");
+    let recipes = std::fs::read_dir(Path::new(EXAMPLES).join("recipes")).expect("a folder");
+    let mut folders = vec![Path::new(EXAMPLES).join("checkout")];
+    for recipe in recipes.map(|entry| entry.expect("an entry")) {
+        assert!(page.contains(&format!("examples/recipes/{})", recipe.file_name().display())), "{recipe:?}");
+        folders.push(recipe.path());
+    }
+
+    for folder in &folders {
+        printed(&["validate", "--strict"], folder);
+        assert!(printed(&["test"], folder).contains(" passed"));
+        assert!(printed(&["simulate", "--seeds", "50"], folder).contains(" passed"));
+    }
+}
+
+#[test]
+fn the_picture_of_the_overview_is_what_the_program_draws() {
+    let picture = printed(&["graph"], &Path::new(EXAMPLES).join("checkout"));
+    assert!(include_str!("../../../docs/concepts/overview.md").contains(&picture), "{picture}");
 }

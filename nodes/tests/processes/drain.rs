@@ -69,7 +69,7 @@ pub(crate) async fn a_drain_waits_for_a_call_in_flight(world: World) {
     let charges =
         world.services.operations().await.into_iter().filter(|operation| operation.kind == "charge");
     let charges: Vec<_> = charges.map(|charge| (charge.status, charge.requests)).collect();
-    assert_eq!(charges, [(201, 1)], "the service was called once, and its answer is not lost");
+    assert_eq!(charges, [(201, 1)], "the service was called once, and its response is not lost");
 }
 
 /// Runs `cloudlysis node drain`. Returns the exit code and the report.
@@ -97,7 +97,7 @@ pub(crate) async fn a_drained_process_runs_until_it_is_terminated(world: World) 
             (Some(0), &json!(true), &json!(0)),
             "{report}"
         );
-        let (status, ready) = shop.get("/ready").await.expect("an answer");
+        let (status, ready) = shop.get("/ready").await.expect("a response");
         assert_eq!(status, 503, "{ready}");
         for name in ["aggregate", "projection", "runner"] {
             let reason = json!(format!("{name}: draining"));
@@ -130,7 +130,7 @@ pub(crate) async fn a_drain_ends_at_its_deadline_and_reports_open_work(world: Wo
         (Some(1), &json!(false), &json!(1)),
         "{report}"
     );
-    let refused = shop.post("/admin/drain", json!({ "deadline": 1 }).to_string()).await.expect("an answer");
+    let refused = shop.post("/admin/drain", json!({ "deadline": 1 }).to_string()).await.expect("a response");
     assert_eq!((refused.status, refused.problem()), (400, "invalid_body"));
     world.services.resume();
     node.kill();

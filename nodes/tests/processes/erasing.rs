@@ -119,7 +119,7 @@ async fn messages_of_erased(broker: &JetStreamClient, stream: &str) -> Vec<Strin
             }
             ApiAnswer::Ok(None) => return found,
             ApiAnswer::Error(error) => panic!("{stream}: {error:?}"),
-            ApiAnswer::NoAnswer => panic!("the broker answers"),
+            ApiAnswer::NoAnswer => panic!("the broker responds"),
         }
     }
 }
@@ -177,7 +177,7 @@ pub(crate) async fn erasing_a_tenant_removes_its_data_and_nothing_else(world: Wo
     for at in 0..ORDERS_BEFORE {
         shop.order_becomes(OTHER, &format!("o-before-{at}"), "shipped").await;
     }
-    let answer = shop.get_as(ERASED, "/v1/query/order_summary").await.expect("an answer");
+    let answer = shop.get_as(ERASED, "/v1/query/order_summary").await.expect("a response");
     assert_eq!((answer.status, answer.problem()), (410, "tenant_erased"), "{answer:?}");
     let (code, result) =
         wait_for_result(start_erase(&world, &url, &[&[ERASED][..], &CONFIRMATION].concat())).await;
@@ -253,7 +253,7 @@ pub(crate) async fn a_node_that_was_stopped_erases_the_tenant_when_it_starts(wor
     stopped.ready().await;
     let (code, result) = wait_for_result(start_erase(&world, &url, &arguments)).await;
     assert_eq!(code, Some(0), "{result}");
-    let sagas = stopped.shop().get_as(ERASED, "/admin/runner/sagas").await.expect("an answer");
+    let sagas = stopped.shop().get_as(ERASED, "/admin/runner/sagas").await.expect("a response");
     assert_eq!(sagas.body["instances"], Value::Array(Vec::new()), "{sagas:?}");
     shop.accepted(&Command::place(OTHER, "o-2")).await;
     shop.order_becomes(OTHER, "o-2", "shipped").await;

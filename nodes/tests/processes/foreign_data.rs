@@ -16,7 +16,7 @@ async fn ask<T: DeserializeOwned>(broker: &JetStreamClient, endpoint: &str, body
     match broker.api(endpoint, body).await {
         ApiAnswer::Ok(answer) => answer,
         ApiAnswer::Error(error) => panic!("{endpoint}: {error:?}"),
-        ApiAnswer::NoAnswer => panic!("{endpoint}: no answer"),
+        ApiAnswer::NoAnswer => panic!("{endpoint}: no response"),
     }
 }
 
@@ -104,7 +104,7 @@ pub(crate) async fn a_data_directory_refuses_a_new_stream_with_an_old_name(world
         }
     })
     .await;
-    let answer = shop.try_command(&Command::place("acme", "o-2")).await.expect("an answer");
+    let answer = shop.try_command(&Command::place("acme", "o-2")).await.expect("a response");
     assert_eq!((answer.status, answer.problem()), (503, "busy"), "{answer:?}");
     let row = shop.row("acme", "order_summary", "o-1").await.expect("a query");
     assert_eq!(row.expect("the old rows can be read")["status"], "shipped");
@@ -148,7 +148,7 @@ async fn answer_probes(world: &World, stream: PlatformStream, name: &str) {
     let client = async_nats::connect(world.broker_url()).await.expect("the broker is there");
     let mut probes = client.subscribe(links::subject(stream)).await.expect("subscribed");
     // The server handles the request after the subscription.
-    client.request("$JS.API.INFO", "".into()).await.expect("an answer");
+    client.request("$JS.API.INFO", "".into()).await.expect("a response");
 
     let refusal =
         serde_json::json!({ "error": { "code": 400, "err_code": 10_060 }, "stream": name }).to_string();

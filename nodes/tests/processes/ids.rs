@@ -57,7 +57,7 @@ pub(crate) async fn invalid_ids_are_refused(world: World) {
         assert!(answer.body["detail"].as_str().is_some_and(|detail| detail.contains(text)), "{answer:?}");
     }
     for id in ["%00", &long] {
-        let (status, body) = shop.get(&format!("/v1/query/order_summary/{id}")).await.expect("an answer");
+        let (status, body) = shop.get(&format!("/v1/query/order_summary/{id}")).await.expect("a response");
         assert_eq!((status, &body["code"]), (400, &json!("invalid_query")), "{body}");
         assert!(body["detail"].as_str().is_some_and(|detail| detail.starts_with("id: ")), "{body}");
     }

@@ -45,7 +45,7 @@ async fn effect(world: &World, node: &Node, arguments: &[&str]) -> (Option<i32>,
 /// Waits until exactly one effect with this name needs manual action, and returns it.
 async fn needing_attention(world: &World, node: &Node, name: &str) -> Value {
     let listed = ["ls", "--stage", "parked", "--effect", name, "--json"];
-    eventually(&format!("{name} needs manual action"), async || {
+    eventually(&format!("{name} is parked"), async || {
         let (code, output) = effect(world, node, &listed).await;
         let lines: Vec<&str> = output.lines().collect();
         match (code, &lines[..]) {
@@ -122,7 +122,7 @@ pub(crate) async fn effects_that_need_manual_action_are_retried_or_settled(world
     drop((charges, mail, client));
     an_operator_settles_a_charge(&world, &node).await;
     an_operator_settles_a_charge_over_grpc(&world, &node).await;
-    let (_, ledger) = node.shop().get("/admin/runner/effects").await.expect("an answer");
+    let (_, ledger) = node.shop().get("/admin/runner/effects").await.expect("a response");
     assert_eq!(ledger["counts"]["charge_card"]["once"], 1, "{ledger}");
     assert_eq!(ledger["counts"]["charge_card"]["by_hand"], 2, "{ledger}");
     assert_eq!(ledger["counts"]["send_receipt"]["maybe_twice"], 1, "{ledger}");

@@ -1,4 +1,4 @@
-//! `/metrics` contains exactly the metrics that `docs/operations/metrics.md` describes.
+//! `/metrics` contains exactly the metrics that `docs/reference/metrics.md` describes.
 
 use crate::world::World;
 use cloudlysis_testkit::eventually;
@@ -18,7 +18,7 @@ const NOT_IN_THIS_TEST: [&str; 5] = [
 type Shape = (String, BTreeSet<String>);
 
 fn documented() -> BTreeMap<String, Shape> {
-    let table = include_str!("../../../docs/operations/metrics.md");
+    let table = include_str!("../../../docs/reference/metrics.md");
     let row = |line: &str| {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
         let name = cells.get(1)?.strip_prefix('`')?.strip_suffix('`')?.to_owned();

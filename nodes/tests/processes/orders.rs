@@ -10,7 +10,7 @@ pub(crate) async fn an_order_is_placed_and_shipped(world: World) {
     let shop = node.shop();
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
     let place = Command::place("acme", "o-1");
-    let first = shop.try_command(&place).await.expect("an answer");
+    let first = shop.try_command(&place).await.expect("a response");
     assert_eq!(first.status, 202, "{first:?}");
     assert_eq!(first.body["command_id"], json!(place.command_id));
     assert_eq!(first.body["version"], 1);
@@ -30,7 +30,7 @@ pub(crate) async fn an_order_is_placed_and_shipped(world: World) {
     assert_eq!((charges[0].status, &*charges[0].tenant), (201, "acme"));
     assert_eq!(charges[0].request, json!({ "order": "o-1", "cents": 900, "card": "valid" }));
 
-    let repeated = shop.try_command(&place).await.expect("an answer");
+    let repeated = shop.try_command(&place).await.expect("a response");
     assert_eq!((repeated.status, &repeated.body["duplicate"]), (200, &json!(true)), "{repeated:?}");
     assert_eq!(repeated.body["stream_seq"], first.body["stream_seq"]);
     assert_eq!(repeated.headers["idempotency-replayed"], "true");
@@ -61,7 +61,7 @@ pub(crate) async fn an_order_cancelled_while_its_card_is_charged_is_refunded(wor
         if is_refunded && stock["on_hand"] == 10 { Ok(()) } else { Err(format!("{done:?}, {stock}")) }
     })
     .await;
-    let (_, dead_letters) = shop.get("/admin/runner/dlq").await.expect("an answer");
+    let (_, dead_letters) = shop.get("/admin/runner/dlq").await.expect("a response");
     assert_eq!(dead_letters["keys"], json!([]));
 }
 
@@ -85,7 +85,7 @@ pub(crate) async fn refused_commands_get_a_problem_with_a_code(world: World) {
         assert_eq!(answer.body["retryable"], false);
     }
     let refused = shop.command(&place.with_command_id("another")).await;
-    assert_eq!(refused.problem(), "already_placed", "the same id gets the same answer");
+    assert_eq!(refused.problem(), "already_placed", "the same id gets the same response");
 
     for (body, word) in [
         (r#"{"command": "place", "comand_id": "c"}"#, "comand_id"),
@@ -93,11 +93,11 @@ pub(crate) async fn refused_commands_get_a_problem_with_a_code(world: World) {
         ("not JSON", "a JSON object with `command`"),
         (r#"{"command": 7}"#, "line 1"),
     ] {
-        let answer = shop.post("/v1/commands/order/o-3", body.to_owned()).await.expect("an answer");
+        let answer = shop.post("/v1/commands/order/o-3", body.to_owned()).await.expect("a response");
         assert_eq!((answer.status, answer.problem()), (400, "invalid_body"), "{answer:?}");
         assert!(answer.body["detail"].as_str().is_some_and(|detail| detail.contains(word)), "{answer:?}");
     }
-    let answer = shop.post("/v1/nothing", String::new()).await.expect("an answer");
+    let answer = shop.post("/v1/nothing", String::new()).await.expect("a response");
     assert_eq!((answer.status, answer.problem()), (404, "unknown_route"));
 }
 
@@ -113,20 +113,20 @@ pub(crate) async fn lists_are_paginated(world: World) {
         if rows.len() == 3 { Ok(()) } else { Err(format!("{rows:?}")) }
     })
     .await;
-    let page = shop.page("acme", "stock_level", "limit=2").await.expect("an answer");
+    let page = shop.page("acme", "stock_level", "limit=2").await.expect("a response");
     let ids: Vec<_> =
         page.body["rows"].as_array().into_iter().flatten().map(|row| row["id"].clone()).collect();
     assert_eq!(ids, ["coffee", "rice"]);
     let rest = format!("limit=2&after={}", page.body["next"].as_str().expect("there is more"));
-    let page = shop.page("acme", "stock_level", &rest).await.expect("an answer");
+    let page = shop.page("acme", "stock_level", &rest).await.expect("a response");
     assert_eq!(page.body["rows"][0]["id"], "tea");
     assert_eq!((page.body["rows"].as_array().map(Vec::len), page.body["next"].is_null()), (Some(1), true));
     for (query, code) in
         [("limit=100000", "invalid_query"), ("limt=2", "invalid_query"), ("limit=x", "invalid_query")]
     {
-        let answer = shop.page("acme", "stock_level", query).await.expect("an answer");
+        let answer = shop.page("acme", "stock_level", query).await.expect("a response");
         assert_eq!((answer.status, answer.problem()), (400, code), "{query}: {answer:?}");
     }
-    let answer = shop.page("acme", "no_such_view", "").await.expect("an answer");
+    let answer = shop.page("acme", "no_such_view", "").await.expect("a response");
     assert_eq!((answer.status, answer.problem()), (404, "unknown_view"));
 }

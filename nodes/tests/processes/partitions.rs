@@ -28,7 +28,7 @@ fn partition_arguments<'a>(partition: &'a str, placement: &'a str) -> Vec<&'a st
 
 /// The number of saga instances of a tenant in a runner.
 async fn sagas_of(runner: &Shop, tenant: &str) -> usize {
-    let answer = runner.get_as(tenant, "/admin/runner/sagas").await.expect("an answer");
+    let answer = runner.get_as(tenant, "/admin/runner/sagas").await.expect("a response");
     let is_of_tenant = |instance: &&Value| instance["tenant_id"] == tenant;
     answer.body["instances"].as_array().map_or(0, |all| all.iter().filter(is_of_tenant).count())
 }
@@ -63,7 +63,7 @@ pub(crate) async fn tenants_are_placed_in_two_partitions_under_load(world: World
     }
     let shop = gateway.shop();
     workload.add_stock_for_all(&shop).await;
-    let answer = shop.get_as(TENANTS[0], "/v1/query/stock_level").await.expect("an answer");
+    let answer = shop.get_as(TENANTS[0], "/v1/query/stock_level").await.expect("a response");
     assert_eq!((answer.status, answer.problem()), (404, "tenant_not_placed"), "{answer:?}");
 
     let (placed, mut placed_count) = watch::channel(0);

@@ -105,7 +105,7 @@ pub(crate) async fn a_runner_that_lost_its_disk_repeats_nothing(world: World) {
         if needing_attention(&world, &runner).await.is_empty() {
             break final_state;
         }
-        assert!(rounds < 12, "there are always new effects that need manual action");
+        assert!(rounds < 12, "there are always new effects that are parked");
     };
     note(&format!(
         "{} effects of {} orders waited, {rounds} rounds; {final_state}",
@@ -150,7 +150,7 @@ pub(crate) async fn a_halted_node_lists_what_lost_events_had_caused(world: World
     let info: Value = match broker.api("STREAM.INFO.AGGREGATE_EVENTS", &Value::Null).await {
         ApiAnswer::Ok(info) => info,
         ApiAnswer::Error(error) => panic!("{error:?}"),
-        ApiAnswer::NoAnswer => panic!("no answer"),
+        ApiAnswer::NoAnswer => panic!("no response"),
     };
     let last = info["state"]["last_seq"].as_u64().expect("a sequence");
     let delete = format!("STREAM.MSG.DELETE.{}", PlatformStream::AggregateEvents);

@@ -66,7 +66,7 @@ pub(crate) async fn manifests_are_reloaded_under_load_or_not_at_all(world: World
             (Some(0), &changed, &json!(true)),
             "{report}"
         );
-        let (_, info) = sagas.get("/info").await.expect("an answer");
+        let (_, info) = sagas.get("/info").await.expect("a response");
         let effects = info["nodes"]["runner"]["effects"].as_array().expect("names");
         assert!(effects.contains(&json!("wave")), "the new effect is loaded: {info}");
 
@@ -97,7 +97,7 @@ pub(crate) async fn manifests_are_reloaded_under_load_or_not_at_all(world: World
     let final_state = FinalState::read(world.services.client(), &world.broker().await, &shop, &nodes).await;
     note(&format!("{repeated} answers repeated; {final_state}"));
     final_state.assert_consistent(&workload);
-    let (_, ledger) = sagas.get("/admin/runner/effects").await.expect("an answer");
+    let (_, ledger) = sagas.get("/admin/runner/effects").await.expect("a response");
     assert_eq!(ledger["doubtful"], json!([]), "no call was interrupted: {ledger}");
     runner.terminate();
     assert!(runner.exit().await.success(), "{}", runner.log());
@@ -113,7 +113,7 @@ pub(crate) async fn a_running_instance_is_migrated_on_request(world: World) {
     let (shop, sagas) = (fleet.gateway.shop(), runner.shop());
     let instance = async |order: &str| {
         let answer = sagas.get_as("acme", &format!("/admin/runner/sagas/checkout/{order}")).await;
-        answer.expect("an answer").body
+        answer.expect("a response").body
     };
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
     world.services.pause();

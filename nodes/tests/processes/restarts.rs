@@ -128,7 +128,7 @@ pub(crate) async fn a_compensated_saga_can_be_restarted(world: World) {
         if is_released { Ok(()) } else { Err(row.to_string()) }
     })
     .await;
-    let (_, ledger) = node.shop().get("/admin/runner/effects").await.expect("an answer");
+    let (_, ledger) = node.shop().get("/admin/runner/effects").await.expect("a response");
     for effect in ["charge_card", "refund_card"] {
         // The kill may have interrupted the call.
         let done = ["once", "maybe_twice"].map(|verdict| ledger["counts"][effect][verdict].as_u64());

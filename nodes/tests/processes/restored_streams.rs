@@ -18,7 +18,7 @@ async fn api(broker: &JetStreamClient, endpoint: &str, body: &Value) -> Value {
     match broker.api(endpoint, body).await {
         ApiAnswer::Ok(answer) => answer,
         ApiAnswer::Error(error) => panic!("{endpoint}: {error:?}"),
-        ApiAnswer::NoAnswer => panic!("{endpoint}: no answer"),
+        ApiAnswer::NoAnswer => panic!("{endpoint}: no response"),
     }
 }
 
@@ -55,7 +55,7 @@ async fn restore(
     for part in archive.chunks(PART_BYTES) {
         client.request(to.clone(), part.to_vec().into()).await.expect("taken");
     }
-    let end = client.request(to, "".into()).await.expect("an answer");
+    let end = client.request(to, "".into()).await.expect("a response");
     let end: Value = serde_json::from_slice(&end.payload).expect("JSON");
     assert!(end["error"].is_null(), "{end}");
 }

@@ -29,7 +29,7 @@ async fn restart_gracefully(node: &mut Node) {
 /// Drains a process with a request, kills it and starts it again.
 async fn drain_and_kill(node: &mut Node) {
     let body = json!({ "deadline_ms": 10_000 }).to_string();
-    let answer = node.shop().post("/admin/drain", body).await.expect("an answer");
+    let answer = node.shop().post("/admin/drain", body).await.expect("a response");
     assert_eq!((answer.status, &answer.body["clean"]), (200, &json!(true)), "{answer:?}");
     node.kill();
     node.restart().await;
@@ -75,7 +75,7 @@ pub(crate) async fn a_rolling_restart_under_load_loses_nothing(world: World) {
     let called_twice: Vec<_> =
         world.services.operations().await.into_iter().filter(|operation| operation.requests > 1).collect();
     assert!(called_twice.is_empty(), "{called_twice:?}");
-    let (status, ledger) = effects_shop.get("/admin/runner/effects").await.expect("an answer");
+    let (status, ledger) = effects_shop.get("/admin/runner/effects").await.expect("a response");
     assert_eq!(status, 200, "{ledger}");
     for (effect, counts) in ledger["counts"].as_object().expect("counts") {
         for verdict in ["open", "maybe", "maybe_twice", "never"] {

@@ -60,7 +60,7 @@ pub(crate) async fn sagas_and_effects_run_in_two_processes(world: World) {
     final_state.assert_consistent(&workload);
 
     // Each runner has only its own data and consumers.
-    let (status, ledger) = effects_shop.get("/admin/runner/effects").await.expect("an answer");
+    let (status, ledger) = effects_shop.get("/admin/runner/effects").await.expect("a response");
     assert_eq!((status, ledger["counts"]["charge_card"]["open"].as_u64()), (200, Some(0)), "{ledger}");
     assert_eq!(effects_shop.get("/admin/runner/sagas").await.map(|(status, _)| status), Ok(404));
     assert_eq!(sagas_shop.get("/admin/runner/effects").await.map(|(status, _)| status), Ok(404));
@@ -68,7 +68,7 @@ pub(crate) async fn sagas_and_effects_run_in_two_processes(world: World) {
         (&sagas_shop, "saga_results-p0", "effect_commands-p0"),
         (&effects_shop, "effect_commands-p0", "saga_results-p0"),
     ] {
-        let (_, metrics) = half.get("/metrics").await.expect("an answer");
+        let (_, metrics) = half.get("/metrics").await.expect("a response");
         let metrics = metrics.as_str().expect("text");
         assert!(metrics.contains(expected) && !metrics.contains(unexpected), "{metrics}");
     }
@@ -82,7 +82,7 @@ pub(crate) async fn a_wrong_setting_is_refused_with_its_origin(world: World) {
     let mut process = cloudlysis("runner", &world.with_addresses(&wrong), world.dir());
     assert_eq!(process.exit().await.code(), Some(2), "{}", process.log());
     for fault in [
-        &format!("`consumer.batch` is 0 (file:{file}); expected a whole number from 1 to 10000"),
+        &format!("`consumer.batch` is 0 (file:{file}); expected an integer from 1 to 10000"),
         &format!("unknown setting `gate.bach` of a runner node (file:{file}); did you mean `gate.batch`?"),
         "`mode` is \"both\" (flag); expected `combined` or `saga` or `effect`",
     ] {

@@ -95,13 +95,13 @@ pub(crate) async fn a_signal_from_a_client_is_applied_once(world: World) {
         (path("o-3", "stop"), r#"{"signal_id": ""}"#, 400, "invalid_signal_id"),
         (path("o-3", "stop"), &large, 413, "payload_too_large"),
     ] {
-        let answer = shop.post_as("acme", &path, body.to_owned()).await.expect("an answer");
+        let answer = shop.post_as("acme", &path, body.to_owned()).await.expect("a response");
         assert_eq!((answer.status, answer.problem()), (status, code), "{path} {answer:?}");
     }
     let conditional = shop.post_with(&path("o-3", "stop"), &[("if-match", "\"1\"")], &json!({})).await;
     assert_eq!((conditional.status, conditional.problem()), (400, "invalid_precondition"));
     let without_body = shop.post_as("acme", "/v1/signal/alarm//stop?id=o-3", String::new()).await;
-    assert_eq!(without_body.expect("an answer").status, 202);
+    assert_eq!(without_body.expect("a response").status, 202);
 }
 
 /// Two runners have one tenant each. The gateway finds the right one.
@@ -132,16 +132,16 @@ pub(crate) async fn a_signal_reaches_the_runner_of_its_tenant(world: World) {
         let runner = runners[partition].shop();
         set_alarms(&shop, &runner, tenant, &["o-1"]).await;
         let body = json!({ "payload": { "who": tenant } });
-        let answer = shop.post_as(tenant, &path("o-1", "stop"), body.to_string()).await.expect("an answer");
+        let answer = shop.post_as(tenant, &path("o-1", "stop"), body.to_string()).await.expect("a response");
         assert_eq!((answer.status, &answer.body["duplicate"]), (202, &Value::Bool(false)), "{answer:?}");
         is_stopped_by(&runner, tenant, "o-1", tenant).await;
     }
-    let answer = shop.post_as("initech", &path("o-1", "stop"), String::new()).await.expect("an answer");
+    let answer = shop.post_as("initech", &path("o-1", "stop"), String::new()).await.expect("a response");
     assert_eq!((answer.status, answer.problem()), (404, "tenant_not_placed"), "{answer:?}");
 
     runners[1].kill();
     eventually("the gateway knows that the runner is gone", async || {
-        let answer = shop.post_as("globex", &path("o-1", "stop"), String::new()).await.expect("an answer");
+        let answer = shop.post_as("globex", &path("o-1", "stop"), String::new()).await.expect("a response");
         match (answer.status, answer.problem()) {
             (503, "busy") => Ok(()),
             // The signal was written to a connection that seemed open.
@@ -150,6 +150,6 @@ pub(crate) async fn a_signal_reaches_the_runner_of_its_tenant(world: World) {
         }
     })
     .await;
-    let answer = shop.post_as("acme", &path("o-1", "stop"), String::new()).await.expect("an answer");
+    let answer = shop.post_as("acme", &path("o-1", "stop"), String::new()).await.expect("a response");
     assert_eq!((answer.status, answer.problem()), (422, "already_finished"), "{answer:?}");
 }

@@ -76,7 +76,7 @@ async fn the_time_limit_ends_a_run_and_wrong_arguments_are_named() {
 
 #[tokio::test]
 async fn the_first_story_of_the_manual_is_what_the_program_prints() {
-    let page = include_str!("../../../docs/simulate.md");
+    let page = include_str!("../../../docs/guides/simulate.md");
     let block = page.split("```console\n$ cloudlysis ").nth(1).and_then(|rest| rest.split("```").next());
     let (command, story) = block.and_then(|block| block.split_once('\n')).expect("a command and its output");
     let command = command.replace("examples/", &format!("{SHOP}/../"));

@@ -99,7 +99,7 @@ pub(crate) async fn slow_events_of_one_tenant_do_not_delay_the_others(world: Wor
     .await;
     let last = format!("c-{last}");
     assert!(
-        !row("acme", &last).await.expect("an answer"),
+        !row("acme", &last).await.expect("a response"),
         "the other tenant did not wait for all these events"
     );
     eventually(

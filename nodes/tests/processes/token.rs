@@ -20,10 +20,10 @@ pub(crate) async fn operators_need_a_token_and_probes_do_not(world: World) {
     for path in ["/health", "/ready", "/metrics", "/info"] {
         assert_eq!(shop.get(path).await.map(|(status, _)| status), Ok(200), "{path}");
     }
-    let info = shop.get("/info").await.expect("an answer").1.to_string();
+    let info = shop.get("/info").await.expect("a response").1.to_string();
     assert!(info.contains("admin.token_file") && !info.contains(TOKEN), "{info}");
     for path in ["/admin/runner/sagas", "/admin/runner/effects", "/admin/runner/dlq"] {
-        let refused = shop.answer(path).await.expect("an answer");
+        let refused = shop.answer(path).await.expect("a response");
         assert_eq!((refused.status, refused.problem()), (401, "unauthorised"), "{path}");
         assert_eq!(refused.headers["www-authenticate"], "Bearer");
     }

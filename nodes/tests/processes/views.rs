@@ -27,7 +27,7 @@ async fn has_consumer(world: &World, view: &str) -> bool {
     match world.broker().await.api::<ConsumerInfo>(&endpoint, &Value::Null).await {
         ApiAnswer::Ok(_) => true,
         ApiAnswer::Error(_) => false,
-        ApiAnswer::NoAnswer => panic!("{endpoint}: no answer"),
+        ApiAnswer::NoAnswer => panic!("{endpoint}: no response"),
     }
 }
 

@@ -246,7 +246,7 @@ mod tests {
             request = request.header("idempotency-key", key);
         }
         let request = request.body(Body::from(body.to_string())).expect("a request");
-        let response = services.router().oneshot(request).await.expect("an answer");
+        let response = services.router().oneshot(request).await.expect("a response");
         let status = response.status().as_u16();
         let body = to_bytes(response.into_body(), 1 << 20).await.expect("a body");
         (status, serde_json::from_slice(&body).unwrap_or(Value::Null))

@@ -72,7 +72,7 @@ export function selectionActions(place: Place, { selection, state, left, tenant_
       options: { of: place.of, "per-second": value("rate"), migrate: !!value("migrate") },
     }),
     run: async (value) => {
-      if (!/^\d{1,9}$/.test(value("rate").trim())) throw new Error("Messages in a second: expected a whole number.");
+      if (!/^\d{1,9}$/.test(value("rate").trim())) throw new Error("Messages in a second: expected an integer.");
       const body = { per_second: Number(value("rate")), migrate: !!value("migrate") };
       await post(dlq(place.of, "selections", selection, "replay"), body, place);
       return "The replay has started. The page shows the progress and the result.";

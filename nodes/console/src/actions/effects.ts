@@ -29,7 +29,7 @@ export function effectActions(tenant: string, id: string, { effect, stage, ambig
   };
   const doubt =
     ambiguous > 0
-      ? ` The service may have carried out ${count(ambiguous, "attempt")} that had no definite answer.`
+      ? ` The service may have carried out ${count(ambiguous, "attempt")} that had no definite response.`
       : "";
   const retry: Action = {
     label: "Retry",
@@ -52,7 +52,7 @@ export function effectActions(tenant: string, id: string, { effect, stage, ambig
     isDestructive: true,
     fields: [
       { name: "outcome", label: "Outcome", kind: "choice", choices: ["succeeded", "failed"], isRequired: true },
-      { name: "payload", label: "Answer for the saga (JSON, optional)", kind: "json" },
+      { name: "payload", label: "Response for the saga (JSON, optional)", kind: "json" },
       REASON,
     ],
     command: (value) => ({

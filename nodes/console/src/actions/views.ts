@@ -56,12 +56,12 @@ export function versionActions({ view, version, state, node }: OnNode<ViewVersio
     "is being built",
   );
   const drop = action("drop", "Drop", `Version ${version} of ${view} is deleted with its rows.`, "is being deleted");
-  const answers = `Version ${version} of ${view} answers the queries of ${tenants}.`;
+  const answers = `Version ${version} of ${view} serves the queries of ${tenants}.`;
   const promote = {
-    ...action("promote", "Promote", answers, "answers queries"),
+    ...action("promote", "Promote", answers, "serves queries"),
     preview: mayCompare ? compare : undefined,
   };
-  const rollback = action("rollback", "Roll back", answers, "answers queries");
+  const rollback = action("rollback", "Roll back", answers, "serves queries");
   return (
     { serving: [rebuild], ready: [promote, drop], retired: [rollback, drop], failed: [rebuild, drop] }[state] ?? [drop]
   );

@@ -60,18 +60,18 @@ async function send<T>(path: string[], options: Options, body?: string): Promise
     text = await response.text();
   } catch {
     const outcome = body === undefined ? "" : " The change may have been carried out.";
-    throw new ApiError(0, "no_answer", `The gateway does not answer.${outcome}`);
+    throw new ApiError(0, "no_answer", `The gateway does not respond.${outcome}`);
   }
   let answer;
   try {
     // Only the reports of nodes have fractions that the console computes with.
     answer = parseJson(text, path[1] !== "nodes");
   } catch {
-    throw new ApiError(response.status, "not_json", `The answer has status ${response.status}, and is not JSON.`);
+    throw new ApiError(response.status, "not_json", `The response has status ${response.status}, and is not JSON.`);
   }
   if (response.ok) return answer as T;
   const problem = (answer ?? {}) as { code?: string; detail?: string; nodes?: string[]; missing_nodes?: string[] };
-  const detail = problem.detail ?? `The answer has status ${response.status}.`;
+  const detail = problem.detail ?? `The response has status ${response.status}.`;
   throw new ApiError(response.status, problem.code ?? "", detail, problem.nodes, problem.missing_nodes);
 }
 

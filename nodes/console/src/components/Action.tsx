@@ -179,7 +179,7 @@ function Dialog({ action }: { action: Action }) {
         <div class="actions">
           {!isDone && (
             <button class={isDestructive ? "destructive" : "primary"} aria-disabled={outcome.isRunning}>
-              {outcome.isRunning ? "Waiting for the answer…" : label}
+              {outcome.isRunning ? "Waiting for the response…" : label}
             </button>
           )}
           <button type="button" class="close" disabled={outcome.isRunning} onClick={() => dialog.current?.close()}>

@@ -24,7 +24,7 @@ const SIGNS: Record<Tone, string> = { good: "✓", bad: "✕", warning: "▲", b
 
 const STATES: [Tone, string[]][] = [
   ["good", ["completed", "succeeded", "done", "serving", "ready", "active"]],
-  ["bad", ["blocked", "stuck", "failed", "needs action", "not ready", "killed", "not done", "halted"]],
+  ["bad", ["blocked", "stuck", "failed", "parked", "not ready", "killed", "not done", "halted"]],
   ["warning", ["paused", "compensating", "in doubt", "retrying", "late", "draining", "drained"]],
   ["busy", ["running", "open", "in flight", "building", "replaying", "discarding"]],
 ];

@@ -56,7 +56,7 @@ export function SendPage({ parameters }: PageProps) {
       );
       navigate("consequences", { tenant, seq: stream_seq });
     } catch (error) {
-      // Without a definite answer the key stays, so that the command is carried out once.
+      // Without a definite response the key stays, so that the command is carried out once.
       if (error instanceof ApiError && error.status >= 400 && error.status < 500) setKey(newKey());
       setError(error as Error);
     }

@@ -14,7 +14,7 @@ import { useSession } from "../session";
 export function EffectStatus({ stage, outcome, last, in_doubt, ambiguous }: Effect) {
   return (
     <span class="states">
-      <Status is={{ parked: "needs action", open: last ? "retrying" : "open", settled: outcome ?? "" }[stage]} />
+      <Status is={{ parked: "parked", open: last ? "retrying" : "open", settled: outcome ?? "" }[stage]} />
       {(in_doubt || (stage === "parked" && ambiguous > 0)) && <Status is="in doubt" />}
     </span>
   );
@@ -27,12 +27,7 @@ export function EffectsPage({ parameters: { effect, stage } }: PageProps) {
       <Heading title="Effects" command={{ verb: "effect ls", options: { effect, stage } }} />
       <div class="filters">
         <Choice label="Effect" name="effect" value={effect} options={allOr(names("effect"))} />
-        <Choice
-          label="Stage"
-          name="stage"
-          value={stage}
-          options={[...allOr(["open", "settled"]), ["parked", "needs action"]]}
-        />
+        <Choice label="Stage" name="stage" value={stage} options={allOr(["open", "parked", "settled"])} />
         {tenant === undefined && <span class="quiet">Sorted by tenant, then newest first.</span>}
       </div>
       <List<Effect>
@@ -79,7 +74,7 @@ export function EffectPage({ parameters: { id = "" } }: PageProps) {
           <>
             {effect.reason && (
               <Notice tone="bad">
-                It needs manual action: <Message text={effect.reason} />.
+                It is parked: <Message text={effect.reason} />.
               </Notice>
             )}
             <div class="summary">
@@ -87,7 +82,7 @@ export function EffectPage({ parameters: { id = "" } }: PageProps) {
                 of={{
                   Tenant: <Tenant id={effect.tenant_id} />,
                   Requested: <Time at={effect.since} />,
-                  Attempts: `${effect.attempts}, of which ${effect.ambiguous} had no definite answer`,
+                  Attempts: `${effect.attempts}, of which ${effect.ambiguous} had no definite response`,
                   Instance: effect.saga ? (
                     <InstanceLink tenant_id={effect.tenant_id} {...effect.saga} />
                   ) : (

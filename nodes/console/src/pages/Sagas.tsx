@@ -60,7 +60,7 @@ export function SagasPage({ parameters: { saga, status = "open" } }: PageProps) 
             ({ failing_effect }) =>
               failing_effect ? (
                 <>
-                  {failing_effect.effect} <Status is={failing_effect.parked ? "needs action" : "retrying"} />
+                  {failing_effect.effect} <Status is={failing_effect.parked ? "parked" : "retrying"} />
                 </>
               ) : (
                 "–"

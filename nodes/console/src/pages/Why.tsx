@@ -30,7 +30,7 @@ function WorkReason({ tenant, work, isFinished }: { tenant: string; work: Work; 
     </>
   );
   const start = isFinished ? <>Its {step} is still open</> : <>It waits for its {step}</>;
-  if (!effect || effect.stage === "settled") return <Notice tone="busy">{start}, which has no answer yet.</Notice>;
+  if (!effect || effect.stage === "settled") return <Notice tone="busy">{start}, which has no response yet.</Notice>;
   const link = <a href={href("effect", { tenant, id: command_id })}>{effect.effect}</a>;
   const isParked = effect.stage === "parked";
   const retried = effect.unauthorized ? "waits for new credentials" : "is being retried";
@@ -38,7 +38,7 @@ function WorkReason({ tenant, work, isFinished }: { tenant: string; work: Work; 
   return (
     <Notice tone={isParked ? "bad" : effect.last || effect.held_by ? "warning" : "busy"}>
       <p class="lead">
-        {start}. The effect {link} {isParked ? "needs manual action" : progress}.
+        {start}. The effect {link} {isParked ? "is parked" : progress}.
       </p>
       {effect.unauthorized && <p>The service did not accept the last ones. Replace the secret of the effect.</p>}
       {effect.held_by && (
@@ -83,7 +83,7 @@ function TimerReason({ tenant, timer: { name, due, overdue, blocked_by } }: { te
           this instance. Replay or discard it.
         </p>
       ) : (
-        <p>A timer waits for earlier messages and answers, and while the NATS server is away.</p>
+        <p>A timer waits for earlier messages and responses, and while the NATS server is away.</p>
       )}
     </Notice>
   );

@@ -358,7 +358,7 @@ fn log_progress(version: &Name, progress: &Progress) {
             "building the view from the remaining events: changes from the missing events will not be in its rows"
         ),
         Progress::Complete => tracing::info!(view, "the view is complete"),
-        Progress::Promoted => tracing::info!(view, "this version of the view now answers queries"),
+        Progress::Promoted => tracing::info!(view, "this version of the view now serves queries"),
         Progress::Removed => {
             tracing::info!(view, "a version of a view was removed, with its rows and its consumer")
         }

@@ -125,7 +125,7 @@ impl Application {
                 let delay = Duration::from_millis(delay_ms);
                 tokio::time::sleep(delay.min(timeout)).await;
                 if delay > timeout {
-                    let no_answer = format!("no answer within {} ms", timeout.as_millis());
+                    let no_answer = format!("no response within {} ms", timeout.as_millis());
                     return CallResult { outcome: Outcome::Unknown, no_answer: Some(no_answer) };
                 }
                 CallResult { outcome: Outcome::Done(effect::Answered::new(status, body)), no_answer: None }
@@ -335,7 +335,7 @@ fn log_failed_call(
             if answer.status >= 500 {
                 tracing::warn!(
                     tenant_id = %tenant, correlation_id, %effect, key, attempt, status = answer.status,
-                    "a call was answered with an error"
+                    "a call got an error response"
                 );
             } else if UNAUTHORIZED_STATUSES.contains(&answer.status) {
                 tracing::warn!(

@@ -183,7 +183,7 @@ impl Upstream {
 }
 
 fn timed_out() -> Status {
-    Status::deadline_exceeded("the node did not answer in time")
+    Status::deadline_exceeded("the node did not respond in time")
 }
 
 /// The response of a node that has not processed the call. The gateway can repeat the call.

@@ -124,7 +124,7 @@ mod tests {
             for (name, value) in headers {
                 request = request.header(*name, *value);
             }
-            request.send().await.expect("an answer").status()
+            request.send().await.expect("a response").status()
         };
         assert_eq!(status(&[]).await, StatusCode::OK);
         for host in ["localhost", "localhost:8080", "127.0.0.1:8080", "[::1]:8080", "Shop.LocalHost"] {

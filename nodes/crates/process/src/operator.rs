@@ -395,7 +395,7 @@ mod tests {
     async fn a_request_fails_if_it_gets_no_answer_or_cannot_be_sent() {
         let (inputs, received) = mpsc::channel(1);
         let operator = OperatorClient::new(inputs.downgrade(), PendingRequests::default());
-        assert_eq!(operator.ask(operation()).await, Err(RequestError::Unknown), "no answer in time");
+        assert_eq!(operator.ask(operation()).await, Err(RequestError::Unknown), "no response in time");
         assert_eq!(operator.ask(operation()).await, Err(RequestError::Busy), "the channel is full");
         drop((inputs, received));
         assert_eq!(operator.ask(operation()).await, Err(RequestError::Busy), "the node has stopped");

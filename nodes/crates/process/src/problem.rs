@@ -237,7 +237,7 @@ mod tests {
         let send = async |method: &str, path: &str, kind: &str, body: &'static str| {
             let method = method.parse::<reqwest::Method>().expect("a method");
             let request = client.request(method, format!("http://{address}{path}")).body(body);
-            request.header("content-type", kind).send().await.expect("an answer")
+            request.header("content-type", kind).send().await.expect("a response")
         };
         for (method, path, body, status, code) in [
             ("POST", "/nowhere", "", 404, "unknown_route"),

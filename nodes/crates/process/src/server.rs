@@ -223,10 +223,10 @@ mod tests {
         let (address, _stop) = start_listener(Router::new(), 1).await;
         let mut first = TcpStream::connect(address).await.expect("connected");
         first.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.expect("sent");
-        assert!(first.read(&mut [0; 12]).await.expect("an answer") > 0);
+        assert!(first.read(&mut [0; 12]).await.expect("a response") > 0);
         let mut second = TcpStream::connect(address).await.expect("connected");
         let mut answer = String::new();
-        second.read_to_string(&mut answer).await.expect("an answer");
+        second.read_to_string(&mut answer).await.expect("a response");
         assert!(answer.starts_with("HTTP/1.1 503 ") && answer.contains("too_many_connections"), "{answer}");
     }
 

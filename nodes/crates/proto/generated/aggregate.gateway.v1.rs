@@ -68,7 +68,7 @@ pub mod submit_response {
     pub enum Outcome {
         #[prost(message, tag = "1")]
         Accepted(super::Accepted),
-        /// The program of the aggregate refused the command. A retry with the same id gets the same answer.
+        /// The program of the aggregate refused the command. A retry with the same id gets the same response.
         #[prost(message, tag = "2")]
         Refused(super::Refusal),
         /// The aggregate type or the command does not exist, an id is invalid, or the program failed.
@@ -151,7 +151,7 @@ pub mod command_service_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Accepts commands for aggregates. Each command has a permanent id. A command that is submitted again with the same id gets
-    /// the same answer, so a caller without an answer can always retry.
+    /// the same response, so a caller without a response can always retry.
     #[derive(Debug, Clone)]
     pub struct CommandServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -265,7 +265,7 @@ pub mod command_service_server {
         ) -> std::result::Result<tonic::Response<super::SubmitResponse>, tonic::Status>;
     }
     /// Accepts commands for aggregates. Each command has a permanent id. A command that is submitted again with the same id gets
-    /// the same answer, so a caller without an answer can always retry.
+    /// the same response, so a caller without a response can always retry.
     #[derive(Debug)]
     pub struct CommandServiceServer<T> {
         inner: Arc<T>,

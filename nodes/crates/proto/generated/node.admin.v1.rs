@@ -157,7 +157,7 @@ pub mod node_admin_client {
                 .insert(GrpcMethod::new("node.admin.v1.NodeAdmin", "Describe"));
             self.inner.unary(req, path, codec).await
         }
-        /// Carries out a request of the JSON API for operators. So a gateway and a node give the same answers.
+        /// Carries out a request of the JSON API for operators. So a gateway and a node give the same responses.
         pub async fn operate(
             &mut self,
             request: impl tonic::IntoRequest<super::OperateRequest>,
@@ -204,7 +204,7 @@ pub mod node_admin_server {
             tonic::Response<super::DescribeResponse>,
             tonic::Status,
         >;
-        /// Carries out a request of the JSON API for operators. So a gateway and a node give the same answers.
+        /// Carries out a request of the JSON API for operators. So a gateway and a node give the same responses.
         async fn operate(
             &self,
             request: tonic::Request<super::OperateRequest>,

@@ -134,7 +134,7 @@ pub struct ListResponse {
     /// The start of the next page. Empty on the last page.
     #[prost(string, tag = "2")]
     pub next: ::prost::alloc::string::String,
-    /// A node of an earlier release ignores row rules. A gateway then discards its answer.
+    /// A node of an earlier release ignores row rules. A gateway then discards its response.
     #[prost(bool, tag = "3")]
     pub row_rules_applied: bool,
     /// The position up to which the view has applied the events. A node of an earlier release leaves it empty, and ignores the fields
@@ -186,7 +186,7 @@ pub mod query_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Reads views. A request only returns rows of its own tenant. `docs/queries.md` explains the arguments.
+    /// Reads views. A request only returns rows of its own tenant. `docs/reference/queries.md` explains the arguments.
     #[derive(Debug, Clone)]
     pub struct QueryServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -349,7 +349,7 @@ pub mod query_service_server {
             request: tonic::Request<super::WatchRequest>,
         ) -> std::result::Result<tonic::Response<super::WatchResponse>, tonic::Status>;
     }
-    /// Reads views. A request only returns rows of its own tenant. `docs/queries.md` explains the arguments.
+    /// Reads views. A request only returns rows of its own tenant. `docs/reference/queries.md` explains the arguments.
     #[derive(Debug)]
     pub struct QueryServiceServer<T> {
         inner: Arc<T>,

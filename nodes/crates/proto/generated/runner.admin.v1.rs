@@ -630,7 +630,7 @@ pub struct ChangeEffectResponse {
     #[prost(string, optional, tag = "4")]
     pub warning: ::core::option::Option<::prost::alloc::string::String>,
 }
-/// How certain it is that an effect was carried out once. An attempt is ambiguous if it had no answer.
+/// How certain it is that an effect was carried out once. An attempt is ambiguous if it had no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Verdict {
@@ -767,7 +767,7 @@ pub struct Left {
     /// Whether nothing was in flight.
     #[prost(bool, tag = "1")]
     pub clean: bool,
-    /// Requests to the broker and to services without an answer.
+    /// Requests to the broker and to services without a response.
     #[prost(uint64, tag = "2")]
     pub in_flight: u64,
     /// Durable entries that are delivered after the next start.
@@ -788,7 +788,7 @@ pub struct ReloadResponse {
     /// Changes that other processes use after their next start.
     #[prost(message, repeated, tag = "2")]
     pub elsewhere: ::prost::alloc::vec::Vec<ManifestChange>,
-    /// Whether nothing was in flight after the drain, and the number of requests without an answer. Absent if nothing changed.
+    /// Whether nothing was in flight after the drain, and the number of requests without a response. Absent if nothing changed.
     #[prost(bool, optional, tag = "3")]
     pub clean: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "4")]
@@ -1184,7 +1184,7 @@ pub mod waits_for {
         /// The number of attempts that were started.
         #[prost(uint32, tag = "3")]
         pub attempts: u32,
-        /// The number of attempts without an answer: the service may have carried them out.
+        /// The number of attempts without a response: the service may have carried them out.
         #[prost(uint32, tag = "4")]
         pub ambiguous: u32,
         /// Why it needs attention. Absent if it does not.

@@ -40,7 +40,7 @@ pub mod signal_service_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Accepts signals for saga instances. Each signal has a permanent id. A signal that is sent again with the same id is
-    /// applied once, so a caller without an answer can always retry.
+    /// applied once, so a caller without a response can always retry.
     ///
     /// The tracing context is in the metadata, with the same names as the HTTP headers: `x-correlation-id`, `traceparent`,
     /// `tracestate`.
@@ -166,7 +166,7 @@ pub mod signal_service_server {
         ) -> std::result::Result<tonic::Response<super::SendResponse>, tonic::Status>;
     }
     /// Accepts signals for saga instances. Each signal has a permanent id. A signal that is sent again with the same id is
-    /// applied once, so a caller without an answer can always retry.
+    /// applied once, so a caller without a response can always retry.
     ///
     /// The tracing context is in the metadata, with the same names as the HTTP headers: `x-correlation-id`, `traceparent`,
     /// `tracestate`.

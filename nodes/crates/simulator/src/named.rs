@@ -6,8 +6,11 @@ pub(crate) trait Named: Copy + 'static {
 
     fn name(self) -> &'static str;
 
+    /// The name in earlier releases, if it was another one.
+    fn alias(self) -> Option<&'static str>;
+
     fn parse(name: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|value| value.name() == name)
+        Self::ALL.iter().copied().find(|value| value.name() == name || value.alias() == Some(name))
     }
 
     fn names() -> impl Iterator<Item = &'static str> {
@@ -16,7 +19,7 @@ pub(crate) trait Named: Copy + 'static {
 }
 
 macro_rules! named_enum {
-    ($(#[$about:meta])* $type:ident { $($(#[$doc:meta])* $value:ident = $name:literal,)* }) => {
+    ($(#[$about:meta])* $type:ident { $($(#[$doc:meta])* $value:ident = $name:literal $(| $alias:literal)?,)* }) => {
         $(#[$about])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub(crate) enum $type { $($(#[$doc])* $value,)* }
@@ -26,6 +29,10 @@ macro_rules! named_enum {
 
             fn name(self) -> &'static str {
                 match self { $(Self::$value => $name,)* }
+            }
+
+            fn alias(self) -> Option<&'static str> {
+                match self { $(Self::$value => [$($alias)?].into_iter().next(),)* }
             }
         }
     };

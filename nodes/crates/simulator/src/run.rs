@@ -54,7 +54,7 @@ fn run_step(step: &Step, world: &mut World) -> Result<(), StepFailure> {
     // A call that is still in flight is a likely cause of the differences.
     if notes.is_empty() {
         for effect in world.unanswered_effects() {
-            notes.push(format!("effect {effect} has no answer: `effects` or `answer` gives one"));
+            notes.push(format!("effect {effect} has no response: `effects` or `respond` gives one"));
         }
     }
     Err(StepFailure { step: step.action.to_string(), span: step.span, notes, differences })

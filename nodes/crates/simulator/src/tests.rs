@@ -170,7 +170,7 @@ fn a_signal_reaches_its_instance_or_is_refused() {
 #[test]
 fn services_answer_as_the_test_says() {
     let tests = "
-- test: without an answer a call stays in flight
+- test: without a response a call stays in flight
   steps:
     - { command: parcel.send, id: p, payload: { grams: 1 }, then: { requests: [{ effect: collect, attempts: 1 }] } }
     - { wait: 1h, then: { requests: [], sagas: { delivery/p: { status: running } } } }
@@ -192,7 +192,7 @@ fn services_answer_as_the_test_says() {
 ";
     assert_eq!(
         outcome(tests),
-        ["wait 1m: effect collect needs manual action: the maximum number of attempts was made"]
+        ["wait 1m: effect collect is parked: the maximum number of attempts was made"]
     );
 }
 
@@ -222,7 +222,7 @@ fn unexpected_refusals_and_dead_letters_fail_a_test() {
         [
             "command parcel.send p: refused: sent: it was sent",
             "refusal: { code: sent } -> null",
-            "command parcel.send p: effect collect has no answer: `effects` or `answer` gives one",
+            "command parcel.send p: effect collect has no response: `effects` or `respond` gives one",
             "dead_letters: 2 -> 1"
         ]
     );

@@ -207,7 +207,7 @@ async fn rows_of_all_tenants(gateway: &Shop, view: &str) -> BTreeMap<(String, St
 async fn blocked_keys(nodes: &[(&str, &Shop)]) -> Vec<Value> {
     let mut keys = Vec::new();
     for (kind, node) in nodes {
-        let (_, dead_letters) = node.get(&format!("/admin/{kind}/dlq")).await.expect("an answer");
+        let (_, dead_letters) = node.get(&format!("/admin/{kind}/dlq")).await.expect("a response");
         keys.extend(dead_letters["keys"].as_array().into_iter().flatten().cloned());
     }
     keys
@@ -220,7 +220,7 @@ async fn settle_effects(services: &Shop, nodes: &[(&str, &Shop)]) -> bool {
     let mut settled = false;
     for (_, runner) in nodes.iter().filter(|(kind, _)| *kind == "runner") {
         let path = "/admin/runner/effects/ledger?stage=parked&limit=1000";
-        let (_, page) = runner.get(path).await.expect("an answer");
+        let (_, page) = runner.get(path).await.expect("a response");
 
         let parked = page["effects"].as_array().into_iter().flatten();
         for effect in parked.filter(|effect| effect["effect"] != "send_receipt") {
@@ -250,7 +250,7 @@ async fn settle_effect(services: &Shop, runner: &Shop, effect: &Value) {
     };
 
     let path = format!("/admin/runner/effects/ledger/{id}/{verb}");
-    let answer = runner.post_as(tenant, &path, body.to_string()).await.expect("an answer");
+    let answer = runner.post_as(tenant, &path, body.to_string()).await.expect("a response");
     assert_eq!(answer.status, 200, "{answer:?}");
 }
 
@@ -305,7 +305,7 @@ pub async fn ask(broker: &JetStreamClient, endpoint: &str) -> Result<Value, Stri
     match broker.api(endpoint, &Value::Null).await {
         ApiAnswer::Ok(answer) => Ok(answer),
         ApiAnswer::Error(error) => Err(format!("{error:?}")),
-        ApiAnswer::NoAnswer => Err(format!("{endpoint}: no answer")),
+        ApiAnswer::NoAnswer => Err(format!("{endpoint}: no response")),
     }
 }
 

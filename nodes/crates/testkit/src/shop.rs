@@ -146,7 +146,7 @@ impl Shop {
     pub async fn post_with(&self, path: &str, headers: &[(&str, &str)], body: &Value) -> Answer {
         let request = self.client.post(format!("{}{path}", self.address.get())).json(body);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        self.send("", request).await.expect("an answer")
+        self.send("", request).await.expect("a response")
     }
 
     async fn send(&self, tenant: &str, mut request: reqwest::RequestBuilder) -> Result<Answer, String> {

@@ -31,7 +31,7 @@ async fn use_saved(
         let result = match tokio::time::timeout(SOON, &mut reload).await {
             Ok(result) => result,
             Err(_) => {
-                print("the manifests were saved: waiting for the answers to requests in flight");
+                print("the manifests were saved: waiting for the responses to requests in flight");
                 reload.await
             }
         };

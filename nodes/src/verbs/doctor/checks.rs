@@ -30,7 +30,7 @@ const GAUGES: [(&str, f64, &str, &str); 5] = [
     (
         "effect_circuit_state",
         0.0,
-        "a service does not answer, and its effects wait",
+        "a service does not respond, and its effects wait",
         "Check the service; the log of the runner names it.",
     ),
     (
@@ -325,7 +325,7 @@ fn clocks(facts: &Facts, out: &mut Findings) {
 fn nodes(facts: &Facts, out: &mut Findings) {
     for (address, reason) in &facts.silent {
         let advice = "Start or restart the node, or run this command where its address can be reached.";
-        out.add(Error, format!("node at {address}"), format!("it does not answer: {reason}"), advice);
+        out.add(Error, format!("node at {address}"), format!("it does not respond: {reason}"), advice);
     }
 
     // All nodes repeat the warnings about streams, so each warning is reported once.

@@ -203,7 +203,7 @@ impl Facts {
                 }
                 Ok(Err(error)) => self.silent.push((address, error.to_string())),
                 Err(_) => {
-                    self.silent.push((address, format!("no answer within {} s", NODE_WITHIN.as_secs())))
+                    self.silent.push((address, format!("no response within {} s", NODE_WITHIN.as_secs())))
                 }
             }
         }
@@ -229,7 +229,7 @@ async fn examine_broker(client: &JetStreamClient) -> Broker {
             },
             ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => StreamState::Missing,
             ApiAnswer::Error(error) => StreamState::Unavailable(error.description),
-            ApiAnswer::NoAnswer => StreamState::Unavailable("no answer".to_owned()),
+            ApiAnswer::NoAnswer => StreamState::Unavailable("no response".to_owned()),
         };
         broker.streams.push(Stream { kind, state });
     }

@@ -10,7 +10,7 @@ fn node(name: &str, nodes: &Value, placement: Option<&str>) -> Node {
     let settings = json!({ "settings": [{ "name": "placement", "value": placement }] });
     let info = json!({ "version": "1", "nodes": nodes, "host": host, "settings": settings });
     let (info, clock) =
-        (serde_json::from_value(info).expect("an answer"), Some(ClockOffset { at_least: -5, at_most: 5 }));
+        (serde_json::from_value(info).expect("a response"), Some(ClockOffset { at_least: -5, at_most: 5 }));
     Node { name: name.to_owned(), info, clock, ..Node::default() }
 }
 
@@ -41,7 +41,7 @@ fn a_sound_installation_has_no_findings() {
 fn errors_come_first_and_causes_before_their_consequences() {
     let found = findings(|nodes| {
         nodes[0].info.version = "2".to_owned();
-        nodes[0].readiness.reasons = vec!["no node answers".to_owned()];
+        nodes[0].readiness.reasons = vec!["no node responds".to_owned()];
         nodes[1].clock = Some(ClockOffset { at_least: 3_005, at_most: 3_010 });
         nodes[1].metrics =
             "cloudlysis_view_lag_seconds{view=\"a b\"} 61.2\ncloudlysis_deadletter_keys_x 9".to_owned();
@@ -63,7 +63,7 @@ fn errors_come_first_and_causes_before_their_consequences() {
             "Error runner: its disk has only 0 of 1024 MiB free",
             "Error runner: the certificate in `b` expired at 2026-12-31T00:00:00Z",
             "Error runner: it is not ready: local store: the disk is full",
-            "Error gateway: it is not ready: no node answers",
+            "Error gateway: it is not ready: no node responds",
             "Warning runner: the certificate in `a` expires at 2027-01-20T00:00:00Z",
             "Warning projection: its clock is 3.0 s ahead of gateway",
             "Warning projection: a view is 61 s behind",

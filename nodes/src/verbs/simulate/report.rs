@@ -76,7 +76,7 @@ fn notes(Outcome { simulation, report, .. }: &Outcome<'_>, arguments: &SimulateA
         notes.push("only the built-in checks ran: write your own rules in simulation/*.yaml".to_owned());
     }
     if manual_actions > 0 {
-        notes.push(format!("effects needed manual action {}", counted(manual_actions, "time")));
+        notes.push(format!("effects were parked {}", counted(manual_actions, "time")));
     }
     if data_losses > 0 {
         let worlds = counted(data_losses, "world");

@@ -1,4 +1,4 @@
-# The answer is built in: the card `declined` is refused. For a real service, write `http` instead of `builtin`:
+# The response is built in: the card `declined` is refused. For a real service, write `http` instead of `builtin`:
 #
 #   http:
 #     method: POST

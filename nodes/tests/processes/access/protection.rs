@@ -79,7 +79,7 @@ async fn a_gateway_limits_tenants_and_audits_its_decisions() {
     nobody.until("/ready", "names a role").await;
 
     views.kill();
-    assert_eq!(nobody.until("/ready", "projection[0] does not answer").await["ready"], true);
+    assert_eq!(nobody.until("/ready", "projection[0] does not respond").await["ready"], true);
     aggregate.kill();
     nobody.until("/ready", r#""ready":false"#).await;
 }

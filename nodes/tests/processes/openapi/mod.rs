@@ -53,12 +53,12 @@ pub(crate) async fn a_generated_client_places_an_order(world: World) {
     let node = world.dev_of(&folder, "data").await;
     let shop = node.shop();
 
-    let answer = shop.answer("/v1/openapi.json").await.expect("an answer");
+    let answer = shop.answer("/v1/openapi.json").await.expect("a response");
     assert_eq!(answer.status, 200, "{answer:?}");
     let tag = answer.headers["etag"].to_str().expect("a tag");
     let client = reqwest::Client::builder().no_proxy().build().expect("a client");
     let again = client.get(format!("{}/v1/openapi.json", node.url())).header("if-none-match", tag);
-    assert_eq!(again.send().await.expect("an answer").status().as_u16(), 304);
+    assert_eq!(again.send().await.expect("a response").status().as_u16(), 304);
     let arguments = ["openapi", folder.to_str().expect("a path that is text")].map(str::to_owned);
     let mut printed = cloudlysis("openapi", &arguments, world.dir());
     assert_eq!(printed.exit().await.code(), Some(0), "{}", printed.log());

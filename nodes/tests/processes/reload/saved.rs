@@ -88,7 +88,7 @@ impl School {
 
     async fn command(&self, id: &str, name: &'static str, payload: Value) -> u16 {
         let command = Command::new("", "booking", id, name).with(payload);
-        self.shop.try_command(&command).await.expect("an answer").status
+        self.shop.try_command(&command).await.expect("a response").status
     }
 
     /// Waits until the row of a booking has this value.
@@ -130,7 +130,7 @@ async fn saved_commands_and_views_are_used() {
 
     fs::remove_file(school.folder.join("projections/cancelled.yaml")).expect("removed");
     school.prints("changed: projection cancelled (removed) in ", 1).await;
-    let answer = school.shop.answer("/v1/query/cancelled/b-1").await.expect("an answer");
+    let answer = school.shop.answer("/v1/query/cancelled/b-1").await.expect("a response");
     assert_eq!((answer.status, answer.problem()), (404, "unknown_view"));
 }
 
@@ -214,7 +214,7 @@ async fn requests_during_reloads_are_answered() {
             let id = format!("b-{client}-{count}");
             assert_eq!(school.command(&id, "request", json!({ "course": "pottery" })).await, 202, "{id}");
             assert_eq!(school.command(&id, "accept", json!({})).await, 202, "{id}");
-            let answer = school.shop.answer("/v1/query/bookings?limit=1").await.expect("an answer");
+            let answer = school.shop.answer("/v1/query/bookings?limit=1").await.expect("a response");
             assert_eq!(answer.status, 200, "{answer:?}");
             count += 1;
         }

@@ -106,7 +106,7 @@ pub(crate) async fn a_trace_contains_a_command_and_its_effects(world: World) {
     let request = reqwest::Client::new().post(format!("{}/v1/commands/order/o-1", node.url())).json(&body);
     let request = request.header("x-tenant-id", "acme").header("x-correlation-id", "c-1");
     let response = request.header("traceparent", format!("00-{TRACE}-{CALLER}-01")).send().await;
-    assert_eq!(response.expect("an answer").status().as_u16(), 202);
+    assert_eq!(response.expect("a response").status().as_u16(), 202);
     shop.order_becomes("acme", "o-1", "shipped").await;
     node.terminate();
     assert_eq!(node.exit().await.code(), Some(0), "{}", node.log());

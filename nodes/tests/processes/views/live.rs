@@ -15,7 +15,7 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) async fn open(request: RequestBuilder) -> Self {
-        let response = request.header("accept", "text/event-stream").send().await.expect("an answer");
+        let response = request.header("accept", "text/event-stream").send().await.expect("a response");
         assert_eq!(response.headers()["content-type"], "text/event-stream", "{response:?}");
         Self { response, unread: String::new(), last_id: String::new() }
     }
@@ -60,7 +60,7 @@ pub(crate) async fn a_live_query_follows_its_filter_and_resumes(world: World) {
             "/v1/query/stock_level/{sku}?wait_ms=20000&at_least={}",
             position.as_str().expect("a position")
         );
-        assert_eq!(shop.get_as(tenant, &path).await.expect("an answer").status, 200);
+        assert_eq!(shop.get_as(tenant, &path).await.expect("a response").status, 200);
     };
     let (url, query) = (
         format!("{}/v1/query/stock_level", fleet.gateway.url()),
@@ -95,7 +95,7 @@ pub(crate) async fn a_live_query_follows_its_filter_and_resumes(world: World) {
     assert_eq!(reader.next().await, ["refetch", "upsert mug {on_hand:4}"]);
     fleet.projection.kill();
     let resumed = request().header("accept", "text/event-stream").header("last-event-id", &reader.last_id);
-    let first = resumed.send().await.expect("an answer").chunk().await.expect("a body").unwrap_or_default();
+    let first = resumed.send().await.expect("a response").chunk().await.expect("a body").unwrap_or_default();
     assert!(first.starts_with(b"event: problem\n"), "a browser gives up after an HTTP error: {first:?}");
     fleet.projection.restart().await;
     assert_eq!(reader.next().await, ["refetch", "upsert mug {on_hand:4}"]);

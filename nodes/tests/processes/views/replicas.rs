@@ -22,7 +22,7 @@ pub(crate) async fn a_replica_that_cannot_apply_events_reports_its_lag_and_is_le
     until_idle(&replica).await;
     until_idle(&fleet.projection).await;
     let query = async |view: &str, arguments: Value| {
-        shop.post_as("acme", &format!("/v1/query/{view}"), arguments.to_string()).await.expect("an answer")
+        shop.post_as("acme", &format!("/v1/query/{view}"), arguments.to_string()).await.expect("a response")
     };
     let position = shop.accepted(&Command::place("acme", "o-1")).await.body["position"].take();
     assert_eq!(

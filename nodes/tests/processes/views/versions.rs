@@ -38,7 +38,8 @@ async fn order_and_query(shop: &Shop, orders: &Cell<u64>) {
             "sort=-status&limit=1000&count=true&wait_ms=30000&at_least={}",
             latest.expect("a position")
         );
-        let page = shop.get_as("acme", &format!("/v1/query/order_summary?{query}")).await.expect("an answer");
+        let page =
+            shop.get_as("acme", &format!("/v1/query/order_summary?{query}")).await.expect("a response");
         orders.set(orders.get() + 1);
         assert_eq!((page.status, page.body["count"].as_u64()), (200, Some(orders.get())), "{page:?}");
         for row in page.body["rows"].as_array().expect("rows") {

@@ -16,7 +16,7 @@
 //! even if several nodes own the same aggregate.
 //!
 //! A caller that acts on refusals, like a saga, can ask for them to be recorded. Then the refusal is appended like
-//! events and expects the same sequence. So two owners cannot answer one command differently (docs/decisions/0003).
+//! events and expects the same sequence. So two owners cannot answer one command differently (docs/internals/decisions/0003).
 //!
 //! A command may have a precondition on the version of the aggregate. It is checked on the state on which the command
 //! is decided. As the append expects the sequence of that state, nothing can change in between. If a command id comes

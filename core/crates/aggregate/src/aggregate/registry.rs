@@ -5,7 +5,7 @@ cloudlysis_machine::register! {
         AGG_1 = "INV-AGG-1", "the versions of an aggregate are contiguous from one";
         AGG_2 = "INV-AGG-2", "a command id has one outcome";
         AGG_3 = "INV-AGG-3", "after an unknown append or a conflict, the stream is read before deciding again";
-        AGG_4 = "INV-AGG-4", "attempts and queues are limited, and the caller always gets an answer";
+        AGG_4 = "INV-AGG-4", "attempts and queues are limited, and the caller always gets a response";
         AGG_5 = "INV-AGG-5", "a history that cannot be read is never skipped, and never treated as a refusal; its commands wait until it can be read, or until an operator accepts the missing events";
         AGG_6 = "INV-AGG-6", "the stored state equals the fold of the stream up to its last sequence, under the definition that it names; nothing is decided on the state of another definition";
         AGG_7 = "INV-AGG-7", "a refusal is decided only on a state read from the stream after the command arrived";
@@ -17,7 +17,7 @@ cloudlysis_machine::register! {
 
     faults: InjectedFault {
         AGGREGATE_CONFLICT_IS_FOREIGN = "AggregateConflictIsForeign", "after a conflict, an aggregate does not check whether its own events were stored";
-        AGGREGATE_FORGET_UNANSWERED = "AggregateForgetUnanswered", "a command is reported as not done although an earlier append had no answer";
+        AGGREGATE_FORGET_UNANSWERED = "AggregateForgetUnanswered", "a command is reported as not done although an earlier append had no response";
         AGGREGATE_NO_EXPECTATION = "AggregateNoExpectation", "an append does not send the sequence it expects";
         AGGREGATE_REFUSE_UNVERIFIED = "AggregateRefuseUnverified", "a refusal is decided on the state in the store, without reading the stream";
         AGGREGATE_REFUSAL_NOT_RECORDED = "AggregateRefusalNotRecorded", "a refusal that a saga acts on is not stored in the stream";
@@ -36,14 +36,14 @@ cloudlysis_machine::register! {
 
     marks: Mark {
         AGGREGATE_DEFERRED = "aggregate_deferred", "a command waited because its tenant had used up its time slice";
-        AGGREGATE_DUPLICATE = "aggregate_duplicate", "a command id that was already answered got the same answer";
+        AGGREGATE_DUPLICATE = "aggregate_duplicate", "a command id that already had a response got the same response";
         AGGREGATE_CONFLICT = "aggregate_conflict", "another writer appended first: the command was decided again";
-        AGGREGATE_FOUND_OWN = "aggregate_found_own", "after an append without an answer, our own events were found in the stream";
-        AGGREGATE_UNKNOWN = "aggregate_unknown", "an append had no answer";
+        AGGREGATE_FOUND_OWN = "aggregate_found_own", "after an append without a response, our own events were found in the stream";
+        AGGREGATE_UNKNOWN = "aggregate_unknown", "an append had no response";
         AGGREGATE_GAVE_UP = "aggregate_gave_up", "the attempts for a command ran out and its outcome stayed unknown";
         AGGREGATE_BUSY = "aggregate_busy", "a command was refused because a queue was full";
         AGGREGATE_VERIFIED = "aggregate_verified", "a refusal was decided again on the state read from the stream";
-        AGGREGATE_STALE = "aggregate_stale", "the answer to an earlier attempt was ignored";
+        AGGREGATE_STALE = "aggregate_stale", "the response to an earlier attempt was ignored";
         AGGREGATE_UNREADABLE = "aggregate_unreadable", "an aggregate could not read its history: its commands wait until that is fixed";
         AGGREGATE_GAP_ACCEPTED = "aggregate_gap_accepted", "a history with missing events was read, because an operator had accepted them";
         AGGREGATE_DOUBTED = "aggregate_doubted", "the stream contradicted what was seen of it: the node checked it again";

@@ -7,7 +7,7 @@
 //!
 //! If a log loses its end, it always loses the last message that was seen. So one fingerprint is enough for everything
 //! before it. A gap in the middle changes the count of missing messages. Both are reliable while the stream has a
-//! leader. A log is rewritten only while it has none, and its readers notice that (docs/decisions/0007).
+//! leader. A log is rewritten only while it has none, and its readers notice that (docs/internals/decisions/0007).
 //!
 //! - INV-CONSUMER-6: the last message seen is still at its sequence, and no message before it was removed; or the
 //!   partition stops.

@@ -39,9 +39,9 @@ cloudlysis_machine::register! {
         CONSUMER_PULL_LOST = "gate_pull_lost", "no message and no heartbeat arrived for two heartbeats: the pull was given up";
         CONSUMER_LOST = "gate_consumer_lost", "the durable consumer was missing and was created again from the checkpoint";
         CONSUMER_TAIL_GAP = "gate_tail_gap", "a heartbeat named a later delivery than the last one received";
-        CONSUMER_BIND_UNKNOWN = "gate_bind_unknown", "a request to inspect or create a consumer had no answer and was retried";
+        CONSUMER_BIND_UNKNOWN = "gate_bind_unknown", "a request to inspect or create a consumer had no response and was retried";
         CONSUMER_MOVED = "gate_moved", "the leader of the consumer changed: the consumer was bound again, and its stream was checked";
-        CONSUMER_LOST_SIGHT = "gate_lost_sight", "a request to inspect the stream had no answer: the consumer was bound again";
+        CONSUMER_LOST_SIGHT = "gate_lost_sight", "a request to inspect the stream had no response: the consumer was bound again";
         CONSUMER_DOUBTED = "gate_doubted", "the stream contradicted what was seen of it: the consumer checked it again";
         CONSUMER_TENANT_JOINED = "gate_tenant_joined", "a tenant joined a partition that had already read later messages";
         CONSUMER_CAUGHT_UP = "gate_caught_up", "tenants that had joined caught up with the others";

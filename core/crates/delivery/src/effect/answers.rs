@@ -36,7 +36,7 @@ const OVERLOADED: [u16; 2] = [429, 503];
 
 /// Reason for manual action: the effect was refused after an attempt without an answer.
 const REFUSED_IN_DOUBT: &str =
-    "it was refused, but an earlier attempt had no answer and may have been carried out";
+    "it was refused, but an earlier attempt had no response and may have been carried out";
 
 /// Reason for manual action: the service asked to wait beyond the time limit.
 const RETRY_AFTER_TOO_LONG: &str = "its time limit ends before the time for which its service asked to wait";
@@ -57,7 +57,7 @@ fn describe_failure(
         }
         Outcome::Done(Answered { status, body, .. }) => format!("status {status}: {body}"),
         Outcome::Refused(NotSent { detail, .. }) => format!("not sent: {detail}"),
-        Outcome::Unknown => why.map_or_else(|| "no answer".to_owned(), |why| format!("no answer: {why}")),
+        Outcome::Unknown => why.map_or_else(|| "no response".to_owned(), |why| format!("no response: {why}")),
     })
 }
 

@@ -160,7 +160,7 @@ impl Effects {
 
         let Entry { tenant, command_id, row, .. } = entry;
         let payload = if let Some(size) = cloudlysis_machine::json::size_above(&payload, PAYLOAD_BYTES_MAX) {
-            json!({ "truncated": true, "bytes": size, "note": "the answer was too large" })
+            json!({ "truncated": true, "bytes": size, "note": "the response was too large" })
         } else {
             payload
         };

@@ -263,7 +263,7 @@ impl Effects {
                     detail: format!("`{}` is open but has no position", entry.command_id),
                 })?;
                 if !self.remove_from_queue(now, position) {
-                    let timeout = "retry after its answer or its timeout";
+                    let timeout = "retry after its response or its timeout";
                     return Ok(conflict(format!("a call of `{}` is in flight: {timeout}", row.effect)));
                 }
 

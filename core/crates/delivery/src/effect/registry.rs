@@ -6,11 +6,11 @@ cloudlysis_machine::register! {
         EFF_2 = "INV-EFF-2", "the idempotency key is the same in every attempt";
         EFF_3 = "INV-EFF-3", "an effect has at most one attempt in flight";
         EFF_4 = "INV-EFF-4", "an effect is settled once, and the same commit contains its result; an effect that needs attention changes only when an operator acts";
-        EFF_5 = "INV-EFF-5", "an attempt without an answer is recorded, and an at-most-once effect is not repeated after it, unless an operator says so";
+        EFF_5 = "INV-EFF-5", "an attempt without a response is recorded, and an at-most-once effect is not repeated after it, unless an operator says so";
         EFF_6 = "INV-EFF-6", "no attempt starts after the time limit of its effect";
         EFF_7 = "INV-EFF-7", "after a circuit breaker opens, each call to its upstream waits for a pause, until the upstream answers";
         EFF_8 = "INV-EFF-8", "the calls in flight, and the calls that start within a second, do not exceed the limits of their key";
-        EFF_9 = "INV-EFF-9", "a refusal after an attempt without an answer is not a definite refusal: the saga learns that the effect may have been carried out, or an operator decides";
+        EFF_9 = "INV-EFF-9", "a refusal after an attempt without a response is not a definite refusal: the saga learns that the effect may have been carried out, or an operator decides";
         EFF_10 = "INV-EFF-10", "if a service asks to wait, no attempt starts before that time is over";
         EFF_11 = "INV-EFF-11", "after a restore, an effect that may have been called since the backup is called only if an operator says so";
         EFF_12 = "INV-EFF-12", "a slow commit does not use up the time of an attempt";
@@ -24,11 +24,11 @@ cloudlysis_machine::register! {
     faults: InjectedFault {
         EFFECT_KEY_PER_ATTEMPT = "EffectKeyPerAttempt", "every attempt of an effect has its own idempotency key";
         EFFECT_FORGET_INTERRUPTED = "EffectForgetInterrupted", "a call that was interrupted by a crash is not counted as ambiguous";
-        EFFECT_RETRY_AT_MOST_ONCE = "EffectRetryAtMostOnce", "an at-most-once effect is repeated after an attempt without an answer";
+        EFFECT_RETRY_AT_MOST_ONCE = "EffectRetryAtMostOnce", "an at-most-once effect is repeated after an attempt without a response";
         EFFECT_RETRY_IN_DOUBT = "EffectRetryInDoubt", "an at-most-once effect that may have been carried out is repeated although no operator allowed it";
         EFFECT_SETTLE_UNTOLD = "EffectSettleUntold", "the saga does not learn the outcome of an effect that an operator settled";
-        EFFECT_ACCEPT_STALE = "EffectAcceptStale", "the answer to an earlier attempt settles the current one";
-        EFFECT_TRUST_REFUSAL = "EffectTrustRefusal", "a refusal after an attempt without an answer counts as definite";
+        EFFECT_ACCEPT_STALE = "EffectAcceptStale", "the response to an earlier attempt settles the current one";
+        EFFECT_TRUST_REFUSAL = "EffectTrustRefusal", "a refusal after an attempt without a response counts as definite";
         EFFECT_IGNORE_RETRY_AFTER = "EffectIgnoreRetryAfter", "a `Retry-After` of a service is ignored";
         EFFECT_FORGET_LEDGER = "EffectForgetLedger", "a redelivered effect command is executed again";
         EFFECT_PAUSE_IN_DOUBT = "EffectPauseInDoubt", "the row of an effect says that an attempt is in flight, although the effect waits for its next attempt";
@@ -50,16 +50,16 @@ cloudlysis_machine::register! {
 
     marks: Mark {
         EFFECT_DUPLICATE = "effect_duplicate", "a command whose effect was already known was not executed again";
-        EFFECT_RETRY_UNKNOWN = "effect_retry_unknown", "a call without an answer was retried under the same idempotency key";
+        EFFECT_RETRY_UNKNOWN = "effect_retry_unknown", "a call without a response was retried under the same idempotency key";
         EFFECT_RESUMED = "effect_resumed", "a call that was interrupted by a restart was continued under the same idempotency key";
-        EFFECT_STALE = "effect_stale", "the answer to an earlier attempt was ignored";
+        EFFECT_STALE = "effect_stale", "the response to an earlier attempt was ignored";
         EFFECT_REFUSED_IN_DOUBT = "effect_refused_in_doubt", "an effect was refused after an attempt that may have been carried out";
         EFFECT_ASKED_TO_WAIT = "effect_asked_to_wait", "an upstream asked to wait before the next call";
         EFFECT_UNAUTHORIZED = "effect_unauthorized", "a service did not accept the credentials of a call, and the effect waited for new ones";
-        EFFECT_NEEDS_ATTENTION = "effect_parked", "an effect ran out of attempts, or may not be repeated, and needs manual action";
-        EFFECT_RETRIED_BY_HAND = "effect_retried_by_hand", "an operator retried an effect that needed manual action";
+        EFFECT_NEEDS_ATTENTION = "effect_parked", "an effect ran out of attempts, or may not be repeated, and is parked";
+        EFFECT_RETRIED_BY_HAND = "effect_retried_by_hand", "an operator retried a parked effect";
         EFFECT_SETTLED_BY_HAND = "effect_settled_by_hand", "an operator settled an effect";
-        EFFECT_OUT_OF_TIME = "effect_out_of_time", "an effect was not done within its time limit and needs manual action";
+        EFFECT_OUT_OF_TIME = "effect_out_of_time", "an effect was not done within its time limit and is parked";
         EFFECT_CIRCUIT_OPENED = "effect_circuit_opened", "an upstream failed too often, and its circuit breaker opened";
         EFFECT_PROBED = "effect_probed", "one call was sent to check whether an upstream answers again";
         EFFECT_HELD = "effect_held", "an effect waited because the circuit breaker of its upstream was open";

@@ -53,11 +53,12 @@ impl Failure {
     /// The cause of the dead letter, if this was the last attempt of an entry.
     fn cause(&self, enqueued_at: Wall) -> Cause {
         let result = match self {
-            Self::NoAnswer => "had no answer",
+            Self::NoAnswer => "had no response",
             Self::NotNow => "was refused temporarily",
             Self::Command(error) => return Cause { kind: COMMAND_FAILED.into(), detail: error.clone() },
         };
-        let detail = format!("no definite answer since {}: the last attempt {result}", enqueued_at.rfc3339());
+        let detail =
+            format!("no definite response since {}: the last attempt {result}", enqueued_at.rfc3339());
         Cause { kind: "given_up".into(), detail }
     }
 }

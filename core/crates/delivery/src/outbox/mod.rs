@@ -26,7 +26,7 @@
 //!
 //! The owner puts the relay on hold while it is not sure that the streams are the ones it knows. Then nothing is sent,
 //! and an answer that says that something is stored is ignored: it is evidence of the log in which the message is
-//! stored, and evidence of another log must not replace what is known (docs/decisions/0007).
+//! stored, and evidence of another log must not replace what is known (docs/internals/decisions/0007).
 //!
 //! Durable: the `outbox` rows, the tail. Derived on recovery: the number of rows, by tenant and target. Set by the
 //! owner after recovery: the blocked lanes. Lost on purpose: attempts, pauses, the order of the tenants.

@@ -3,7 +3,7 @@
 cloudlysis_machine::register! {
     invariants: Invariant {
         OUT_1 = "INV-OUT-1", "the entries of one lane are sent in order, one at a time";
-        OUT_2 = "INV-OUT-2", "an entry is removed only after a definite answer, or in the commit that stores it as a dead letter";
+        OUT_2 = "INV-OUT-2", "an entry is removed only after a definite response, or in the commit that stores it as a dead letter";
         OUT_3 = "INV-OUT-3", "the message id names the entry, not the attempt";
         OUT_4 = "INV-OUT-4", "at most `in_flight_max` entries are in flight, and at most `in_flight_tenant_max` of one tenant";
         OUT_5 = "INV-OUT-5", "positions only grow, and memory and table agree on them";
@@ -15,9 +15,9 @@ cloudlysis_machine::register! {
 
     faults: InjectedFault {
         OUTBOX_TAIL_NOT_PERSISTED = "OutboxTailNotPersisted", "the outbox forgets its tail when it is empty, and reuses positions";
-        OUTBOX_DELETE_ON_UNKNOWN = "OutboxDeleteOnUnknown", "the outbox removes an entry without an answer";
+        OUTBOX_DELETE_ON_UNKNOWN = "OutboxDeleteOnUnknown", "the outbox removes an entry without a response";
         OUTBOX_FRESH_ID_PER_ATTEMPT = "OutboxFreshIdPerAttempt", "every attempt has its own message id, and does not expect to be the first on its subject";
-        OUTBOX_ACCEPT_STALE = "OutboxAcceptStale", "the outbox accepts the answer to an earlier attempt for the current one";
+        OUTBOX_ACCEPT_STALE = "OutboxAcceptStale", "the outbox accepts the response to an earlier attempt for the current one";
         OUTBOX_CONFLICT_IS_FOREIGN = "OutboxConflictIsForeign", "the outbox retries an entry after a conflict without reading the message on the subject";
         OUTBOX_LANE_RUNS_ON = "OutboxLaneRunsOn", "later entries of a lane are sent although an earlier one was given up";
         OUTBOX_GIVES_UP_AT_ONCE = "OutboxGivesUpAtOnce", "an entry is given up before it was retried for the configured time";
@@ -37,15 +37,15 @@ cloudlysis_machine::register! {
     }
 
     marks: Mark {
-        OUTBOX_RETRY_UNKNOWN = "outbox_retry_unknown", "a request without an answer was retried under the same id";
+        OUTBOX_RETRY_UNKNOWN = "outbox_retry_unknown", "a request without a response was retried under the same id";
         OUTBOX_RETRY_BUSY = "outbox_retry_busy", "a request that was definitely not carried out was retried";
-        OUTBOX_STALE = "outbox_stale", "the answer to an earlier attempt was ignored";
+        OUTBOX_STALE = "outbox_stale", "the response to an earlier attempt was ignored";
         OUTBOX_FOUND_OWN = "outbox_found_own", "after a conflict, the message on the subject was our own earlier one";
         OUTBOX_FOREIGN = "outbox_foreign", "after a conflict, the message on the subject was not ours";
         OUTBOX_WINDOW_FULL = "outbox_window_full", "the outbox had too many entries in memory: a new one waited on disk";
         OUTBOX_LANE_BLOCKED = "outbox_lane_blocked", "an entry waited for an earlier one of its lane";
         OUTBOX_GAVE_UP = "outbox_gave_up", "an entry failed or was retried for too long, and became a dead letter";
         OUTBOX_LET_GO = "outbox_let_go", "an entry that had been given up was sent again because an operator replayed it";
-        OUTBOX_HELD = "outbox_held", "an answer arrived before the streams were verified: the entry was kept";
+        OUTBOX_HELD = "outbox_held", "a response arrived before the streams were verified: the entry was kept";
     }
 }

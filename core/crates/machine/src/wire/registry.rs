@@ -4,7 +4,7 @@ crate::register! {
     invariants: Invariant {
         WIR_1 = "INV-WIR-1", "a subject that is built from a route parses back to the same route";
         WIR_2 = "INV-WIR-2", "an envelope that contradicts its subject is refused";
-        ANS_1 = "INV-ANS-1", "an outcome is definite only if an answer proves it";
+        ANS_1 = "INV-ANS-1", "an outcome is definite only if a response proves it";
     }
 
     faults: InjectedFault {

@@ -110,7 +110,7 @@ pub(super) fn computed_key(key: &Expression, command: &Value, gas: &mut Gas) -> 
             exact::whole(&number).map_or_else(|| number.to_string(), |whole| whole.to_string())
         }
         other @ (Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_)) => {
-            let detail = format!("the result is {other}, but must be text or a number");
+            let detail = format!("the result is {other}, but must be a string or a number");
             return Err(ProgramError::Output { detail });
         }
     };

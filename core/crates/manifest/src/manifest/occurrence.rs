@@ -103,7 +103,7 @@ impl ScheduleDef {
         let inputs = &[("occurrence", occurrence)];
         let output = |detail: String| ProgramError::Output { detail };
         let parse_id = |what: &str, value: &Value| {
-            let text = value.as_str().ok_or_else(|| output(format!("{what} is {value}, not text")))?;
+            let text = value.as_str().ok_or_else(|| output(format!("{what} is {value}, not a string")))?;
             EntityId::parse(text).map_err(|error| output(format!("{what}: {error}")))
         };
 

@@ -401,9 +401,9 @@ fn line(
 fn one_line(value: &Value, what: &str) -> Result<String, ProgramError> {
     match value.as_str() {
         Some(text) if !text.contains(['\r', '\n']) => Ok(text.to_owned()),
-        Some(_) | None => {
-            Err(ProgramError::Output { detail: format!("{what} is {value}, but must be one line of text") })
-        }
+        Some(_) | None => Err(ProgramError::Output {
+            detail: format!("{what} is {value}, but must be a string of one line"),
+        }),
     }
 }
 
@@ -426,7 +426,7 @@ fn check_header(node: &Node, protocol: Protocol, reader: &mut Reader<'_>) -> boo
     let (message, help) = match &node.value {
         Yaml::Text(text) if text.starts_with('=') => return true,
         Yaml::Text(text) if text.contains(['\r', '\n']) => {
-            ("a header must be one line of text".to_owned(), "remove the line breaks".to_owned())
+            ("a header must be a string of one line".to_owned(), "remove the line breaks".to_owned())
         }
         Yaml::Text(text) => match text.chars().find(|c| !is_allowed(*c)) {
             Some(c) => {
@@ -437,11 +437,11 @@ fn check_header(node: &Node, protocol: Protocol, reader: &mut Reader<'_>) -> boo
         },
         Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) => {
             let help = format!("write it as text: \"{}\"", node.to_json());
-            (format!("the value of a header must be text, but this is {}", node.kind()), help)
+            (format!("the value of a header must be a string, but this is {}", node.kind()), help)
         }
         Yaml::Null | Yaml::List(_) | Yaml::Map(_) => {
-            let help = "use text, or an expression that returns text".to_owned();
-            (format!("the value of a header must be text, but this is {}", node.kind()), help)
+            let help = "use a string, or an expression that returns one".to_owned();
+            (format!("the value of a header must be a string, but this is {}", node.kind()), help)
         }
     };
     reader.error(node.span, message, Some(help));
@@ -491,7 +491,10 @@ fn check_subject(subject: &str) -> Result<(), TargetError> {
 fn check_url(url: &str) -> Result<(), TargetError> {
     let invalid = |message: String, help: &str| Err(TargetError { message, help: help.to_owned() });
     if url.contains(char::is_control) {
-        return invalid("a URL must be one line of text".into(), "remove line breaks and control characters");
+        return invalid(
+            "a URL must be a string of one line".into(),
+            "remove line breaks and control characters",
+        );
     }
     let Some((scheme, _)) = url.split_once("://") else {
         return invalid(format!("`{url}` is not a URL"), "it must begin with `http://` or `https://`");

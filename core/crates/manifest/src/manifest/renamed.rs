@@ -332,7 +332,7 @@ on: { cart.added: { view_id: event.aggregate_id, project: { view: { type: = even
             ),
             ("{ added: { renamed_from: [put, put] } }", "`put` is already a former name of `added`"),
             ("{ added: { renamed_from: command_refused } }", "`command_refused` is reserved"),
-            ("{ added: { renamed_from: 7 } }", "expected text, found a number"),
+            ("{ added: { renamed_from: 7 } }", "expected a string, found a number"),
         ] {
             assert_eq!(load(events, VIEW).map(|app| app.name), Err(vec![message.to_owned()]), "{events}");
         }

@@ -76,7 +76,7 @@ impl SecretHeader {
         let text = text_with_secret(node)?;
         if text.starts_with('=') {
             let help =
-                Some("write the value of the header as text that contains `${secret:NAME}`".to_owned());
+                Some("write the value of the header as a string that contains `${secret:NAME}`".to_owned());
             reader.error(node.span, "a secret cannot be used in an expression".into(), help);
             return None;
         }

@@ -155,7 +155,7 @@ fn the_key_of_limits_is_an_expression() {
     let order = "key: \"= command.tenant_id + ':' + command.payload.order\",";
     assert_eq!(limits_key(order, "o-1"), "acme:o-1");
     assert!(limits_key(order, &"x".repeat(256)).contains("261 bytes; at most 256 are allowed"));
-    assert!(limits_key("key: = command.payload,", "o-1").contains("must be text or a number"));
+    assert!(limits_key("key: = command.payload,", "o-1").contains("must be a string or a number"));
     assert!(limits_key("key: = command.payload.card,", "o-1").contains("card"));
 }
 
@@ -265,7 +265,7 @@ fn errors_in_manifests_are_reported() {
         (
             "effects/e.yaml",
             "effect: e\nhttp: { method: GET, url: http://127.0.0.1:7070/x }\ntimeout_ms: soon\n",
-            "whole number",
+            "integer",
         ),
         (
             "effects/e.yaml",
@@ -275,7 +275,7 @@ fn errors_in_manifests_are_reported() {
         (
             "effects/e.yaml",
             "effect: e\nhttp: { method: GET, url: http://127.0.0.1:7070/x }\nretry: { total_ms_max: 0 }\n",
-            "@0: expected a whole number from 1 to 2592000000",
+            "@0: expected an integer from 1 to 2592000000",
         ),
         (
             "effects/e.yaml",
@@ -286,12 +286,12 @@ fn errors_in_manifests_are_reported() {
         (
             "effects/e.yaml",
             "effect: e\nbuiltin: {}\nlimits: { in_flight_max: 0 }\n",
-            "@0: expected a whole number from 1 to 10000",
+            "@0: expected an integer from 1 to 10000",
         ),
         (
             "effects/e.yaml",
             "effect: e\nbuiltin: {}\nlimits: { per_second: 0.5 }\n",
-            "@0.5: expected a whole number from 1 to 10000",
+            "@0.5: expected an integer from 1 to 10000",
         ),
         (
             "effects/e.yaml",

@@ -50,8 +50,8 @@ pub(super) fn check(node: &Node, text: &str, known: &[&str], reader: &mut Reader
     }
 
     let quoted = text.replace('\\', "\\\\").replace('\'', "\\'");
-    let help = format!("write `= {text}` for an expression, or `= '{quoted}'` for exactly this text");
-    reader.warning(node.span, format!("`{text}` is text, not an expression: `=` is missing"), Some(help));
+    let help = format!("write `= {text}` for an expression, or `= '{quoted}'` for exactly this string");
+    reader.warning(node.span, format!("`{text}` is a string, not an expression: `=` is missing"), Some(help));
 }
 
 /// Whether a text contains `variable.field`, with a field for which `field_exists` is true.

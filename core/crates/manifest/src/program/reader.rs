@@ -205,7 +205,7 @@ impl<'f> Reader<'f> {
         if let Yaml::Text(text) = &node.value {
             return Some(text.clone());
         }
-        self.error(node.span, format!("expected text, found {}", node.kind()), None);
+        self.error(node.span, format!("expected a string, found {}", node.kind()), None);
         None
     }
 
@@ -274,7 +274,7 @@ impl<'f> Reader<'f> {
         if let Some(int) = whole.filter(|int| (min..=max).contains(int)) {
             return Some(int);
         }
-        self.error(node.span, format!("expected a whole number from {min} to {max}"), None);
+        self.error(node.span, format!("expected an integer from {min} to {max}"), None);
         None
     }
 
@@ -308,18 +308,28 @@ pub struct Fields<'n> {
     span: Span,
     entries: &'n [(Key, Node)],
     known: Vec<&'static str>,
+    /// Earlier names of fields that were read. Messages do not suggest them.
+    aliases: Vec<&'static str>,
 }
 
 impl<'n> Fields<'n> {
     /// Starts reading an object; `what` describes it in messages.
     pub fn of(node: &'n Node, what: &'static str, reader: &mut Reader<'_>) -> Self {
-        Self { what, span: node.span, entries: reader.entries(node), known: Vec::new() }
+        Self { what, span: node.span, entries: reader.entries(node), known: Vec::new(), aliases: Vec::new() }
     }
 
     /// Reads a field that may be missing.
     pub fn optional(&mut self, name: &'static str) -> Option<&'n Node> {
         self.known.push(name);
         self.entries.iter().find(|(key, _)| key.text == name).map(|(_, value)| value)
+    }
+
+    /// Reads a field that may be missing, or may have its earlier name. It is an error to write both.
+    pub fn optional_with_alias(&mut self, name: &'static str, alias: &'static str) -> Option<&'n Node> {
+        self.optional(name).or_else(|| {
+            self.aliases.push(alias);
+            self.entries.iter().find(|(key, _)| key.text == alias).map(|(_, value)| value)
+        })
     }
 
     /// Allows a field whose value is read elsewhere, so that [`finish`](Self::finish) does not report it.
@@ -347,7 +357,7 @@ impl<'n> Fields<'n> {
     /// Adds an error for every field that was not read.
     pub fn finish(self, reader: &mut Reader<'_>) {
         for (key, _) in self.entries {
-            if self.known.contains(&key.text.as_str()) {
+            if self.known.iter().chain(&self.aliases).any(|name| *name == key.text) {
                 continue;
             }
             let help = match closest(&key.text, self.known.iter().copied()) {

@@ -52,8 +52,9 @@ fn check_refusal(node: &Node, reader: &mut Reader<'_>) {
             let is_cut_off_text = value.value == Yaml::Null && !REFUSAL.contains(&key.text.as_str());
             if is_cut_off_text {
                 // This is only a warning: the refusal itself works, and applications that contain such a text are in use.
-                let message = format!("`{}` was separated from the text before it, and is ignored", key.text);
-                let help = "a comma ends a text inside braces: put the text in quotes".to_owned();
+                let message =
+                    format!("`{}` was separated from the string before it, and is ignored", key.text);
+                let help = "a comma ends a string inside braces: put the string in quotes".to_owned();
                 reader.warning(key.span, message, Some(help));
             }
             !is_cut_off_text

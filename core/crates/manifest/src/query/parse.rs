@@ -91,7 +91,7 @@ impl<'t> Parser<'t> {
 
     fn expected(&self, what: &str) -> SyntaxError {
         match self.rest {
-            "" => self.error(&format!("expected {what}, but the text ends")),
+            "" => self.error(&format!("expected {what}, but the filter ends")),
             rest => self.error(&format!("expected {what}, found `{rest:.20}`")),
         }
     }
@@ -240,7 +240,7 @@ impl<'t> Parser<'t> {
         field.convert_like(function);
         let (tag, what) = match (field.function, &field.place) {
             (None, Place::Path(_)) | (Some(Function::Typed), _) => return Ok(()),
-            (None, Place::Id) | (Some(Function::LowerAscii), _) => (key::TEXT, "a text"),
+            (None, Place::Id) | (Some(Function::LowerAscii), _) => (key::TEXT, "a string"),
             (None, Place::Seq) | (Some(Function::Decimal | Function::Size), _) => (key::NUMBER, "a number"),
             (Some(Function::Timestamp), _) => (key::TIME, "`timestamp(\"…\")`"),
         };
@@ -256,7 +256,7 @@ impl<'t> Parser<'t> {
         self.close("[", ())?;
         let mut keys = self.items(|parser| match parser.operand()? {
             Operand::Constant(key, function) => parser.match_types(&mut field, &key, function).map(|()| key),
-            Operand::Field(_) => Err(parser.error("a list can only have constants; a text needs quotes")),
+            Operand::Field(_) => Err(parser.error("a list can only have constants; a string needs quotes")),
         })?;
         keys.sort_unstable();
         keys.dedup();
@@ -301,7 +301,7 @@ impl<'t> Parser<'t> {
                     let example =
                         if function == Function::Timestamp { "2026-12-24T18:00:00Z" } else { "12.50" };
                     return Err(
-                        self.error(&format!("`{}` needs a text such as \"{example}\"", function.name()))
+                        self.error(&format!("`{}` needs a string such as \"{example}\"", function.name()))
                     );
                 }
                 Operand::Constant(key, Some(function))
@@ -364,7 +364,7 @@ impl<'t> Parser<'t> {
 
             // CEL writes unsigned numbers with a suffix: `5u`.
             key::number(number.strip_suffix(['u', 'U']).unwrap_or(number), &mut key)
-                .ok_or_else(|| self.expected("a decimal number, or a text in quotes"))?;
+                .ok_or_else(|| self.expected("a decimal number, or a string in quotes"))?;
             self.take(number);
         } else {
             let words = [("null", &[key::NULL][..]), ("false", &[key::BOOL, 0]), ("true", &[key::BOOL, 1])];
@@ -379,13 +379,13 @@ impl<'t> Parser<'t> {
         let quote = chars
             .next()
             .filter(|c| matches!(c, '"' | '\''))
-            .ok_or_else(|| self.expected("a text in quotes"))?;
+            .ok_or_else(|| self.expected("a string in quotes"))?;
 
         // Collect UTF-16, because JSON can write one character as two escapes (a surrogate pair).
         let mut units = Vec::new();
-        let invalid = "the text has an invalid escape after `\\`";
+        let invalid = "the string has an invalid escape after `\\`";
         loop {
-            let code = match chars.next().ok_or_else(|| self.error("the text has no closing quote"))? {
+            let code = match chars.next().ok_or_else(|| self.error("the string has no closing quote"))? {
                 '\\' => escaped(&mut chars).ok_or_else(|| self.error(invalid))?,
                 c if c == quote => break,
                 c => c.into(),

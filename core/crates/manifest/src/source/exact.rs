@@ -16,13 +16,13 @@ const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Inexact {
     /// The number would be infinite.
-    #[error("{written} is too large for a number: write it as text, in quotes")]
+    #[error("{written} is too large for a number: write it as a string, in quotes")]
     TooLarge {
         /// The number as it was written.
         written: String,
     },
     /// The number would be rounded to another whole number.
-    #[error("{written} does not fit into 64 bits and would become {kept}: write it as text, in quotes")]
+    #[error("{written} does not fit into 64 bits and would become {kept}: write it as a string, in quotes")]
     Rounded {
         /// The number as it was written.
         written: String,

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 /// The maximum size of a manifest, in bytes.
 pub const SOURCE_BYTES_MAX: usize = 1 << 20;
 /// `!` and `&` at the beginning of a value are YAML's tags and anchors.
-const NO_TAGS: &str = "anchors and tags are not supported in manifests: put a text that begins with `!`, `&` or `*` into quotes";
+const NO_TAGS: &str = "anchors and tags are not supported in manifests: put a string that begins with `!`, `&` or `*` into quotes";
 const DEPTH_MAX: usize = 48;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -79,7 +79,7 @@ impl Node {
             Yaml::Null => "nothing",
             Yaml::Bool(_) => "a boolean",
             Yaml::Int(_) | Yaml::Float(_) => "a number",
-            Yaml::Text(_) => "text",
+            Yaml::Text(_) => "a string",
             Yaml::List(_) => "a list",
             Yaml::Map(_) => "an object",
         }
@@ -294,7 +294,7 @@ impl<'s> Tree<'s> {
 
             let key_span = self.span(mark);
             let Event::Scalar(text, ..) = event else {
-                return self.refuse(key_span, "a key must be text");
+                return self.refuse(key_span, "a key must be a string");
             };
             let key = Key { span: key_span, text: text.into_owned() };
             if key.text == "<<" {
@@ -324,7 +324,7 @@ fn resolve(text: &str) -> Result<Yaml, (String, String)> {
         return Ok(Yaml::Text(text.to_owned()));
     }
 
-    let quotes = || format!("write `\"{text}\"` if it is text");
+    let quotes = || format!("write `\"{text}\"` if it is a string");
     for (prefix, radix) in [("0x", 16), ("0o", 8)] {
         let Some(digits) = text.strip_prefix(prefix) else { continue };
         if digits.is_empty() || !digits.chars().all(|c| c.is_digit(radix)) {
@@ -334,7 +334,7 @@ fn resolve(text: &str) -> Result<Yaml, (String, String)> {
             // Hexadecimal numbers are accepted. Octal ones are refused, because the prefix `0o` is new in YAML 1.2.
             Ok(int) if radix == 16 => Ok(Yaml::Int(int.into())),
             Ok(int) => {
-                let message = format!("`{text}` is {int} for some YAML parsers and text for others");
+                let message = format!("`{text}` is {int} for some YAML parsers and a string for others");
                 Err((message, format!("{}, or `{int}`", quotes())))
             }
             Err(_) => Err((format!("`{text}` does not fit into 64 bits"), quotes())),
@@ -421,14 +421,14 @@ mod tests {
             assert_eq!(Node::of_json(&root.to_json()).to_json(), root.to_json(), "{text}");
         }
         for (text, message, help) in [
-            ("01234", "would lose its leading zeros", "write `\"01234\"` if it is text, or `1234`"),
+            ("01234", "would lose its leading zeros", "write `\"01234\"` if it is a string, or `1234`"),
             ("-007.5", "would lose its leading zeros", "or `-7.5`"),
             ("00", "would lose its leading zeros", "or `0`"),
             ("0o14", "is 12 for some YAML parsers", "or `12`"),
-            ("1e999", "too large for a number", "if it is text"),
-            ("18446744073709551616", "would become 18446744073709552000", "if it is text"),
-            ("12345678901234567890123", "does not fit into 64 bits", "if it is text"),
-            ("0x10000000000000000", "does not fit into 64 bits", "if it is text"),
+            ("1e999", "too large for a number", "if it is a string"),
+            ("18446744073709551616", "would become 18446744073709552000", "if it is a string"),
+            ("12345678901234567890123", "does not fit into 64 bits", "if it is a string"),
+            ("0x10000000000000000", "does not fit into 64 bits", "if it is a string"),
         ] {
             let error = parse("f", &source(text)).expect_err(text);
             assert!(error.message.contains(message), "{error}");
@@ -443,7 +443,7 @@ mod tests {
         fn numbers_never_change(text in "[+-]?[0-9]{1,25}") {
             let Ok(root) = parse("f", &format!("[{text}]")) else { return Ok(()) };
             let read = root.to_json()[0].clone();
-            let written = text.parse::<i128>().expect("a whole number").to_string();
+            let written = text.parse::<i128>().expect("an integer").to_string();
             let result = if read.is_f64() { read.as_f64().map(|value| value.to_string()) } else { Some(read.to_string()) };
             prop_assert_eq!(result, Some(written));
         }
@@ -457,7 +457,7 @@ mod tests {
             ("a: !!str 1\n", NO_TAGS),
             ("a: 1\n---\nb: 2\n", "a manifest must be one document: move the second one to its own file"),
             ("", "the file is empty"),
-            ("? [a]\n: b\n", "a key must be text"),
+            ("? [a]\n: b\n", "a key must be a string"),
         ] {
             assert_eq!(parse("f", source).expect_err(source).message, message, "{source:?}");
         }

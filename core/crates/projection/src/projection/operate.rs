@@ -145,7 +145,7 @@ impl Projection {
         let version = &self.versions[&to.name];
         let number = to.number;
         if let Some(failure) = version.failure {
-            return conflict(format!("version {number} cannot answer queries: {failure}"));
+            return conflict(format!("version {number} cannot serve queries: {failure}"));
         }
         if !version.is_complete() || !version.indexes.are_ready() {
             return conflict(format!("version {number} is still being built: `view ls` shows the progress"));

@@ -18,7 +18,7 @@ cloudlysis_machine::register! {
         PROJECTION_CLEARS_HALF = "ProjectionClearsHalf", "a crash ends the removal of a version's rows, and the remaining rows stay";
         PROJECTION_SHOWN_TOO_SOON = "ProjectionShownTooSoon", "a view counts as complete when its build begins";
         PROJECTION_KEEPS_OLD_ENTRY = "ProjectionKeepsOldEntry", "a changed row keeps its old entry in an index";
-        PROJECTION_PROMOTES_BEHIND = "ProjectionPromotesBehind", "a version is promoted although it is behind the one that answers queries";
+        PROJECTION_PROMOTES_BEHIND = "ProjectionPromotesBehind", "a version is promoted although it is behind the one that serves queries";
         PROJECTION_REACHES_DEAD_LETTER = "ProjectionReachesDeadLetter", "a position counts as reached although its event is a dead letter";
         PROJECTION_IGNORES_RESTORE = "ProjectionIgnoresRestore", "a position that a restore has lost is taken for a later event with its sequence";
         PROJECTION_FORGET_DROPPED = "ProjectionForgetDropped", "a dropped event is not recorded";
@@ -30,7 +30,7 @@ cloudlysis_machine::register! {
     marks: Mark {
         PROJECTION_DELETED = "projection_deleted", "a row was removed by the program of its view";
         PROJECTION_REPEATED = "projection_repeated", "events that a view had already applied arrived under another sequence";
-        PROJECTION_REBUILT = "projection_rebuilt", "another version of a view began to answer queries";
+        PROJECTION_REBUILT = "projection_rebuilt", "another version of a view began to serve queries";
         PROJECTION_REMOVED = "projection_removed", "a version of a view was removed, with its consumer";
         PROJECTION_DROPPED = "projection_dropped", "an operator dropped an event from a view";
         PROJECTION_GAP_ACCEPTED = "projection_gap_accepted", "an operator accepted missing events, and the events behind them were replayed";

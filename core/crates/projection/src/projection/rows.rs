@@ -152,7 +152,7 @@ impl<'r, 't> Run<'r, 't> {
             Some(id) => EntityId::parse(id).map_err(|error| failed("view_id", error.to_string()))?,
             // The program says that the event concerns no row.
             None if id.is_null() => return Ok(()),
-            None => return Err(failed("view_id", format!("{id} is not text"))),
+            None => return Err(failed("view_id", format!("{id} is not a string"))),
         };
 
         let update = match self.rows.entry(id) {

@@ -14,7 +14,7 @@ cloudlysis_machine::register! {
         DRAIN_CALLS_ON = "DrainCallsOn", "a stopped runner starts new calls";
         DRAIN_SENDS_ON = "DrainSendsOn", "the outbox still sends after the runner has reported its drain";
         TIMER_OVERTAKES_STREAM = "TimerOvertakesStream", "a timer fires although the streams are not read up to its time";
-        TIMER_OVERTAKES_OUTCOME = "TimerOvertakesOutcome", "a timer fires although a command of its instance has no answer";
+        TIMER_OVERTAKES_OUTCOME = "TimerOvertakesOutcome", "a timer fires although a command of its instance has no response";
         TIMER_OVERTAKES_DEAD_LETTER = "TimerOvertakesDeadLetter", "a timer fires although an event for its instance is a dead letter";
         MESSAGE_OVERTAKES_TIMER = "MessageOvertakesTimer", "a late message is applied before a timer that is overdue";
     }

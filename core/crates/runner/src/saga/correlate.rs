@@ -33,7 +33,7 @@ pub(crate) fn correlated(
     let correlation = match correlate.run(&[("event", &seen)], &mut Gas::new(gas_max)) {
         Ok(Value::Null) => return Ok(None),
         Ok(Value::String(id)) => EntityId::parse(&id).map_err(|error| failure(error.to_string()))?,
-        Ok(other) => return Err(failure(format!("{other} is not text"))),
+        Ok(other) => return Err(failure(format!("{other} is not a string"))),
         Err(error) => return Err(failure(error.to_string())),
     };
 

@@ -76,7 +76,7 @@ impl Aggregates {
             let tail =
                 load::tail(&self.broker, &inspection.subject, inspection.next_seq(), MESSAGES_AT_ONCE).await;
             let Outcome::Done(tail) = tail else {
-                let detail = "the broker did not answer; retry the request";
+                let detail = "the broker did not respond; retry the request";
                 return Err(AdminError::new(Kind::Unavailable, "broker_away", detail));
             };
 

@@ -176,7 +176,7 @@ impl Effects {
         match self.broker.api(&endpoint, &request).await {
             ApiAnswer::Ok(info) => Ok(info),
             ApiAnswer::Error(error) => Err(AdminError::unreadable(error.description)),
-            ApiAnswer::NoAnswer => Err(AdminError::unreadable("the broker does not answer")),
+            ApiAnswer::NoAnswer => Err(AdminError::unreadable("the broker does not respond")),
         }
     }
 

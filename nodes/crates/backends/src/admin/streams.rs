@@ -16,7 +16,7 @@ pub(super) async fn message(
             Err(AdminError::new(Kind::BrokerRefused, "broker_refused", error.description))
         }
         ApiAnswer::NoAnswer => {
-            let detail = "the broker did not answer; retry the request";
+            let detail = "the broker did not respond; retry the request";
             Err(AdminError::new(Kind::Unavailable, "broker_away", detail))
         }
     }

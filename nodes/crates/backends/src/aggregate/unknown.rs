@@ -122,7 +122,7 @@ pub async fn follow(broker: JetStreamClient, mut app: watch::Receiver<Arc<App>>,
 async fn warn(broker: JetStreamClient, app: Arc<App>, stored_types: BTreeMap<(Name, Name), u64>) {
     let mut found = UnknownEventTypes::default();
     if sample(&broker, &app, &stored_types, &mut found).await.is_none() {
-        tracing::debug!("the broker does not answer; unknown event types were not searched for");
+        tracing::debug!("the broker does not respond; unknown event types were not searched for");
     }
     for (kind, event, Example { tenant, id, seq }) in found.iter() {
         tracing::warn!(

@@ -98,7 +98,7 @@ pub fn problem(status: &Status) -> Problem {
             Kind::new(StatusCode::GATEWAY_TIMEOUT, "query_timeout").problem("the query took too long")
         }
         Code::Unimplemented => {
-            DECLINED.problem("the projection node is of an earlier release, and cannot answer this query")
+            DECLINED.problem("the projection node is of an earlier release, and cannot serve this query")
         }
         _ => DECLINED.problem("the projection node is not available"),
     }

@@ -34,7 +34,7 @@ pub(super) enum Failure {
     NotSent(String),
     #[error("the connection was lost: {0}")]
     Lost(String),
-    #[error("no answer before the deadline")]
+    #[error("no response before the deadline")]
     TimedOut,
 }
 
@@ -60,7 +60,7 @@ pub(super) fn frame(message: &[u8]) -> Bytes {
 }
 
 fn unreadable() -> Status {
-    Status::internal("the answer of the node cannot be read")
+    Status::internal("the response of the node cannot be read")
 }
 
 /// The message in a frame. The frame must be uncompressed, and have exactly the length in its prefix.
@@ -125,7 +125,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 fn reply(status: StatusCode, last: &HeaderMap, body: Bytes) -> Result<Reply, Failure> {
     // `tonic` panics if the details are not Base64.
     if last.get(Status::GRPC_STATUS_DETAILS).is_some_and(|details| BASE64.decode(details).is_err()) {
-        return Err(Failure::Lost("an answer with malformed status details".to_owned()));
+        return Err(Failure::Lost("a response with malformed status details".to_owned()));
     }
     match Status::from_header_map(last) {
         Some(status) if status.code() == Code::Ok => Ok(unframe(body)),
@@ -133,7 +133,7 @@ fn reply(status: StatusCode, last: &HeaderMap, body: Bytes) -> Result<Reply, Fai
         None if status == StatusCode::NOT_FOUND => {
             Ok(Err(Status::unimplemented("the node does not have this service")))
         }
-        None => Err(Failure::Lost(format!("an answer with HTTP status {status} and without a gRPC status"))),
+        None => Err(Failure::Lost(format!("a response with HTTP status {status} and without a gRPC status"))),
     }
 }
 
@@ -161,7 +161,7 @@ pub(super) async fn over_http2(
     while let Some(chunk) = chunks.data().await {
         let chunk = chunk.map_err(lost)?;
         if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-            return Ok(Err(Status::out_of_range("the answer of the node is too large")));
+            return Ok(Err(Status::out_of_range("the response of the node is too large")));
         }
         chunks.flow_control().release_capacity(chunk.len()).map_err(lost)?;
         body.extend_from_slice(&chunk);

@@ -159,7 +159,7 @@ fn describe(error: &Error) -> &'static str {
         ErrorKind::ExpiredSignature => "the token has expired (`exp`)",
         ErrorKind::ImmatureSignature => "the token is not valid yet (`nbf`)",
         ErrorKind::MissingRequiredClaim(claim) if claim == "exp" => "the token needs `exp`, as a number",
-        ErrorKind::MissingRequiredClaim(_) => "the token needs `sub`, as text",
+        ErrorKind::MissingRequiredClaim(_) => "the token needs `sub`, as a string",
         _ => "the token is malformed",
     }
 }

@@ -154,7 +154,7 @@ impl Client {
             if matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::GONE) {
                 self.discovered = None;
             }
-            return Err(format!("{} answered {}", url.path(), response.status()));
+            return Err(format!("{} returned {}", url.path(), response.status()));
         }
 
         let mut body = Vec::new();

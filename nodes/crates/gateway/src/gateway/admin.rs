@@ -46,7 +46,7 @@ pub(super) fn no_answer(status: &tonic::Status) -> Problem {
     Problem::new(
         StatusCode::GATEWAY_TIMEOUT,
         "outcome_unknown",
-        "the node did not answer; the outcome is unknown",
+        "the node did not respond; the outcome is unknown",
     )
     .retryable(1_000)
 }

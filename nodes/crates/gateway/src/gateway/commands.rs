@@ -82,7 +82,7 @@ pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Resp
     let outcome = match forward(incoming, tenant, message).await? {
         Ok(response) => response.outcome,
         Err(status) => {
-            tracing::warn!(command_id = %command_id, code = ?status.code(), "the aggregate node did not answer");
+            tracing::warn!(command_id = %command_id, code = ?status.code(), "the aggregate node did not respond");
             if status.code() == Code::InvalidArgument {
                 return Err(bad_request("invalid_request", status.message()));
             }

@@ -28,12 +28,12 @@ async fn ask<R: Report + DeserializeOwned>(node: Upstream, call: Call<'_>) -> Ve
     let error = match node.call("/node.admin.v1.NodeAdmin/Operate", &request, Retry::IfNotSent, call).await {
         Ok(OperateResponse { status: 200, body, .. }) => match serde_json::from_slice(&body) {
             Ok(Nodes { nodes }) => return nodes,
-            Err(error) => format!("its answer cannot be read: {error}"),
+            Err(error) => format!("its response cannot be read: {error}"),
         },
         Ok(OperateResponse { status, .. }) => {
-            format!("it answers with status {status}; it may be of an earlier release")
+            format!("it responds with status {status}; it may be of an earlier release")
         }
-        Err(status) => format!("no answer: {}", status.message()),
+        Err(status) => format!("no response: {}", status.message()),
     };
     vec![R::missing(node.name().unwrap_or_default().to_owned(), error)]
 }

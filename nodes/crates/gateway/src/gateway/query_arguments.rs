@@ -48,7 +48,7 @@ pub(super) async fn of_page(request: &Parts, body: Body) -> Result<ListRequest, 
                 }
                 Value::Array(_) | Value::Object(_) => None,
             };
-            let text = text.ok_or_else(|| invalid(format!("{name:.100}: expected a text or a number")))?;
+            let text = text.ok_or_else(|| invalid(format!("{name:.100}: expected a string or a number")))?;
             pairs.push((name, text));
         }
     }
@@ -61,7 +61,7 @@ fn read(pairs: impl Iterator<Item = (String, String)>) -> Result<ListRequest, Pr
     let mut seen = BTreeSet::new();
     for (name, text) in pairs {
         let expected = |what: &str| invalid(format!("{name}: expected {what}, found `{text:.40}`"));
-        let number = || text.parse::<u32>().map_err(|_| expected("a whole number within the limit"));
+        let number = || text.parse::<u32>().map_err(|_| expected("an integer within the limit"));
 
         match (name.as_str(), text.as_str()) {
             _ if !seen.insert(name.clone()) => return Err(invalid(format!("{name}: it is given twice"))),

@@ -43,7 +43,7 @@ async fn probe(upstreams: Upstreams) -> Findings {
 
     let mut findings = Findings::default();
     if results[..serving].iter().all(|(is_ready, _)| is_ready.is_none()) {
-        findings.not_ready.push("no aggregate node and no projection node answers".to_owned());
+        findings.not_ready.push("no aggregate node and no projection node responds".to_owned());
     }
     for (is_ready, node) in results {
         let Some(name) = node.name() else { continue };
@@ -51,7 +51,7 @@ async fn probe(upstreams: Upstreams) -> Findings {
         match is_ready {
             Some(true) => {}
             Some(false) => findings.warnings.push(format!("{name} is not ready")),
-            None => findings.warnings.push(format!("{name} does not answer")),
+            None => findings.warnings.push(format!("{name} does not respond")),
         }
     }
     findings

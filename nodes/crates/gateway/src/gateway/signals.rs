@@ -103,7 +103,7 @@ pub(super) async fn forward(
 /// Converts the error of a runner.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "all other gRPC codes mean that the runner is not available, or that there is no answer"
+    reason = "all other gRPC codes mean that the runner is not available, or that there is no response"
 )]
 fn problem(status: &Status) -> Problem {
     let busy = |reason: &str| {

@@ -81,7 +81,7 @@ fn add_view(view: &ProjectionDef, app: &App, arguments: &str, document: &mut Doc
     let list = json!({
         "operationId": list,
         "summary": format!("Read a page of the view `{name}`."),
-        "description": "With `Accept: text/event-stream`, the answer is a stream of the rows and their changes.",
+        "description": "With `Accept: text/event-stream`, the response is a stream of the rows and their changes.",
         "tags": [name],
         "parameters": OF_PAGE.iter().chain(&OF_ALL).copied().map(parameter).collect::<Value>(),
         "responses": responses(&page, &["unknown_view", "tenant_not_placed"]),

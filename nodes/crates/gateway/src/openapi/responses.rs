@@ -161,7 +161,7 @@ pub(super) fn schemas() -> Map<String, Value> {
 
     let accepted = json!({
         "type": "object",
-        "description": "The answer to an accepted command.",
+        "description": "The response to an accepted command.",
         "required": ["command_id", "duplicate", "stream_seq", "version"],
         "properties": {
             "command_id": text,
@@ -202,7 +202,7 @@ pub(super) fn schemas() -> Map<String, Value> {
 
     let signal = json!({
         "type": "object",
-        "description": "The answer to a stored signal.",
+        "description": "The response to a stored signal.",
         "required": ["duplicate", "signal_id", "stream_seq"],
         "properties": {
             "duplicate": { "type": "boolean", "description": "The same signal was stored before." },

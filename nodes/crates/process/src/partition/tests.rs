@@ -181,7 +181,7 @@ fn marks_that_need_manual_action_are_logged_once() {
     });
     let [line] = &log[..] else { panic!("{log:?}") };
     assert!(line.contains("WARN") && line.contains("times=2"), "{line}");
-    assert!(line.contains("needs manual action: see `effect ls --stage parked`"), "{line}");
+    assert!(line.contains("is parked: see `effect ls --stage parked`"), "{line}");
 }
 
 #[tokio::test]

@@ -43,7 +43,7 @@ impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Switch => f.write_str("`true` or `false`"),
-            Self::Text => write!(f, "text of 1 to {TEXT_BYTES_MAX} bytes"),
+            Self::Text => write!(f, "a string of 1 to {TEXT_BYTES_MAX} bytes"),
             Self::Broker => f.write_str(
                 "nats://host:port, several separated by commas, all with the same user and password, or token",
             ),
@@ -53,12 +53,12 @@ impl fmt::Display for Kind {
             Self::List => f.write_str("names separated by commas, or nothing"),
             Self::Origins => f.write_str("origins such as https://shop.example, without a path, separated by commas; or nothing"),
             Self::Replica => f.write_str("at most 48 letters, digits, `_` and `-`, or nothing"),
-            Self::Secret => f.write_str("a secret text, or nothing"),
+            Self::Secret => f.write_str("a secret string, or nothing"),
             Self::Choice(words) => {
                 let words: Vec<String> = words.iter().map(|word| format!("`{word}`")).collect();
                 f.write_str(&words.join(" or "))
             }
-            Self::Number { min, max } => write!(f, "a whole number from {min} to {max}"),
+            Self::Number { min, max } => write!(f, "an integer from {min} to {max}"),
         }
     }
 }

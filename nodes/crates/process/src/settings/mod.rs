@@ -302,7 +302,7 @@ fn check(node: NodeKind, layer_value: LayerValue) -> Result<(Key, Value, Origin)
 
     // `layers::environment` has put this character in place of bytes that are not UTF-8.
     if value.as_str().is_some_and(|text| text.contains(char::REPLACEMENT_CHARACTER)) {
-        let rule = "text in UTF-8".to_owned();
+        let rule = "a string in UTF-8".to_owned();
         return Err(Diagnostic::Conflict { name, value: allowed.without_secrets(&value), origin, rule });
     }
     if allowed.is_hidden(&value) {

@@ -174,11 +174,11 @@ fn an_invalid_value_is_reported_with_its_origin_and_the_allowed_values() {
     let diagnostic_of = |name, value| diagnostics(NodeKind::Runner, &flags(&[(name, value)])).concat();
     assert_eq!(
         diagnostic_of("consumer.batch", "0"),
-        "setting `consumer.batch` is 0 (flag); expected a whole number from 1 to 10000"
+        "setting `consumer.batch` is 0 (flag); expected an integer from 1 to 10000"
     );
     assert_eq!(
         diagnostic_of("consumer.batch", "many"),
-        "setting `consumer.batch` is \"many\" (flag); expected a whole number from 1 to 10000"
+        "setting `consumer.batch` is \"many\" (flag); expected an integer from 1 to 10000"
     );
     assert_eq!(
         diagnostic_of("adopt", "yes"),
@@ -188,7 +188,7 @@ fn an_invalid_value_is_reported_with_its_origin_and_the_allowed_values() {
         diagnostic_of("dispatch", "hand"),
         "setting `dispatch` is \"hand\" (flag); expected `commit` or `broker`"
     );
-    assert!(diagnostic_of("data", "").ends_with("expected text of 1 to 4096 bytes"));
+    assert!(diagnostic_of("data", "").ends_with("expected a string of 1 to 4096 bytes"));
     let (_dir, sources) = file("a.yaml", "gate:\n  batch: \"64\"\n");
     assert!(diagnostics(NodeKind::Runner, &sources)[0].contains("`consumer.batch` is \"64\" (file:"));
 }
@@ -371,7 +371,7 @@ fn credentials_for_the_broker_must_not_be_set_twice() {
 /// With `CLOUDLYSIS_WRITE_DOCS=1` this test writes the table.
 #[test]
 fn the_table_of_settings_in_the_documentation_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operations/settings.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/settings.md");
     let text = fs::read_to_string(&path).expect("the documentation");
     let (before, _) = text.split_once("| setting |").expect("a table");
     let expected = format!("{before}{}", shown::table());
@@ -380,7 +380,7 @@ fn the_table_of_settings_in_the_documentation_is_up_to_date() {
     } else {
         assert_eq!(
             text, expected,
-            "docs/operations/settings.md is outdated; run this test with CLOUDLYSIS_WRITE_DOCS=1 to update it"
+            "docs/reference/settings.md is outdated; run this test with CLOUDLYSIS_WRITE_DOCS=1 to update it"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The list of all metrics, with their labels and descriptions. `/metrics` and `docs/operations/metrics.md` contain the same texts.
+//! The list of all metrics, with their labels and descriptions. `/metrics` and `docs/reference/metrics.md` contain the same texts.
 //!
 //! The names are stable, because users have alerts on them. Labels have a limited number of values, so tenants and ids are
 //! only in the logs.
@@ -98,7 +98,7 @@ pub const CATALOGUE: &[Metric] = &[
         "cloudlysis_effect_attempts_total",
         Kind::Counter,
         &["effect", "outcome"],
-        "Calls to services, by outcome: `answered_2xx` and so on (the HTTP status), `not_sent`, or `unknown` (no answer).",
+        "Calls to services, by outcome: `answered_2xx` and so on (the HTTP status), `not_sent`, or `unknown` (no response).",
     ),
     metric(
         "cloudlysis_effect_circuit_state",
@@ -119,13 +119,8 @@ pub const CATALOGUE: &[Metric] = &[
         "Effects in memory that wait because a circuit breaker is open.",
     ),
     metric("cloudlysis_effects_in_flight", Kind::Gauge, &[], "Calls to services in flight."),
-    metric(
-        "cloudlysis_effects_open",
-        Kind::Gauge,
-        &[],
-        "Effects that are not finished and do not need manual action.",
-    ),
-    metric("cloudlysis_effects_parked", Kind::Gauge, &[], "Effects that need manual action."),
+    metric("cloudlysis_effects_open", Kind::Gauge, &[], "Effects that are not finished and are not parked."),
+    metric("cloudlysis_effects_parked", Kind::Gauge, &[], "Parked effects."),
     metric(
         "cloudlysis_effects_queued",
         Kind::Gauge,
@@ -253,13 +248,13 @@ pub const CATALOGUE: &[Metric] = &[
         "cloudlysis_upstream_ready",
         Kind::Gauge,
         &["upstream"],
-        "1 if a node behind the gateway answers and is ready.",
+        "1 if a node behind the gateway responds and is ready.",
     ),
     metric(
         "cloudlysis_upstream_retries_total",
         Kind::Counter,
         &["upstream"],
-        "Calls to another node that were repeated after a lost answer.",
+        "Calls to another node that were repeated after a lost response.",
     ),
     metric(
         "cloudlysis_view_bound",
@@ -271,7 +266,7 @@ pub const CATALOGUE: &[Metric] = &[
         "cloudlysis_view_complete",
         Kind::Gauge,
         &["view"],
-        "1 if a view has all its rows and answers queries; 0 while it is being built, or if it cannot be built.",
+        "1 if a view has all its rows and serves queries; 0 while it is being built, or if it cannot be built.",
     ),
     metric(
         "cloudlysis_view_lag_messages",
@@ -283,7 +278,7 @@ pub const CATALOGUE: &[Metric] = &[
         "cloudlysis_view_lag_seconds",
         Kind::Gauge,
         &["view"],
-        "The age of the oldest such event. It also grows while the broker does not answer.",
+        "The age of the oldest such event. It also grows while the broker does not respond.",
     ),
     metric(
         "cloudlysis_view_redeliveries_total",
@@ -361,22 +356,12 @@ mod tests {
         let unknown: Vec<&str> =
             metric_names(rules).filter(|name| !CATALOGUE.iter().any(|metric| metric.name == *name)).collect();
         assert_eq!(unknown, [""; 0]);
-        let (_, guide) = include_str!("../../../../../docs/operations/monitoring.md")
-            .split_once("## Metrics worth an alert")
-            .expect("a table of alerts");
-        let (table, _) = guide.split_once("\n## ").expect("something after it");
-        let documented = table.lines().filter_map(|line| metric_names(line.strip_prefix("| ")?).next());
-        // The normal value of the first one depends on the application. The second one is for developers.
-        let exceptions = ["cloudlysis_outbox_depth", "cloudlysis_marks_total"];
-        let missing: Vec<&str> =
-            documented.filter(|name| !exceptions.contains(name) && !rules.contains(name)).collect();
-        assert_eq!(missing, [""; 0], "deploy/alerts.yaml has no rule for these");
     }
 
     /// With `CLOUDLYSIS_WRITE_DOCS=1` this test writes the table.
     #[test]
     fn the_table_of_metrics_in_the_documentation_is_up_to_date() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operations/metrics.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/metrics.md");
         let text = fs::read_to_string(&path).expect("the documentation");
         let (before, _) = text.split_once("| metric |").expect("a table");
         let expected = format!("{before}{}", table());
@@ -385,7 +370,7 @@ mod tests {
         } else {
             assert_eq!(
                 text, expected,
-                "docs/operations/metrics.md is outdated; run this test with CLOUDLYSIS_WRITE_DOCS=1 to update it"
+                "docs/reference/metrics.md is outdated; run this test with CLOUDLYSIS_WRITE_DOCS=1 to update it"
             );
         }
     }

@@ -404,7 +404,7 @@ pub(crate) mod tests {
             &Outcome::Done(()),
         );
         let name = Name::parse("charge_card").expect("a name");
-        let outcome = Outcome::Done(Answered::new(201, json!("a secret answer")));
+        let outcome = Outcome::Done(Answered::new(201, json!("a secret response")));
         record_call_outcome(&effect(&tenant(), &name, 2, Some(&context)), &outcome);
     }
 

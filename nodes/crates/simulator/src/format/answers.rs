@@ -47,7 +47,7 @@ pub(crate) fn read(node: &Node, app: &App, reader: &mut Reader<'_>) -> BTreeMap<
 
 /// Reads one answer in one of the three forms in the header. `None` after an error, which `reader` has.
 fn answer(node: &Node, def: &EffectDef, reader: &mut Reader<'_>) -> Option<Answered> {
-    let mut fields = Fields::of(node, "answer", reader);
+    let mut fields = Fields::of(node, "response", reader);
     let succeeded = fields.optional("succeeded");
     let failed = fields.optional("failed");
     let status = fields.optional("status");
@@ -69,7 +69,7 @@ fn answer(node: &Node, def: &EffectDef, reader: &mut Reader<'_>) -> Option<Answe
             // A node that is no object has its error already.
             if matches!(node.value, Yaml::Map(_)) {
                 let help = "for example `{ succeeded: {} }` or `{ status: 503 }`".to_owned();
-                let message = "an answer has one of `succeeded`, `failed` and `status`".to_owned();
+                let message = "a response has one of `succeeded`, `failed` and `status`".to_owned();
                 reader.error(first_byte(node), message, Some(help));
             }
             return None;
@@ -87,7 +87,7 @@ fn usual_status(def: &EffectDef, meaning: Meaning, node: &Node, reader: &mut Rea
     let status = status_with(def, meaning);
     if status.is_none() {
         let message = format!("no status has this meaning for effect `{}`", def.name);
-        reader.error(first_byte(node), message, Some("write the answer with `status`".into()));
+        reader.error(first_byte(node), message, Some("write the response with `status`".into()));
     }
     status
 }

@@ -11,7 +11,7 @@
 //!   state: { booking/b-1: { status: booked } }
 //!   timers: [patience]                     # the pending ones, in order of time
 //!   dead_letters: 1                        # or a text for each cause that it must contain
-//!   manual_action: [charge]                # effects that only an operator can continue
+//!   parked: [charge]                       # effects that only an operator can continue
 //! ```
 
 use super::expected_types::{check_spelling, check_value};
@@ -56,6 +56,13 @@ impl Section {
         Self::ManualAction,
     ];
 
+    fn find_in<'n>(self, fields: &mut Fields<'n>) -> Option<&'n Node> {
+        if self == Self::ManualAction {
+            return fields.optional_with_alias(self.name(), "manual_action");
+        }
+        fields.optional(self.name())
+    }
+
     /// The name of the field.
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -68,7 +75,7 @@ impl Section {
             Self::State => "state",
             Self::Timers => "timers",
             Self::DeadLetters => "dead_letters",
-            Self::ManualAction => "manual_action",
+            Self::ManualAction => "parked",
         }
     }
 }
@@ -80,7 +87,7 @@ pub(crate) struct Expected(Vec<(Section, Node)>);
 impl Expected {
     pub(super) fn read(node: &Node, app: &App, reader: &mut Reader<'_>) -> Self {
         let mut fields = Fields::of(node, "`then`", reader);
-        let written = Section::ALL.map(|section| (section, fields.optional(section.name())));
+        let written = Section::ALL.map(|section| (section, section.find_in(&mut fields)));
         fields.finish(reader);
 
         let mut sections = Vec::new();

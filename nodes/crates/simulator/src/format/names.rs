@@ -18,7 +18,7 @@ pub(crate) fn parsed<T>(value: Result<T, IdError>, node: &Node, reader: &mut Rea
 pub(crate) fn id(node: &Node, reader: &mut Reader<'_>) -> Option<EntityId> {
     if let Yaml::Int(_) | Yaml::Float(_) = node.value {
         let help = format!("write `\"{}\"`", node.to_json());
-        reader.error(node.span, "an id must be text, but this is a number".into(), Some(help));
+        reader.error(node.span, "an id must be a string, but this is a number".into(), Some(help));
         return None;
     }
     let text = reader.text(node)?;

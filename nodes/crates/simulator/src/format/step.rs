@@ -8,7 +8,7 @@
 //! - signal: reservation.waive              # to a saga instance
 //!   id: b-1
 //! - schedule: nightly                      # fires one occurrence now
-//! - answer: { charge: { succeeded: {} } }  # as `effects` of a test, from now on; calls in flight are answered first
+//! - respond: { charge: { succeeded: {} } }  # as `effects` of a test, from now on; calls in flight are answered first
 //! - wait: 15m
 //! - until: 2026-06-02T02:30:00Z
 //! ```
@@ -28,8 +28,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// The fields that a step may have.
-const FIELDS: [&str; 10] =
-    ["command", "event", "signal", "schedule", "answer", "wait", "until", "id", "payload", "then"];
+const FIELDS: [&str; 11] =
+    ["command", "event", "signal", "schedule", "respond", "answer", "wait", "until", "id", "payload", "then"];
 
 /// The year 2500. The broker counts nanoseconds in 64 bits, which end in 2554.
 const LATEST: Wall = Wall::from_ms(16_725_225_600_000);
@@ -91,7 +91,7 @@ impl fmt::Display for Action {
             Self::Schedule { schedule } => write!(f, "schedule {schedule}"),
             Self::Answer { answers } => {
                 let effects: Vec<&str> = answers.keys().map(Name::as_str).collect();
-                write!(f, "answer {}", effects.join(", "))
+                write!(f, "respond {}", effects.join(", "))
             }
             Self::Wait { text, .. } => write!(f, "wait {text}"),
             Self::Until { at } => write!(f, "until {}", at.rfc3339()),
@@ -110,8 +110,11 @@ pub(crate) struct Parts<'n> {
 
 impl<'n> Parts<'n> {
     pub(crate) fn of(fields: &mut Fields<'n>) -> Self {
-        let actions = ["command", "event", "signal", "schedule", "answer", "wait", "until"]
-            .map(|name| (name, fields.optional(name)));
+        let actions =
+            ["command", "event", "signal", "schedule", "respond", "wait", "until"].map(|name| match name {
+                "respond" => (name, fields.optional_with_alias(name, "answer")),
+                _ => (name, fields.optional(name)),
+            });
         Self {
             actions,
             id: fields.optional("id"),
@@ -138,7 +141,7 @@ impl<'n> Parts<'n> {
             [] if has_unknown_field(node, &[&FIELDS[..], &TEST_FIELDS].concat()) => return None,
             [] => {
                 let help =
-                    "add `command`, `event`, `signal`, `schedule`, `answer`, `wait` or `until`".to_owned();
+                    "add `command`, `event`, `signal`, `schedule`, `respond`, `wait` or `until`".to_owned();
                 reader.error(first_byte(node), "this step does nothing".into(), Some(help));
                 return None;
             }
@@ -178,7 +181,7 @@ impl<'n> Parts<'n> {
                 let (schedule, _) = names::find("schedule", &text, &app.schedules, value.span, reader)?;
                 Action::Schedule { schedule }
             }
-            "answer" => Action::Answer { answers: answers::read(value, app, reader) },
+            "respond" => Action::Answer { answers: answers::read(value, app, reader) },
             "wait" => Action::Wait { ms: duration(word, value, reader)?, text: reader.text(value)? },
             _ => Action::Until { at: time(value, reader)? },
         })

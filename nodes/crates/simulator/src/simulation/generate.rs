@@ -261,7 +261,7 @@ impl<'s> Workload<'s> {
             Id::Shared => json!(self.rng.pick(&payloads::WORDS)),
             Id::Written(template) => fill("id", template, variables)?,
         };
-        let id = EntityId::parse(id.as_str().ok_or_else(|| format!("`id`: {id} is not text"))?);
+        let id = EntityId::parse(id.as_str().ok_or_else(|| format!("`id`: {id} is not a string"))?);
         let id = id.map_err(|error| format!("`id`: {error}"))?;
         variables.insert("id", json!(id));
 

@@ -6,7 +6,7 @@
 //!   requests:
 //!     - { command: order.place, id: o-1, tenant: acme, then: [{ command: order.cancel, id: o-1, after: 5ms }] }
 //!   faults:
-//!     - { fault: answer_lost, request: checkout/o-1/charge, attempt: 1, tenant: acme }
+//!     - { fault: response_lost, request: checkout/o-1/charge, attempt: 1, tenant: acme }
 //!     - { fault: crash_after_commit, node: runner, at: 12ms, for: 2s }
 //! ```
 

@@ -77,11 +77,11 @@ named_enum! {
         /// The request does not arrive.
         Lost = "lost",
         /// The work is done, but the answer does not arrive.
-        AnswerLost = "answer_lost",
+        AnswerLost = "response_lost" | "answer_lost",
         /// The work is done late.
         Slow = "slow",
         /// The work is done, and the answer is late.
-        AnswerLate = "answer_late",
+        AnswerLate = "response_late" | "answer_late",
         /// The service refuses the call.
         Refused = "refused",
         /// Status 503, and nothing is done.

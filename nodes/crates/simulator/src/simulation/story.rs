@@ -189,7 +189,7 @@ impl InstanceStory {
                 cause.push_str(&format!(" for {}", flow::line(&event["item"])));
             }
             if event["in_doubt"] == true {
-                cause.push_str(" (in doubt: an earlier attempt had no answer)");
+                cause.push_str(" (in doubt: an earlier attempt had no response)");
             }
         }
 

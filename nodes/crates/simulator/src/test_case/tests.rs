@@ -75,7 +75,7 @@ fn an_answer_has_a_status_that_means_the_same_for_the_effect() {
 
 #[test]
 fn errors_point_at_the_mistake_and_propose_a_correction() {
-    let known = "test, simulation, tenant, at, given, effects, steps, command, event, signal, schedule, answer, wait, until, id, payload, then";
+    let known = "test, simulation, tenant, at, given, effects, steps, command, event, signal, schedule, respond, wait, until, id, payload, then";
     for (fields, error) in [
         ("comand: booking.book", "comand: unknown field `comand` in this test (did you mean `command`?)"),
         ("xyz: 1", &format!("xyz: unknown field `xyz` in this test (allowed: {known})")),
@@ -96,7 +96,7 @@ fn errors_point_at_the_mistake_and_propose_a_correction() {
         ),
         ("schedule: nightly", "nightly: unknown schedule `nightly` (the application defines none)"),
         ("command: booking.book", "{: `id` is missing from this step (the id of the aggregate)"),
-        ("command: booking.book, id: 7", "7: an id must be text, but this is a number (write `\"7\"`)"),
+        ("command: booking.book, id: 7", "7: an id must be a string, but this is a number (write `\"7\"`)"),
         ("wait: 15", "15: `wait: 15` has no unit (for example `500ms`, `90s`, `15m` or `2h 30m`)"),
         ("wait: 1s, id: b", "b: `wait` has no `id`"),
         ("wait: 1s, schedule: x", "1s: this step has both `schedule` and `wait` (write two steps)"),
@@ -112,7 +112,7 @@ fn errors_point_at_the_mistake_and_propose_a_correction() {
         ("wait: 1s, effects: { charge: { body: 1 } }", "1: `body` requires `status`"),
         (
             "wait: 1s, effects: { charge: {} }",
-            "{: an answer has one of `succeeded`, `failed` and `status` (for example `{ succeeded: {} }` or `{ status: 503 }`)",
+            "{: a response has one of `succeeded`, `failed` and `status` (for example `{ succeeded: {} }` or `{ status: 503 }`)",
         ),
         (
             "wait: 1s, given: [{ wait: 1s }]",
@@ -146,7 +146,7 @@ fn errors_point_at_the_mistake_and_propose_a_correction() {
             "wait: 1s, then: { requests: [{ efect: charge }] }",
             "efect: unknown field `efect` in this request (did you mean `effect`?)",
         ),
-        ("wait: 1s, then: { dead_letters: -1 }", "-1: expected a whole number from 0 to 4294967295"),
+        ("wait: 1s, then: { dead_letters: -1 }", "-1: expected an integer from 0 to 4294967295"),
     ] {
         assert_eq!(parse(&format!("- {{ test: t, {fields} }}")).1, [error], "{fields}");
     }

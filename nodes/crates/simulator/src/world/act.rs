@@ -31,7 +31,7 @@ pub(crate) enum NotDone {
     /// The events of an aggregate cannot be read.
     #[error("the aggregate cannot be read any more: {detail}")]
     Unreadable { detail: String },
-    #[error("the command has no answer: {reason}")]
+    #[error("the command has no response: {reason}")]
     Unanswered { reason: String },
     #[error("it is {now} already")]
     Past { now: String },

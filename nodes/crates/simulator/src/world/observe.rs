@@ -42,7 +42,7 @@ pub(crate) struct Baseline {
 impl Baseline {
     pub(super) fn add_unreadable(&mut self, command: &Command, detail: &str) {
         let Command { aggregate, name, id, .. } = command;
-        self.unreadable.push(format!("command {aggregate}.{name} {id} of a saga has no answer: {detail}"));
+        self.unreadable.push(format!("command {aggregate}.{name} {id} of a saga has no response: {detail}"));
     }
 }
 
@@ -112,7 +112,7 @@ impl World {
         });
         let manual_action = self.new_manual_action().into_iter().map(|(_, effect, reason)| Trouble {
             section: Some(Section::ManualAction),
-            text: format!("effect {effect} needs manual action: {reason}"),
+            text: format!("effect {effect} is parked: {reason}"),
         });
         unreadable.chain(dead_letters).chain(manual_action).collect()
     }

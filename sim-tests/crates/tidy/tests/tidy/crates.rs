@@ -5,7 +5,7 @@ use crate::tokens::tokens;
 use crate::{assert_none, cycles, tree};
 use std::collections::BTreeSet;
 
-const ARCHITECTURE: &str = "docs/architecture.md";
+const ARCHITECTURE: &str = "docs/internals/architecture.md";
 
 /// What the crates in `core` may use beside each other: data formats, expressions, hashes and signatures. They have no
 /// runtime, no clock and no source of random numbers.
@@ -122,7 +122,7 @@ fn the_documented_table_has_every_crate() {
     let page = tree::text_of(ARCHITECTURE);
     let mut problems = Vec::new();
     for package in packages::members() {
-        let row = format!("| [`{}`](../{}", short_name(package.name), package.folder);
+        let row = format!("| [`{}`](../../{}", short_name(package.name), package.folder);
         if !page.contains(&row) {
             problems.push(format!("{ARCHITECTURE} has no row that begins with {row}"));
         }

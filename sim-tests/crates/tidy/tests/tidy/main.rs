@@ -3,7 +3,9 @@
 mod crates;
 mod cycles;
 mod files;
+mod limits;
 mod links;
+mod manual;
 mod packages;
 mod registries;
 mod tokens;

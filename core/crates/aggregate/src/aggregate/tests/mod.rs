@@ -294,7 +294,7 @@ fn unknown(output: &Output) -> Input {
         Output::Inspect { token, .. } => Input::Inspected { token: *token, outcome: Outcome::Unknown },
         Output::Load { token, .. } => Input::Loaded { token: *token, outcome: Outcome::Unknown },
         Output::Append { token, .. } => Input::Appended { token: *token, outcome: Outcome::Unknown },
-        Output::Reply { .. } | Output::Drained(_) => panic!("{output:?} has no answer"),
+        Output::Reply { .. } | Output::Drained(_) => panic!("{output:?} has no response"),
     }
 }
 

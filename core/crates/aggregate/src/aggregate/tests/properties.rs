@@ -197,7 +197,7 @@ impl World {
         for output in outputs {
             match &output {
                 Output::Reply { request, reply } => {
-                    let caller = self.waiting.remove(&request.0).expect("one answer for one who waits");
+                    let caller = self.waiting.remove(&request.0).expect("one response for one who waits");
                     self.last.remove(&subject(&caller.command));
                     self.check_reply(&caller, reply);
                     continue;

@@ -244,7 +244,7 @@ pub(super) fn a_missing_message_of_our_own_is_noticed() {
 fn a_message_published_during_an_inspection_is_no_contradiction() {
     let (mut harness, mut upstream) = (Harness::<Consuming>::new(config()), stream(1));
     let inspect = harness.run_due_timers().remove(0);
-    let Some(Sent::Fact(inspected)) = upstream.perform(inspect) else { panic!("an answer") };
+    let Some(Sent::Fact(inspected)) = upstream.perform(inspect) else { panic!("a response") };
     let seq = upstream.store(OTHER, Headers::default(), "ours");
     harness.turn([Input::Published(seq, MessageFingerprint::of(OTHER, b"ours", None))]);
     assert_eq!(words(&harness.turn([Input::Consumer(inspected)])), ["position 1"]);

@@ -26,7 +26,7 @@ fn only(mut outputs: Vec<Output>) -> Output {
 }
 
 fn reply(upstream: &mut Upstream, outputs: Vec<Output>) -> Input {
-    upstream.perform(only(outputs)).expect("an answer").into()
+    upstream.perform(only(outputs)).expect("a response").into()
 }
 
 fn bound(messages: u64) -> (Harness<Consuming>, Upstream) {

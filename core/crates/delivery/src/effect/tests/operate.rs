@@ -33,7 +33,7 @@ fn operate(
     verb: Verb,
 ) -> (Result<EffectAfterCommand, Refusal>, Vec<Output>) {
     let outputs = harness.turn([operator_input(id, verb)]);
-    let answer = match harness.machine().1.clone().expect("an answer") {
+    let answer = match harness.machine().1.clone().expect("a response") {
         CommandResult::Done { operated, .. } => Ok(operated),
         CommandResult::Refused(refusal) => Err(refusal),
     };
@@ -136,7 +136,7 @@ pub(super) fn an_ambiguous_at_most_once_effect_is_retried_only_if_the_operator_a
     let (done, calls) = operate(&mut harness, "w-1", retry(true));
     assert!(changed(&done));
     harness.turn([no_answer(&only(calls))]);
-    assert!(matches!(phase(&harness, "w-1"), Phase::NeedsAttention { .. }), "once said is not for ever");
+    assert!(matches!(phase(&harness, "w-1"), Phase::NeedsAttention { .. }), "once said is not forever");
     assert!(is_conflict(&operate(&mut harness, "w-1", retry(false)).0, "may_repeat"));
 }
 

@@ -138,7 +138,7 @@ fn a_call_in_flight_at_a_crash_is_repeated_and_counted_as_ambiguous() {
     let retried = only(harness.run_due_timers());
     assert_eq!(describe(std::slice::from_ref(&retried)), ["charge_card acme:w-1 #2"]);
     assert_eq!(ledger_row(&harness, "w-1").map(|row| row.ambiguous), Some(1));
-    assert_eq!(harness.turn([answer(&first, 402)]), [], "an answer for an earlier life");
+    assert_eq!(harness.turn([answer(&first, 402)]), [], "a response for an earlier life");
     harness.turn([answer(&retried, 200)]);
     assert_eq!(outcomes(&harness), ["w-1 succeeded"]);
 }
@@ -196,7 +196,7 @@ fn the_row_describes_the_last_failure_until_the_effect_succeeds() {
     let call = only(harness.run_due_timers());
     assert_eq!(last(&harness).as_deref(), Some("the process ended during the call"));
     harness.turn([no_answer(&call)]);
-    assert_eq!(last(&harness).as_deref(), Some("no answer"));
+    assert_eq!(last(&harness).as_deref(), Some("no response"));
     let call = next_attempt(&mut harness);
     harness.turn([answer(&call, 200)]);
     assert_eq!(last(&harness), None);
@@ -290,7 +290,7 @@ fn the_row_says_why_there_was_no_answer() {
     let input = effect::Input::Returned { token: token(&call), outcome: Outcome::Unknown, why };
     harness.turn([Input::Effect(input)]);
     let last = ledger_row(&harness, "w-1").expect("known").last;
-    assert_eq!(last.as_deref(), Some("no answer: the connection was closed"));
+    assert_eq!(last.as_deref(), Some("no response: the connection was closed"));
 }
 
 #[test]
@@ -310,7 +310,7 @@ pub(super) fn the_answer_to_an_earlier_attempt_changes_nothing() {
     harness.turn([Input::Effect(effect::Input::Returned { token, outcome, why: None })]);
     assert_eq!((harness.machine(), harness.mark_count(marks::EFFECT_STALE)), (&before, 1), "INV-EFF-3");
     harness.turn([answer(&call, 200), answer(&call, 402)]);
-    assert_eq!(outcomes(&harness), ["w-1 succeeded"], "INV-EFF-4: an answer told twice is heard once");
+    assert_eq!(outcomes(&harness), ["w-1 succeeded"], "INV-EFF-4: a response told twice is heard once");
 }
 
 #[test]

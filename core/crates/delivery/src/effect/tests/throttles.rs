@@ -158,7 +158,7 @@ fn an_effect_needs_attention_if_its_key_cannot_be_evaluated() {
     invalid.payload["line"] = json!(["a"]);
     let calls = harness.turn([received(command("ring", "w-1")), received(invalid), received(ring("a", 3))]);
     assert_eq!(ids(&calls), ["a-3"]);
-    for (id, why) in [("w-1", "line"), ("a-2", "must be text or a number")] {
+    for (id, why) in [("w-1", "line"), ("a-2", "must be a string or a number")] {
         let Phase::NeedsAttention { reason } = phase(&harness, id) else {
             panic!("{id} does not need attention")
         };

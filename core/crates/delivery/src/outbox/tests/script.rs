@@ -242,7 +242,7 @@ fn entries_in_flight_at_a_crash_are_sent_again() {
     let retry = harness.run_due_timers();
     assert_eq!(summary(&retry), ["publish w-1"]);
     assert_ne!(token(&retry[0]).incarnation, token(&first).incarnation);
-    assert_eq!(harness.turn([done(&first, 1)]), [], "an answer for an earlier life");
+    assert_eq!(harness.turn([done(&first, 1)]), [], "a response for an earlier life");
     assert_eq!(waiting(&harness).len(), 2);
     assert_eq!(summary(&harness.turn([done(&retry[0], 1)])), ["publish w-2"]);
 }
@@ -300,7 +300,7 @@ pub(super) fn an_answer_to_an_unknown_attempt_changes_nothing() {
     harness.turn([Input::Outbox(outbox::Input::PublishAnswered { token, outcome })]);
     assert_eq!((harness.machine(), harness.mark_count(marks::OUTBOX_STALE)), (&before, 1));
     harness.turn([done(&publish, 1), done(&publish, 1)]);
-    assert_eq!(settled(&harness), ["w-1 published 1"], "an answer told twice is heard once");
+    assert_eq!(settled(&harness), ["w-1 published 1"], "a response told twice is heard once");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Most names and meanings are those of CEL and of its extension libraries. `a.f(b)` is the same as `f(a, b)`. There is no clock
 //! and no randomness. Each function takes gas for what it reads and creates.
 //!
-//! `docs/expressions.md` has an example of each; a test compares it with [`FUNCTIONS`].
+//! `docs/reference/expressions.md` has an example of each; a test compares it with [`FUNCTIONS`].
 
 mod call;
 mod collections;

@@ -188,7 +188,7 @@ impl<'s> Parser<'s> {
                 format!("write `{name}(x)` for a definition, and `x.{name}(…)` for a loop")
             }
             Some(close) => format!("did you mean `{close}`?"),
-            None => "`docs/expressions.md` lists all functions".to_owned(),
+            None => "`docs/reference/expressions.md` lists all functions".to_owned(),
         };
         ExprError::new(span, format!("unknown function `{name}`")).with_help(help)
     }

@@ -1,4 +1,4 @@
-//! Tests of the language. `docs/expressions.md` has further examples, which a test of the manifests runs.
+//! Tests of the language. `docs/reference/expressions.md` has further examples, which a test of the manifests runs.
 
 mod checker;
 mod limits;

@@ -279,7 +279,7 @@ fn definitions_have_their_own_scope_and_need_only_the_arguments_that_they_read()
 
 #[test]
 fn the_manual_has_an_example_of_each_function() {
-    let page = include_str!("../../../../../../docs/expressions.md");
+    let page = include_str!("../../../../../../docs/reference/expressions.md");
     let examples: Vec<&str> = page.lines().filter(|line| line.starts_with("| `")).collect();
     for name in FUNCTIONS.iter().map(|function| function.name).chain(FORMS) {
         assert!(examples.iter().any(|line| line.contains(&format!("{name}("))), "{name}");

@@ -14,7 +14,7 @@ pub(super) fn app() -> Value {
         vec![
             field("name", "required", "the name of the service, for messages", text()),
             field("command", "required", "the program and its arguments", list(text())),
-            field("ready", "required", "a URL that answers 200 when the service is ready", text()),
+            field("ready", "required", "a URL that returns 200 when the service is ready", text()),
         ],
     );
     let services = "programs that `cloudlysis dev --services` starts";
@@ -124,7 +124,7 @@ pub(super) fn projection() -> Value {
             field(
                 "promote",
                 "`auto`",
-                "`manual`: a new version answers queries only after `view promote`",
+                "`manual`: a new version serves queries only after `view promote`",
                 choice(&["auto", "manual"]),
             ),
             schemas(

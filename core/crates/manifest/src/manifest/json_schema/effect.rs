@@ -33,17 +33,16 @@ pub(super) fn effect() -> Value {
     let builtin = object(
         "builtin",
         vec![
-            field("status", "200", "the status of the answer", status),
-            field("body", "none", "the body of the answer", value()),
-            field("delay_ms", "0", "when the answer comes", whole(0, provider::DELAY_MS_MAX)),
+            field("status", "200", "the status of the response", status),
+            field("body", "none", "the body of the response", value()),
+            field("delay_ms", "0", "when the response comes", whole(0, provider::DELAY_MS_MAX)),
         ],
     );
 
     let statuses = || list(whole(100, 599));
-    let delivery =
-        "`at_most_once`: after an attempt without an answer it is not repeated, and needs manual action";
+    let delivery = "`at_most_once`: after an attempt without a response, it is parked instead of repeated";
     let upstream =
-        "a name or an expression. Calls with the same upstream wait together when it does not answer";
+        "a name or an expression. Calls with the same upstream wait together when it does not respond";
     let name_or_expression = json!({ "anyOf": [name(), { "type": "string", "pattern": "^=" }] });
     let effect = object(
         "effect",
@@ -82,7 +81,7 @@ pub(super) fn effect() -> Value {
 /// The fields that HTTP requests and NATS requests have in common.
 fn message() -> [Field; 2] {
     let headers =
-        "headers as text or expressions. `${secret:NAME}` may only stand here, without an expression";
+        "headers as strings or expressions. `${secret:NAME}` may only stand here, without an expression";
     [
         field("headers", "none", headers, json!({ "type": "object", "additionalProperties": text() })),
         field("body", "none", "the body, which is sent as JSON", value()),
@@ -120,7 +119,7 @@ fn limits() -> Value {
             field(
                 "in_flight_max",
                 "no limit",
-                "how many calls may wait for an answer",
+                "how many calls may wait for a response",
                 whole(1, limits::IN_FLIGHT_MAX),
             ),
             field(

@@ -1,6 +1,6 @@
 //! A JSON Schema of manifests, for editors: they complete fields, show their descriptions and mark mistakes.
 //!
-//! It is draft-07, which all YAML editors support. Each field has the text of `docs/manifests.md`. The schema describes one
+//! It is draft-07, which all YAML editors support. Each field has the text of `docs/reference/manifests.md`. The schema describes one
 //! file: names of other files, expressions and variables are checked only by `validate`. What `validate` accepts is valid.
 //!
 //! Tests compare the schema with the page, and its objects with those that the readers of this module know.

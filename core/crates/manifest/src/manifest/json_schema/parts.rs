@@ -15,13 +15,19 @@ pub(super) struct Field {
     schema: Value,
 }
 
-/// A field, with the texts of its row in `docs/manifests.md`.
+/// A field, with the texts of its row in `docs/reference/manifests.md`.
 pub(super) fn field(name: &'static str, default: &str, text: &str, mut schema: Value) -> Field {
     schema["description"] = json!(described(default, text));
     if let Some(value) = default_value(default) {
         schema["default"] = value;
     }
     Field { name, is_required: default == "required", schema }
+}
+
+/// The earlier name of a field, which is still accepted.
+pub(super) fn alias(name: &'static str, current: &str, mut schema: Value) -> Field {
+    schema["deprecationMessage"] = json!(format!("Write `{current}`."));
+    field(name, "", &format!("the earlier name of `{current}`"), schema)
 }
 
 /// The description of a field: what it means, and its default.

@@ -1,21 +1,25 @@
 //! The schema of `simulation/*.yaml`, and of the worlds that are saved as tests.
 
 use super::parts::{
-    Field, by_name, choice, expression, field, list, name, object, reference, text, value, whole, with_one_of,
+    Field, alias, by_name, choice, expression, field, list, name, object, reference, text, value, whole,
+    with_one_of,
 };
 use serde_json::{Value, json};
 
-const CALL_FAULTS: [&str; 10] = [
+const CALL_FAULTS: [&str; 12] = [
     "lost",
-    "answer_lost",
+    "response_lost",
     "slow",
-    "answer_late",
+    "response_late",
     "refused",
     "unavailable",
     "error_after_work",
     "rate_limited",
     "conflict",
     "runner_crash",
+    // Earlier names.
+    "answer_lost",
+    "answer_late",
 ];
 
 pub(super) fn simulation() -> Value {
@@ -23,7 +27,7 @@ pub(super) fn simulation() -> Value {
     let rules = || json!({ "anyOf": [expression(), list(expression()), each(expression())] });
 
     let allow = vec![
-        field("waiting", "none", "sagas whose instances may wait for ever", list(name())),
+        field("waiting", "none", "sagas whose instances may wait forever", list(name())),
         field(
             "ignored_starts",
             "none",
@@ -45,8 +49,8 @@ pub(super) fn simulation() -> Value {
     ];
     let mistake = vec![
         field("file", "required", "the manifest", text()),
-        field("replace", "required", "a text that it contains once", text()),
-        field("with", "required", "the wrong text", text()),
+        field("replace", "required", "a string that it contains once", text()),
+        field("with", "required", "the wrong string", text()),
     ];
 
     object(
@@ -96,11 +100,12 @@ fn service() -> Value {
         "service",
         vec![
             field(
-                "answer",
+                "response",
                 "",
                 "a program that gives `succeeded`, `failed`, or `status` and `body`",
                 value(),
             ),
+            alias("answer", "response", value()),
             field("refusal", "", "the body of the fault `refused`", value()),
             field(
                 "keys",

@@ -1,17 +1,17 @@
 //! The schema of tests: `tests/*.yaml`, for `cloudlysis test`.
 
 use super::parts::{
-    Field, by_name, choice, field, list, name, object, such_as, text, value, whole, with_one_of,
+    Field, alias, by_name, choice, field, list, name, object, such_as, text, value, whole, with_one_of,
 };
 use serde_json::{Value, json};
 
 /// The fields of which a step has exactly one.
-const ACTIONS: [&str; 7] = ["command", "event", "signal", "schedule", "answer", "wait", "until"];
+const ACTIONS: [&str; 8] = ["command", "event", "signal", "schedule", "respond", "answer", "wait", "until"];
 
 pub(super) fn tests() -> Value {
     let steps = with_one_of(object("step", step()), &ACTIONS);
     let given = with_one_of(object("event or command", target()), &["command", "event"]);
-    let services = "how services answer, by effect. A list answers one call after the other";
+    let services = "how services respond, by effect. A list has one response for each call";
     let fields = vec![
         field("test", "required", "what the test shows", text()),
         field("tenant", "the default tenant", "whose commands these are", text()),
@@ -35,7 +35,12 @@ fn target() -> Vec<Field> {
         field("command", "", "sends a command: `AGGREGATE.NAME`", named("order.place")),
         field("event", "", "appends an event: `AGGREGATE.NAME`", named("order.order_placed")),
         field("id", "", "the id of the aggregate or of the saga instance", text()),
-        field("payload", "none", "what comes with it, as any JSON. Texts are no expressions", value()),
+        field(
+            "payload",
+            "none",
+            "what comes with it, as any JSON. Strings are not evaluated as expressions",
+            value(),
+        ),
     ]
 }
 
@@ -44,7 +49,13 @@ fn step() -> Vec<Field> {
     fields.extend([
         field("signal", "", "sends a signal to a saga instance: `SAGA.NAME`", text()),
         field("schedule", "", "fires one occurrence of this schedule", name()),
-        field("answer", "", "like `effects`, from now on. Calls in flight are answered first", answers()),
+        alias("answer", "respond", answers()),
+        field(
+            "respond",
+            "",
+            "like `effects`, from now on. Calls in flight get their responses first",
+            answers(),
+        ),
         field("wait", "", "lets this much time pass", such_as(text(), [json!("15m")])),
         field("until", "", "lets time pass until then", such_as(text(), [json!("2026-06-01T10:00:00Z")])),
         field("then", "nothing", "what is expected after the step. Other things are not compared", then()),
@@ -55,12 +66,12 @@ fn step() -> Vec<Field> {
 fn answers() -> Value {
     let answer = || {
         let answer = object(
-            "answer",
+            "response",
             vec![
                 field("succeeded", "", "the effect is done, with this body", value()),
                 field("failed", "", "the effect is refused, with this body", value()),
-                field("status", "", "the status of the answer", whole(100, 599)),
-                field("body", "none", "the body of an answer with `status`", value()),
+                field("status", "", "the status of the response", whole(100, 599)),
+                field("body", "none", "the body of a response with `status`", value()),
             ],
         );
         with_one_of(answer, &["succeeded", "failed", "status"])
@@ -111,7 +122,8 @@ fn then() -> Value {
             field("requests", "", "the requests to services, in order", list(request())),
             field("timers", "", "the names of the pending timers, in order of time", list(name())),
             field("dead_letters", "", "how many keys were blocked, or a part of each cause", causes),
-            field("manual_action", "", "the effects that only an operator can continue", list(name())),
+            field("parked", "", "the effects that only an operator can continue", list(name())),
+            alias("manual_action", "parked", list(name())),
         ],
     )
 }

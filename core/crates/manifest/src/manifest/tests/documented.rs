@@ -15,7 +15,7 @@ pub(super) fn application_in(page: &str) -> Vec<SourceFile> {
 
 #[test]
 fn the_examples_of_the_manifest_reference_are_a_valid_application() {
-    let files = application_in(include_str!("../../../../../../docs/manifests.md"));
+    let files = application_in(include_str!("../../../../../../docs/reference/manifests.md"));
     assert_eq!(files.len(), 11);
     let app = App::load(&files, &BTreeMap::new()).expect("they are valid");
     assert_eq!(app.warnings, []);
@@ -24,7 +24,7 @@ fn the_examples_of_the_manifest_reference_are_a_valid_application() {
 
 #[test]
 fn the_examples_of_the_expression_reference_have_the_documented_results() {
-    let page = include_str!("../../../../../../docs/expressions.md");
+    let page = include_str!("../../../../../../docs/reference/expressions.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.strip_suffix("` |"));
     let rows: Vec<_> = rows.filter_map(|row| row.split_once("` | `")).collect();
     assert!(rows.len() > 35, "{} examples", rows.len());

@@ -11,7 +11,7 @@ use crate::source::yaml;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-const PAGE: &str = include_str!("../../../../../../docs/manifests.md");
+const PAGE: &str = include_str!("../../../../../../docs/reference/manifests.md");
 /// The sections of the page whose fields several kinds of manifests have.
 const COMMON: [&str; 2] = ["Programs", "Definitions"];
 /// A name that is similar to no field, so that the readers list all fields.

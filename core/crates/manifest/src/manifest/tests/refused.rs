@@ -37,7 +37,7 @@ fn an_egress_entry_that_no_call_can_match_is_an_error() {
         ("\"me@example.com:80\"", "`me@example.com` is not a valid host"),
         ("\".example.com:80\"", "`.example.com` is not a valid host"),
         ("\"bücher.example:80\"", "`bücher.example` is not a valid host (use letters, digits"),
-        ("17", "expected text, found a number"),
+        ("17", "expected a string, found a number"),
     ] {
         let errors = egress_errors(entry);
         assert!(errors.len() == 1 && errors[0].contains(error), "{entry}: {error} in {errors:#?}");
@@ -73,9 +73,9 @@ fn a_target_that_is_never_allowed_is_an_error() {
         ("http:///payments", "`http:///payments` has no host"),
         ("\"https://\"", "`https://` has no host"),
         ("\"http://127.0.0.1:70700/x\"", "`70700` is not a valid port"),
-        ("\"http://127.0.0.1:7070/x\\r\\ny\"", "a URL must be one line of text"),
-        ("[a]", "expected text, found a list"),
-        ("7", "expected text, found a number"),
+        ("\"http://127.0.0.1:7070/x\\r\\ny\"", "a URL must be a string of one line"),
+        ("[a]", "expected a string, found a list"),
+        ("7", "expected a string, found a number"),
         (
             "http://127.0.0.1:7071/x",
             "effects/e.yaml@http://127.0.0.1:7071/x: `127.0.0.1:7071` is not in `egress` of app.yaml, so every call \
@@ -92,7 +92,7 @@ fn a_target_that_is_never_allowed_is_an_error() {
         ("pay.card", "`nats:pay.card` is not in `egress` of app.yaml"),
         ("pay..card", "`pay..card` is not a valid subject"),
         ("pay.*", "`pay.*` is not a valid subject"),
-        ("[a]", "expected text, found a list"),
+        ("[a]", "expected a string, found a list"),
     ] {
         let text = format!("effect: e\nnats: {{ subject: \"{subject}\" }}\n").replace("\"[a]\"", "[a]");
         let errors = errors_with("effects/e.yaml", &text);
@@ -188,14 +188,17 @@ fn an_unused_variable_is_an_error() {
 #[test]
 fn a_header_that_cannot_be_sent_is_an_error() {
     for (value, error) in [
-        ("\"a\\r\\nx-evil: 1\"", "a header must be one line of text"),
-        ("\"a\\nb\"", "a header must be one line of text"),
-        ("\"${secret:k}\\nb\"", "a header must be one line of text"),
-        ("[a, b]", "@[a, b]: the value of a header must be text, but this is a list"),
-        ("{ a: b }", "the value of a header must be text, but this is an object"),
-        ("5", "@5: the value of a header must be text, but this is a number (write it as text: \"5\")"),
-        ("true", "the value of a header must be text, but this is a boolean (write it as text: \"true\")"),
-        ("~", "the value of a header must be text, but this is nothing"),
+        ("\"a\\r\\nx-evil: 1\"", "a header must be a string of one line"),
+        ("\"a\\nb\"", "a header must be a string of one line"),
+        ("\"${secret:k}\\nb\"", "a header must be a string of one line"),
+        ("[a, b]", "@[a, b]: the value of a header must be a string, but this is a list"),
+        ("{ a: b }", "the value of a header must be a string, but this is an object"),
+        ("5", "@5: the value of a header must be a string, but this is a number (write it as text: \"5\")"),
+        (
+            "true",
+            "the value of a header must be a string, but this is a boolean (write it as text: \"true\")",
+        ),
+        ("~", "the value of a header must be a string, but this is nothing"),
     ] {
         for provider in
             ["http: { method: GET, url: \"http://127.0.0.1:7070\"", "nats: { subject: = command.payload.s"]
@@ -325,8 +328,8 @@ fn a_misspelt_field_of_a_refusal_or_an_event_is_an_error() {
         ),
         ("refusal: { cod: nope, message: none }", "`code` is missing from this refusal"),
         ("refusal: { code: nope }", "`message` is missing from this refusal"),
-        ("refusal: { code: 17, message: none }", "@17: expected text, found a number"),
-        ("refusal: nope", "@nope: expected an object, found text"),
+        ("refusal: { code: 17, message: none }", "@17: expected a string, found a number"),
+        ("refusal: nope", "@nope: expected an object, found a string"),
         (
             "events: [{ type: added, paylod: {} }]",
             "unknown field `paylod` in this event (did you mean `payload`?)",

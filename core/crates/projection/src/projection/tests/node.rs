@@ -132,7 +132,7 @@ impl Node {
     }
 
     pub(super) fn row(&self, id: &str) -> Value {
-        let row = self.view().expect("it answers").row(
+        let row = self.view().expect("it responds").row(
             &self.harness.store,
             &id.parse().expect("an id"),
             self.harness.now.wall,
@@ -141,7 +141,7 @@ impl Node {
     }
 
     pub(super) fn search<T>(&self, filter: &str, sort: &str, read: impl FnOnce(Search<'_>) -> T) -> T {
-        let view = &self.view().expect("it answers");
+        let view = &self.view().expect("it responds");
         let parsed = Query::parse(filter, sort, "").expect(filter);
         let query = &parsed.typed(&self.harness.store, view).expect("reads");
         read(Search {

@@ -186,7 +186,7 @@ pub(super) fn for_each_changes_all_rows_or_none_and_a_position_shows_whether_it_
         (node.row("x"), node.row("y"), blocked_keys(&node.harness).len()),
         (json!({ "n": 5 }), json!({ "n": 2 }), 2)
     );
-    let (view, store) = (node.view().expect("it answers"), &node.harness.store);
+    let (view, store) = (node.view().expect("it responds"), &node.harness.store);
     let ours = view.as_of(store).expect("reads").stream;
     for (seq, stream, kind, id, expected) in [
         (1, ours, "stock", "a", PositionStatus::Yes),
@@ -216,11 +216,11 @@ pub(super) fn a_position_survives_a_restore_only_if_the_backup_has_it() {
 
     // The stream was restored twice: from a backup with one event, and then from one with two.
     let restored = with_three_events("@1 x@2 y");
-    let restored_view = restored.view().expect("it answers");
+    let restored_view = restored.view().expect("it responds");
 
     for (history, last_kept) in [("", 1), ("@1 x", 2), ("@1 x@2 y", 3), ("@1 z", 0)] {
         let origin = with_three_events(history);
-        let as_of = origin.view().expect("it answers").as_of(&origin.harness.store).expect("reads");
+        let as_of = origin.view().expect("it responds").as_of(&origin.harness.store).expect("reads");
         for seq in 1..=3_u64 {
             let reached =
                 restored_view.has_reached(&restored.harness.store, &Position { seq, ..as_of.clone() });

@@ -26,7 +26,7 @@ fn request(harness: &mut Harness<Projection>, verb: Verb) -> Result<DeadLetterRe
     outputs.retain(|output| !matches!(output, Output::RowChanged(_)));
     match outputs.pop() {
         Some(Output::Answered(answered)) if answered.ticket == 7 => answered.answer,
-        other => panic!("no answer: {other:?}"),
+        other => panic!("no response: {other:?}"),
     }
 }
 

@@ -160,7 +160,7 @@ proptest! {
             if step < 6 {
                 continue;
             }
-            let serving = node.view().expect("it answers").version;
+            let serving = node.view().expect("it responds").version;
             let is_current = serving.hash == EDITIONS[deployed].0.definitions[&name("odd")].hash;
             let edition = if is_current { deployed } else { edition_of_version[&serving.number] };
             let [added_factor, moved_factor] = EDITIONS[edition].1;

@@ -227,7 +227,7 @@ proptest! {
                 5..8 => last = node.add("a", json!({})),
                 _ => _ = node.deliver(&if version == 1 { "odd".to_owned() } else { format!("odd-v{version}") }),
             }
-            let (view, n) = (node.view().expect("it answers"), node.row("a")["n"].as_u64().unwrap_or(0));
+            let (view, n) = (node.view().expect("it responds"), node.row("a")["n"].as_u64().unwrap_or(0));
             prop_assert!(n >= std::mem::replace(&mut seen, n), "INV-PRJ-6");
             let position = Position { seq: last, ..view.as_of(&node.harness.store).expect("reads") };
             prop_assert_eq!(view.has_reached(&node.harness.store, &position) == Ok(PositionStatus::Yes), n == last, "INV-PRJ-7");

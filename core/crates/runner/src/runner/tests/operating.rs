@@ -64,7 +64,7 @@ fn an_answer_is_sent_after_the_commit_and_a_request_can_be_repeated() {
         let message = sent(Source::Events, Sent::Message(message));
         world.harness.turn([message]);
         let outputs = world.harness.turn_without_answer(landed, [saga_request(0, "acme", "o-1", pause())]);
-        assert!(outputs.is_empty(), "no answer: nobody knows");
+        assert!(outputs.is_empty(), "no response: nobody knows");
         let operated = done(world.operate_saga("acme", "o-1", pause()));
         assert_eq!(operated.changed, landed == Committed::No);
         assert!(operated.paused);

@@ -168,7 +168,7 @@ struct Sorted<T>(T);
 
 impl<T: Serialize> IntoResponse for Sorted<T> {
     fn into_response(self) -> Response {
-        Json(serde_json::to_value(self.0).expect("an answer serialises")).into_response()
+        Json(serde_json::to_value(self.0).expect("a response serialises")).into_response()
     }
 }
 

@@ -191,7 +191,7 @@ fn read_choice(node: &Node, reader: &mut Reader<'_>) -> Option<Choice> {
             let help = "for example `[tea, cups]` or `{ min: 1, max: 5 }`".to_owned();
             reader.error(
                 node.span,
-                "a choice is a list of values, or a range of whole numbers".into(),
+                "a choice is a list of values, or a range of integers".into(),
                 Some(help),
             );
             None

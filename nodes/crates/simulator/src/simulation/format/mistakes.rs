@@ -20,7 +20,7 @@ pub struct Mistake {
 pub enum PlantError {
     #[error("`file`: the application has no manifest {0}")]
     NoFile(String),
-    #[error("`replace`: the text must be in {file} once, but it is there {count} times")]
+    #[error("`replace`: the string must be in {file} once, but it is there {count} times")]
     NotOnce { file: String, count: usize },
 }
 

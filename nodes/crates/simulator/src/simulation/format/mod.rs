@@ -1,4 +1,4 @@
-//! The format of `simulation/*.yaml`. `docs/simulate.md` describes each field.
+//! The format of `simulation/*.yaml`. `docs/guides/simulate.md` describes each field.
 //!
 //! A file changes the simulation that is derived from the manifests. All its errors are reported, with their positions.
 

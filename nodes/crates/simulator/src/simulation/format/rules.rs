@@ -68,6 +68,7 @@ impl Collection {
                 ("instance", string()),
                 ("payload", of(Subject::Call)),
                 ("request", Type::dynamic()),
+                ("response", of(Subject::Response)),
                 ("answer", of(Subject::Response)),
             ]),
             Self::Events => {

@@ -50,7 +50,7 @@ pub(super) fn read(
         let Some(service) = services.get_mut(&effect) else { continue };
 
         let mut fields = Fields::of(node, "service", reader);
-        if let Some(node) = fields.optional("answer") {
+        if let Some(node) = fields.optional_with_alias("response", "answer") {
             service.answer = Some((read_answer(node, &effect, app, reader), Location::of(file, node.span)));
         }
         if let Some(node) = fields.optional("refusal") {
@@ -73,7 +73,7 @@ pub(super) fn read(
     }
 }
 
-/// Compiles `answer`, and checks its types.
+/// Compiles `response`, and checks its types.
 fn read_answer(node: &Node, effect: &Name, app: &App, reader: &mut Reader<'_>) -> DagProgram {
     let inputs = [
         ("payload", app.types.of(&Subject::Call(effect.clone()))),

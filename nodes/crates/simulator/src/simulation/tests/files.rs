@@ -10,7 +10,7 @@ use cloudlysis_core::source::yaml;
 use cloudlysis_io_sim::rng::Rng;
 use std::collections::BTreeMap;
 
-const MANUAL: &str = include_str!("../../../../../../docs/simulate.md");
+const MANUAL: &str = include_str!("../../../../../../docs/guides/simulate.md");
 
 fn file(text: &str) -> SourceFile {
     SourceFile { path: "simulation/orders.yaml".to_owned(), text: text.to_owned() }

@@ -150,7 +150,7 @@ impl World<'_> {
                 let retry_after_ms = (for_ms > 0).then_some(for_ms);
                 self.tell(tenant, || {
                     let wait = retry_after_ms.map(|ms| format!(" and asks to wait {}", duration_text(ms)));
-                    format!("FAULT: service {effect} answers {status}{}", wait.unwrap_or_default())
+                    format!("FAULT: service {effect} returns {status}{}", wait.unwrap_or_default())
                 });
                 self.return_answer(&call, Answered { status, body: Value::Null, retry_after_ms }, 1);
             }
@@ -177,7 +177,7 @@ impl World<'_> {
         let remembers_keys = service.keys_ms > 0;
         if remembers_keys && let Some(until_ms) = execution.busy_until_ms {
             self.tell(tenant, || {
-                format!("service {effect} is called again, and answers 409: it still works on the first call")
+                format!("service {effect} is called again, and returns 409: it still works on the first call")
             });
             let answer = Answered { status: 409, body: Value::Null, retry_after_ms: Some(until_ms - now_ms) };
             return self.return_answer(&call, answer, 1);
@@ -187,7 +187,7 @@ impl World<'_> {
             && now_ms - at_ms < service.keys_ms
         {
             self.tell(tenant, || {
-                format!("service {effect} is called again, knows the key, and repeats its answer")
+                format!("service {effect} is called again, knows the key, and repeats its response")
             });
             return self.return_answer(&call, answer, 1);
         }
@@ -225,19 +225,19 @@ impl World<'_> {
         let Some(left_ms) = call.timeout_at_ms.checked_sub(self.now_ms()) else { return };
 
         if let Some((RequestFault::AnswerLost, _)) = call.fault {
-            self.tell(tenant, || format!("FAULT: the answer of {effect} is lost"));
+            self.tell(tenant, || format!("FAULT: the response of {effect} is lost"));
 
             // It never arrives, so the call times out below.
             delay_ms = u64::MAX;
         } else if let Some((RequestFault::AnswerLate, ms)) = call.fault {
             let late = if delay_ms + ms > left_ms { ", so the call times out" } else { "" };
             self.tell(tenant, || {
-                format!("FAULT: the answer of {effect} is delayed by {}{late}", duration_text(ms))
+                format!("FAULT: the response of {effect} is delayed by {}{late}", duration_text(ms))
             });
             delay_ms += ms;
         } else if let Some((RequestFault::ErrorAfterWork, _)) = call.fault {
             self.tell(tenant, || {
-                format!("FAULT: the runner gets status 500 instead of the answer of {effect}")
+                format!("FAULT: the runner gets status 500 instead of the response of {effect}")
             });
             answer = Answered::new(500, Value::Null);
         }
@@ -298,9 +298,11 @@ impl World<'_> {
         execution.undecided += u32::from(matches!(meaning, Meaning::NotNow | Meaning::Unclear));
         if execution.undecided > UNDECIDED_MAX {
             let title = format!("effect {} is repeated without end", call.effect);
-            let cause =
-                format!("The service always answers {}, and this status means \"try again\".", answer.status);
-            let help = "If it is a refusal, add it to `failed`. Outages need no `answer`: they are simulated as faults.";
+            let cause = format!(
+                "The service always responds with {}, and this status means \"try again\".",
+                answer.status
+            );
+            let help = "If it is a refusal, add it to `failed`. Outages need no `response`: they are simulated as faults.";
             let location = self.simulation.sources.head("effect", &call.effect);
             return Err(Violation::new(title, location).with(cause).with(help));
         }
@@ -327,7 +329,10 @@ impl World<'_> {
         }
 
         let instance = self.observed.steps.get(key).map(|step| &step.correlation);
-        let item = json!({ "instance": instance, "payload": payload, "request": body(request), "answer": answer.body });
+        // `answer` is the earlier name of `response`.
+        let item = json!({
+            "instance": instance, "payload": payload, "request": body(request), "response": answer.body, "answer": answer.body,
+        });
         self.data.push(&key.0, Collection::Effects, effect, item);
         Ok(())
     }
@@ -368,9 +373,9 @@ impl World<'_> {
         let files = &self.simulation.app.schema_files;
         let body = payloads::generate(schema, files, self.cluster.now().wall, &mut Rng::new(nth_call as u64));
         body.map_err(|error| {
-            let title = format!("the simulation cannot make the answer of {}", def.name);
+            let title = format!("the simulation cannot make the response of {}", def.name);
             Violation::new(title, None)
-                .with(format!("{error}: add `examples` to its schema, or write `answer`"))
+                .with(format!("{error}: add `examples` to its schema, or write `response`"))
         })
     }
 
@@ -380,7 +385,7 @@ impl World<'_> {
             return Ok(None);
         };
         let invalid = |detail: &str| {
-            let title = format!("the simulation cannot make the answer of {}", call.effect);
+            let title = format!("the simulation cannot make the response of {}", call.effect);
             Violation::new(title, Some(location.clone())).with(detail)
         };
 
@@ -476,7 +481,7 @@ impl World<'_> {
         execution.was_retried = true;
         self.totals.manual_actions += 1;
         self.tell(Some(&key.0), || {
-            format!("effect {effect} needs manual action ({why}); an operator chooses: {}", verb.as_str())
+            format!("effect {effect} is parked ({why}); an operator chooses: {}", verb.as_str())
         });
         self.cluster.operate(Operation::Effect(EffectOperation { tenant: key.0, command_id: key.1, verb }));
         Ok(())

@@ -109,7 +109,7 @@ impl World<'_> {
 
         let def = &self.simulation.app.sagas[saga];
         let stands_still =
-            |location| Violation::new(format!("saga {saga} can stand still for ever"), location);
+            |location| Violation::new(format!("saga {saga} can stand still forever"), location);
         let mut awaited = Vec::new();
         let rows = self.cluster.runner.store.committed();
         for reason in queries::waits_for(&rows, (tenant, id), def, instance)? {
@@ -234,7 +234,7 @@ impl World<'_> {
 
             let is_made_up = letter.is_some_and(|letter| letter.payload.to_string().contains("made-up-"));
             let help =
-                "The answer of the service was made up: describe it under `services` in the simulation.";
+                "The response of the service was made up: describe it under `services` in the simulation.";
             return Err(if is_made_up { violation.with(help) } else { violation });
         }
         Ok(())

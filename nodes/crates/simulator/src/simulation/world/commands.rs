@@ -267,12 +267,12 @@ impl World<'_> {
         let Command { tenant, aggregate, id, name, .. } = &*sent.command;
         let mut delay_ms = LATENCY_MS;
         if let Some((RequestFault::AnswerLost, _)) = sent.fault {
-            self.tell(Some(tenant), || format!("FAULT: the answer to {aggregate}.{name} {id} is lost"));
+            self.tell(Some(tenant), || format!("FAULT: the response to {aggregate}.{name} {id} is lost"));
             delay_ms = RETRY_MS;
             reply = Reply::Unknown;
         } else if let Some((RequestFault::AnswerLate, ms)) = sent.fault {
             self.tell(Some(tenant), || {
-                format!("FAULT: the answer to {aggregate}.{name} {id} is delayed by {}", duration_text(ms))
+                format!("FAULT: the response to {aggregate}.{name} {id} is delayed by {}", duration_text(ms))
             });
             delay_ms += ms;
         }
@@ -327,7 +327,7 @@ impl World<'_> {
             return Ok(());
         }
         Err(Violation::of_platform(
-            "the answer to a command does not match the stream",
+            "the response to a command does not match the stream",
             format!("{aggregate}.{name} {id}: {reply:?}"),
         ))
     }

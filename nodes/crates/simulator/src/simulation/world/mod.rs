@@ -273,7 +273,7 @@ impl<'s> World<'s> {
         let (_, outbox_rows) = runner.outbox().durable();
 
         if aggregate.commands() > 0 {
-            Some("a command has no answer")
+            Some("a command has no response")
         } else if outbox_rows > 0 {
             Some("the outbox is not empty")
         } else if effects.open + effects.parked > 0 {

@@ -1,4 +1,4 @@
-//! The order of timers and stored messages in the history of one instance, as `docs/guarantees.md` states it.
+//! The order of timers and stored messages in the history of one instance, as `docs/concepts/guarantees.md` states it.
 //!
 //! - A message that was stored before a timer was due does not come after the timer.
 //! - A message that was stored more than [`GRACE_MS`] after it does not come first, unless the timer had to wait.

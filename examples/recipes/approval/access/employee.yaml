@@ -1,0 +1,2 @@
+role: employee
+commands: { expense.submit: {} }

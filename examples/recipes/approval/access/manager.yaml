@@ -1,0 +1,2 @@
+role: manager
+signals: { review.decide: {} }

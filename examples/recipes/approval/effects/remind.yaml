@@ -1,0 +1,2 @@
+effect: remind
+builtin: {}

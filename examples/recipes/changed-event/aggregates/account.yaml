@@ -1,0 +1,15 @@
+aggregate: account
+initial_state: { balance: "0.00" }
+schemas:
+  commands:
+    deposit: { type: object, required: [amount], properties: { amount: { type: string, format: decimal } } }
+commands:
+  deposit:
+    events: [{ type: deposited, payload: { amount: = command.payload.amount } }]
+events:
+  deposited:
+    renamed_from: paid_in
+    upcast:
+      - when: "!has(event.payload.amount)"
+        payload: { amount: "= decimal(event.payload.cents).divide(100, 2)" }
+    set: { balance: = state.balance + event.payload.amount }

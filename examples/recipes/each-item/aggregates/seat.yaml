@@ -1,0 +1,11 @@
+aggregate: seat
+initial_state: { party: null }
+commands:
+  take:
+    - when: state.party != null
+      refusal: { code: taken, message: the seat is taken }
+    - events: [{ type: taken, payload: { party: = command.payload.party } }]
+  free: { events: [{ type: freed }] }
+events:
+  taken: { set: { party: = event.payload.party } }
+  freed: { set: { party: null } }

@@ -1,0 +1,1 @@
+app: gap_free_number

@@ -1,0 +1,2 @@
+effect: charge
+builtin: {}

@@ -1,0 +1,8 @@
+simulation: users
+clients:
+  - command: user.register
+    times: 5
+    choose: { email: [a@example.com, A@example.com, b@example.com] }
+    payload: { email: = email }
+eventually:
+  each address has one user: aggregates.user.filter(u, u.email == user.email && u.status == 'active').size() == 1
