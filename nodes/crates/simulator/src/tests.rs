@@ -185,6 +185,8 @@ fn services_answer_as_the_test_says() {
   effects: { collect: { status: 500 } }
   steps:
     - { command: parcel.send, id: p, payload: { grams: 1 }, then: { requests: [{ attempts: 1 }] } }
+    - { wait: 1m, then: { parked: [collect] } }
+    - { command: parcel.send, id: q, payload: { grams: 1 } }
     - { wait: 1m, then: { manual_action: [collect] } }
 - test: this needs an operator, too
   effects: { collect: { status: 500 } }
