@@ -8,9 +8,9 @@
 //! JSON has no decimals, timestamps or durations. They are stored as strings, and a [`Shape`] tells the evaluator which
 //! strings these are. Shapes derive from the types that the checker finds. The evaluator needs nothing else from the checker.
 //!
-//! Where a type is unknown, an operation gives the value on which all readings agree, or it fails ([`compare`]).
+//! Where a type is unknown, an operation gives the value on which all readings agree, or it fails (`compare`).
 //!
-//! Every step of an evaluation takes gas from a [`Meter`], in proportion to its time and to the memory that it allocates.
+//! Every step of an evaluation takes gas from a `Meter`, in proportion to its time and to the memory that it allocates.
 
 mod arithmetic;
 mod check;
