@@ -148,6 +148,9 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::EFFECT_SHARE_CIRCUIT, 154),
     (faults::EFFECT_PROBE_WITH_RETRIES, 168),
     (faults::EFFECT_SHARE_CREDENTIALS, 49),
+    (faults::CONSUMER_TRUST_STREAM_END, 184_455_985_533_052),
+    (faults::DEFERRED_TIMER_OVERTAKES, 197),
+    (faults::SAGA_TIMER_KEEPS_GRACE, 19_462),
 ];
 
 const fn mutant(
@@ -305,6 +308,9 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(faults::DRAIN_STARTS_AGAIN, Scenario::Operators, 300, &[invariants::DRN_4]),
     of_club(faults::TIMER_OVERTAKES_OUTCOME, Scenario::Network, 500, &[invariants::TIME_1]),
     of_club(faults::TIMER_OVERTAKES_DEAD_LETTER, Scenario::Calm, 500, &[invariants::TIME_1]),
+    mutant(faults::CONSUMER_TRUST_STREAM_END, Scenario::Everything, 500, &[invariants::TIME_1]),
+    of_club(faults::DEFERRED_TIMER_OVERTAKES, Scenario::Everything, 500, &[invariants::TIME_1]),
+    of_club(faults::SAGA_TIMER_KEEPS_GRACE, Scenario::Calm, 500, &[invariants::SAGA_18]),
     of_club(faults::SAGA_LATE_COMES_FIRST, Scenario::Calm, 500, &[invariants::TIME_2]),
     of_club(faults::SAGA_OLD_OUTCOME_IS_NEW, Scenario::Calm, 500, &[invariants::SAGA_17]),
     of_club(faults::SAGA_TRUSTS_OLD_TIMER, Scenario::Calm, 500, &[invariants::SAGA_18]),

@@ -12,6 +12,7 @@
 //! Only a consumer whose owner has requested a watermark keeps one. Not persisted. Limit: [`ENDS_MAX`].
 
 use super::audit::Audit;
+use super::registry::faults;
 use super::{CheckpointedConsumer, ConsumerFacts, Delivery, Phase, StreamFacts};
 use cloudlysis_machine::outcome::Token;
 use cloudlysis_machine::time::Mono;
@@ -126,6 +127,10 @@ impl CheckpointedConsumer {
 
         // The counts of the consumer are newer than the end of the stream, and they know about its filters.
         let is_at_end = self.checkpoint.seq >= goal.last_seq;
+        if is_at_end && self.config.faults.has(faults::CONSUMER_TRUST_STREAM_END) {
+            return true;
+        }
+
         let Some(consumer) = &goal.consumer else { return is_at_end };
         let Phase::Bound(bound) = &self.phase else { return false };
         if bound.generation != goal.start.generation {

@@ -16,6 +16,7 @@ cloudlysis_machine::register! {
         TIMER_OVERTAKES_STREAM = "TimerOvertakesStream", "a timer fires although the streams are not read up to its time";
         TIMER_OVERTAKES_OUTCOME = "TimerOvertakesOutcome", "a timer fires although a command of its instance has no response";
         TIMER_OVERTAKES_DEAD_LETTER = "TimerOvertakesDeadLetter", "a timer fires although an event for its instance is a dead letter";
+        DEFERRED_TIMER_OVERTAKES = "DeferredTimerOvertakes", "a deferred timer fires although the event before it has become a dead letter";
         MESSAGE_OVERTAKES_TIMER = "MessageOvertakesTimer", "a late message is applied before a timer that is overdue";
     }
 

@@ -174,7 +174,7 @@ impl Runner {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<bool, Halt> {
         let Incoming::TimerFired(fired) = deferred else { return Ok(false) };
-        if self.dead_letters.keys() == 0 {
+        if self.dead_letters.keys() == 0 || self.config.faults.has(faults::DEFERRED_TIMER_OVERTAKES) {
             return Ok(false);
         }
 

@@ -338,7 +338,11 @@ impl Sagas {
         let place_for_events = place.map(|place| Wall::from_ms(place.as_ms().saturating_sub(lost_ms)));
 
         instance.late.iter().rposition(|late| {
-            let place = if instance.has_place_of_event(late) { place_for_events } else { place };
+            let keeps_grace = matches!(late.message, Incoming::TimerFired(_))
+                && self.config.faults.has(faults::SAGA_TIMER_KEEPS_GRACE);
+            let loses_grace = instance.has_place_of_event(late) && !keeps_grace;
+
+            let place = if loses_grace { place_for_events } else { place };
             late.precedes(incoming, place) || self.came_before_timer(instance, late, incoming)
         })
     }

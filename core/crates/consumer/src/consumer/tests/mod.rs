@@ -7,6 +7,7 @@ mod properties;
 mod requests;
 mod script;
 mod tenants;
+mod watermark;
 
 use super::{
     Admission, Checkpoint, CheckpointedConsumer, Config, ConsumerStatus, Delivery, Limits,
@@ -46,6 +47,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::CONSUMER_ACK_AFTER_GAP, script::a_gap_in_the_deliveries_makes_the_consumer_bind_again),
     (faults::CONSUMER_FORGET_PULLS, script::pulls_never_request_more_than_the_limit),
     (faults::CONSUMER_CATCH_UP_NOT_STORED, tenants::a_joining_tenant_catches_up_and_then_all_continue),
+    (faults::CONSUMER_TRUST_STREAM_END, watermark::an_outdated_end_of_the_stream_does_not_move_the_watermark),
 ];
 
 #[test]
@@ -78,6 +80,7 @@ enum Input {
     Consumer(super::Input),
     Delivered(Delivery),
     Published(u64, MessageFingerprint),
+    WatermarkRequested,
     Stopped,
     Tick(Tick),
 }
@@ -134,6 +137,7 @@ impl Machine for Consuming {
                 }
             },
             Input::Published(seq, fingerprint) => self.0.published(seq, fingerprint, cx),
+            Input::WatermarkRequested => self.0.request_watermark(now.mono, 0),
             Input::Stopped => self.0.stop(),
             Input::Tick(Tick) => self.0.tick(now, cx),
         }

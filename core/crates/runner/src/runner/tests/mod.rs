@@ -27,8 +27,8 @@ use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
     SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST,
     SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL,
-    SAGA_RUN_TAKES_COPY, SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TRUSTS_OLD_EVENT,
-    SAGA_TRUSTS_OLD_TIMER,
+    SAGA_RUN_TAKES_COPY, SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TIMER_KEEPS_GRACE,
+    SAGA_TRUSTS_OLD_EVENT, SAGA_TRUSTS_OLD_TIMER,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
@@ -87,6 +87,8 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::MESSAGE_OVERTAKES_TIMER, order::a_late_payment_comes_second_after_an_outage),
     (faults::TIMER_OVERTAKES_OUTCOME, order::an_outcome_without_an_answer_comes_first),
     (faults::TIMER_OVERTAKES_DEAD_LETTER, order::a_timer_waits_for_events_that_cannot_be_correlated),
+    (faults::DEFERRED_TIMER_OVERTAKES, order::a_deferred_timer_waits_for_the_event_before_it),
+    (SAGA_TIMER_KEEPS_GRACE, rebuilt::a_payment_just_after_a_replaced_deadline_stays_ignored),
 ];
 
 #[test]

@@ -5,6 +5,8 @@ use super::{
 };
 use crate::saga::registry::marks;
 use crate::saga::{HELD_MAX, Verb};
+use cloudlysis_consumer::fairness;
+use cloudlysis_machine::cx::Tick;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Occurrence, WorkflowEvent};
 use proptest::prelude::*;
@@ -77,6 +79,20 @@ impl World {
             signal.context.headers(&signal.tenant),
             signal.encode(),
         );
+    }
+
+    /// Delivers all that can be delivered in one turn, and then runs one tick. It ends when nothing is left to deliver.
+    fn deliver_in_batches(&mut self) {
+        let mut inputs = vec![Input::from(Tick)];
+        while !inputs.is_empty() {
+            inputs.push(Input::from(Tick));
+            let outputs = self.harness.turn(inputs);
+
+            inputs = outputs.into_iter().filter_map(|output| self.perform(output)).collect();
+            while let Some(delivery) = self.stream(Source::Events).serve() {
+                inputs.push(Input::Delivered { source: Source::Events, delivery });
+            }
+        }
     }
 
     /// Lets time pass with a healthy broker.
@@ -306,6 +322,30 @@ pub(super) fn a_timer_waits_for_events_that_cannot_be_correlated() {
     world.replay_all();
     world.live(2_000);
     assert_eq!(world.seen("o-1"), json!(["paid", "deadline", "paid"]));
+}
+
+#[test]
+pub(super) fn a_deferred_timer_waits_for_the_event_before_it() {
+    let broken =
+        PAYMENT.replace("order_confirmed: event.aggregate_id", "order_confirmed: event.payload.missing");
+    let fairness = fairness::Limits { slice_ns: 1, ..fairness::Limits::default() };
+    let mut world = World::new(Config { fairness, ..config_with(&broken) });
+    world.run();
+    world.store_event("o-1", 1, "order_placed");
+    world.run();
+
+    // Each turn applies one deferred event, so the payment is still deferred when the deadline is due.
+    world.harness.advance_without_waking(DEADLINE_MS - 1);
+    for order in 2..20 {
+        world.store_event(&format!("o-{order}"), 1, "order_placed");
+    }
+    world.store_event("o-1", 2, "order_confirmed");
+    world.harness.advance_without_waking(2);
+    world.deliver_in_batches();
+
+    world.live(5_000);
+    assert_eq!(world.blocked_keys().len(), 1);
+    assert_eq!(world.seen("o-1"), json!([]), "INV-TIME-1");
 }
 
 #[test]

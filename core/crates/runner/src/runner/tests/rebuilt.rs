@@ -302,6 +302,39 @@ pub(super) fn a_late_payment_stays_ignored_whatever_had_ended_the_instance() {
 }
 
 #[test]
+pub(super) fn a_payment_just_after_a_replaced_deadline_stays_ignored() {
+    let programs = format!(
+        "
+  order.order_placed: {{ timers: [{{ name: deadline, after: 3s }}] }}
+  deadline.fired: {{ work: [{{ name: expire, command: {{ aggregate: order, id: o-1, name: cancel }} }}] }}
+  signal.approve: {{ cancel: [deadline], timers: [{{ name: closing, after: 200ms }}] }}
+  closing.fired: {{ complete: true }}
+  order.order_confirmed: {SHIP}
+"
+    );
+
+    // The runner was away, so it has set the deadline late. By the time of the order alone, the signal comes after it.
+    for approved_after_ms in [0, 500, 1_000, 1_500] {
+        let mut first = World::new(config_with(&programs));
+        first.run();
+        first.store_event("o-1", 1, "order_placed");
+        first.harness.advance_without_waking(2_000);
+        first.restart();
+
+        first.live(approved_after_ms);
+        first.store_approval("timed", "o-1");
+        first.run();
+        first.live(250);
+        first.store_event("o-1", 2, "order_confirmed");
+        first.run();
+        first.store_event("o-2", 1, "order_placed");
+        first.live(8_000);
+
+        assert_eq!(shipped_after_recovery(lost(first, &programs)), 0, "{approved_after_ms}");
+    }
+}
+
+#[test]
 fn a_payment_in_time_is_confirmed_by_its_command() {
     for end in &SILENT_ENDS[1..4] {
         let programs = format!(
