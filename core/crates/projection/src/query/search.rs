@@ -26,6 +26,8 @@ pub struct Query {
     fields: Vec<Field>,
     /// Ties a cursor to the filter and the order. `None` if there are none: then a cursor is an id.
     pub(super) fingerprint: Option<String>,
+    /// The catalog of the view, if [`Self::typed`] has read it.
+    catalog: Option<Catalog>,
 }
 
 impl Query {
@@ -61,7 +63,9 @@ impl Query {
                 "only names are allowed, such as `status,customer.city`",
             ));
         }
-        Ok(Self { filter, sort, fields: fields.into_iter().map(|one| one.field).collect(), fingerprint })
+
+        let fields = fields.into_iter().map(|one| one.field).collect();
+        Ok(Self { filter, sort, fields, fingerprint, catalog: None })
     }
 
     /// The same query, so that it compares the decimals and times of this view by their values, as its indexes do.
@@ -73,12 +77,14 @@ impl Query {
             return Ok(Cow::Borrowed(self));
         }
 
-        let shape = Catalog::read(txn, &view.name)?.map(|catalog| catalog.shape).unwrap_or_default();
+        let catalog = Catalog::read(txn, &view.name)?.unwrap_or_default();
         let mut query = self.clone();
-        query.filter.apply_shape(&shape);
+        query.filter.apply_shape(&catalog.shape);
         for one in &mut query.sort {
-            one.field.apply_shape(&shape);
+            one.field.apply_shape(&catalog.shape);
         }
+
+        query.catalog = Some(catalog);
         Ok(Cow::Owned(query))
     }
 }
@@ -106,13 +112,20 @@ impl Search<'_> {
     /// # Errors
     /// If the query names a hidden field, or one that no version of the view has had.
     pub fn check_fields(&self) -> Result<(), QueryError> {
-        let Query { filter, sort, fields, .. } = self.query;
+        let Query { filter, sort, fields, fingerprint, catalog } = self.query;
+        if fingerprint.is_none() && fields.is_empty() {
+            return Ok(());
+        }
+
         let named = [
             ("filter", filter.fields()),
             ("sort", sort.iter().map(|one| &one.field).collect()),
             ("fields", fields.iter().collect()),
         ];
-        let catalog = Catalog::read(self.txn, &self.view.name)?.unwrap_or_default();
+        let catalog = match catalog {
+            Some(catalog) => Cow::Borrowed(catalog),
+            None => Cow::Owned(Catalog::read(self.txn, &self.view.name)?.unwrap_or_default()),
+        };
 
         for (argument, field) in
             named.iter().flat_map(|(argument, fields)| fields.iter().map(move |field| (*argument, field)))
@@ -202,6 +215,7 @@ impl Search<'_> {
         if !self.query.fields.is_empty() {
             self.check_fields()?;
         }
+
         let Some(stored) = self.view.stored(self.txn, id)? else { return Ok(None) };
         let has_no_filter = self.query.fingerprint.is_none();
         Ok(self.show(id.clone(), stored, has_no_filter, &mut 0)?)
