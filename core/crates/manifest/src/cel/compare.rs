@@ -231,7 +231,7 @@ fn string_order(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome
     check_has_value(right)?;
 
     // The tests for other readings take longer than the comparison.
-    meter.charge(1)?;
+    meter.charge(3)?;
     meter.read(left.len().min(right.len()))?;
     let as_strings = (**left).cmp(&**right);
     let (by_value, kind) = match left.durations_with(right, meter)? {
