@@ -16,6 +16,7 @@ use super::duration;
 use super::fault::{Fault, Outcome, quoted};
 use super::meter::Meter;
 use super::syntax::Operator;
+use super::timestamp::is_start_of_timestamp;
 use super::types::Kind;
 use super::value::{Origin, Text, Value};
 use jiff::SignedDuration;
@@ -91,7 +92,8 @@ fn meaning_beside<'a>(
 }
 
 fn join_strings<'a>(joins: bool, left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<Value<'a>> {
-    if !joins && (may_be_sum(left, right) || may_be_sum_of_times(left, right, meter)?) {
+    let is_ambiguous = !joins && (may_be_sum(left, right) || may_be_sum_of_times(left, right, meter)?);
+    if is_ambiguous || is_date_and_duration(left, right, meter)? {
         return Err(Fault::of_type(format!(
             "{} + {} may be a sum or a longer string: convert both with `decimal(x)`, `timestamp(x)` or `duration(x)`, \
              or write `string(a) + b`",
@@ -136,6 +138,16 @@ fn may_be_sum_of_times(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> 
 
     let is_time = left.has_form_of_timestamp() && right.parsed(Kind::Duration, meter)?.is_some();
     Ok(is_time || left.durations_with(right, meter)?.is_some())
+}
+
+/// Such as `payload.day + '1d'`. A date is a string for a schema, so it is not known whether a later date is meant.
+fn is_date_and_duration(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<bool> {
+    let may_be_date = left.origin() != Origin::Expression
+        && left.len() == "2026-06-01".len()
+        && is_start_of_timestamp(left);
+    Ok(may_be_date
+        && right.starts_with(|c: char| c.is_ascii_digit())
+        && right.parsed(Kind::Duration, meter)?.is_some())
 }
 
 /// Applies an operator to operands that are no strings.
@@ -202,6 +214,8 @@ fn calculate_decimals<'a>(
 fn calculate_times<'a>(operator: Operator, left: &Value<'_>, right: &Value<'_>) -> Outcome<Value<'a>> {
     use Value::{Duration, Timestamp};
 
+    let [left, right] =
+        if operator == Operator::Multiply { [left, right] } else { [left, right].map(Value::beside_time) };
     let length = match (operator, left, right) {
         (Operator::Add, Timestamp(time), Duration(by)) | (Operator::Add, Duration(by), Timestamp(time)) => {
             return time.plus(*by).map(Timestamp);

@@ -18,6 +18,7 @@ use super::fault::{Fault, Outcome, quoted};
 use super::json::PRINT_GAS;
 use super::meter::Meter;
 use super::syntax::Relation;
+use super::timestamp::is_start_of_timestamp;
 use super::types::Kind;
 use super::value::{List, Map, Origin, Text, Value};
 use std::cmp::Ordering;
@@ -55,6 +56,8 @@ pub(super) fn equals(left: &Value<'_>, right: &Value<'_>, meter: &mut Meter) -> 
         (Bool(left), Bool(right)) => Ok(left == right),
         (Timestamp(left), Timestamp(right)) => Ok(left == right),
         (Duration(left), Duration(right)) => Ok(left == right),
+        // The sum of an empty list of durations is 0.
+        (Duration(length), Value::Int(0)) | (Value::Int(0), Duration(length)) => Ok(length.is_zero()),
         (Type(left), Type(right)) => Ok(left == right),
         (Bytes(left), Bytes(right)) => meter.read(left.len()).map(|()| left == right),
         (Value::List(left), Value::List(right)) => lists_equal(left, right, meter),
@@ -202,6 +205,9 @@ pub(super) fn order(left: &Value<'_>, right: &Value<'_>, meter: &mut Meter) -> O
         (Bool(left), Bool(right)) => Some(left.cmp(right)),
         (Timestamp(left), Timestamp(right)) => Some(left.cmp(right)),
         (Duration(left), Duration(right)) => Some(left.cmp(right)),
+        (Duration(_), Value::Int(0)) | (Value::Int(0), Duration(_)) => {
+            Some(order(left.beside_time(), right.beside_time(), meter)?)
+        }
         (Bytes(left), Bytes(right)) => meter.read(left.len()).map(|()| Some(left.cmp(right)))?,
         _ => number_order(left, right, meter)?,
     };
@@ -229,6 +235,8 @@ fn string_order(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome
     }
     check_has_value(left)?;
     check_has_value(right)?;
+    check_is_comparable(left, right, meter)?;
+    check_is_comparable(right, left, meter)?;
 
     // The tests for other readings take longer than the comparison.
     meter.charge(3)?;
@@ -247,6 +255,27 @@ fn string_order(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome
         "{} and {} have another order as {values} than as strings: write `{conversion}(x)`, or `string(x)`",
         quoted(left),
         quoted(right)
+    )))
+}
+
+/// Refuses to compare a stored decimal or time by its characters with a string that is mistyped or of another type, such as
+/// `9,50`. A word or an empty string is a placeholder, and `2026-06` is a bound.
+fn check_is_comparable(typed: &Text<'_>, other: &Text<'_>, meter: &mut Meter) -> Outcome<()> {
+    if !typed.is_typed() || !other.starts_with(|c: char| c.is_ascii_digit()) {
+        return Ok(());
+    }
+    let Some(value) = typed.stored(meter)? else { return Ok(()) };
+
+    // An offset changes the order by less than a day.
+    let is_exact = typed.ends_with('Z') || other.len() <= "2026-06".len();
+    if value.kind() == Kind::Timestamp && !other.is_typed() && is_start_of_timestamp(other) && is_exact {
+        return Ok(());
+    }
+    Err(Fault::of_type(format!(
+        "{} is {}, but {} is not",
+        quoted(typed),
+        value.kind().described(),
+        quoted(other)
     )))
 }
 

@@ -61,11 +61,7 @@ impl<'a> Evaluator<'a> {
             Form::Negate(operand) => negate(&self.eval(operand)?, &mut self.meter),
             Form::And(operands) => self.until(false, operands),
             Form::Or(operands) => self.until(true, operands),
-            Form::Conditional(parts) => {
-                let [condition, then, otherwise] = &**parts;
-                let branch = if self.condition(condition)? { then } else { otherwise };
-                self.eval(branch)
-            }
+            Form::Conditional(parts) => self.conditional(parts),
             Form::Arithmetic(first, terms) => self.chain(first, terms),
             Form::Compare(relation, operands) => self.compare(*relation, operands).map(Value::Bool),
             Form::Call(function, arguments) => self.call(function, arguments),
@@ -87,6 +83,16 @@ impl<'a> Evaluator<'a> {
 
     pub(crate) fn condition(&mut self, node: &'a Node) -> Outcome<bool> {
         self.eval(node)?.as_condition()
+    }
+
+    /// A string literal in one branch is a default for the field in the other, as in `has(x.fee) ? x.fee : '0'`.
+    fn conditional(&mut self, [condition, then, otherwise]: &'a [Node; 3]) -> Outcome<Value<'a>> {
+        let [taken, other] = if self.condition(condition)? { [then, otherwise] } else { [otherwise, then] };
+        if taken.as_string_literal().is_some() {
+            self.default(taken, self.shape_of(other))
+        } else {
+            self.eval(taken)
+        }
     }
 
     fn literal(&mut self, literal: &'a Literal) -> Outcome<Value<'a>> {
@@ -307,6 +313,9 @@ impl<'a> Evaluator<'a> {
 
     /// Evaluates a default. A string has the type of the field for which it stands: `view.?total.orValue('0.00')` is a decimal.
     fn default(&mut self, node: &'a Node, shape: &Shape) -> Outcome<Value<'a>> {
+        // Finding the shape may have searched the steps.
+        self.meter.charge(self.named.len() / 8)?;
+
         let value = self.eval(node)?;
         match value.as_text().filter(|_| shape.is_typed_string()) {
             Some(text) => Ok(Value::String(text.clone().with_origin(shape.origin()))),
@@ -328,11 +337,14 @@ impl<'a> Evaluator<'a> {
                 container.field(index.as_string_literal().unwrap_or_default())
             };
         }
-        if let Form::Variable(name) = &node.form {
-            self.shapes.get(name).unwrap_or(&UNKNOWN)
-        } else {
-            &UNKNOWN
+        if let Form::Local(position) = &node.form {
+            return self.locals[self.frame + position].as_ref().map_or(&UNKNOWN, Value::input_shape);
         }
+
+        let Form::Variable(name) = &node.form else { return &UNKNOWN };
+        let of_step =
+            || self.named.iter().rev().find(|(known, _)| known == name).map(|(_, value)| value.input_shape());
+        self.shapes.get(name).or_else(of_step).unwrap_or(&UNKNOWN)
     }
 
     fn definition(&mut self, definition: &'a Definition, arguments: &'a [Node]) -> Outcome<Value<'a>> {

@@ -29,7 +29,7 @@ mod parser;
 mod pattern;
 mod shape;
 mod syntax;
-mod timestamp;
+pub(crate) mod timestamp;
 mod types;
 mod value;
 

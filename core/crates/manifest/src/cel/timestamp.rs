@@ -147,3 +147,11 @@ fn fixed_offset(text: &str) -> Option<Offset> {
     let minutes = minutes.parse::<i32>().ok().filter(|minutes| (0..=59).contains(minutes))?;
     Offset::from_seconds(sign * (hours * 3_600 + minutes * 60)).ok()
 }
+
+/// Whether a string has the form of a timestamp up to some place, such as `2026-06`. As a bound it sorts rightly among
+/// timestamps in UTC.
+pub(crate) fn is_start_of_timestamp(text: &str) -> bool {
+    const FORM: &str = "0000-00-00T00:00:00";
+    let fits = |(byte, form): (u8, u8)| if form == b'0' { byte.is_ascii_digit() } else { byte == form };
+    text.len() <= FORM.len() && text.bytes().zip(FORM.bytes()).all(fits)
+}

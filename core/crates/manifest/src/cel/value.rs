@@ -233,6 +233,16 @@ impl<'a> Value<'a> {
         Ok(stored.unwrap_or_else(|| self.clone()))
     }
 
+    /// Its shape, if it is an object of an input.
+    pub(super) fn input_shape(&self) -> &'a Shape {
+        if let Self::Map(Map::Input(_, shape)) = self { shape } else { &super::shape::UNKNOWN }
+    }
+
+    /// The integer 0 beside a time is no time at all: it is the sum of an empty list of durations.
+    pub(super) fn beside_time(&self) -> &Self {
+        if matches!(self, Self::Int(0)) { &Self::Duration(SignedDuration::ZERO) } else { self }
+    }
+
     /// Checks that it can be the key of an object.
     pub(super) fn into_key(self) -> Outcome<Self> {
         if matches!(self, Self::String(_) | Self::Int(_) | Self::UInt(_) | Self::Bool(_)) {

@@ -109,12 +109,19 @@ impl Field {
     /// Lets a decimal, a timestamp or a duration be compared by its value. `row` is the shape of the rows. Returns whether it
     /// is one. The timestamps of the platform need nothing: they sort as strings.
     pub fn apply_shape(&mut self, row: &Shape) -> bool {
-        let Some(path) = self.path().filter(|_| self.function.is_none()) else { return false };
-        let shape = path.iter().fold(row, |shape, name| innermost_item(shape).field(name));
-
+        let Some(shape) = self.shape_in(row).filter(|_| self.function.is_none()) else { return false };
         let is_typed = shape.is_typed_string() && *shape != Shape::PlatformTime;
         self.function = is_typed.then_some(Function::Typed);
         is_typed
+    }
+
+    pub(super) fn is_time_in(&self, row: &Shape) -> bool {
+        matches!(self.shape_in(row), Some(Shape::Timestamp | Shape::DateTime | Shape::PlatformTime))
+    }
+
+    /// The shape of its values in rows of this shape.
+    pub(super) fn shape_in<'s>(&self, row: &'s Shape) -> Option<&'s Shape> {
+        Some(self.path()?.iter().fold(row, |shape, name| innermost_item(shape).field(name)))
     }
 
     /// The same field as a manifest or a query writes it.

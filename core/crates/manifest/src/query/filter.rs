@@ -8,6 +8,7 @@
 use super::field::{Field, Function, RowRef};
 use super::key::{self, COLLECTION, MISSING, NULL};
 use crate::cel::Shape;
+use crate::cel::timestamp::is_start_of_timestamp;
 use serde_json::Value;
 use std::cmp::Ordering;
 
@@ -88,7 +89,7 @@ impl Condition {
             Self::OneOf(field, keys) => {
                 test_values(field, row, |value| is_one_of(&field.key_of(value), keys))
             }
-            Self::HasItem(field, wanted) => test_values(field, row, |value| has_item(value?, wanted)),
+            Self::HasItem(field, wanted) => test_values(field, row, |value| has_item(field, value?, wanted)),
             Self::Has(field) => test_values(field, row, |value| Some(field.key_of(value)[0] != MISSING)),
             Self::Text(field, test, part) => {
                 test_values(field, row, |value| Some(test.holds(&key::as_text(&field.key_of(value))?, part)))
@@ -104,7 +105,9 @@ impl Condition {
             Self::Compare(field, comparison, key) => {
                 // A bound such as "2026-06" is no timestamp, and can only be meant as a string.
                 let typed = typed_key(key);
-                if (typed[0] != key::TEXT || *comparison == Comparison::EQUAL) && field.apply_shape(row) {
+                let is_year = typed[0] == key::NUMBER && key[0] == key::TEXT && field.is_time_in(row);
+                let is_string = typed[0] == key::TEXT || is_year;
+                if (!is_string || *comparison == Comparison::EQUAL) && field.apply_shape(row) {
                     *key = typed;
                 }
             }
@@ -122,8 +125,45 @@ impl Condition {
                     keys.dedup();
                 }
             }
-            Self::HasItem(..) | Self::Has(_) | Self::Text(..) => {}
+            Self::HasItem(field, key) => {
+                if field.shape_in(row).is_some_and(|list| list.item().is_typed_string()) {
+                    field.function = Some(Function::Typed);
+                    *key = typed_key(key);
+                }
+            }
+            Self::Has(_) | Self::Text(..) => {}
         }
+    }
+
+    /// A decimal, a timestamp or a duration that `<` or `>` compares with a constant of another type, and what it is. The
+    /// condition must have [its shape](Self::apply_shape).
+    pub fn mistyped_bound(&self, row: &Shape) -> Option<(&Field, &'static str)> {
+        let (field, bound) = match self {
+            Self::All(parts) | Self::Any(parts) => {
+                return parts.iter().find_map(|part| part.mistyped_bound(row));
+            }
+            Self::Not(inner) => return inner.mistyped_bound(row),
+            Self::Compare(field, comparison, bound) if *comparison != Comparison::EQUAL => (field, bound),
+            Self::Compare(..)
+            | Self::CompareFields(..)
+            | Self::OneOf(..)
+            | Self::HasItem(..)
+            | Self::Has(_)
+            | Self::Text(..) => {
+                return None;
+            }
+        };
+
+        let shape = field.shape_in(row).filter(|_| field.as_written().function.is_none())?;
+        let is_time = || {
+            let is_start = key::as_text(bound).is_some_and(|text| is_start_of_timestamp(&text));
+            is_start || typed_key(bound)[0] == key::TIME
+        };
+        if field.is_time_in(row) {
+            return (!is_time()).then_some((field, "a timestamp"));
+        }
+        let expected = if *shape == Shape::Decimal { "a decimal" } else { "a duration" };
+        (shape.is_typed_string() && bound[0] != key::NUMBER).then_some((field, expected))
     }
 
     /// The conditions that `&&` joins.
@@ -139,6 +179,15 @@ impl Condition {
             return Some((field, key));
         }
         if let Self::Compare(field, Comparison::EQUAL, key) = self { Some((field, key)) } else { None }
+    }
+
+    /// The field and its keys, if the condition allows only these values. See [`keys_in`].
+    pub fn allowed_keys(&self) -> Option<(&Field, &[Vec<u8>])> {
+        if let Self::OneOf(field, keys) = self {
+            return Some((field, keys));
+        }
+        let Self::Compare(field, Comparison::EQUAL, key) = self else { return None };
+        Some((field, std::slice::from_ref(key)))
     }
 
     pub fn fields(&self) -> Vec<&Field> {
@@ -168,6 +217,17 @@ fn until(decisive: bool, results: impl Iterator<Item = Option<bool>>) -> Option<
     whole
 }
 
+/// The keys of all values that a condition tests for this field.
+pub fn keys_in(field: &Field, row: RowRef<'_>) -> Vec<Vec<u8>> {
+    if let Some(value) = field.find(row) {
+        return vec![field.key_of(Some(&value))];
+    }
+    match field.find_in_lists(row) {
+        Some(values) => values.into_iter().map(|value| field.key_of(value)).collect(),
+        None => vec![field.key_of(None)],
+    }
+}
+
 /// Tests the value of a field, or its values in the items of lists. A missing value is `None`.
 fn test_values(
     field: &Field,
@@ -189,17 +249,11 @@ fn is_one_of(key: &Vec<u8>, keys: &[Vec<u8>]) -> Option<bool> {
     (key[0] != MISSING && is_comparable).then(|| keys.binary_search(key).is_ok())
 }
 
-fn has_item(value: &Value, wanted: &[u8]) -> Option<bool> {
-    let Some(items) = value.as_array() else {
-        return Some(value.as_object()?.contains_key(&key::as_text(wanted)?));
-    };
-
-    let mut key = Vec::new();
-    Some(items.iter().any(|item| {
-        key.clear();
-        key::value(item, &mut key);
-        key == wanted
-    }))
+fn has_item(field: &Field, value: &Value, wanted: &[u8]) -> Option<bool> {
+    match value.as_array() {
+        Some(items) => Some(items.iter().any(|item| field.key_of(Some(item)) == wanted)),
+        None => Some(value.as_object()?.contains_key(&key::as_text(wanted)?)),
+    }
 }
 
 /// The key of a constant beside a typed field.

@@ -110,7 +110,7 @@ fn strings_of_unknown_type_give_the_value_of_all_readings_or_an_error() {
 fn stored_decimals_and_times_calculate_and_are_still_strings() {
     let state = json!({
         "total": "9.50", "price": "10.50", "unset": "", "people": 3.0,
-        "until": "2026-06-01T10:00:00.000Z", "sent": "2026-06-01T12:00:00+02:00", "wait": "PT30M",
+        "until": "2026-06-01T10:00:00.000Z", "sent": "2026-06-01T12:00:00+02:00", "wait": "PT30M", "day": "2026-06-01",
     });
     let shape = json!({ "object": [{
         "total": "decimal", "price": "decimal", "missing": "decimal", "unset": "timestamp", "people": "integer",
@@ -126,6 +126,18 @@ fn stored_decimals_and_times_calculate_and_are_still_strings() {
             ("[state.price, state.total].sort()", r#"["9.50","10.50"]"#),
             ("state.?missing.orValue('0') * 2 + state.get('missing', '1.5')", r#""1.5""#),
             ("'total ' + state.total + ' ' + state.sent.substring(11, 13)", r#""total 9.50 12""#),
+            ("[state].map(row, row.?missing.orValue('9') < '10')", "[true]"),
+            ("cel.bind(row, state, row.get('missing', '5') + row.get('missing', '5'))", r#""10""#),
+            ("(has(state.missing) ? state.missing : '9.00') < '10.00'", "true"),
+            ("state.total > '9,50'", "!is a decimal, but"),
+            ("state.sent > '2026-06-01T11:00:00'", "!is a timestamp, but"),
+            ("state.wait > state.until", "!is a duration, but"),
+            ("state.unset < state.until && state.until < 'never' && state.until > '2026-05'", "true"),
+            ("state.day + '1d'", "!may be a sum"),
+            (
+                "[].sum() == duration('0s') && [].sum() < state.wait && state.until + [].sum() == state.until",
+                "true",
+            ),
             ("1000 / state.people", "333"),
             ("state.until == state.sent && state.unset == '' && state.unset != state.until", "true"),
             ("state.until + state.wait", r#""2026-06-01T10:30:00.000Z""#),
