@@ -31,6 +31,8 @@ tests:
       - { series: 'cloudlysis_storage_map_size_bytes', values: 100x60 }
       - { series: 'cloudlysis_stream_bytes', values: 90x60 }
       - { series: 'cloudlysis_stream_max_bytes', values: 0x60 }
+      - { series: 'cloudlysis_storage_days_until_full', values: 31x60 }
+      - { series: 'cloudlysis_stream_days_until_full', values: 3650x60 }
       - { series: 'cloudlysis_view_lag_seconds', values: 1x60 }
       - { series: 'cloudlysis_view_complete', values: 1x40 0x19 }
     promql_expr_test: [{ expr: 'ALERTS{alertstate="firing"}', eval_time: 1h, exp_samples: [] }]
@@ -156,6 +158,13 @@ tests:
       - { series: 'cloudlysis_stream_max_bytes', values: 100x60 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="CloudlysisStreamFills", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_storage_days_until_full', values: 20x60 }
+      - { series: 'cloudlysis_stream_days_until_full{stream="AGGREGATE_EVENTS"}', values: 20x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisStoreFullSoon", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertname="CloudlysisStreamFullSoon", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
   - interval: 1m
     input_series:
       - { series: 'cloudlysis_view_lag_seconds', values: 90x60 }

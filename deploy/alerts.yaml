@@ -151,14 +151,28 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "The store of the {{ $labels.node }} on {{ $labels.instance }} is nearly full, and does not grow. Place new tenants in another partition."
+          summary: "The store of the {{ $labels.node }} on {{ $labels.instance }} is nearly full, and has reached its limit. Raise `store_gib`."
           dashboard: /d/cloudlysis-node?viewPanel=5
+      - alert: CloudlysisStoreFullSoon
+        expr: cloudlysis_storage_days_until_full < 30
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "At its growth so far, the store of the {{ $labels.node }} on {{ $labels.instance }} is full within a month. Enlarge its disk, or raise `store_gib`."
+          dashboard: /d/cloudlysis-node?viewPanel=5
+      - alert: CloudlysisStreamFullSoon
+        expr: min by (stream) (cloudlysis_stream_days_until_full) < 30
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "At its growth so far, the stream {{ $labels.stream }} is full within a month. Raise its limit with `cloudlysis stream update`."
+          dashboard: /d/cloudlysis?viewPanel=14
       - alert: CloudlysisStreamFills
         expr: cloudlysis_stream_bytes / (cloudlysis_stream_max_bytes > 0) > 0.8
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "The stream {{ $labels.stream }} is nearly full. Increase its limit."
+          summary: "The stream {{ $labels.stream }} is nearly full. Raise its limit with `cloudlysis stream update`."
           dashboard: /d/cloudlysis?viewPanel=14
       - alert: CloudlysisViewBehind
         expr: cloudlysis_view_lag_seconds > 60

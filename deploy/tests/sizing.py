@@ -1,6 +1,8 @@
 """Measures the figures of docs/operations/sizing.md. It is no test, and needs optimised programs and a quiet machine.
 
     python3 deploy/tests/sizing.py PROGRAMS orders COUNT PER_SECOND     the nodes of the shop, on a real NATS server
+    python3 deploy/tests/sizing.py PROGRAMS growth COUNT PER_SECOND     the same after 10,000 orders and after COUNT
+    python3 deploy/tests/sizing.py PROGRAMS written COUNT PER_SECOND    the bytes that they write to their stores; needs strace
     python3 deploy/tests/sizing.py PROGRAMS broker COUNT                the built-in NATS server, started after a crash
 
 PROGRAMS is target/release, or a folder that deploy/build has filled.
@@ -16,13 +18,20 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import NamedTuple
 
 from project import ROOT, eventually, require, run
 
 CLIENTS, PRODUCTS = 16, 1_000
 EVENTS_PER_AGGREGATE, EVENT_BYTES = 4, 400
+STORED = ["aggregate", "projection", "runner"]
+STREAMS = ["AGGREGATE_EVENTS", "WORKFLOW_COMMANDS", "WORKFLOW_EVENTS"]
+# `growth` measures this many orders, at the start and at the end. No figure may grow by more than the factor.
+SAMPLE, GROWTH_MAX = 10_000, 1.5
+PAGE_BYTES = 4096
 
 
 class Process:
@@ -55,8 +64,8 @@ class Process:
         """Without mapped files, which the system can evict."""
         return int(re.search(r"RssAnon:\s+(\d+)", Path(f"/proc/{self.process.pid}/status").read_text())[1]) // 1024
 
-    def disk_bytes(self):
-        return int(run("du", "-sB1", self.folder).split()[0])
+    def disk_bytes(self, part: str = ".") -> int:
+        return int(run("du", "-sB1", self.folder / part).split()[0])
 
 
 def request(connection, path, body=None):
@@ -80,48 +89,152 @@ def send_all(gateway, commands, per_second):
         list(pool.map(client, range(CLIENTS)))
 
 
-def orders(start, programs, count, per_second):
-    nats = start("nats", run(ROOT / ".ci/nats-server").strip(), "-js", "-sd", ".", "-a", "127.0.0.1", "-p", "-1")
-    services = start("services", programs / "shop-services", "--listen=127.0.0.1:0").address
-    shop = [ROOT / "examples/shop", f"--var=services=http://{services}", f"--var=services_host={services}"]
-    stored = [f"--broker=nats://{nats.address}", "--data=.", "--bootstrap", "--set=events_gib=2", "--set=workflow_gib=1"]
-    # The runner and the gateway each need the address of the other.
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        gateway = f"127.0.0.1:{free.getsockname()[1]}"
-    nodes = {}
+class Cost(NamedTuple):
+    cpu_ms: float
+    disk_bytes: int
+    memory_mib: int
 
-    def serve(kind, *options, listen="127.0.0.1:0"):
-        nodes[kind] = start(kind, programs / "cloudlysis", "serve", kind, *shop, f"--listen={listen}", *options)
 
-    serve("aggregate", *stored)
-    serve("projection", *stored)
-    serve("runner", *stored, f"--gateway=http://{gateway}")
-    serve("gateway", *[f"--{kind}=http://{node.address}" for kind, node in nodes.items()], listen=gateway)
-    for node in nodes.values():
-        run(programs / "cloudlysis", "health", "--ready", "--wait=60", f"--node=http://{node.address}")
-    nodes["nats"] = nats
+class Shop:
+    """The example shop as separate nodes, with enough stock and space for `count` orders."""
 
-    add = {"command": "add", "payload": {"qty": count}}
-    send_all(gateway, [(f"/v1/commands/stock/s-{number}", add) for number in range(PRODUCTS)], per_second)
-    before = {kind: (node.seconds(), node.disk_bytes()) for kind, node in nodes.items()}
-    began, place = time.monotonic(), lambda sku: {"command": "place", "payload": {"sku": sku, "qty": 1, "cents": 900}}
-    send_all(gateway, [(f"/v1/commands/order/o-{n}", place(f"s-{n % PRODUCTS}")) for n in range(count)], per_second)
+    def __init__(self, start: Callable[..., Process], programs: Path, count: int) -> None:
+        self.program, self.placed = programs / "cloudlysis", 0
+        self.nats = start("nats", run(ROOT / ".ci/nats-server").strip(), "-js", "-sd", ".", "-a", "127.0.0.1", "-p", "-1")
+        services = start("services", programs / "shop-services", "--listen=127.0.0.1:0").address
+        shop = [ROOT / "examples/shop", f"--var=services=http://{services}", f"--var=services_host={services}"]
+        sizes = [f"--events-gib={2 + count // 150_000}", f"--workflow-gib={1 + count // 800_000}"]
+        stored = [f"--broker=nats://{self.nats.address}", "--data=.", "--bootstrap", *sizes]
 
-    def all_shipped():
-        query = {"filter": "status == 'shipped'", "count": True, "limit": 1}
-        require(request(http.client.HTTPConnection(gateway), "/v1/query/order_summary", query)["count"] == count, "not shipped")
+        # The nodes need each other's addresses, which must stay the same after a crash.
+        with contextlib.ExitStack() as stack:
+            free = {kind: stack.enter_context(socket.create_server(("127.0.0.1", 0))) for kind in [*STORED, "gateway"]}
+            addresses = {kind: f"127.0.0.1:{server.getsockname()[1]}" for kind, server in free.items()}
+        self.gateway = addresses["gateway"]
+        options = {
+            "aggregate": stored,
+            "projection": stored,
+            "runner": [*stored, f"--gateway=http://{self.gateway}"],
+            "gateway": [f"--{kind}=http://{addresses[kind]}" for kind in STORED],
+        }
+        self.nodes = {
+            kind: start(kind, self.program, "serve", kind, *shop, f"--listen={address}", *options[kind])
+            for kind, address in addresses.items()
+        }
+        for kind in self.nodes:
+            self.wait_until_ready(kind)
 
-    eventually(all_shipped, 3_600)
-    print(f"{count / (time.monotonic() - began):.0f} orders a second")
-    for kind, node in nodes.items():
-        ms, disk = (node.seconds() - before[kind][0]) * 1_000 / count, (node.disk_bytes() - before[kind][1]) // count
-        print(f"{kind:<11} {ms:5.2f} ms and {disk:5} bytes of disk for each order, {node.megabytes():4} MiB of memory")
-    for kind in ["aggregate", "projection", "runner"]:
-        nodes[kind].crash()
+        add = {"command": "add", "payload": {"qty": count}}
+        send_all(self.gateway, [(f"/v1/commands/stock/s-{number}", add) for number in range(PRODUCTS)], 1_000)
+
+    def wait_until_ready(self, kind: str) -> None:
+        run(self.program, "health", "--ready", "--wait=600", f"--node=http://{self.nodes[kind].address}")
+
+    def place(self, count: int, per_second: int) -> None:
+        """Places orders, and waits until they are shipped."""
+        for first in range(0, count, SAMPLE):
+            numbers = range(self.placed, self.placed + min(SAMPLE, count - first))
+            payloads = {n: {"sku": f"s-{n % PRODUCTS}", "qty": 1, "cents": 900} for n in numbers}
+            commands = [(f"/v1/commands/order/o-{n}", {"command": "place", "payload": payload}) for n, payload in payloads.items()]
+            send_all(self.gateway, commands, per_second)
+            self.placed = numbers.stop
+            eventually(self.require_shipped, 3_600)
+
+    def require_shipped(self) -> None:
+        for status in ["placed", "paid"]:
+            query = {"filter": f"status == '{status}'", "limit": 1}
+            require(not request(http.client.HTTPConnection(self.gateway), "/v1/query/order_summary", query)["rows"], status)
+        last = request(http.client.HTTPConnection(self.gateway), f"/v1/query/order_summary/o-{self.placed - 1}")
+        require("shipped" in json.dumps(last), last)
+
+    def stream_bytes(self) -> dict[str, int]:
+        return {stream: self.nats.disk_bytes(f"jetstream/$G/streams/{stream}") for stream in STREAMS}
+
+    def costs(self, count: int, per_second: int) -> dict[str, Cost]:
+        """Places orders. Returns the CPU time and the disk space for each, and the memory afterwards."""
+        processes = {**self.nodes, "nats": self.nats}
+        before = {kind: (process.seconds(), process.disk_bytes()) for kind, process in processes.items()}
         began = time.monotonic()
-        nodes[kind].start()
-        run(programs / "cloudlysis", "health", "--ready", "--wait=600", f"--node=http://{nodes[kind].address}")
-        print(f"{kind:<11} is ready {time.monotonic() - began:.1f} s after a crash")
+        self.place(count, per_second)
+        print(f"{count / (time.monotonic() - began):.0f} orders a second, up to order {self.placed}")
+
+        costs = {}
+        for kind, process in processes.items():
+            seconds, disk = before[kind]
+            cost = Cost((process.seconds() - seconds) * 1_000 / count, (process.disk_bytes() - disk) // count, process.megabytes())
+            print(f"{kind:<11} {cost.cpu_ms:5.2f} ms and {cost.disk_bytes:5} bytes of disk for each order, {cost.memory_mib:4} MiB of memory")
+            costs[kind] = cost
+        return costs
+
+    def restart_seconds(self, kind: str) -> float:
+        self.nodes[kind].crash()
+        began = time.monotonic()
+        self.nodes[kind].start()
+        self.wait_until_ready(kind)
+        seconds = time.monotonic() - began
+        print(f"{kind:<11} is ready {seconds:.1f} s after a crash")
+        return seconds
+
+
+def orders(start: Callable[..., Process], programs: Path, count: int, per_second: int) -> None:
+    shop = Shop(start, programs, count + SAMPLE)
+    # The first orders fill the journals, and the blocks of the streams that are not compressed yet.
+    shop.place(SAMPLE, per_second)
+    before = shop.stream_bytes()
+    shop.costs(count, per_second)
+
+    for stream, size in shop.stream_bytes().items():
+        print(f"{stream:<18} {(size - before[stream]) // count:5} bytes of disk for each order")
+    for kind in STORED:
+        shop.restart_seconds(kind)
+
+
+def growth(start: Callable[..., Process], programs: Path, count: int, per_second: int) -> None:
+    """The samples run at 200 orders a second, because the cost of an order depends on the rate."""
+    require(count >= 2 * SAMPLE, f"COUNT must be at least {2 * SAMPLE}")
+    shop = Shop(start, programs, count)
+
+    def sample() -> dict[str, float]:
+        costs = shop.costs(SAMPLE, 200)
+        figures = {f"CPU time of the {kind}": costs[kind].cpu_ms for kind in shop.nodes}
+        figures |= {f"memory of the {kind}": costs[kind].memory_mib for kind in shop.nodes}
+        return figures | {f"restart of the {kind}": shop.restart_seconds(kind) for kind in STORED}
+
+    first = sample()
+    shop.place(count - 2 * SAMPLE, per_second)
+    ratios = {name: value / first[name] for name, value in sample().items()}
+
+    for name, ratio in ratios.items():
+        print(f"{name:<27} {ratio:4.2f} times that at {SAMPLE} orders")
+    require(max(ratios.values()) <= GROWTH_MAX, f"a figure has grown to more than {GROWTH_MAX} times")
+
+
+def written_pages(trace: str) -> int:
+    """The pages of store files that the calls in a trace have touched. An offset is known only for `pwrite64`."""
+    pages = 0
+    for call, offset, size in re.findall(r"(\w+)\(\d+<[^>]*/(?:data\.mdb|journal)>.*, (\d+)\) += (\d+)$", trace, re.MULTILINE):
+        start = int(offset) % PAGE_BYTES if call == "pwrite64" else 0
+        pages += -(-(start + int(size)) // PAGE_BYTES)
+    return pages
+
+
+def written(start: Callable[..., Process], programs: Path, count: int, per_second: int) -> None:
+    shop = Shop(start, programs, count + 2_000)
+    shop.place(2_000, 200)
+
+    with tempfile.TemporaryDirectory() as traces:
+        strace = ["strace", "-ff", "-y", "-s0", "-qq", "-e", "trace=write,writev,pwrite64,pwritev"]
+        tracers = [subprocess.Popen([*strace, "-o", f"{traces}/{kind}", "-p", str(shop.nodes[kind].process.pid)]) for kind in STORED]
+        try:
+            shop.place(count, per_second)
+        finally:
+            for tracer in tracers:
+                tracer.terminate()
+                tracer.wait()
+
+        for kind in STORED:
+            pages = sum(written_pages(trace.read_text()) for trace in Path(traces).glob(f"{kind}.*"))
+            print(f"{kind:<11} writes {pages * PAGE_BYTES // count // 1_000:4} kB for each order")
 
 
 def broker(start, programs, count):
@@ -163,7 +276,7 @@ def broker(start, programs, count):
 if __name__ == "__main__":
     require(len(sys.argv) > 3, __doc__)
     with tempfile.TemporaryDirectory() as top, contextlib.ExitStack() as processes:
-        measure = {"orders": orders, "broker": broker}[sys.argv[2]]
+        measure = {"orders": orders, "growth": growth, "written": written, "broker": broker}[sys.argv[2]]
         measure(
             lambda name, *command: Process(processes, Path(top) / name, *command),
             Path(sys.argv[1]).resolve(),

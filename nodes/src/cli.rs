@@ -20,6 +20,7 @@ pub mod reference;
 mod schedule;
 mod serve;
 mod simulate;
+mod storage;
 mod tenant;
 mod test;
 mod validate;
@@ -49,6 +50,7 @@ pub use serve::{
     RunnerFlags, Serve,
 };
 pub use simulate::{FaultProfile, SimulateArguments};
+pub use storage::{Store, StoreArguments, Stream};
 pub use tenant::{Erase, PlacementBroker, Tenant};
 pub use test::TestArguments;
 pub use validate::ValidateArguments;
@@ -153,6 +155,12 @@ pub enum Verb {
     /// List running nodes, drain one, or reload its manifests.
     #[command(subcommand)]
     Node(NodeVerb),
+    /// List the streams, or raise their limits.
+    #[command(subcommand)]
+    Stream(Stream),
+    /// Shrink or convert the stores of stopped nodes.
+    #[command(subcommand)]
+    Store(Store),
     /// Check which effects were carried out, and what lost events caused.
     #[command(subcommand)]
     Audit(Audit),

@@ -91,4 +91,6 @@ fault_kinds! {
     BrokerClock = broker_clock;
     /// A commit of the runner takes longer than a call may. Only worlds with the club have this.
     SlowCommit = slow_commit;
+    /// The cache of an aggregate node is full.
+    CacheFull = cache_full;
 }

@@ -300,6 +300,8 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(faults::DEAD_LETTER_FORGET_FAILED, Scenario::Operators, 500, &[invariants::DEAD_4]),
     mutant(faults::DEAD_LETTER_NOT_STORED, Scenario::Operators, 300, &[invariants::DEAD_2]),
     mutant(faults::RETENTION_TOO_SOON, Scenario::Calm, 300, &[invariants::KEEP_1]),
+    mutant(faults::SAGA_COMPRESSION_LOSES_ENTRY, Scenario::Calm, 300, &[invariants::KEEP_2]),
+    mutant(faults::AGGREGATE_EVICTS_COMMANDS, Scenario::Owners, 100, &[invariants::AGG_12]),
     mutant(faults::RETENTION_FORGETS_EFFECT, Scenario::Calm, 100, &[invariants::KEEP_1]),
     mutant(faults::DRAIN_CALLS_ON, Scenario::Operators, 300, &[invariants::DRN_5]),
     mutant(faults::DRAIN_SENDS_ON, Scenario::Operators, 1_500, &[invariants::DRN_5]),

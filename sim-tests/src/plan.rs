@@ -446,5 +446,6 @@ fn draw_faults(scenario: Scenario, replicas: u8, rng: &mut Rng) -> Faults {
         timer_late: family(servers, 40),
         broker_clock: family(servers, 200),
         slow_commit: 0,
+        cache_full: if scenario == Scenario::Owners { 20 } else { 0 },
     }
 }

@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 58] = [
+const JSON: [(&str, &str); 62] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     (
@@ -58,7 +58,10 @@ const JSON: [(&str, &str); 58] = [
     ),
     ("dlq skip", "`key`, `messages`, `changed`"),
     ("dlq unselect", "one selection, as `dlq selections`"),
-    ("doctor", "`ok`, `nodes`, `findings` (each with `severity`, `check`, `subject`, `problem`, `advice`)"),
+    (
+        "doctor",
+        "`ok`, `nodes`, `findings` (each with `severity`, `check`, `subject`, `problem`, `advice`), `capacity` (each with `subject`, `used_bytes`, `limit_bytes`, `days_until_full`)",
+    ),
     (
         "effect ls",
         "on each line `effect`, `command_id`, `tenant_id`, `stage`, `outcome`, `reason`, `attempts`, `ambiguous`, `in_doubt`, `since`, `last`, `saga`, `intervention`, `abandoned`",
@@ -87,7 +90,7 @@ const JSON: [(&str, &str); 58] = [
     ("restore", "as `backup`"),
     (
         "saga export",
-        "on each line `saga`, `correlation`, `tenant_id`, `truncated`, `blocked`, `entries`; also without `--json`",
+        "on each line `saga`, `correlation`, `tenant_id`, `truncated`, `blocked`, `entries`, `newest`; also without `--json`",
     ),
     (
         "saga ls",
@@ -125,6 +128,10 @@ const JSON: [(&str, &str); 58] = [
         "simulate",
         "`ok`, `simulations` (each with `simulation`, `worlds`, `simulated_ms`, `requests`, `faults`, `gaps`, `failure`, `story`), `coverage`; for a comparison `ok`, `instances`, `incomplete`, `blocked`, `changed`; or `ok` and `faults`",
     ),
+    ("store compact", "on each line `store`, `bytes_before`, `bytes`"),
+    ("store downgrade", "on each line `store`"),
+    ("stream ls", "on each line `stream`, `messages`, `bytes`, `max_bytes`, `compressed`, `days_until_full`"),
+    ("stream update", "as a line of `stream ls`"),
     (
         "tenant erase",
         "`tenant_id`, `erasure`, `reason`, `began_at`, `finished`, `nodes`, `purged`, `was_placed`, `still_holds`, `copies`; with `--dry-run` `tenant_id`, `dry_run`, `nodes`, `streams`",

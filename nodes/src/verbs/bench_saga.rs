@@ -66,8 +66,8 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
         placed: PartitionTenants::all(),
         erased: Erased::default(),
     };
-    let aggregate_store = node_store::open(&data, "aggregate", &common.app)?;
-    let runner_store = node_store::open(&data, "runner", &common.app)?;
+    let aggregate_store = node_store::open(&data, "aggregate", &common.app, &common.settings)?;
+    let runner_store = node_store::open(&data, "runner", &common.app, &common.settings)?;
     let store_statistics = [aggregate_store.statistics(), runner_store.statistics()];
 
     let (aggregate, commands) = node::aggregate_and_commands(&common, aggregate_store)?;

@@ -40,10 +40,10 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
     let app = Arc::new(read()?);
     let secrets = Secrets::new(arguments.secrets_dir.as_deref());
     node::check_secrets(&app, &secrets)?;
-    let stores = Stores::open(&arguments.data, &app)?;
+    let settings = NodeSettings::load(&arguments)?;
+    let stores = Stores::open(&arguments.data, &app, &settings)?;
     print_heading(&app, &arguments.data, stores.has_checkpoints);
 
-    let settings = NodeSettings::load(&arguments)?;
     let (guard, listener) = bind_gateway(&arguments, &settings.gateway, &app).await?;
     let listener = listener.with_admin_routes(stores.check_routes(), &guard);
     let (starting, listener) = listener.answer_while_starting(&settings.gateway)?;

@@ -35,6 +35,8 @@ mod schema;
 mod serve;
 mod services;
 mod simulate;
+mod store;
+mod stream;
 mod tenant;
 mod test;
 mod validate;
@@ -162,7 +164,7 @@ pub enum VerbError {
     SagaBench(#[from] SagaBenchError),
     #[error("metrics: {0}")]
     Metrics(#[from] metrics_exporter_prometheus::BuildError),
-    /// A partition or the embedded broker has stopped.
+    /// A partition or the embedded broker has stopped, or a store has failed.
     #[error("{0}")]
     Halted(String),
     /// Some dead letters were replayed and failed again.
@@ -351,6 +353,8 @@ async fn dispatch(verb: Verb) -> Result<(), VerbError> {
         Verb::Tenant(verb) => boxed(|| tenant::run(verb)).await,
         Verb::Dlq(verb) => boxed(|| dlq::run(verb)).await,
         Verb::Node(verb) => boxed(|| node_verbs::run(verb)).await,
+        Verb::Stream(verb) => boxed(|| stream::run(verb)).await,
+        Verb::Store(verb) => store::run(&verb),
         Verb::Audit(verb) => boxed(|| audit::run(verb)).await,
         Verb::Doctor(arguments) => boxed(|| doctor::run(arguments)).await,
         Verb::Health(arguments) => boxed(|| health::run(&arguments)).await,
@@ -403,6 +407,8 @@ fn service_name(verb: &Verb) -> Option<String> {
         | Verb::Tenant(_)
         | Verb::Dlq(_)
         | Verb::Node(_)
+        | Verb::Stream(_)
+        | Verb::Store(_)
         | Verb::Audit(_)
         | Verb::Doctor(_)
         | Verb::Health(_)

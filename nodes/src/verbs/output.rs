@@ -122,6 +122,25 @@ fn escaped(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
+/// A number of bytes for people, such as `1.5 GiB`.
+pub(super) fn size(bytes: u64) -> String {
+    let (shift, unit) = match bytes {
+        ..0x10_0000 => (10, "KiB"),
+        0x10_0000..0x4000_0000 => (20, "MiB"),
+        0x4000_0000.. => (30, "GiB"),
+    };
+    format!("{:.1} {unit}", bytes as f64 / f64::from(1 << shift))
+}
+
+/// The time until a store or a stream is full.
+pub(super) fn days(days: f64) -> String {
+    match days.floor() {
+        cloudlysis_process::growth::DAYS_MAX.. => "more than 10 years".to_owned(),
+        2.0.. => format!("{days:.0} days"),
+        _ => "less than 2 days".to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

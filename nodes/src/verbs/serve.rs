@@ -176,7 +176,7 @@ fn open_store(settings: &Settings, app: &App) -> Result<HeedStore, VerbError> {
             return Err(VerbError::AnotherMode { store });
         }
     }
-    Ok(node_store::open(data, &settings.store_name(), app)?)
+    Ok(node_store::open(data, &settings.store_name(), app, settings)?)
 }
 
 /// Binds the address in the settings, and returns the listener with its actual address.

@@ -46,6 +46,7 @@
 //! | [`upgrade`] | a rolling upgrade from the last release, and back |
 //! | [`console`] | timelines, states of aggregates, and the list of nodes |
 //! | [`doctor`] | `cloudlysis doctor` and `cloudlysis health` |
+//! | [`storage`] | compressed rows, `cloudlysis store`, `cloudlysis stream`, and the cache of aggregates |
 //! | [`leaf_links`] | two installations that a leaf link joins |
 //! | [`openapi`] | a client that is generated from `/v1/openapi.json` |
 //! | [`documentation`] | the tutorial, the README and the API page, executed as written |
@@ -101,6 +102,7 @@ mod signals;
 mod simulate;
 mod slow;
 mod statistics;
+mod storage;
 mod tenant_shares;
 mod timers;
 mod token;

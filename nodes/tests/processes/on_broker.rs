@@ -22,6 +22,9 @@ tests_with_broker!(
     #[ignore = "needs openssl"]
     doctor::doctor_finds_the_nodes_behind_a_gateway_and_their_problems,
     doctor::doctor_checks_the_stores_of_dev,
+    storage::finished_sagas_are_compressed_and_survive_a_kill_and_the_store_verbs,
+    storage::the_limit_of_a_stream_is_raised_while_nodes_run,
+    storage::a_small_cache_forgets_aggregates_but_no_command,
     orders::an_order_is_placed_and_shipped,
     orders::an_order_cancelled_while_its_card_is_charged_is_refunded,
     orders::refused_commands_get_a_problem_with_a_code,

@@ -1,6 +1,7 @@
 //! The procedure of docs/operations/upgrade.md: a running system goes from the last release to this one node by node, and back,
 //! with orders in flight all the time.
 
+use crate::backup::run;
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Node, World};
 use cloudlysis_testkit::audit::FinalState;
@@ -10,6 +11,8 @@ use tokio::sync::watch;
 
 const ORDERS: usize = 270;
 const CUSTOMERS: usize = 4;
+/// The nodes in the order of an upgrade.
+const KINDS: [&str; 4] = ["projection", "runner", "aggregate", "gateway"];
 const CURRENT: &str = env!("CARGO_BIN_EXE_cloudlysis");
 const OLD_SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/f90d9ff/examples/shop");
 
@@ -28,7 +31,7 @@ async fn start(world: &World, program: &str, kind: &str, extra: &[&str]) -> Node
     node
 }
 
-async fn replace(node: &mut Node, program: &str) {
+async fn replace(world: &World, kind: &str, node: &mut Node, program: &str) {
     // Earlier releases do not process deferred messages.
     eventually("no message is deferred", async || {
         match node.shop().metric("cloudlysis_deferred_messages").await {
@@ -39,6 +42,10 @@ async fn replace(node: &mut Node, program: &str) {
     .await;
     node.terminate();
     assert!(node.exit().await.success(), "{}", node.log());
+    if kind == "runner" && program != CURRENT {
+        let store = world.data("data").join(kind).display().to_string();
+        assert_eq!(run(world, &["store", "downgrade", "--data", &store]).await.0, 0);
+    }
     node.use_program(program);
     node.restart().await;
     node.ready().await;
@@ -68,14 +75,14 @@ async fn a_running_system_is_upgraded_from_the_last_release_and_goes_back() {
         let half = *count.borrow() + orders.len() / 2;
         let step = async {
             count.wait_for(|placed| *placed >= half).await.expect("orders are placed");
-            replace(&mut nodes[at], program).await;
+            replace(&world, KINDS[at], &mut nodes[at], program).await;
         };
         tokio::join!(Workload::place_some(orders, &shop, CUSTOMERS, &placed), step);
     }
     Workload::place_some(batches.next().expect("a last batch"), &shop, CUSTOMERS, &placed).await;
     // The last release cannot list its effects as the audit needs it.
-    for node in &mut nodes {
-        replace(node, CURRENT).await;
+    for (kind, node) in KINDS.into_iter().zip(&mut nodes) {
+        replace(&world, kind, node, CURRENT).await;
     }
     let nodes = [("projection", &views), ("runner", &sagas)];
     FinalState::read(world.services.client(), &world.broker().await, &shop, &nodes)

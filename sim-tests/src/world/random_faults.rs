@@ -9,6 +9,7 @@ use crate::node_id::NodeId;
 use crate::oracles::{Injected, Violation};
 use crate::plan::RETENTION_MS_LONG;
 use crate::workload::OrderPlan;
+use cloudlysis_core::aggregate;
 use cloudlysis_core::outbox::{Body, Destination, Row};
 use cloudlysis_core::saga::{Instance, Status, keys};
 use cloudlysis_core::wire::headers::{Headers, NATS_MSG_ID};
@@ -80,6 +81,10 @@ impl World {
             // Up to ten minutes in either direction.
             let by = i64::try_from(rng.below(1_200_000)).unwrap_or_default() - 600_000;
             self.with_random_node(rng, |world, id| world.jump_clock(id, by));
+        }
+        if matches!(sender, NodeId::Aggregate(_)) && self.draw_fault(FaultKind::CacheFull, sender).is_some() {
+            self.note(|| format!("the cache of {sender} is full"));
+            self.push::<aggregate::Aggregate>(sender, aggregate::Input::CacheFull);
         }
     }
 

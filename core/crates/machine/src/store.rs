@@ -20,6 +20,10 @@ pub const KEY_BYTES_MAX: usize = 511;
 /// Largest value of a row in bytes: the largest payload and the record around it.
 pub const VALUE_BYTES_MAX: usize = 4 << 20;
 
+/// The first byte of a compressed row of [`Table::Saga`]. Such rows rarely change, and are removed in about the order in
+/// which they were written. A store can use that to fill its pages.
+pub const COMPRESSED: u8 = 1;
+
 /// Called with the key and value of each row of a scan; `Break` ends the scan.
 pub type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 

@@ -22,7 +22,7 @@ mod tests;
 pub use cloudlysis_manifest::query::field::{Field, SortField};
 pub use cloudlysis_manifest::query::index::{Index, Stage};
 pub use cloudlysis_manifest::query::parse::{SyntaxError, TEXT_BYTES_MAX};
-pub use live::Change;
+pub use live::{Change, Interest};
 pub use page::{
     COUNT_MAX, CURSOR_BYTES_MAX, Count, EXAMINED_MAX, LIMIT_DEFAULT, LIMIT_MAX, PAGE_BYTES_MAX, Page,
 };

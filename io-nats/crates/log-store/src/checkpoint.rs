@@ -14,10 +14,10 @@ use super::LogStore;
 use super::fields::{Fields, put_u32s};
 use super::format::{self, Position, StoreId};
 use super::index::Index;
+use super::segment_file::SegmentFile;
 use super::segments::{self, Segments};
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 pub(super) const FILE: &str = "checkpoint";
@@ -46,7 +46,7 @@ fn identity(store_id: StoreId) -> Vec<u8> {
 fn crc_before(directory: &Path, end: Position) -> io::Result<u32> {
     let len = end.offset.min(END_BYTES);
     let mut bytes = vec![0; len as usize];
-    File::open(segments::path(directory, end.segment))?
+    SegmentFile::open(&segments::path(directory, end.segment))?
         .read_exact_at(&mut bytes, u64::from(end.offset - len))?;
     Ok(crc32fast::hash(&bytes))
 }

@@ -12,9 +12,9 @@
 
 use super::format::{Position, Seal};
 use super::reader::{RecordReader, Step};
+use super::segment_file::SegmentFile;
 use super::{LogStore, checkpoint, segments};
 use cloudlysis_machine::StoreError;
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -126,12 +126,12 @@ impl Drop for Checkpointer {
 
 /// Reads the records of one segment up to the offset `end`. It is an error if one of them is damaged.
 fn verify(directory: &Path, seal: &Seal, from: Position, end: u32, flags: &Flags) -> io::Result<()> {
-    let file = match File::open(segments::path(directory, from.segment)) {
+    let file = match SegmentFile::open(&segments::path(directory, from.segment)) {
         // The store has removed the segment in the meantime.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file?,
     };
-    let mut reader = RecordReader::new(file, seal.clone(), from, end)?;
+    let mut reader = RecordReader::new(file, seal.clone(), from, end);
     while !flags.is_stopping.load(Relaxed) {
         match reader.step()? {
             Step::Record(..) => {}

@@ -6,7 +6,7 @@
 //! damage. Therefore every position where a record could begin is examined.
 
 use super::format::{self, ALIGN, Position, Seal};
-use super::segments;
+use super::{segment_file, segments};
 use std::io;
 use std::path::Path;
 
@@ -32,7 +32,8 @@ pub(super) fn collect(
 ) -> Result<Evidence, (io::Error, u32)> {
     let mut evidence = Evidence::default();
     for segment in present.iter().copied().filter(|segment| *segment >= from.segment) {
-        let bytes = std::fs::read(segments::path(directory, segment)).map_err(|error| (error, segment))?;
+        let bytes = segment_file::read(&segments::path(directory, segment), u64::MAX);
+        let bytes = bytes.map_err(|error| (error, segment))?;
         let start = if segment == from.segment { from.offset as usize } else { 0 };
         evidence.bytes += bytes.len().saturating_sub(start) as u64;
         if start == 0

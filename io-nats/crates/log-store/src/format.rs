@@ -16,14 +16,17 @@
 //! - `first` is the oldest segment that is still needed.
 //! - Records contain table numbers, and each segment maps these numbers to table names. So the list of tables can
 //!   change.
+//! - The file of a compressed segment begins with magic, version, header bytes and crc, and the length of the segment.
 //! - Magic, version, header bytes and crc of a segment keep their positions in all future versions.
 
 use cloudlysis_machine::Table;
 use std::fmt;
 use std::ops::Range;
 
-/// The version of the format that this code writes, and the newest one that it reads.
-pub(super) const VERSION: u32 = 1;
+/// The newest version of the format that this code reads. It is that of compressed segments.
+pub(super) const VERSION: u32 = 2;
+const PLAIN_VERSION: u32 = 1;
+pub(super) const COMPRESSED_HEADER_BYTES: usize = FIXED_BYTES;
 const MAGIC: [u8; 8] = *b"CLDLYLOG";
 /// The length of a segment header without the table names.
 const FIXED_BYTES: usize = 48;
@@ -89,7 +92,7 @@ pub(super) fn segment_header(store_id: StoreId, segment: u32, first: u32, previo
     let bytes = (FIXED_BYTES + names.len()).next_multiple_of(ALIGN);
     let mut out = Vec::with_capacity(bytes);
     out.extend_from_slice(&MAGIC);
-    out.extend_from_slice(&VERSION.to_le_bytes());
+    out.extend_from_slice(&PLAIN_VERSION.to_le_bytes());
     out.extend_from_slice(&to_u32(bytes).to_le_bytes());
 
     // The place of the crc, which is filled in last.
@@ -103,6 +106,25 @@ pub(super) fn segment_header(store_id: StoreId, segment: u32, first: u32, previo
     let crc = segment_crc(&out);
     out[16..20].copy_from_slice(&crc.to_le_bytes());
     out
+}
+
+/// The header of the file of a compressed segment that has this length.
+pub(super) fn compressed_header(content_bytes: u32) -> Vec<u8> {
+    let mut out = MAGIC.to_vec();
+    for number in [VERSION, to_u32(COMPRESSED_HEADER_BYTES), 0, content_bytes] {
+        out.extend_from_slice(&number.to_le_bytes());
+    }
+    out.resize(COMPRESSED_HEADER_BYTES, 0);
+
+    let crc = segment_crc(&out);
+    out[16..20].copy_from_slice(&crc.to_le_bytes());
+    out
+}
+
+/// The length of the segment, if these bytes are the header of a compressed one.
+pub(super) fn parse_compressed_header(header: &[u8]) -> Option<u32> {
+    let content_bytes = u32::from_le_bytes(header.get(20..24)?.try_into().ok()?);
+    (header == compressed_header(content_bytes)).then_some(content_bytes)
 }
 
 /// The crc of a segment header, without the field that holds it.
@@ -367,7 +389,7 @@ mod tests {
             header[16..20].copy_from_slice(&crc.to_le_bytes());
             parse_segment_header(&header)
         };
-        assert_eq!(parse_changed(&|header| header[8] = 2), Err(HeaderError::Newer(2)));
+        assert_eq!(parse_changed(&|header| header[8] = 3), Err(HeaderError::Newer(3)));
         let unknown = parse_changed(&|header| header[FIXED_BYTES] = b'x');
         assert_eq!(unknown, Err(HeaderError::UnknownTable("xeta".into())));
     }

@@ -18,6 +18,7 @@
 //!   two bytes per row (`index`, `bulk`).
 //! - Writes change the index immediately, and are undone when their transaction is dropped. So a transaction reads its
 //!   own writes.
+//! - Full segments can be compressed in the background (`compressor`). Positions in the log stay the same.
 //! - `reclaim` limits the disk space. Space can be preallocated, so that a sync does not need the journal of the file
 //!   system.
 //!
@@ -31,6 +32,7 @@ mod bulk;
 mod cache;
 mod checkpoint;
 mod checkpointer;
+mod compressor;
 mod evidence;
 mod fields;
 mod format;
@@ -40,6 +42,7 @@ mod reader;
 mod reclaim;
 mod recover;
 mod revive;
+mod segment_file;
 mod segments;
 mod set_aside;
 mod sync;
@@ -56,6 +59,7 @@ use cache::{Bytes, Cache};
 use checkpointer::{Checkpointer, Skipped};
 use cloudlysis_local::store;
 use cloudlysis_machine::{Store, StoreError};
+use compressor::Compressor;
 use format::{Seal, StoreId};
 use index::Index;
 use reclaim::Reclaim;
@@ -85,6 +89,7 @@ pub struct LogStore {
     syncer: Syncer,
     reclaim: Reclaim,
     checkpointer: Checkpointer,
+    compressor: Compressor,
     /// The last written sync mark: everything before this position is on disk.
     last_mark: Position,
     /// The end of the last record that contains more than a sync mark.
@@ -97,7 +102,7 @@ pub struct LogStore {
 /// The disk usage, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Usage {
-    /// The space on disk, in bytes.
+    /// The space on disk before compression, in bytes.
     pub disk_bytes: u64,
     /// The part of it that existing rows need, in bytes.
     pub live_bytes: u64,
@@ -142,7 +147,7 @@ impl LogStore {
 
         // No sync mark proves that these segments are on disk, so the first sync includes them.
         let unsynced = (synced.segment.max(segments.first())..=segments.last())
-            .map(|segment| Ok((segment, segments.file(segment)?)))
+            .map(|segment| Ok((segment, Arc::clone(&segments.file(segment)?.file))))
             .collect::<io::Result<_>>()?;
         let directory = File::open(segments.directory())?;
         let end = segments.end();
@@ -151,6 +156,7 @@ impl LogStore {
         let Limits { written_bytes_max, read_bytes_max, .. } = options.limits;
         let seal = Seal::new(&store_id);
         let checkpointer = Checkpointer::start(segments.directory(), seal.clone(), skipped)?;
+        let compressor = Compressor::new(segments.directory());
         Ok(Self {
             options,
             store_id,
@@ -161,6 +167,7 @@ impl LogStore {
             syncer,
             reclaim: Reclaim::new(first),
             checkpointer,
+            compressor,
             last_mark: synced,
             content_end,
             is_poisoned: false,

@@ -1,8 +1,8 @@
 //! Reads the records of a segment in sequence, and verifies each of them completely.
 
 use super::format::{ALIGN, Position, RECORD_HEADER_BYTES, RecordHeader, Seal};
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use super::segment_file::{SegmentFile, SegmentReader};
+use std::io::{self, BufRead, BufReader, Read};
 
 /// The size of the read buffer, in bytes.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -22,7 +22,7 @@ pub(super) enum Step {
 /// Reads the records of one segment.
 #[derive(Debug)]
 pub(super) struct RecordReader {
-    file: BufReader<File>,
+    file: BufReader<SegmentReader>,
     seal: Seal,
     at: Position,
     end: u32,
@@ -31,9 +31,9 @@ pub(super) struct RecordReader {
 
 impl RecordReader {
     /// A reader from the beginning of a record to an end offset.
-    pub(super) fn new(mut file: File, seal: Seal, at: Position, end: u32) -> io::Result<Self> {
-        file.seek(SeekFrom::Start(u64::from(at.offset)))?;
-        Ok(Self { file: BufReader::with_capacity(BUFFER_BYTES, file), seal, at, end, body: Vec::new() })
+    pub(super) fn new(file: SegmentFile, seal: Seal, at: Position, end: u32) -> Self {
+        let file = BufReader::with_capacity(BUFFER_BYTES, file.reader(at.offset.into()));
+        Self { file, seal, at, end, body: Vec::new() }
     }
 
     /// The end of the last valid record.

@@ -24,11 +24,11 @@ use super::bulk::LogPosition;
 use super::format::{self, Position, RECORD_HEADER_BYTES};
 use super::opened::SyncPolicy;
 use super::reader::{RecordReader, Step};
+use super::segment_file::{self, SegmentFile};
 use super::{LogStore, segments};
 use cloudlysis_machine::{StoreError, Table};
 use std::collections::VecDeque;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::ops::Range;
 
 /// The number of segments that may exist beyond twice the live rows.
@@ -280,16 +280,12 @@ impl LogStore {
     /// Opens a segment at its first record, to move its live rows. Its header says which table each number stands for.
     fn start_scan(&self, segment: u32) -> io::Result<SegmentScan> {
         let path = segments::path(self.segments.directory(), segment);
-        let mut header_bytes = Vec::new();
-        let mut file = File::open(path)?;
-        Read::by_ref(&mut file)
-            .take(format::SEGMENT_HEADER_BYTES_MAX as u64)
-            .read_to_end(&mut header_bytes)?;
+        let header_bytes = segment_file::read(&path, format::SEGMENT_HEADER_BYTES_MAX as u64)?;
         let header = format::parse_segment_header(&header_bytes).map_err(|_| damaged())?;
 
         let position = Position { segment, offset: header.header_bytes };
         let end = self.segments.end_of(segment).unwrap_or(0);
-        let reader = RecordReader::new(file, self.seal.clone(), position, end)?;
+        let reader = RecordReader::new(SegmentFile::open(&path)?, self.seal.clone(), position, end);
         Ok(SegmentScan { segment, reader, tables: header.tables })
     }
 

@@ -26,12 +26,12 @@ use super::format::{self, HeaderError, Position, RECORD_HEADER_BYTES, Seal, Segm
 use super::index::Index;
 use super::opened::{Dropped, OpenError, Repair};
 use super::reader::{RecordReader, Step};
+use super::segment_file::{self, SegmentFile};
 use super::segments::{self, Segments};
 use super::set_aside;
 use cloudlysis_machine::Table;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The result of recovery.
@@ -94,10 +94,8 @@ fn list(directory: &Path) -> io::Result<Vec<u32>> {
 fn read_headers(directory: &Path, present: &[u32]) -> Result<Headers, OpenError> {
     let read = |segment: u32| {
         let file = segments::path(directory, segment);
-        let mut bytes = Vec::new();
-        File::open(&file)
-            .and_then(|open| open.take(format::SEGMENT_HEADER_BYTES_MAX as u64).read_to_end(&mut bytes))
-            .map_err(io_error(file.clone()))?;
+        let bytes = segment_file::read(&file, format::SEGMENT_HEADER_BYTES_MAX as u64);
+        let bytes = bytes.map_err(io_error(file.clone()))?;
 
         let newer = |found: String, known: String| OpenError::Newer { file, found, known };
         match format::parse_segment_header(&bytes) {
@@ -214,7 +212,7 @@ impl Log<'_> {
         let records_of = |segment: u32| {
             let from = Position { segment, offset: self.header(segment)?.header_bytes };
             let known_end = known.end_of(segment)?;
-            let file_bytes = std::fs::metadata(self.path(segment)).ok()?.len();
+            let file_bytes = SegmentFile::open(&self.path(segment)).ok()?.bytes().ok()?;
             (file_bytes >= u64::from(known_end)).then_some((from, known_end))
         };
         (start..=known.last()).map(records_of).collect()
@@ -281,8 +279,8 @@ impl Log<'_> {
             };
 
             let path = self.path(segment);
-            let file = File::open(&path).map_err(io_error(path.clone()))?;
-            let file_bytes = file.metadata().map_err(io_error(path.clone()))?.len();
+            let file = SegmentFile::open(&path).map_err(io_error(path.clone()))?;
+            let file_bytes = file.bytes().map_err(io_error(path.clone()))?;
             let file_end = u32::try_from(file_bytes).unwrap_or(u32::MAX);
 
             // The header of the next segment says where this one ends. Bytes after that are not part of the log.
@@ -296,8 +294,7 @@ impl Log<'_> {
                 replay.segments.push(header.header_bytes);
             }
             let start = replay.segments.end();
-            let reader = RecordReader::new(file, self.seal.clone(), start, end);
-            let mut reader = reader.map_err(io_error(path.clone()))?;
+            let mut reader = RecordReader::new(file, self.seal.clone(), start, end);
 
             loop {
                 match reader.step().map_err(io_error(path.clone()))? {
@@ -399,7 +396,8 @@ impl Log<'_> {
         // Records contain table numbers. So a segment whose header lists other tables cannot be continued.
         let last = segments.last();
         let has_current_tables = self.header(last).is_some_and(|header| header.tables == Table::ALL);
-        let is_continued = cut.is_none() && has_current_tables;
+        let is_plain = SegmentFile::open(&self.path(last)).is_ok_and(|file| !file.is_compressed());
+        let is_continued = cut.is_none() && has_current_tables && is_plain;
         let store_id = self.store_id;
         let skipped = Skipped { replayed_bytes: segments.bytes(), ..Skipped::default() };
         Ok(Recovered { store_id, index, segments, first, synced, content_end, is_continued, skipped })

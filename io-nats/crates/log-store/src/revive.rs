@@ -10,6 +10,7 @@
 //! disk.
 
 use super::format::Position;
+use super::segment_file::SegmentFile;
 use super::{LogStore, OpenError, Repair, log_dropped, recover, segments};
 use cloudlysis_machine::StoreError;
 use std::fs::File;
@@ -68,6 +69,11 @@ impl LogStore {
         let mut bytes = vec![0; CHUNK_BYTES];
         for segment in first.max(self.segments.first())..=self.segments.last() {
             let path = segments::path(self.segments.directory(), segment);
+            // A compressed file was synced before it got this name.
+            if SegmentFile::open(&path)?.is_compressed() {
+                continue;
+            }
+
             let file = File::options().read(true).write(true).open(path)?;
             let mut offset = if segment == first { u64::from(offset) } else { 0 };
             loop {

@@ -6,6 +6,7 @@
 use super::bulk::LogPosition;
 use super::fields::{Fields, put_list, put_u32s};
 use super::format::{self, Position, StoreId, WRITE_BYTES};
+use super::segment_file::SegmentFile;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fs::File;
@@ -40,7 +41,7 @@ pub(super) struct Segments {
     tail_bytes: u32,
     /// Preallocation failed in this segment, and is not retried.
     is_preallocation_refused: bool,
-    handles: RefCell<VecDeque<(u32, Arc<File>)>>,
+    handles: RefCell<VecDeque<(u32, Arc<SegmentFile>)>>,
     bytes: u64,
     live_bytes: u64,
 }
@@ -260,9 +261,9 @@ impl Segments {
     }
 
     /// Returns a handle for reading a segment.
-    pub(super) fn file(&self, segment: u32) -> io::Result<Arc<File>> {
+    pub(super) fn file(&self, segment: u32) -> io::Result<Arc<SegmentFile>> {
         if segment == self.last() {
-            return Ok(Arc::clone(self.tail()));
+            return Ok(Arc::new(SegmentFile::plain(Arc::clone(self.tail()))));
         }
 
         let mut handles = self.handles.borrow_mut();
@@ -270,12 +271,17 @@ impl Segments {
             return Ok(Arc::clone(file));
         }
 
-        let file = Arc::new(File::open(path(&self.directory, segment))?);
+        let file = Arc::new(SegmentFile::open(&path(&self.directory, segment))?);
         handles.push_back((segment, Arc::clone(&file)));
         if handles.len() > HANDLES_MAX {
             handles.pop_front();
         }
         Ok(file)
+    }
+
+    /// Closes the handle of a segment whose file was replaced or removed.
+    pub(super) fn close(&self, segment: u32) {
+        self.handles.borrow_mut().retain(|(number, _)| *number != segment);
     }
 
     /// Removes the oldest segment.
@@ -287,8 +293,7 @@ impl Segments {
 
     /// The file of the oldest segment does not exist any more.
     pub(super) fn forget_first(&mut self) {
-        let first = self.first;
-        self.handles.borrow_mut().retain(|(segment, _)| *segment != first);
+        self.close(self.first);
         if let Some(removed) = self.list.pop_front() {
             self.bytes -= u64::from(removed.end);
             self.first += 1;

@@ -1,6 +1,8 @@
 //! Keeps the dropped end of a damaged log in separate files for inspection. The number of these files is limited.
 
+use super::compressor::TEMPORARY;
 use super::format::Position;
+use super::segment_file::SegmentFile;
 use super::segments;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -49,6 +51,10 @@ pub(super) fn from(
 
 /// Moves the end of a file into another file. Returns `false` if there is nothing to move.
 fn cut(path: &Path, target: &Path, offset: u32) -> io::Result<bool> {
+    if SegmentFile::open(path)?.is_compressed() {
+        decompress(path)?;
+    }
+
     let mut file = File::options().read(true).write(true).open(path)?;
     if file.metadata()?.len() <= u64::from(offset) {
         return Ok(false);
@@ -58,6 +64,15 @@ fn cut(path: &Path, target: &Path, offset: u32) -> io::Result<bool> {
     file.set_len(u64::from(offset))?;
     file.sync_all()?;
     Ok(true)
+}
+
+/// Replaces a compressed segment by the plain one.
+fn decompress(path: &Path) -> io::Result<()> {
+    let temporary = path.with_file_name(TEMPORARY);
+    let mut plain = File::create(&temporary)?;
+    io::copy(&mut SegmentFile::open(path)?.reader(0), &mut plain)?;
+    plain.sync_all()?;
+    std::fs::rename(temporary, path)
 }
 
 /// The existing files with dropped bytes, oldest first.

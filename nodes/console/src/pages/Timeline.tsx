@@ -100,7 +100,7 @@ export function Steps({ timeline, tenant, now }: { timeline: Timeline; tenant: s
       </div>
       {truncated && (
         <Notice tone="warning">
-          Later steps were not recorded: the history is full, or the instance is older than histories.
+          Steps may be missing: a full history keeps its first and its newest steps, and very old instances have none.
         </Notice>
       )}
       {found.length === 0 && <p class="empty">No step matches.</p>}

@@ -22,20 +22,25 @@ use cloudlysis_core::wire::precondition::{Precondition, VERSIONS_MAX, Versions};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::consumer::inspect;
-use cloudlysis_io_nats::store::Statistics;
+use cloudlysis_io_nats::store::Usage;
 use cloudlysis_process::context::log_call;
 use cloudlysis_process::partition::Adapter;
 use cloudlysis_process::telemetry::{self, traces};
 use cloudlysis_proto::command::command_service_server::CommandService;
 use cloudlysis_proto::command::submit_response::Outcome as WireOutcome;
 use cloudlysis_proto::command::{self as wire, SubmitRequest, SubmitResponse};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status};
 use tracing::Instrument;
+
+/// The shortest time between two evictions. The size of the store shows an eviction only after a checkpoint.
+const EVICTION_PAUSE: Duration = Duration::from_secs(3);
 
 /// The callers that wait for a reply, by request.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +60,9 @@ pub struct AggregateAdapter {
     runtime: Handle,
     waiting: WaitingCallers,
     stream: Arc<AtomicU32>,
+    cache_bytes_max: u64,
+    /// When the machine was last told that its cache is full.
+    full_at: Cell<Option<Instant>>,
     drained: Option<Report>,
 }
 
@@ -77,6 +85,7 @@ pub fn node(
     inputs: &mpsc::Sender<Input>,
     runtime: Handle,
     over_share: share::TenantsOverShare,
+    cache_bytes_max: u64,
 ) -> (AggregateAdapter, Commands) {
     let waiting = WaitingCallers::default();
     let stream = Arc::default();
@@ -86,6 +95,8 @@ pub fn node(
         runtime,
         waiting: waiting.clone(),
         stream: Arc::clone(&stream),
+        cache_bytes_max,
+        full_at: Cell::default(),
         drained: None,
     };
     let next = Arc::new(AtomicU64::new(1));
@@ -161,10 +172,18 @@ impl Adapter<Aggregate> for AggregateAdapter {
         }
     }
 
-    fn observe(&self, machine: &Aggregate, store: &Statistics) {
-        let (used, size) = store.usage();
-        telemetry::storage("aggregate", used, size);
+    fn observe(&self, machine: &Aggregate, store: Usage) {
         telemetry::commands(machine.commands());
+
+        let is_due = self.full_at.get().is_none_or(|at| at.elapsed() >= EVICTION_PAUSE);
+        if store.used_bytes > self.cache_bytes_max && is_due {
+            self.full_at.set(Some(Instant::now()));
+            self.spawn_and_report(std::future::ready(Input::CacheFull));
+        }
+    }
+
+    fn store_bytes_max(&self) -> Option<u64> {
+        Some(self.cache_bytes_max)
     }
 
     fn not_ready(&self, machine: &Aggregate) -> Vec<String> {

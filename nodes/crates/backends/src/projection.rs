@@ -12,6 +12,7 @@ mod live;
 mod lookup;
 mod queries;
 mod row_rules;
+mod waiters;
 mod waiting;
 
 pub use live::POLL_TIME;
@@ -31,7 +32,7 @@ use cloudlysis_core::{Halt, ReadTxn, Wall, consumer};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::consumer::{ConsumerAdapter, Report as ConsumerReport, ReportSink};
-use cloudlysis_io_nats::store::{Snapshots, Statistics};
+use cloudlysis_io_nats::store::{Snapshots, Usage};
 use cloudlysis_process::operator::{OperatorClient, PendingRequests};
 use cloudlysis_process::partition::Adapter;
 use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
@@ -285,10 +286,7 @@ impl Adapter<Projection> for ProjectionAdapter {
         }
     }
 
-    fn observe(&self, machine: &Projection, store: &Statistics) {
-        let (used, size) = store.usage();
-        telemetry::storage("projection", used, size);
-
+    fn observe(&self, machine: &Projection, _: Usage) {
         let dead_letters = machine.dead_letters();
         telemetry::dead_letters("projection", dead_letters.message_count(), dead_letters.keys());
         telemetry::deferred("projection", machine.fairness());

@@ -24,7 +24,7 @@ use cloudlysis_io_nats::consumer::{ConsumerAdapter, Report as ConsumerReport, Re
 use cloudlysis_io_nats::http::{CallResult, HttpProvider, SetupError};
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::service::ServiceProvider;
-use cloudlysis_io_nats::store::Statistics;
+use cloudlysis_io_nats::store::Usage;
 use cloudlysis_process::operator::{OperatorClient, PendingRequests};
 use cloudlysis_process::partition::Adapter;
 use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
@@ -399,10 +399,7 @@ impl Adapter<Runner> for RunnerAdapter {
         self.consumers.clear();
     }
 
-    fn observe(&self, machine: &Runner, store: &Statistics) {
-        let (used, size) = store.usage();
-        telemetry::storage("runner", used, size);
-
+    fn observe(&self, machine: &Runner, _: Usage) {
         let outbox = machine.outbox();
         let effects = machine.effects();
         let timers = machine.schedule().pending();

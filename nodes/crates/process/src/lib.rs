@@ -20,6 +20,7 @@ pub mod body;
 pub mod client_names;
 pub mod context;
 pub mod erasure;
+pub mod growth;
 pub mod host;
 pub mod introspection;
 pub mod limits;

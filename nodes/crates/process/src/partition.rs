@@ -25,6 +25,7 @@ mod sweeping;
 #[cfg(test)]
 mod tests;
 
+use crate::growth::StoreGrowth;
 use crate::status::Status;
 use crate::telemetry::{self, attention};
 pub use adapter::Adapter;
@@ -52,8 +53,9 @@ pub const INPUTS_MAX: usize = 4096;
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 /// The same while the partition has no inputs.
 const IDLE_OBSERVE_INTERVAL: Duration = OBSERVE_INTERVAL.saturating_mul(4);
-/// An idle partition runs a checkpoint after this time, so that readers see the new rows.
-const IDLE_MAX: Duration = Duration::from_millis(5);
+/// A partition runs a checkpoint if it has committed nothing for this time. A checkpoint writes many pages, and readers
+/// request one when they need it. Only in the network simulation they cannot wait for it.
+const IDLE_MAX: Duration = Duration::from_millis(if cfg!(network_simulation) { 5 } else { 1_000 });
 /// Pause before the machine is recovered, so that a store that fails repeatedly is not overloaded.
 const RECOVER_PAUSE: Duration = Duration::from_millis(RECOVER_PAUSE_MS);
 /// The error of a store is reported for this time after the recovery, if nothing is stored in the meantime.
@@ -132,6 +134,7 @@ where
             replaced: None,
             held: HeldRequests::new(),
             store_error: None,
+            growth: StoreGrowth::of(store.directory()),
             adapter,
             clock: Clock::default(),
         };
@@ -179,6 +182,7 @@ struct PartitionRunner<M: Machine, E, C> {
     held: HeldRequests<M::Input>,
     /// Why a commit failed. Cleared when something has been stored again.
     store_error: Option<String>,
+    growth: StoreGrowth,
     adapter: E,
     clock: Clock,
 }
@@ -392,7 +396,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         loop {
             if observed_at.elapsed() >= OBSERVE_INTERVAL {
                 observed_at = Instant::now();
-                self.adapter.observe(driver.machine(), statistics);
+                self.observe(driver, statistics);
                 self.report_marks(driver, reported_marks);
             }
 
@@ -444,6 +448,15 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         }
     }
 
+    /// Updates the metrics of the store and of the machine.
+    fn observe(&mut self, driver: &Driver<M>, statistics: &Statistics) {
+        let usage = statistics.usage();
+        let days_until_full =
+            self.growth.days_until_full(self.now().wall, usage, self.adapter.store_bytes_max());
+        telemetry::storage(self.name, usage, days_until_full);
+        self.adapter.observe(driver.machine(), usage);
+    }
+
     /// The report of a finished drain. For a reload it is enough that the machine is idle.
     fn drain_report(&mut self, driver: &Driver<M>, told_to_stop: bool) -> Option<Report> {
         let can_be_replaced = told_to_stop && self.reload.is_some() && self.adapter.is_idle(driver.machine());
@@ -467,7 +480,6 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
             self.checkpoint_between_turns(driver, store).map_err(halted)?;
         }
 
-        let wait_started = Instant::now();
         if backlog.len() > 0 {
             let capacity = E::TURN_INPUTS_MAX.saturating_sub(backlog.len());
             inputs.extend(std::iter::from_fn(|| self.inputs.try_recv().ok()).take(capacity));
@@ -476,8 +488,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         }
         backlog.extend(inputs);
 
-        let is_idle = backlog.len() == 0 && wait_started.elapsed() >= IDLE_MAX;
-        if is_idle && store.has_journaled_turns() {
+        if backlog.len() == 0 && store.journaled_at().is_some_and(|at| at.elapsed() >= IDLE_MAX) {
             self.checkpoint_between_turns(driver, store).map_err(halted)?;
         }
         Ok(())
@@ -553,9 +564,9 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         if self.sweeping.is_unfinished() {
             // Rows of erased tenants are removed after turns, so the next turn must not wait.
             wake = Instant::now();
-        } else if store.has_journaled_turns() {
+        } else if let Some(journaled_at) = store.journaled_at() {
             // If no input comes until then, a checkpoint makes these turns visible.
-            wake = wake.min(Instant::now() + IDLE_MAX);
+            wake = wake.min(journaled_at + IDLE_MAX);
         }
 
         tokio::select! {

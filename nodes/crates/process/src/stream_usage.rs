@@ -5,14 +5,14 @@
 //! | 80 % | a warning in the log and in `/ready` (`warnings`) |
 //! | less free space than the largest message needs | the node is not ready: `stream_full` |
 //!
-//! A full stream accepts no messages. Commands and sagas stop until the stream is larger (`nats stream edit --max-bytes`, or
-//! `--events-gib` when it is created). Nothing is lost.
+//! A full stream accepts no messages. Commands and sagas stop until the stream is larger (`cloudlysis stream update`).
+//! Nothing is lost.
 //!
 //! This module also reads the lag of the consumers from the broker while a store cannot be written. Their partition
 //! processes nothing then, so it does not know the current lag.
 
 use crate::status::Status;
-use crate::telemetry;
+use crate::{growth, telemetry};
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamConfig, StreamInfo};
 use cloudlysis_core::wire::stream::{ConsumerRole, PlatformStream};
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
@@ -74,7 +74,8 @@ async fn read_usage(broker: &JetStreamClient) -> StreamUsage {
     for stream in PlatformStream::ALL {
         let endpoint = format!("STREAM.INFO.{stream}");
         if let ApiAnswer::Ok(info) = broker.api::<StreamInfo>(&endpoint, &Value::Null).await {
-            telemetry::stream(stream.name(), info.state.bytes, info.config.max_bytes);
+            let days = growth::days_until_stream_is_full(&info);
+            telemetry::stream(stream.name(), info.state.bytes, info.config.max_bytes, days);
             usage.add(stream, info.state.bytes, &info.config);
         }
     }
@@ -110,7 +111,7 @@ impl StreamUsage {
             // Rounded to 5 %, so that the log does not contain a line for every percent.
             let percent = percent / 5 * 5;
             self.warnings.push(format!(
-                "stream {stream} is {percent} % full: increase its limit (`nats stream edit {stream} --max-bytes=…`)"
+                "stream {stream} is {percent} % full: increase its limit (`cloudlysis stream update {stream} --max-gib …`)"
             ));
         }
     }

@@ -240,6 +240,7 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
         &sender,
         Handle::current(),
         tenants_over_share,
+        common.settings.number(Key::CacheMib) << 20,
     );
     follow_connection(&common.broker, &sender, |connected| aggregate::Input::ConnectionChanged { connected });
 
@@ -319,9 +320,9 @@ pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node
     let erasures = Erasures::of(&store, &common.erased);
     let info = projection_info(common, &store, app.clone());
     let config = projection_config(common, &store, app, erasures.erased());
-    // Each turn is committed immediately, so that queries do not wait for a checkpoint.
-    let parts =
-        Parts { name: "projection", store, commits: Commits::Each, config, erased: erasures.erased() };
+    // In the network simulation a query cannot wait for a checkpoint.
+    let commits = if cfg!(network_simulation) { Commits::Each } else { Commits::Journaled };
+    let parts = Parts { name: "projection", store, commits, config, erased: erasures.erased() };
     let running = partition::start::<projection::Projection, _>(parts, (sender, receiver), adapter)
         .map_err(thread_error)?;
     erasures.follow(erasure_parts(common, "projection", Some(common.placed.partition()), &running.reloads));

@@ -6,6 +6,7 @@ use cloudlysis_core::consumer::CheckpointedConsumer;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
+use cloudlysis_process::settings::{Key, Settings};
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::{fs, io};
@@ -22,9 +23,10 @@ pub fn seed(store: &HeedStore) -> u64 {
 }
 
 /// Opens the store of a node. It belongs to one application, which may have been renamed.
-pub fn open(data: &Path, name: &str, app: &App) -> Result<HeedStore, ServeError> {
+pub fn open(data: &Path, name: &str, app: &App, settings: &Settings) -> Result<HeedStore, ServeError> {
     let directory = data.join(name);
-    let store = HeedStore::open(&directory, MapSize::default())?;
+    let max_bytes = usize::try_from(settings.number(Key::StoreGib) << 30).unwrap_or(usize::MAX);
+    let store = HeedStore::open(&directory, MapSize { max_bytes, ..MapSize::default() })?;
 
     let file = directory.join(APPLICATION_FILE);
     let system_error =
@@ -76,6 +78,7 @@ pub fn is_placed(store: &HeedStore) -> bool {
 mod tests {
     use super::*;
     use cloudlysis_core::manifest::SourceFile;
+    use cloudlysis_process::settings::{NodeKind, SettingSources};
 
     #[test]
     fn a_store_belongs_to_one_application() {
@@ -84,6 +87,8 @@ mod tests {
             let file = SourceFile { path: "app.yaml".into(), text: text.into() };
             App::load(&[file], &[].into()).expect("an application")
         };
+        let settings = Settings::load(NodeKind::Runner, &SettingSources::default()).expect("the defaults");
+        let open = |data: &Path, name: &str, app: &App| open(data, name, app, &settings);
         for _ in 0..2 {
             assert!(open(data.path(), "runner", &app("app: shop")).is_ok());
         }

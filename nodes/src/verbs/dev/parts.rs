@@ -44,10 +44,10 @@ pub(super) struct Stores {
 }
 
 impl Stores {
-    pub(super) fn open(data: &Path, app: &App) -> Result<Self, VerbError> {
-        let aggregate = node_store::open(data, "aggregate", app)?;
-        let projection = node_store::open(data, "projection", app)?;
-        let runner = node_store::open(data, "runner", app)?;
+    pub(super) fn open(data: &Path, app: &App, settings: &NodeSettings) -> Result<Self, VerbError> {
+        let aggregate = node_store::open(data, "aggregate", app, &settings.aggregate)?;
+        let projection = node_store::open(data, "projection", app, &settings.projection)?;
+        let runner = node_store::open(data, "runner", app, &settings.runner)?;
         let has_checkpoints = [&aggregate, &projection, &runner].into_iter().any(node_store::has_checkpoints);
         Ok(Self { aggregate, projection, runner, has_checkpoints })
     }

@@ -102,6 +102,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
         findings.check = name;
         check(facts, &mut findings);
     }
+    findings.all.extend(super::capacity::findings(facts));
     findings.all.sort_by_key(|finding| finding.severity);
     findings.all
 }
@@ -265,7 +266,7 @@ fn disks(facts: &Facts, out: &mut Findings) {
         else {
             continue;
         };
-        // A store never needs more than 64 GiB.
+        // On a large disk, the check `capacity` warns in time.
         let enough_bytes = (total_bytes / 10).min(64 << 30);
         let severity = if free_bytes < FREE_BYTES_ERROR {
             Error

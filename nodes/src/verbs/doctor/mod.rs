@@ -7,6 +7,7 @@
 //! It changes nothing. The token goes only to the named nodes; the others answer without one, except for the check of
 //! their stores.
 
+mod capacity;
 mod checks;
 mod facts;
 mod stores;
@@ -47,9 +48,13 @@ pub(super) async fn run(arguments: DoctorArguments) -> Result<(), VerbError> {
 
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error).count();
     let nodes: Vec<&str> = facts.nodes.iter().map(|node| node.name.as_str()).collect();
+    let capacity = capacity::all(&facts);
 
     if arguments.json {
-        print(&json!({ "ok": errors == 0, "nodes": nodes, "findings": findings }).to_string());
+        print(
+            &json!({ "ok": errors == 0, "nodes": nodes, "findings": findings, "capacity": capacity })
+                .to_string(),
+        );
     } else {
         for (number, Finding { severity, subject, problem, advice, .. }) in (1..).zip(&findings) {
             let severity = match severity {
@@ -59,6 +64,8 @@ pub(super) async fn run(arguments: DoctorArguments) -> Result<(), VerbError> {
             print(&format!("{number:2}. {severity}: {subject}: {problem}"));
             print(&format!("    {advice}"));
         }
+
+        capacity.iter().for_each(|capacity| print(&capacity.to_string()));
 
         let (streams, consumers) =
             facts.broker.as_ref().map_or((0, 0), |broker| (broker.streams.len(), broker.consumers.len()));

@@ -97,3 +97,20 @@ fn each_partition_with_tenants_needs_its_nodes() {
         ["Error placement: the nodes have different settings: acme=0 (projection), all (runner)"]
     );
 }
+
+#[test]
+fn a_store_that_is_full_within_a_month_is_a_warning() {
+    let with_days = |days: u32| {
+        findings(|nodes| {
+            let gauges = [("map_used_bytes", 100), ("days_until_full", days)];
+            let lines =
+                gauges.map(|(name, value)| format!("cloudlysis_storage_{name}{{node=\"runner\"}} {value}"));
+            nodes[2].metrics = lines.join("\n");
+        })
+    };
+    assert_eq!(with_days(30), [""; 0]);
+    assert_eq!(
+        with_days(12),
+        ["Warning runner store of runner: at its growth so far, it is full in 12 days"]
+    );
+}

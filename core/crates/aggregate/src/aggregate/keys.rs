@@ -2,6 +2,7 @@
 //!
 //! They are part of the stored format, and never change.
 
+use super::AggregateKey;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_machine::wire::keys::compose;
 use std::ops::Range;
@@ -25,4 +26,13 @@ pub fn aggregates_of(tenant: &TenantId) -> Range<Vec<u8>> {
 #[must_use]
 pub fn command(tenant: &TenantId, kind: &Name, id: &EntityId, command: &CommandId) -> Vec<u8> {
     compose("command", &[tenant.as_str(), kind.as_str(), id.as_str(), command.as_str()])
+}
+
+/// The aggregate to which a key of [`aggregate`] or [`command`] belongs.
+pub(super) fn owner(key: &[u8]) -> Option<AggregateKey> {
+    let mut tokens = str::from_utf8(key).ok()?.split(':').skip(1);
+    let tenant = TenantId::from_token(tokens.next()?)?;
+    let kind = Name::from_token(tokens.next()?)?;
+    let id = EntityId::from_token(tokens.next()?)?;
+    Some(AggregateKey { tenant, kind, id })
 }

@@ -51,6 +51,7 @@
 //! - INV-AGG-9: a payload that was stored in an earlier form is converted by `upcast` before it is applied.
 //! - INV-AGG-10: a request whose events were stored by another request is answered as a duplicate, at every node.
 //! - INV-AGG-11: a failed program or an invalid command is no refusal: it is not recorded, and no saga reacts to it.
+//! - INV-AGG-12: the rows of an aggregate's commands are removed only after its own row (`eviction`).
 //!
 //! Not here: who may send a command, and what it means. Which command starts next: `scheduler`.
 
@@ -58,6 +59,7 @@ mod append;
 mod bind;
 mod command;
 mod event_types;
+mod eviction;
 mod gap;
 mod inspect;
 pub mod keys;
@@ -97,6 +99,7 @@ use cloudlysis_machine::wire::envelope::Command;
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::program::contract::Refusal;
+use eviction::Eviction;
 use queues::CommandQueues;
 use registry::invariants;
 use scheduler::Scheduler;
@@ -199,6 +202,10 @@ pub enum Input {
         /// Whether it is established now.
         connected: bool,
     },
+    /// The store has reached the size of the cache.
+    CacheFull,
+    /// More rows of the cache can be removed. Only this machine sends it.
+    EvictionDue,
     /// The node must stop.
     Stopped {
         /// How long commands in flight may take, in milliseconds.
@@ -278,6 +285,8 @@ pub enum Timer {
     Retry,
     /// The next time slice of a tenant whose commands wait.
     Slice,
+    /// The next step of an eviction.
+    Eviction,
     /// The end of a drain.
     Drain,
 }
@@ -370,6 +379,7 @@ pub struct Aggregate {
     scheduler: Scheduler,
     /// The stored event types of the event logs: see [`event_types`].
     event_types: BTreeSet<(Name, Name)>,
+    eviction: Option<Eviction>,
     drain: Drain,
 }
 
@@ -414,6 +424,7 @@ impl Machine for Aggregate {
             commands: 0,
             scheduler,
             event_types: known_events(txn)?.into_keys().collect(),
+            eviction: None,
             drain: Drain::Running,
         })
     }
@@ -435,6 +446,11 @@ impl Machine for Aggregate {
                 self.drain.stop(now, deadline_ms, self.config.faults);
                 Ok(())
             }
+            Input::CacheFull => {
+                self.on_cache_full(now);
+                Ok(())
+            }
+            Input::EvictionDue => self.evict(cx),
             Input::Resumed(key) => self.proceed(now, &key, cx),
             Input::Freed(key) => self.start_next(now, &key, cx),
             Input::CommandDue { tenant, remaining } => self.on_command_due(now, tenant, remaining, cx),
@@ -456,7 +472,8 @@ impl Machine for Aggregate {
         let retry = self.attempts.deadline().map(|at| (at, Timer::Retry));
         let drain = self.drain.deadline(self.remaining_work()).map(|at| (at, Timer::Drain));
         let waiting = self.scheduler.deadline().map(|at| (at, Timer::Slice));
-        [binding, retry, waiting, drain].into_iter().flatten().min_by_key(|(at, _)| *at)
+        let eviction = self.eviction.as_ref().map(|eviction| (eviction.due_at, Timer::Eviction));
+        [binding, retry, waiting, eviction, drain].into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 
     fn durable(&self) -> Checkpoint {

@@ -13,6 +13,7 @@ cloudlysis_machine::register! {
         AGG_9 = "INV-AGG-9", "a payload that was stored in an earlier form is converted by `upcast` before it is applied";
         AGG_10 = "INV-AGG-10", "a request whose events were stored by another request is answered as a duplicate, at every node";
         AGG_11 = "INV-AGG-11", "a failed program or an invalid command is no refusal: it is not recorded, and no saga reacts to it";
+        AGG_12 = "INV-AGG-12", "the rows of an aggregate's commands are removed only after its own row";
     }
 
     faults: InjectedFault {
@@ -29,6 +30,7 @@ cloudlysis_machine::register! {
         AGGREGATE_NEVER_AUDIT = "AggregateNeverAudit", "a bound aggregate node never checks its stream again";
         AGGREGATE_RETRY_UNREAD = "AggregateRetryUnread", "after a conflict, a command is decided again without reading the stream";
         AGGREGATE_QUEUE_UNLIMITED = "AggregateQueueUnlimited", "the queue of one aggregate has no limit";
+        AGGREGATE_EVICTS_COMMANDS = "AggregateEvictsCommands", "the cache forgets the commands of an aggregate, but keeps its state";
         AGGREGATE_SKIP_UPCAST = "AggregateSkipUpcast", "an old payload is applied without its `upcast`";
         AGGREGATE_REPEAT_IS_NEW = "AggregateRepeatIsNew", "after an append, the events of an earlier request with the same command id count as our own";
         AGGREGATE_FAILURE_IS_REFUSAL = "AggregateFailureIsRefusal", "a saga is told that a command was refused, although its program failed";
@@ -46,6 +48,7 @@ cloudlysis_machine::register! {
         AGGREGATE_STALE = "aggregate_stale", "the response to an earlier attempt was ignored";
         AGGREGATE_UNREADABLE = "aggregate_unreadable", "an aggregate could not read its history: its commands wait until that is fixed";
         AGGREGATE_GAP_ACCEPTED = "aggregate_gap_accepted", "a history with missing events was read, because an operator had accepted them";
+        AGGREGATE_EVICTED = "aggregate_evicted", "a row was removed because the cache was full";
         AGGREGATE_DOUBTED = "aggregate_doubted", "the stream contradicted what was seen of it: the node checked it again";
         AGGREGATE_SAME_REFUSAL = "aggregate_same_refusal", "a refused command id got the same refusal again";
     }

@@ -155,6 +155,7 @@ impl Aggregate {
         self.bind_if_due(now, cx);
         self.handle_timers(now, cx);
         self.start_waiting(cx);
+        self.continue_eviction(now, cx);
         if let Some(report) = self.drain.observe(now, self.remaining_work(), self.config.faults, cx) {
             cx.emit(Output::Drained(report));
         }

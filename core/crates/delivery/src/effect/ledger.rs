@@ -1,4 +1,10 @@
 //! The effect ledger: one row for each effect command that this partition has received.
+//!
+//! A row is stored as JSON. Most effects are settled by their first call, and are kept for weeks. They have a short form:
+//!
+//! ```text
+//! outcome 1 │ since 6 │ milliseconds until the call 4 │ name of the effect
+//! ```
 
 use super::Arrival;
 use cloudlysis_machine::halt::Halt;
@@ -16,6 +22,9 @@ use serde_json::Value;
 const LAST_BYTES_MAX: usize = 256;
 /// How many unsuccessful attempts a row keeps: the first one, and the last ones.
 const FAILURES_KEPT: usize = 6;
+/// The first byte of a row in the short form.
+const SUCCEEDED: u8 = 1;
+const FAILED: u8 = 2;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct LedgerRow {
@@ -239,7 +248,39 @@ impl LedgerRow {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        cloudlysis_machine::json::encode(self)
+        self.encode_short().unwrap_or_else(|| cloudlysis_machine::json::encode(self))
+    }
+
+    /// The row of an effect that its first call has settled.
+    fn settled_at_once(effect: Name, since: Wall, called_at: Wall, outcome: EffectOutcome) -> Self {
+        Self { attempts: 1, called_at: Some(called_at), ..Self::settled(effect, since, outcome) }
+    }
+
+    /// `None` if the short form would lose something.
+    fn encode_short(&self) -> Option<Vec<u8>> {
+        let Phase::Settled { outcome } = self.phase else { return None };
+        let called_at = self.called_at?;
+        if *self != Self::settled_at_once(self.effect.clone(), self.since, called_at, outcome) {
+            return None;
+        }
+
+        let [0, 0, since @ ..] = self.since.as_ms().to_be_bytes() else { return None };
+        let delay_ms = u32::try_from(called_at.as_ms().checked_sub(self.since.as_ms())?).ok()?;
+        let outcome = match outcome {
+            EffectOutcome::Succeeded => SUCCEEDED,
+            EffectOutcome::Failed => FAILED,
+        };
+        Some([&[outcome][..], &since, &delay_ms.to_be_bytes(), self.effect.as_str().as_bytes()].concat())
+    }
+
+    fn decode_short(outcome: EffectOutcome, row: &[u8]) -> Option<Self> {
+        let (since, rest) = row.split_first_chunk::<6>()?;
+        let (delay_ms, name) = rest.split_first_chunk::<4>()?;
+
+        let since_ms = since.iter().fold(0, |ms, byte| ms << 8 | u64::from(*byte));
+        let called_at = Wall::from_ms(since_ms + u64::from(u32::from_be_bytes(*delay_ms)));
+        let effect = Name::parse(str::from_utf8(name).ok()?).ok()?;
+        Some(Self::settled_at_once(effect, Wall::from_ms(since_ms), called_at, outcome))
     }
 
     /// Decodes a row.
@@ -247,14 +288,38 @@ impl LedgerRow {
     /// # Errors
     /// [`Halt::Corrupt`] when the bytes are not a ledger row.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        cloudlysis_machine::json::decode(row)
-            .map_err(|error| Halt::Corrupt { table: Table::Effect, detail: error.to_string() })
+        let corrupt = |detail: String| Halt::Corrupt { table: Table::Effect, detail };
+        let short = match row {
+            [SUCCEEDED, rest @ ..] => Self::decode_short(EffectOutcome::Succeeded, rest),
+            [FAILED, rest @ ..] => Self::decode_short(EffectOutcome::Failed, rest),
+            _ => return cloudlysis_machine::json::decode(row).map_err(|error| corrupt(error.to_string())),
+        };
+        short.ok_or_else(|| corrupt("the row is incomplete".to_owned()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn a_settled_row_is_read_back_and_the_usual_one_is_short(
+            since in 0..1_u64 << 49,
+            delay_ms in -1..1_i64 << 33,
+            attempts in 1..3_u32,
+            has_failed: bool,
+        ) {
+            let outcome = if has_failed { EffectOutcome::Failed } else { EffectOutcome::Succeeded };
+            let called_at = Wall::from_ms(since.saturating_add_signed(delay_ms));
+            let effect = "pay".parse().expect("a name");
+            let row = LedgerRow { attempts, ..LedgerRow::settled_at_once(effect, Wall::from_ms(since), called_at, outcome) };
+
+            let is_usual = attempts == 1 && since < 1 << 48 && (0..1 << 32).contains(&delay_ms);
+            assert!(!is_usual || row.encode().len() == 14);
+            assert_eq!(LedgerRow::decode(&row.encode()), Ok(row));
+        }
+    }
 
     #[test]
     fn a_row_keeps_its_first_and_its_last_failures() {

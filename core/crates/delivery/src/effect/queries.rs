@@ -10,6 +10,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// The largest number of rows that a list reads to find matches.
@@ -67,6 +68,11 @@ pub struct Page {
 /// # Errors
 /// When a row cannot be read.
 pub fn list(txn: &dyn ReadTxn, which: &EffectFilter, from: &[u8], limit: usize) -> Result<Page, Halt> {
+    if which.stage == Some(Stage::Open) {
+        let keys = open_keys(txn, which, |key| key >= from, BTreeSet::pop_last)?;
+        return page_of(txn, which, keys, limit);
+    }
+
     let txn = &OfTenant(txn, which.tenant.as_ref());
     if which.stage == Some(Stage::NeedsAttention) {
         return list_needing_attention(txn, which, from, limit);
@@ -103,6 +109,11 @@ pub fn list_newest(
 ) -> Result<Page, Halt> {
     if which.stage == Some(Stage::NeedsAttention) {
         return list(txn, which, before, limit);
+    }
+
+    if which.stage == Some(Stage::Open) {
+        let keys = open_keys(txn, which, |key| before.is_empty() || key <= before, BTreeSet::pop_first)?;
+        return page_of(txn, which, keys.into_iter().rev(), limit);
     }
 
     // The range of the keys of the tenant, or of all keys. The cursor comes from a client, so it is kept in this range.
@@ -147,6 +158,30 @@ pub fn has_open(txn: &dyn ReadTxn, effect: &Name) -> Result<bool, Halt> {
     Ok(is_found)
 }
 
+/// The keys of the open effects that are in a range, from their index. One key more than a page may check is kept;
+/// `drop_farthest` removes the others.
+///
+/// The index is in the order of arrival, so all its keys are read, also those of other tenants. No settled effect is read.
+fn open_keys(
+    txn: &dyn ReadTxn,
+    which: &EffectFilter,
+    is_in_range: impl Fn(&[u8]) -> bool,
+    drop_farthest: fn(&mut BTreeSet<Vec<u8>>) -> Option<Vec<u8>>,
+) -> Result<BTreeSet<Vec<u8>>, Halt> {
+    let prefix = which.tenant.as_ref().map(keys::effect_prefix).unwrap_or_default();
+    let mut keys = BTreeSet::new();
+    txn.scan(Table::EffectOpen, b"", &mut |_, key| {
+        if key.starts_with(&prefix) && is_in_range(key) {
+            keys.insert(key.to_vec());
+        }
+        if keys.len() > SCANNED_MAX + 1 {
+            drop_farthest(&mut keys);
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(keys)
+}
+
 /// Effects that need attention have an index, so no other rows are read.
 fn list_needing_attention(
     txn: &dyn ReadTxn,
@@ -160,7 +195,16 @@ fn list_needing_attention(
         keys.push(key.to_vec());
         if keys.len() <= SCANNED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
+    page_of(txn, which, keys, limit)
+}
 
+/// Reads the effects with these keys until the page is full.
+fn page_of(
+    txn: &dyn ReadTxn,
+    which: &EffectFilter,
+    keys: impl IntoIterator<Item = Vec<u8>>,
+    limit: usize,
+) -> Result<Page, Halt> {
     let mut page = Page { effects: Vec::new(), next: None };
     for (at, key) in keys.into_iter().enumerate() {
         if page.effects.len() == limit || at == SCANNED_MAX {

@@ -252,7 +252,21 @@ pub fn derive_hex(parts: &[&str]) -> String {
     String::from_utf8(digits.collect()).expect("digits are ASCII")
 }
 
+/// The longest idempotency key, in bytes.
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+
 impl CommandId {
+    /// The id for the idempotency key of a caller. It is the key itself, or a hash of a key that is too long for an id.
+    ///
+    /// # Errors
+    /// [`IdError`] if the key is empty, has a control character, or is longer than [`IDEMPOTENCY_KEY_BYTES_MAX`].
+    pub fn of_idempotency_key(key: &str) -> Result<Self, IdError> {
+        let rules =
+            Rules { bytes_max: IDEMPOTENCY_KEY_BYTES_MAX, escaped_bytes_max: usize::MAX, ..Self::RULES };
+        rules.check(key)?;
+        Ok(Self::parse(key).unwrap_or_else(|_| Self(format!("k-{}", derive_hex(&[key])).into())))
+    }
+
     /// The id of a work item that was caused by `parts`. The same causes give the same id, also after a restart.
     #[must_use]
     pub fn derive(parts: &[&str]) -> Self {

@@ -8,7 +8,7 @@ use super::envelope::MESSAGE_BYTES_MAX;
 use super::id::{Name, ReplicaName};
 use super::restores::{RESTORES_METADATA, without_history};
 use super::subject::Filter;
-use crate::wire::jetstream::{Discard, Retention, Storage, StreamConfig, StreamInfo};
+use crate::wire::jetstream::{Compression, Discard, Retention, Storage, StreamConfig, StreamInfo};
 use std::fmt;
 use thiserror::Error;
 
@@ -74,6 +74,7 @@ impl PlatformStream {
     /// - Retention is by limits: a work queue forgets message ids when the broker restarts, and retention by interest drops
     ///   messages while there is no consumer.
     /// - A full stream rejects new messages. It never drops old ones.
+    /// - Compression is not required of an existing stream.
     /// - Aggregate events have no maximum age: if all events of an aggregate expired, it could be created a second time.
     #[must_use]
     pub fn policy(self, capacity: StreamCapacity) -> StreamConfig {
@@ -88,6 +89,7 @@ impl PlatformStream {
             max_msg_size: 1 << 20,
             discard: Discard::New,
             storage: Storage::File,
+            compression: Compression::S2,
             num_replicas: capacity.replicas,
             duplicate_window_ns: 120 * SECOND_NS,
             ..StreamConfig::new(self.name(), self.subjects())

@@ -4,6 +4,7 @@ use super::api::{AccountApi, ConsumerInfo, StreamInfo};
 use super::{JetStream, StoredMessage, record};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::wire::jetstream::Compression;
 use std::ops::ControlFlow;
 
 impl JetStream {
@@ -28,6 +29,12 @@ impl JetStream {
     pub fn inboxes(&self) -> impl Iterator<Item = &str> {
         let consumers = self.streams.values().flat_map(|stream| stream.consumers.values());
         consumers.flat_map(|consumer| consumer.pulls.inboxes())
+    }
+
+    /// Whether the configuration of a stream asks for compression.
+    #[must_use]
+    pub fn has_compressed_stream(&self) -> bool {
+        self.streams.values().any(|stream| stream.config.compression == Compression::S2)
     }
 
     /// The names of the streams, in order.

@@ -231,7 +231,7 @@ impl Projection {
         }
 
         let Some(version) = self.versions.get_mut(view) else { return Ok(Ok(())) };
-        let rows = match Run::all(version, message, self.config.gas_max, cx.txn()) {
+        let rows = match Run::all(version, message, &mut self.program_input, self.config.gas_max, cx.txn()) {
             Ok(rows) => rows,
             Err(Failed::Store(halt)) => return Err(halt),
             Err(Failed::Event(Cause { kind, detail })) => {

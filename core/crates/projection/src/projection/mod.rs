@@ -201,6 +201,8 @@ pub struct RowChanged {
     pub id: EntityId,
     /// The row as it was stored.
     pub before: Option<Vec<u8>>,
+    /// The row as it is stored now.
+    pub after: Option<Vec<u8>>,
 }
 
 /// The progress of a version, for the log.
@@ -251,6 +253,8 @@ pub struct Projection {
     maintenance_at: Option<Mono>,
     dead_letters: DeadLetters,
     fairness: Fairness,
+    /// The last input of a program. Only its memory is used again.
+    program_input: serde_json::Value,
     drain: Drain,
 }
 
@@ -367,6 +371,7 @@ impl Machine for Projection {
             maintenance_at: Some(Mono::ZERO),
             dead_letters: DeadLetters::recover(config.dead_letters_max, config.faults, txn)?,
             fairness: Fairness::recover(config.fairness, config.faults, txn)?,
+            program_input: serde_json::Value::Null,
             drain: Drain::Running,
             config,
         };

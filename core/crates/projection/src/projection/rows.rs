@@ -100,9 +100,11 @@ pub(super) struct Run<'r, 't> {
 
 impl<'r, 't> Run<'r, 't> {
     /// Runs the programs for all events of a message. Returns the rows that they have read, with their changes.
+    /// `input` is the input of the previous event, whose memory is reused.
     pub(super) fn all(
         version: &'r Version,
         message: &'r EventMessage,
+        input: &mut Value,
         gas_max: u64,
         txn: &'t dyn ReadTxn,
     ) -> Result<BTreeMap<EntityId, RowUpdate<'t>>, Failed> {
@@ -113,16 +115,17 @@ impl<'r, 't> Run<'r, 't> {
             };
 
             let gas = &mut Gas::new(gas_max);
-            let event = message.program_input(kind, &event.payload, message.version + index as u64);
-            let event = version.definition.names.upcast(&message.aggregate, kind, event, gas)?;
+            message.fill_program_input(input, kind, &event.payload, message.version + index as u64);
+            *input = version.definition.names.upcast(&message.aggregate, kind, input.take(), gas)?;
+            let event = &*input;
 
             let items =
-                source.for_each.as_ref().map(|list| list.run(&[("event", &event)], gas)).transpose()?;
+                source.for_each.as_ref().map(|list| list.run(&[("event", event)], gas)).transpose()?;
             match items {
-                None => run.project_row(source, &event, None, gas)?,
+                None => run.project_row(source, event, None, gas)?,
                 Some(Value::Null) => {}
                 Some(Value::Array(items)) if items.len() <= ITEMS_MAX => {
-                    items.iter().try_for_each(|item| run.project_row(source, &event, Some(item), gas))?;
+                    items.iter().try_for_each(|item| run.project_row(source, event, Some(item), gas))?;
                 }
                 Some(_) => {
                     return Err(failed(

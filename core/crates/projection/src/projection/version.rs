@@ -158,8 +158,9 @@ impl Version {
         cx: &mut ProjectionCx<'_>,
     ) {
         let key = keys::view(tenant, &self.name, &id);
-        match after {
-            Some(row) => cx.put(Table::View, &key, &row.encode()),
+        let encoded = after.map(ViewRow::encode);
+        match &encoded {
+            Some(row) => cx.put(Table::View, &key, row),
             None => cx.delete(Table::View, &key),
         }
 
@@ -177,6 +178,7 @@ impl Version {
                 tenant: tenant.clone(),
                 id,
                 before,
+                after: encoded,
             }));
         }
     }

@@ -6,13 +6,13 @@
 use super::page::EXAMINED_MAX;
 use super::plan::Plan;
 use super::{QueryError, Row, Search};
-use crate::projection::indexes;
 use crate::projection::keys::id_of;
+use crate::projection::{RowChanged, ViewRow, indexes};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::EntityId;
-use cloudlysis_manifest::query::field::SortField;
-use cloudlysis_manifest::query::filter::{Comparison, Condition};
+use cloudlysis_manifest::query::field::{Field, SortField};
+use cloudlysis_manifest::query::filter::{Comparison, Condition, keys_in};
 use cloudlysis_manifest::query::index::Index;
 use cloudlysis_manifest::query::key;
 use std::cmp::Ordering;
@@ -24,7 +24,45 @@ pub enum Change {
     Remove(EntityId),
 }
 
+/// Narrows the rows that a reader can see: each has one of these keys in this field. Other changes do not concern the reader.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Interest {
+    pub field: Field,
+    pub keys: Vec<Vec<u8>>,
+}
+
+impl RowChanged {
+    /// The keys that the row has in a field, before and after the change.
+    ///
+    /// # Errors
+    /// When one of the two is not a row.
+    pub fn keys_in(&self, field: &Field) -> Result<Vec<Vec<u8>>, Halt> {
+        let mut keys = Vec::new();
+        for stored in self.before.iter().chain(&self.after) {
+            keys.extend(keys_in(field, ViewRow::decode(stored)?.with_id(&self.id)));
+        }
+        Ok(keys)
+    }
+}
+
 impl Search<'_> {
+    /// What the filter or the row rules demand of every row; `None` if they fix no field.
+    #[must_use]
+    pub fn interest(&self) -> Option<Interest> {
+        let rule = self.rule_condition();
+        let parts = rule.iter().chain(self.query.filter.parts());
+
+        // A rule can hide a field from the filter, and then the stored value says nothing about a match.
+        let is_usable = |field: &Field| {
+            !self.is_hidden(field) || rule.as_ref().is_some_and(|rule| rule.fields() == [field])
+        };
+        let candidates = parts.filter_map(Condition::allowed_keys).filter(|(field, _)| is_usable(field));
+
+        // An id selects the fewest rows. Among the others, the rule comes first: it usually names the caller.
+        let (field, keys) = candidates.min_by_key(|(field, _)| **field != Field::ID)?;
+        Some(Interest { field: field.clone(), keys: keys.to_vec() })
+    }
+
     /// What the reader must be told about a row; `None` if it sees no difference.
     ///
     /// `earlier` has the stored states of the row since the reader was up to date, which was at `since`. `None` stands for no

@@ -105,7 +105,7 @@ pub struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn is_hidden(&self, field: &Field) -> bool {
+    pub(super) fn is_hidden(&self, field: &Field) -> bool {
         self.rules.zip(field.path()).is_some_and(|(rules, path)| rules.may_hide(path))
     }
 
@@ -145,7 +145,11 @@ impl Search<'_> {
                 return Err(QueryError::Hidden { argument, field: field.as_written().to_string() });
             }
         }
-        Ok(())
+
+        let Some((field, expected)) = filter.mistyped_bound(&catalog.shape) else { return Ok(()) };
+        let detail =
+            format!("`{}` is {expected}, but the value that it is compared with is not", field.as_written());
+        Err(QueryError::invalid("filter", detail))
     }
 
     /// What the planner can use of the row rules.

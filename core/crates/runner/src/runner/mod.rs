@@ -33,6 +33,7 @@
 mod blocked;
 mod by_hand;
 mod check;
+pub mod compression;
 mod config;
 pub(crate) mod correlate;
 mod deferred;
@@ -139,6 +140,8 @@ pub enum Input {
     LateDue(Vec<u8>),
     /// The instances that wait for the old signals can be woken.
     OldSignalsDue,
+    /// Finished instances can be compressed.
+    CompressionDue,
     /// Deferred messages of this flow can be applied.
     DeferredDue(Flow, Due),
     /// Deliveries that waited for earlier messages or timers can be applied.
@@ -491,6 +494,7 @@ impl Runner {
             Input::SagaMessageArrived(incoming) => self.on_saga_message_arrived(now, &incoming, cx),
             Input::LateDue(row) => self.on_late_due(now, &row, cx),
             Input::OldSignalsDue => self.on_old_signals_due(now, cx),
+            Input::CompressionDue => self.compress_finished(now, cx),
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
             Input::CompensationFailed { undoing, cause } => {
                 self.on_compensation_failed(now, undoing, cause, cx)

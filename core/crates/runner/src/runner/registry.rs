@@ -3,6 +3,7 @@
 cloudlysis_machine::register! {
     invariants: Invariant {
         KEEP_1 = "INV-KEEP-1", "a finished row is indexed once, and removed when its retention is over";
+        KEEP_2 = "INV-KEEP-2", "compression changes neither an instance nor its history";
         TIME_1 = "INV-TIME-1", "a timer fires only after its instance has got every message that was stored before the timer was due";
         TIME_2 = "INV-TIME-2", "a message that was stored more than a second after a timer was due does not overtake the timer";
     }
@@ -21,6 +22,7 @@ cloudlysis_machine::register! {
     }
 
     marks: Mark {
+        INSTANCE_COMPRESSED = "instance_compressed", "a finished instance and its history became one compressed row";
         INSTANCE_RETIRED = "instance_retired", "the retention of a finished instance was over, and it was removed";
         EFFECT_RETIRED = "effect_retired", "the retention of a settled effect was over, and it was removed";
     }

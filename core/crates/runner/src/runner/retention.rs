@@ -23,7 +23,7 @@
 //! Limits: [`REMOVED_MAX`] rows of each kind in one check, and [`PARTS_REMOVED_MAX`] rows of old work items and histories.
 
 use super::registry::{faults, marks};
-use super::{Config, Input, Output, Runner, Source};
+use super::{Config, Input, Output, Runner, Source, compression};
 use crate::saga::{Instance, keys};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::DeadLetterKey;
@@ -42,17 +42,22 @@ const REMOVED_MAX: usize = 256;
 /// Most rows removed in one check of histories, and of work items that are no longer in the row of their instance.
 const PARTS_REMOVED_MAX: usize = 4_096;
 /// Shortest time between two checks: used while there is more to remove.
-const CHECK_MS_MIN: u64 = 5;
+pub(super) const CHECK_MS_MIN: u64 = 5;
 // A runner finishes fifteen thousand sagas in a second, and more effects than that. Rows must be removed faster, or the
 // tables grow as long as it does.
 const _: () = assert!(REMOVED_MAX as u64 * 1_000 / CHECK_MS_MIN >= 50_000);
 /// Longest time between two checks: the wall clock may have been changed.
 const CHECK_MS_MAX: u64 = 60_000;
 
-/// When to check for rows to remove.
+/// A check is brought forward when this many instances have finished, so that they are compressed.
+const FINISHED_PER_CHECK: usize = 32;
+
+/// When to check for rows to remove, and for instances to compress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Retention {
     check_at: Option<Mono>,
+    /// The number of instances that have finished since the last check.
+    finished: usize,
 }
 
 /// An entry of the index.
@@ -91,7 +96,7 @@ impl Runner {
             any = true;
             ControlFlow::Break(())
         })?;
-        Ok(Retention { check_at: any.then_some(Mono::ZERO) })
+        Ok(Retention { check_at: any.then_some(Mono::ZERO), finished: 0 })
     }
 
     /// Removes the rows whose retention is over, and sets the time of the next check.
@@ -121,6 +126,10 @@ impl Runner {
         self.record_removed_instances(forgotten, cx)?;
         self.retention.check_at =
             next.map(|ms| now.mono.plus_ms(ms.clamp(CHECK_MS_MIN, self.check_ms_max())));
+
+        // Compression must see the removals, so it has a step of its own.
+        self.retention.finished = 0;
+        cx.then(Input::CompressionDue);
         Ok(())
     }
 
@@ -276,6 +285,15 @@ impl Runner {
     pub(super) fn schedule_retention_check(&mut self, now: Now) {
         let Config { retention_ms, .. } = self.config;
         self.retention.schedule_check(now, retention_ms.min(self.check_ms_max()));
+    }
+
+    /// An instance has finished.
+    pub(super) fn schedule_check_for_instance(&mut self, now: Now) {
+        self.schedule_retention_check(now);
+        self.retention.finished += 1;
+        if self.retention.finished == FINISHED_PER_CHECK {
+            self.retention.schedule_check(now, compression::DELAY_MS + 1);
+        }
     }
 
     /// The longest time between two checks. It is never shorter than for timers, so that a simulation can skip years.

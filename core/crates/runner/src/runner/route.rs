@@ -304,7 +304,7 @@ impl Runner {
         }
         if let Some(finished) = finished {
             self.recurring.on_instance_ended(now);
-            self.schedule_retention_check(now);
+            self.schedule_check_for_instance(now);
             cx.emit(Output::Finished(finished));
         }
         for change in timers {

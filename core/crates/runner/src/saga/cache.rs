@@ -39,6 +39,10 @@ impl InstanceCache {
         self.young.remove(key).or_else(|| self.old.remove(key)).map(|instance| *instance)
     }
 
+    pub(super) fn remove(&mut self, key: &[u8]) {
+        self.take(key);
+    }
+
     /// Caches an instance after its row was written.
     pub(super) fn insert(&mut self, key: &[u8], instance: Instance, row_bytes: usize) {
         if instance.status.is_final() {

@@ -1,6 +1,7 @@
 //! The row of a saga instance: its status, state, work items and timers.
 
 use super::buffer::Paused;
+use super::compressed::{self, InlineHistory};
 use super::dropped::ByOperator;
 use super::history;
 use super::late::LateMessage;
@@ -84,6 +85,9 @@ pub struct Instance {
     /// `None` if it started under a release that recorded no histories.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) history: Option<history::Extent>,
+    /// Set if its row is compressed.
+    #[serde(skip)]
+    pub(super) inline_history: Option<InlineHistory>,
     /// The work that the current transition has requested, until its entry of the history is written.
     #[serde(skip)]
     pub(super) unrecorded: Vec<history::RequestedWork>,
@@ -291,6 +295,7 @@ impl Instance {
             paused: None,
             context: happened.context.clone(),
             history: Some(history::Extent::default()),
+            inline_history: None,
             unrecorded: Vec::new(),
         }
     }
@@ -302,7 +307,11 @@ impl Instance {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        cloudlysis_machine::json::encode(self)
+        let row = cloudlysis_machine::json::encode(self);
+        match &self.inline_history {
+            Some(history) => history.compress_with(&row),
+            None => row,
+        }
     }
 
     /// The row of a finished instance, changed so that its retention starts at another time.
@@ -316,8 +325,11 @@ impl Instance {
     /// # Errors
     /// [`Halt::Corrupt`] when the row is not an instance.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        let mut instance: Self = cloudlysis_machine::json::decode(row)
+        let (uncompressed, inline_history) = compressed::decompress(row)?.unzip();
+        let mut instance: Self = cloudlysis_machine::json::decode(uncompressed.as_deref().unwrap_or(row))
             .map_err(|error| Halt::Corrupt { table: Table::Saga, detail: error.to_string() })?;
+        instance.inline_history = inline_history;
+
         if instance.asked == 0 {
             // Rows of earlier releases contain all work items, so the position of each one is its index.
             (0..).zip(&mut instance.works).for_each(|(nth, work)| work.nth = nth);

@@ -68,6 +68,12 @@ pub fn saga_history(instance: &[u8], nth: u16) -> Vec<u8> {
     [instance, b":", &nth.to_be_bytes()].concat()
 }
 
+/// The position in the key of an entry of a history.
+#[must_use]
+pub fn position_in_history(key: &[u8]) -> u16 {
+    key.last_chunk().copied().map_or(0, u16::from_be_bytes)
+}
+
 /// The key of the instance to which an entry of a history belongs.
 #[must_use]
 pub fn instance_of_history(key: &[u8]) -> Option<&[u8]> {

@@ -9,8 +9,8 @@
 //! A copy has no checksum: the backup that contains it has one. Limit: a block has [`BLOCK_BYTES`] and one more row.
 
 use super::{Commits, HeedStore, Snapshots, journal};
-use cloudlysis_machine::store::VALUE_BYTES_MAX;
-use cloudlysis_machine::{Halt, Store, StoreError, Table, Txn, Write, WriteBatch};
+use cloudlysis_machine::store::{VALUE_BYTES_MAX, try_scan};
+use cloudlysis_machine::{Halt, ReadTxn, Store, StoreError, Table, Txn, Write, WriteBatch};
 use std::io::{self, BufRead};
 use std::ops::ControlFlow;
 use thiserror::Error;
@@ -18,6 +18,8 @@ use thiserror::Error;
 /// The last byte is the version of the format.
 const MAGIC: [u8; 8] = *b"CLDLYRW1";
 const BLOCK_BYTES: usize = 8 << 20;
+/// The rows in one commit of a conversion. The map grows only between commits.
+const CONVERTED_AT_ONCE_MAX: usize = 256;
 
 #[derive(Debug, Error)]
 pub enum CopyError {
@@ -83,6 +85,38 @@ impl Snapshots {
 }
 
 impl HeedStore {
+    /// Changes the store in place. `convert` stages the writes for each row of these tables; they are committed in batches.
+    ///
+    /// # Errors
+    /// If the store fails or `convert` does. The earlier batches stay committed.
+    pub fn convert_rows(
+        mut self,
+        tables: &[Table],
+        convert: impl Fn(&dyn ReadTxn, (Table, &[u8], &[u8]), &mut WriteBatch) -> Result<(), Halt>,
+    ) -> Result<(), Halt> {
+        let mut writer = self.writer(Commits::Each);
+        for table in tables.iter().copied() {
+            let mut next = Some(Vec::new());
+            while let Some(from) = next.take() {
+                let mut txn = writer.begin()?;
+                let mut batch = WriteBatch::default();
+                let mut rows = 0;
+                try_scan(&txn, table, &from, &mut |key, value| {
+                    if rows == CONVERTED_AT_ONCE_MAX {
+                        next = Some(key.to_vec());
+                        return Ok(ControlFlow::Break(()));
+                    }
+                    rows += 1;
+                    convert(&txn, (table, key, value), &mut batch).map(ControlFlow::Continue)
+                })?;
+
+                txn.apply(&batch)?;
+                txn.commit()?;
+            }
+        }
+        Ok(())
+    }
+
     /// Fills a new store from a copy, and closes it. `convert` stages what is stored for each row.
     ///
     /// # Errors

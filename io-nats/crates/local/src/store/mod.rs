@@ -6,10 +6,12 @@
 //!  Snapshots ── readers beside both; each sees everything that was durable when it began
 //! ```
 //!
-//! - There is one named database per [`Table`]. Keys and values are the core's bytes.
+//! - There is one named database per [`Table`]. Keys and values are the core's bytes, but compressed rows are
+//!   stored apart (`rows`).
 //! - No `NOSYNC` flag is set: a finished commit survives a power loss. A test checks the flags.
 //! - Opening applies the records of the journal that LMDB does not have yet, so every committed turn is visible.
-//! - If removed rows must leave no copy, the file is rewritten when it is opened the next time.
+//! - The file reuses free pages, but never shrinks. It is rewritten by [`compact`], and at the next opening if removed rows
+//!   must leave no copy.
 //! - The map doubles before it is full, up to a limit. If a turn still fills it, the turn is repeated after recovery,
 //!   because a full map is an ordinary [`StoreError`].
 //! - After an I/O error LMDB refuses everything until it is reopened ([`HeedStore::reopen`]). Meanwhile readers get an
@@ -21,24 +23,26 @@ mod copy;
 mod journal;
 mod readers;
 mod rewrite;
+mod rows;
 #[cfg(test)]
 mod tests;
 mod visible;
 mod writer;
 
 pub use copy::CopyError;
-pub use readers::{Snapshots, Statistics};
+pub use readers::{Snapshots, Statistics, Usage};
+pub use rewrite::{CompactError, compact};
 pub use writer::{Commits, Writer, WriterTxn};
 
 use cloudlysis_machine::store::Visit;
-use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, Write, WriteBatch};
+use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, WriteBatch};
 use heed::types::Bytes;
-use heed::{CommitOrAbort, Database, Env, EnvOpenOptions, MdbError, RoTxn, RwTxn, WithoutTls};
+use heed::{CommitOrAbort, Database, Env, EnvOpenOptions, MdbError, RwTxn, WithoutTls};
 use journal::Journal;
+use rows::{apply, get, scan};
 use std::convert::Infallible;
 use std::fs::{File, TryLockError};
 use std::io::Write as _;
-use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -56,9 +60,9 @@ pub struct MapSize {
 }
 
 impl Default for MapSize {
-    /// 256 MiB of address space, growing to 64 GiB. The file takes only the space that is used.
+    /// 256 MiB of address space, growing to 1 TiB. The file takes only the space that is used.
     fn default() -> Self {
-        Self { initial_bytes: 256 << 20, max_bytes: 64 << 30 }
+        Self { initial_bytes: 256 << 20, max_bytes: 1 << 40 }
     }
 }
 
@@ -77,12 +81,15 @@ pub enum OpenError {
     Lmdb { path: PathBuf, source: heed::Error },
 }
 
-const TABLES: usize = Table::ALL.len();
+/// One database for each table, and the archive.
+const TABLES: usize = Table::ALL.len() + 1;
 type Databases<'t> = [Database<'t, Bytes, Bytes>; TABLES];
 type Tables = Databases<'static>;
 
 /// The map grows when this percentage of its pages is in use.
 const GROW_AT_PERCENT: usize = 75;
+/// The room that a store at its limit gets at a start, in bytes.
+const RESERVE_BYTES: usize = 16 << 20;
 /// How long reopening waits for readers that still use the environment.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -119,16 +126,28 @@ impl Shared {
         Ok((self.env.write_txn().map_err(|error| store_error(&error))?, growing))
     }
 
-    /// The used bytes and the size of the map.
-    fn usage(&self) -> (usize, usize) {
-        let info = self.env.info();
-        ((info.last_page_number + 1) * self.page_bytes, info.map_size)
+    /// The size of the file, with its free pages.
+    fn file_bytes(&self) -> usize {
+        (self.env.info().last_page_number + 1) * self.page_bytes
+    }
+
+    /// The size of the pages that have rows, as of the last commit of LMDB.
+    fn used_bytes(&self) -> Result<usize, heed::Error> {
+        let _growing = self.growing.read().unwrap_or_else(PoisonError::into_inner);
+        let txn = self.env.read_txn()?;
+
+        let mut pages = 0;
+        for table in &self.tables {
+            let stat = table.stat(&txn)?;
+            pages += stat.branch_pages + stat.leaf_pages + stat.overflow_pages;
+        }
+        Ok(pages * self.page_bytes)
     }
 
     /// Grows the map before it is full. The caller must not have an open transaction.
     fn grow_if_nearly_full(&self) {
-        let (used, size) = self.usage();
-        let is_nearly_full = used >= size / 100 * GROW_AT_PERCENT;
+        let size = self.env.info().map_size;
+        let is_nearly_full = self.file_bytes() >= size / 100 * GROW_AT_PERCENT;
         if is_nearly_full
             && size < self.map_bytes_max
             && let Err(error) = self.grow()
@@ -203,7 +222,7 @@ fn is_disk_full(kind: std::io::ErrorKind) -> bool {
 #[expect(unsafe_code, reason = "LMDB maps a file; the lock and the operating guide ensure the rules above")]
 fn open_env(path: &Path, map_bytes: usize) -> Result<Env<WithoutTls>, heed::Error> {
     let mut options = EnvOpenOptions::new().read_txn_without_tls();
-    let tables = u32::try_from(Table::ALL.len()).unwrap_or(u32::MAX);
+    let tables = u32::try_from(TABLES).unwrap_or(u32::MAX);
     options.map_size(map_bytes).max_dbs(tables).max_readers(126);
     unsafe { options.open(path) }
 }
@@ -294,6 +313,11 @@ impl HeedStore {
         &self.store_id
     }
 
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.path
+    }
+
     /// For reading beside the writer.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
@@ -320,8 +344,10 @@ fn map_bytes(path: &Path, map: MapSize) -> usize {
     let stored = std::fs::metadata(path.join("data.mdb")).map_or(0, |data| data.len());
     let stored = usize::try_from(stored).unwrap_or(usize::MAX);
 
-    // A quarter more than is stored leaves room for new rows.
-    page_aligned(map.initial_bytes.max(stored.saturating_add(stored / 4)))
+    // A quarter more than is stored leaves room for new rows. A store at its limit gets only enough to remove rows.
+    let with_room = stored.saturating_add(stored / 4);
+    let limit = map.max_bytes.max(stored.saturating_add(RESERVE_BYTES));
+    page_aligned(map.initial_bytes.max(with_room.min(limit)))
 }
 
 /// Opens the environment and its tables. Returns the id of the store too.
@@ -349,8 +375,8 @@ fn open_tables(env: &Env<WithoutTls>) -> Result<(Tables, String), heed::Error> {
     let mut store_id = String::new();
     let opened = env.create_databases_and_commit(env.write_txn()?, |opener, txn| {
         let mut tables: Vec<Database<'_, Bytes, Bytes>> = Vec::with_capacity(TABLES);
-        for table in Table::ALL {
-            tables.push(opener.create_database(txn, Some(table.name()))?);
+        for name in Table::ALL.iter().map(|table| table.name()).chain([rows::ARCHIVE_NAME]) {
+            tables.push(opener.create_database(txn, Some(name))?);
         }
         let tables: Databases<'_> =
             tables.try_into().unwrap_or_else(|_| unreachable!("one database per table"));
@@ -403,35 +429,6 @@ pub fn lock(path: &Path) -> Result<File, OpenError> {
     Ok(lock)
 }
 
-fn get<'t>(
-    tables: &Tables,
-    txn: &'t RoTxn<'_>,
-    table: Table,
-    key: &[u8],
-) -> Result<Option<&'t [u8]>, StoreError> {
-    tables[table as usize].get(txn, key).map_err(|error| store_error(&error))
-}
-
-fn scan(
-    tables: &Tables,
-    txn: &RoTxn<'_>,
-    table: Table,
-    from: &[u8],
-    visit: &mut Visit<'_>,
-) -> Result<(), StoreError> {
-    let range = (Bound::Included(from), Bound::Unbounded);
-    let table = tables[table as usize];
-    // LMDB cannot seek to an empty key.
-    let rows = if from.is_empty() { table.range(txn, &(..)) } else { table.range(txn, &range) };
-    for row in rows.map_err(|error| store_error(&error))? {
-        let (key, value) = row.map_err(|error| store_error(&error))?;
-        if visit(key, value).is_break() {
-            break;
-        }
-    }
-    Ok(())
-}
-
 #[expect(missing_debug_implementations, reason = "LMDB transactions do not implement it")]
 pub struct HeedTxn<'s> {
     txn: RwTxn<'s>,
@@ -457,14 +454,6 @@ impl Txn for HeedTxn<'_> {
         self.shared.totals.commits.fetch_add(1, Ordering::Relaxed);
         commit(self.shared, self.txn)
     }
-}
-
-fn apply(tables: &Tables, txn: &mut RwTxn<'_>, write: Write<'_>) -> Result<(), StoreError> {
-    let applied = match write {
-        Write::Put { table, key, value } => tables[table as usize].put(txn, key, value),
-        Write::Delete { table, key } => tables[table as usize].delete(txn, key).map(drop),
-    };
-    applied.map_err(|error| store_error(&error))
 }
 
 /// Syncs twice: first the data pages, then the meta page that refers to them.

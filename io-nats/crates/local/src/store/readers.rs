@@ -1,10 +1,10 @@
 //! Access to a store beside its writer: snapshots of the committed rows, and statistics.
 
-use super::{Current, Tables, Totals, get, scan, store_error};
+use super::{Current, Tables, Totals, get, rows, scan, store_error};
 use cloudlysis_machine::store::Visit;
 use cloudlysis_machine::{ReadTxn, StoreError, Table};
 use heed::{RoTxn, WithoutTls};
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLockReadGuard};
 
@@ -23,12 +23,21 @@ struct Snapshot<'s> {
 }
 
 impl Snapshots {
-    /// The size of the store on disk, in bytes.
+    /// The size of the pages that have rows, in bytes.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         let statistics = Statistics { current: Arc::clone(&self.current), totals: Arc::clone(&self.totals) };
-        let (used_bytes, _) = statistics.usage();
-        used_bytes
+        statistics.usage().used_bytes
+    }
+
+    /// Like [`Self::read`], for a reader that is likely to come again. The next turn is committed to LMDB at once, so that
+    /// frequent readers do not wait for checkpoints.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn read_for_query<R>(&self, read: impl FnOnce(&dyn ReadTxn) -> R) -> Result<R, StoreError> {
+        self.totals.visible.queried();
+        self.read(read)
     }
 
     /// Calls `read` with a snapshot of everything that was committed before this call. It should be short, because LMDB
@@ -63,17 +72,20 @@ impl ReadTxn for Snapshot<'_> {
         range: Range<&[u8]>,
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
-        let range = (Bound::Included(range.start), Bound::Excluded(range.end));
-        for row in
-            self.tables[table as usize].rev_range(&self.txn, &range).map_err(|error| store_error(&error))?
-        {
-            let (key, value) = row.map_err(|error| store_error(&error))?;
-            if visit(key, value).is_break() {
-                break;
-            }
-        }
-        Ok(())
+        rows::scan_backwards(self.tables, &self.txn, table, range, visit)
     }
+}
+
+/// The sizes of a store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Usage {
+    /// The pages that have rows. Turns that are only in the journal do not count.
+    pub used_bytes: u64,
+    /// The file, with its free pages.
+    pub file_bytes: u64,
+    /// The memory map. It doubles up to the limit.
+    pub map_bytes: u64,
+    pub limit_bytes: u64,
 }
 
 /// Statistics of a store. Cheap to clone.
@@ -84,12 +96,19 @@ pub struct Statistics {
 }
 
 impl Statistics {
-    /// The used bytes and the size of the map; both are 0 while it is reopened.
+    /// All sizes are 0 while the store is reopened.
     #[must_use]
-    pub fn usage(&self) -> (u64, u64) {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
-        let (used, size) = current.as_ref().map_or((0, 0), |shared| shared.usage());
-        (used as u64, size as u64)
+    pub fn usage(&self) -> Usage {
+        let current = self.current.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(shared) = current else { return Usage::default() };
+
+        let file_bytes = shared.file_bytes();
+        Usage {
+            used_bytes: shared.used_bytes().unwrap_or(file_bytes) as u64,
+            file_bytes: file_bytes as u64,
+            map_bytes: shared.env.info().map_size as u64,
+            limit_bytes: shared.map_bytes_max as u64,
+        }
     }
 
     /// Number of turns that were committed since the store was opened.

@@ -1,4 +1,4 @@
-//! Rewrites the LMDB file of a data directory, so that removed rows leave no copy on disk.
+//! Rewrites the LMDB file of a data directory, so that removed rows leave no copy on disk, and free pages are given back.
 //!
 //! ```text
 //! requested (marker file) ─► next start: every row is copied into a new file ─► it replaces the old file ─► marker removed
@@ -10,15 +10,15 @@
 //! After a crash the old or the new file is there, and both have all rows. The journal is not changed: the epoch in the file
 //! still matches its records.
 //!
-//! Limits: the file has at most [`BYTES_MAX`], because a node does not answer its probes before its store is open, and the
-//! disk needs free space for another copy of the rows. Otherwise the old file is used, and the next start tries it again.
+//! Limits: the disk needs free space for another copy of the rows. At a start, the file has at most [`BYTES_MAX`], because a
+//! node does not answer its probes before its store is open. Otherwise the old file is used, and the next start tries it
+//! again. [`compact`] has no such limit.
 
-use super::{TABLES, open_env, open_tables};
-use cloudlysis_machine::Table;
-use heed::{Env, Error, WithoutTls};
+use super::{HeedStore, MapSize, OpenError, TABLES, map_bytes, open_env, open_tables};
+use heed::{Env, Error, PutFlags, WithoutTls};
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The marker file that requests a rewrite.
 const MARKER: &str = "rewrite";
@@ -29,6 +29,36 @@ const DATA: &str = "data.mdb";
 const BYTES_MAX: u64 = 1 << 30;
 /// Number of rows in one commit: the changes of a transaction are in memory.
 const ROWS_MAX: usize = 100_000;
+
+#[derive(Debug, thiserror::Error)]
+pub enum CompactError {
+    #[error("{0}")]
+    Open(#[from] OpenError),
+    #[error("data directory {} was not compacted, and is unchanged: {source}", path.display())]
+    Rewrite { path: PathBuf, source: Error },
+}
+
+/// Rewrites the store in a directory that no process uses. Returns the size of its file before and after, in bytes.
+///
+/// # Errors
+/// If the store cannot be opened, or the new file cannot be written.
+pub fn compact(directory: &Path) -> Result<[u64; 2], CompactError> {
+    let before = file_bytes(directory);
+
+    // Opening applies the journal. Only the lock stays.
+    let HeedStore { _lock, shared, current, .. } = HeedStore::open(directory, MapSize::default())?;
+    let closed = shared.map(|shared| shared.env.clone().prepare_for_closing());
+    drop(current);
+    closed.inspect(|closed| closed.wait());
+
+    rewrite(directory, map_bytes(directory, MapSize::default()))
+        .map_err(|source| CompactError::Rewrite { path: directory.to_owned(), source })?;
+    Ok([before, file_bytes(directory)])
+}
+
+fn file_bytes(directory: &Path) -> u64 {
+    fs::metadata(directory.join(DATA)).map_or(0, |data| data.len())
+}
 
 /// Requests a rewrite at the next start.
 pub(super) fn request(directory: &Path) -> io::Result<()> {
@@ -41,9 +71,9 @@ pub(super) fn if_requested(directory: &Path, map_bytes: usize) {
     if !directory.join(MARKER).exists() {
         return;
     }
-    let bytes = fs::metadata(directory.join(DATA)).map_or(0, |data| data.len());
+    let bytes = file_bytes(directory);
     if bytes > BYTES_MAX {
-        tracing::warn!(directory = %directory.display(), bytes, "the store is too large to be rewritten: its file may still contain copies of removed rows");
+        tracing::warn!(directory = %directory.display(), bytes, "the store is too large to be rewritten: its file may contain copies of removed rows until you run `cloudlysis store compact`");
         return;
     }
 
@@ -64,13 +94,15 @@ fn rewrite(directory: &Path, map_bytes: usize) -> Result<(), Error> {
     // An interrupted rewrite may have left this directory.
     remove(&fresh)?;
     fs::create_dir_all(&fresh)?;
-    copy(directory, &fresh, map_bytes)?;
+    copy(directory, &fresh, map_bytes).inspect_err(|_| drop(remove(&fresh)))?;
 
     // The marker is removed last, so that the rewrite is repeated after a crash.
     fs::rename(fresh.join(DATA), directory.join(DATA))?;
     File::open(directory)?.sync_all()?;
     remove(&fresh)?;
-    fs::remove_file(directory.join(MARKER))?;
+    if directory.join(MARKER).exists() {
+        fs::remove_file(directory.join(MARKER))?;
+    }
     Ok(())
 }
 
@@ -104,10 +136,12 @@ fn copy_rows(old: &Env<WithoutTls>, new: &Env<WithoutTls>) -> Result<(), Error> 
     let read_txn = old.read_txn()?;
     let mut write_txn = new.write_txn()?;
     let mut rows = 0_usize;
-    for table in Table::ALL {
-        for row in old_tables[*table as usize].iter(&read_txn)? {
+    for (old_table, new_table) in old_tables.iter().zip(new_tables) {
+        // Appending fills the pages. It needs an empty table, and a new store has its id in one of them.
+        new_table.clear(&mut write_txn)?;
+        for row in old_table.iter(&read_txn)? {
             let (key, value) = row?;
-            new_tables[*table as usize].put(&mut write_txn, key, value)?;
+            new_table.put_with_flags(&mut write_txn, PutFlags::APPEND, key, value)?;
             rows += 1;
             if rows.is_multiple_of(ROWS_MAX) {
                 write_txn.commit()?;

@@ -15,6 +15,7 @@ pub(super) struct Visible {
     readable: Mutex<u64>,
     advanced: Condvar,
     requested: AtomicBool,
+    was_queried: AtomicBool,
     wake: Notify,
 }
 
@@ -29,6 +30,15 @@ impl Visible {
         self.requested.store(false, Ordering::Relaxed);
         *self.readable.lock().unwrap_or_else(PoisonError::into_inner) = self.durable.load(Ordering::Acquire);
         self.advanced.notify_all();
+    }
+
+    pub(super) fn queried(&self) {
+        self.was_queried.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a query has come since the last call.
+    pub(super) fn take_queried(&self) -> bool {
+        self.was_queried.swap(false, Ordering::Relaxed)
     }
 
     /// Whether a reader waits for a checkpoint.

@@ -28,6 +28,7 @@ use heed::RwTxn;
 use std::io;
 use std::sync::RwLockReadGuard;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 const EPOCH: &[u8] = b"journal_epoch";
 
@@ -36,7 +37,7 @@ const EPOCH: &[u8] = b"journal_epoch";
 pub enum Commits {
     /// Each turn is a commit of LMDB, so that readers never wait.
     Each,
-    /// Each turn is a record of the journal.
+    /// Each turn is a record of the journal, unless a [query](super::Snapshots::read_for_query) came before it.
     Journaled,
 }
 
@@ -59,6 +60,8 @@ pub struct Writer<'s> {
     begins_at: Option<Position>,
     /// Whether the last record may or may not be durable.
     is_uncertain: bool,
+    /// When the last record was appended, or the writer was created.
+    appended_at: Instant,
 }
 
 impl HeedStore {
@@ -66,7 +69,17 @@ impl HeedStore {
         let Self { shared, journal, .. } = self;
         let shared = shared.as_ref().expect("after a failed reopening the store is not used");
         let record = Vec::new();
-        Writer { shared, journal, commits, open: None, record, begins_at: None, is_uncertain: false }
+        let appended_at = Instant::now();
+        Writer {
+            shared,
+            journal,
+            commits,
+            open: None,
+            record,
+            begins_at: None,
+            is_uncertain: false,
+            appended_at,
+        }
     }
 }
 
@@ -75,6 +88,12 @@ impl<'s> Writer<'s> {
     #[must_use]
     pub fn has_journaled_turns(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.position.number > 1)
+    }
+
+    /// The time of the last turn, if the journal has turns that are not in LMDB.
+    #[must_use]
+    pub fn journaled_at(&self) -> Option<Instant> {
+        self.has_journaled_turns().then_some(self.appended_at)
     }
 
     #[must_use]
@@ -217,15 +236,15 @@ impl Txn for WriterTxn<'_, '_> {
         self.is_dirty = false;
         let writer = &mut *self.writer;
         writer.shared.totals.commits.fetch_add(1, Ordering::Relaxed);
+        let is_journaled =
+            writer.commits == Commits::Journaled && !writer.shared.totals.visible.take_queried();
         // Otherwise readers would wait for a commit that is not durable yet, or that has failed.
-        if writer.commits == Commits::Journaled {
+        if is_journaled {
             writer.shared.totals.visible.journaled();
         }
 
         let position = match writer.open.as_ref().map(|open| open.position) {
-            Some(position) if writer.commits == Commits::Journaled && position.fits(writer.record.len()) => {
-                position
-            }
+            Some(position) if is_journaled && position.fits(writer.record.len()) => position,
             // No journal is used, or the record does not fit into it.
             Some(_) | None => return writer.commit_open(),
         };
@@ -240,6 +259,7 @@ impl Txn for WriterTxn<'_, '_> {
             return Err(StoreError::CommitUnknown);
         }
 
+        writer.appended_at = Instant::now();
         if let Some(open) = &mut writer.open {
             let offset = position.offset + writer.record.len();
             open.position = Position { number: position.number + 1, offset, ..position };

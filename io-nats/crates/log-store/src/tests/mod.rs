@@ -1,6 +1,7 @@
 //! Tests of the store: a comparison with a model, power cuts, damage and disk usage.
 
 mod checkpoints;
+mod compressed;
 mod engine;
 mod faults;
 mod model;

@@ -35,7 +35,7 @@ pub(super) fn reason(text: &str) -> Result<Reason, AdminError> {
 }
 
 pub(super) fn idempotency_key(text: &str) -> Result<CommandId, AdminError> {
-    parsed("idempotency_key", CommandId::parse(text))
+    parsed("idempotency_key", CommandId::of_idempotency_key(text))
 }
 
 /// The idempotency key of a request that fires something. It is required: without it, a caller that got no answer could not

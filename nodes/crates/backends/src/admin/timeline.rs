@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Timeline {
-    /// Steps are missing: the history has reached a limit, or the instance is older than histories.
+    /// Steps may be missing: the history has reached a limit and keeps the first and the newest, or the instance is older than histories.
     pub truncated: bool,
     /// Oldest first.
     pub steps: Vec<Step>,
@@ -98,9 +98,10 @@ impl Step {
     }
 }
 
-/// The steps of a history, with what each one has changed.
-fn transitions(entries: Vec<Entry<'_>>, works: &[Work]) -> Vec<Step> {
-    let mut positions = 0_u64..;
+/// The steps of consecutive entries, with what each one has changed. The instance had requested `earlier_works` work items
+/// before them.
+fn transitions(entries: Vec<Entry<'_>>, earlier_works: u64, works: &[Work]) -> Vec<Step> {
+    let mut positions = earlier_works..;
     let mut earlier_timers = BTreeMap::new();
     let mut earlier_status = Cow::from("running");
 
@@ -195,9 +196,14 @@ impl Sagas {
                     .map(|row| row.map(|row| attempts(id, row)).unwrap_or_default())
             };
 
+            let newest_works: usize = history.newest.iter().map(|entry| entry.decided.work.len()).sum();
+            let works_before_newest = instance.asked.saturating_sub(newest_works as u64);
+            let first = transitions(history.entries, 0, &instance.works);
+            let newest = transitions(history.newest, works_before_newest, &instance.works);
+
             // The attempts of an effect come before the step with its outcome.
             let mut steps = Vec::new();
-            for step in transitions(history.entries, &instance.works) {
+            for step in first.into_iter().chain(newest) {
                 steps.extend(step.work_id.as_ref().map(of_effect).transpose()?.unwrap_or_default());
                 steps.push(step);
             }

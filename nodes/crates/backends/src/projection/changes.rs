@@ -1,10 +1,13 @@
 //! The recent changes of the views that have live queries, in memory: one log for each tenant and version.
 //!
 //! A reader has only a position in a log, so a slow one costs nothing. An entry has the row as it was before the change.
+//! A reader that waits is woken by every entry, or only by those that concern it (module `waiters`).
 //!
 //! Limits: [`LOGS_MAX`] logs with [`BYTES_MAX`] together. Then the largest log loses its oldest entries.
 
+use super::waiters::{Waiter, Waiters};
 use cloudlysis_core::projection::RowChanged;
+use cloudlysis_core::query::Interest;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_process::random::random;
 use std::collections::{HashMap, VecDeque};
@@ -39,6 +42,9 @@ struct Log {
     entries: VecDeque<Arc<RowChanged>>,
     /// The position after the last entry.
     end: watch::Sender<u64>,
+    waiters: Waiters,
+    /// Changes when another version may serve.
+    switched: watch::Sender<()>,
     bytes: usize,
     read_at: Instant,
 }
@@ -49,7 +55,40 @@ pub(super) struct Read {
     pub(super) end: u64,
     /// `None` if the log does not have the position.
     pub(super) entries: Option<Vec<Arc<RowChanged>>>,
+    pub(super) signals: Signals,
+}
+
+/// What has happened since a read. Both end when the log is removed.
+pub(super) struct Signals {
     pub(super) appended: watch::Receiver<u64>,
+    pub(super) switched: watch::Receiver<()>,
+}
+
+/// A reader that waits for changes that concern it. It is registered until it is dropped.
+pub(super) struct Subscription<'l> {
+    logs: &'l ChangeLogs,
+    key: (TenantId, Name),
+    log: u64,
+    /// The position at which it began.
+    from: u64,
+    pub(super) waiter: Arc<Waiter>,
+}
+
+impl Subscription<'_> {
+    /// The position up to which no entry concerns the reader.
+    pub(super) fn unconcerned_until(&self) -> u64 {
+        let logs = self.logs.locked();
+        let log = logs.all.get(&self.key).filter(|log| log.id == self.log);
+        log.map_or(self.from, |log| self.waiter.first_concern().unwrap_or_else(|| *log.end.borrow()))
+    }
+}
+
+impl Drop for Subscription<'_> {
+    fn drop(&mut self) {
+        if let Some(log) = self.logs.locked().all.get_mut(&self.key) {
+            log.waiters.remove(&self.waiter);
+        }
+    }
 }
 
 impl Log {
@@ -58,6 +97,8 @@ impl Log {
             id: u64::from_be_bytes(random()),
             entries: VecDeque::new(),
             end: watch::Sender::new(0),
+            waiters: Waiters::default(),
+            switched: watch::Sender::default(),
             bytes: 0,
             read_at: now,
         }
@@ -93,8 +134,12 @@ impl ChangeLogs {
             return;
         }
 
-        for change in changes {
+        for mut change in changes {
             if let Some(log) = all.get_mut(&(change.tenant.clone(), change.version.clone())) {
+                log.waiters.wake(&change, *log.end.borrow());
+
+                // Readers get the current row from the store.
+                change.after = None;
                 log.bytes += bytes_of(&change);
                 *bytes += bytes_of(&change);
                 log.entries.push_back(Arc::new(change));
@@ -130,12 +175,26 @@ impl ChangeLogs {
             Some(_) | None => None,
         };
         let end = *log.end.borrow();
-        Some(Read { log: log.id, end, entries, appended: log.end.subscribe() })
+        let signals = Signals { appended: log.end.subscribe(), switched: log.switched.subscribe() };
+        Some(Read { log: log.id, end, entries, signals })
+    }
+
+    /// Registers a reader that is at the end of a log. `None` if the log has grown, or cannot watch this field.
+    pub(super) fn subscribe(
+        &self,
+        key: (TenantId, Name),
+        (id, from): (u64, u64),
+        interest: &Arc<Interest>,
+    ) -> Option<Subscription<'_>> {
+        let mut logs = self.locked();
+        let log = logs.all.get_mut(&key).filter(|log| log.id == id && *log.end.borrow() == from)?;
+        let waiter = log.waiters.add(interest)?;
+        Some(Subscription { logs: self, key, log: id, from, waiter })
     }
 
     /// Makes the readers check whether their version still serves.
     pub(super) fn wake_all(&self) {
-        self.locked().all.values().for_each(|log| log.end.send_modify(|_| {}));
+        self.locked().all.values().for_each(|log| log.switched.send_replace(()));
     }
 
     pub(super) fn remove_unused(&self) {
@@ -153,6 +212,51 @@ impl ChangeLogs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cloudlysis_core::query::Field;
+
+    /// A change of the row `id`, whose field `owner` has these values before and after it.
+    fn change(id: &str, owners: [Option<&str>; 2]) -> RowChanged {
+        let row = |owner: &str| [&[0; 8][..], format!(r#"{{"owner": {owner}}}"#).as_bytes()].concat();
+        let [before, after] = owners.map(|owner| owner.map(row));
+        let (tenant, version) = log_key();
+        RowChanged { version, tenant, id: id.parse().expect("an id"), before, after }
+    }
+
+    fn log_key() -> (TenantId, Name) {
+        ("acme".parse().expect("a tenant"), "orders".parse().expect("a name"))
+    }
+
+    #[test]
+    fn a_reader_is_concerned_when_a_row_enters_or_leaves_its_interest() {
+        let [anna, ben] = [Some(r#""anna""#), Some(r#""ben""#)];
+        let owner = Field::try_from("owner".to_owned()).expect("a field");
+        let interest = |field: &Field| {
+            let keys = change("o-2", [anna, None]).keys_in(field).expect("a row");
+            Arc::new(Interest { field: field.clone(), keys })
+        };
+
+        for (field, third, expected) in [
+            (&owner, change("o-3", [ben, anna]), 2),
+            (&owner, change("o-3", [anna, ben]), 2),
+            (&owner, change("o-3", [anna, None]), 2),
+            (&owner, change("o-2", [ben, None]), 4),
+            (&Field::ID, change("o-2", [ben, None]), 2),
+            (&Field::ID, change("o-3", [anna, anna]), 4),
+        ] {
+            let logs = ChangeLogs::default();
+            let log = logs.read(log_key(), None).expect("a log").log;
+            let subscription =
+                logs.subscribe(log_key(), (log, 0), &interest(field)).expect("it is at the end");
+
+            let other = || change("o-1", [None, ben]);
+            logs.append([other(), other(), third, other()].into_iter());
+            assert_eq!(subscription.unconcerned_until(), expected);
+            assert!(logs.subscribe(log_key(), (log, 0), &interest(field)).is_none());
+
+            drop(subscription);
+            assert!(logs.locked().all[&log_key()].waiters.is_empty());
+        }
+    }
 
     #[test]
     fn a_busy_tenant_loses_its_old_changes_and_others_keep_theirs() {
@@ -166,6 +270,7 @@ mod tests {
                 tenant,
                 id: "o-1".parse().expect("an id"),
                 before: Some(vec![0; 256 << 10]),
+                after: None,
             }
         }));
         assert!(logs.locked().bytes <= BYTES_MAX);

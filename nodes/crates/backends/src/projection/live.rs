@@ -8,6 +8,7 @@
 //!
 //! The log is read before the snapshot. So no change is missed, and a reader only gets current rows.
 
+use super::changes::Signals;
 use super::errors::{DECLINED, OVERLOADED, invalid};
 use super::queries::{ParsedQuery, Queries, Service, row_message};
 use super::waiting::Freshness;
@@ -15,8 +16,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cloudlysis_core::Wall;
 use cloudlysis_core::projection::RowChanged;
-use cloudlysis_core::query::{Change, LIMIT_MAX, PAGE_BYTES_MAX, QueryError, Search};
-use cloudlysis_core::wire::id::{Name, derive_hex};
+use cloudlysis_core::query::{Change, Interest, LIMIT_MAX, PAGE_BYTES_MAX, QueryError, Search};
+use cloudlysis_core::wire::id::{Name, TenantId, derive_hex};
 use cloudlysis_process::limits::Class;
 use cloudlysis_proto::query::{ListRequest, WatchRequest, WatchResponse};
 use serde::{Deserialize, Serialize};
@@ -24,8 +25,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
 
 /// How long a call waits for a change.
@@ -76,12 +76,23 @@ struct UnreadChanges {
     /// The version of the view that they belong to.
     version: Name,
     rows_expire: bool,
+    interest: Option<Arc<Interest>>,
     /// Whether the reader starts with the first page, because it is new or the log has lost its position.
     starts_over: bool,
     from: Resume,
     entries: Vec<Arc<RowChanged>>,
     /// The end of the log, which can be after the last of the entries.
     end: u64,
+}
+
+/// What a reader that is up to date waits for.
+struct Wait<'a> {
+    /// The tenant and the version.
+    key: (TenantId, Name),
+    interest: Option<&'a Arc<Interest>>,
+    signals: Signals,
+    rows_expire: bool,
+    deadline: Instant,
 }
 
 /// A hash of everything that decides which rows a reader has. A renewed token does not change it.
@@ -110,11 +121,33 @@ fn refuse_page_arguments(query: &ListRequest) -> Result<(), Status> {
     }
 }
 
-/// Waits until the log has a new entry, until rows may have expired, or until the deadline.
-async fn wait_for_change(mut appended: watch::Receiver<u64>, rows_expire: bool, deadline: Instant) {
-    sleep(PAUSE).await;
-    let until = if rows_expire { Instant::now() + EXPIRY_EVERY } else { deadline };
-    drop(timeout_at(until, appended.changed()).await);
+impl Service {
+    /// Waits until the log has an entry that may concern the reader, until rows may have expired, or until the deadline. The
+    /// position of the reader moves past the entries that do not concern it.
+    async fn wait_for_change(&self, wait: Wait<'_>, resume: &mut Resume) {
+        let Wait { key, interest, mut signals, rows_expire, deadline } = wait;
+        let position = (resume.log, resume.at);
+        let subscription =
+            interest.and_then(|interest| self.shared.changes.subscribe(key, position, interest));
+
+        sleep(PAUSE).await;
+        let until = if rows_expire { Instant::now() + EXPIRY_EVERY } else { deadline };
+        let changed = async {
+            match &subscription {
+                Some(subscription) => subscription.waiter.concerned().await,
+                None => drop(signals.appended.changed().await),
+            }
+        };
+        tokio::select! {
+            () = changed => {}
+            _ = signals.switched.changed() => {}
+            () = sleep_until(until) => {}
+        }
+
+        if let Some(subscription) = subscription {
+            resume.at = subscription.unconcerned_until();
+        }
+    }
 }
 
 impl Queries {
@@ -140,12 +173,14 @@ impl Queries {
         let deadline = Instant::now() + POLL_TIME;
 
         loop {
-            let (unread, appended) = service.unread_changes(&parsed, freshness, resume.take()).await?;
+            let (unread, signals) = service.unread_changes(&parsed, freshness, resume.take()).await?;
+            let key = (parsed.tenant.clone(), unread.version.clone());
+            let interest = unread.interest.clone();
             let was_live = unread.from.phase == Phase::Live;
             // Tells a reader that has rows already to discard them, because the pages begin again.
             let refetch = unread.starts_over && !is_first_call;
             let rows_expire = unread.rows_expire;
-            let Some((response, next)) = self.advance(&parsed, unread).await? else { continue };
+            let Some((response, mut next)) = self.advance(&parsed, unread).await? else { continue };
 
             // A reader that has just caught up must learn that, even without changes.
             let has_news = !was_live || !response.upserts.is_empty() || !response.removals.is_empty();
@@ -153,10 +188,11 @@ impl Queries {
                 return Ok(WatchResponse { refetch, resume: next.encode(&scope), ..response });
             }
 
-            resume = Some(next);
             if response.up_to_date {
-                wait_for_change(appended, rows_expire, deadline).await;
+                let wait = Wait { key, interest: interest.as_ref(), signals, rows_expire, deadline };
+                service.wait_for_change(wait, &mut next).await;
             }
+            resume = Some(next);
         }
     }
 
@@ -194,15 +230,17 @@ impl Queries {
 }
 
 impl Service {
-    /// Reads the log from the position of a reader. The receiver is notified when the log grows.
+    /// Reads the log from the position of a reader.
     async fn unread_changes(
         &self,
         request: &ParsedQuery,
         freshness: Freshness<'_>,
         resume: Option<Resume>,
-    ) -> Result<(UnreadChanges, watch::Receiver<u64>), Status> {
-        let (version, rows_expire) =
-            self.read(request, |_, view| Ok((view.version.name.clone(), view.version.expires.is_some())))?;
+    ) -> Result<(UnreadChanges, Signals), Status> {
+        let (version, rows_expire, interest) = self.search(request, |search| {
+            let version = &search.view.version;
+            Ok((version.name.clone(), version.expires.is_some(), search.interest().map(Arc::new)))
+        })?;
         let position = resume.as_ref().map(|resume| (resume.log, resume.at));
         let read = self.shared.changes.read((request.tenant.clone(), version.clone()), position);
         let read = read.ok_or_else(|| OVERLOADED.status("too many views have live queries"))?;
@@ -226,7 +264,9 @@ impl Service {
             }
         };
         let entries = read.entries.unwrap_or_default();
-        Ok((UnreadChanges { version, rows_expire, starts_over, from, entries, end: read.end }, read.appended))
+        let unread =
+            UnreadChanges { version, rows_expire, interest, starts_over, from, entries, end: read.end };
+        Ok((unread, read.signals))
     }
 
     /// Reads the page after a cursor, and returns it with the next phase of the reader.

@@ -108,7 +108,7 @@ impl Service {
         let result = self
             .shared
             .snapshots
-            .read(|txn| View::open(txn, tenant, view)?.map(|view| read(txn, &view)).transpose());
+            .read_for_query(|txn| View::open(txn, tenant, view)?.map(|view| read(txn, &view)).transpose());
 
         // The snapshot can fail, then the query. No result means that the view is not complete.
         result.map_err(unreadable)?.map_err(of_query)?.ok_or_else(|| {

@@ -77,5 +77,5 @@ pub(super) fn id(field: &str, in_body: Option<String>, headers: &HeaderMap) -> R
         (Some(id), _) | (None, Some(id)) => id,
         (None, None) => uuid::Uuid::now_v7().to_string(),
     };
-    CommandId::parse(&id).map_err(|error| invalid(&error))
+    CommandId::of_idempotency_key(&id).map_err(|error| invalid(&error))
 }

@@ -120,7 +120,7 @@ pub(super) fn parameters() -> Value {
         },
         "IdempotencyKey": header(
             "Idempotency-Key",
-            "Makes it safe to repeat the request: it is carried out once.",
+            "Makes it safe to repeat the request: it is carried out once. At most 255 bytes.",
         ),
         "IfMatch": header(
             "If-Match",

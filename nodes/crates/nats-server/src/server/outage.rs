@@ -29,6 +29,9 @@ pub(super) trait Revive: Store {
 
     /// Does a small step of the work that must go on while nothing is committed.
     fn maintain(&mut self) {}
+
+    /// Does a small step of the compression of older data.
+    fn compress(&mut self) {}
 }
 
 impl Revive for LogStore {
@@ -38,6 +41,10 @@ impl Revive for LogStore {
 
     fn stop_threads(&mut self) {
         self.stop_verification();
+    }
+
+    fn compress(&mut self) {
+        Self::compress(self);
     }
 
     fn maintain(&mut self) {

@@ -154,6 +154,10 @@ impl<S: Revive> Shell<S> {
                 }
                 () = &mut maintenance => {
                     self.store.maintain();
+                    // All streams share one log.
+                    if self.driver.machine().jetstream().is_some_and(|streams| streams.has_compressed_stream()) {
+                        self.store.compress();
+                    }
                     maintenance = Box::pin(tokio::time::sleep(MAINTAIN_EVERY));
                     continue;
                 }

@@ -2,7 +2,7 @@
 
 use cloudlysis_core::Machine;
 use cloudlysis_core::drain::Report;
-use cloudlysis_io_nats::store::Statistics;
+use cloudlysis_io_nats::store::Usage;
 
 /// Performs the outputs of a machine, and reports its state.
 pub trait Adapter<M: Machine>: Send + 'static {
@@ -25,7 +25,12 @@ pub trait Adapter<M: Machine>: Send + 'static {
     fn recovered(&mut self, has_answered_all: bool);
 
     /// Updates metrics. Called periodically.
-    fn observe(&self, machine: &M, store: &Statistics);
+    fn observe(&self, machine: &M, store: Usage);
+
+    /// The size at which the store stops growing, if the machine keeps it there.
+    fn store_bytes_max(&self) -> Option<u64> {
+        None
+    }
 
     /// The reasons why the machine does not accept work.
     fn not_ready(&self, machine: &M) -> Vec<String>;

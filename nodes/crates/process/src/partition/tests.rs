@@ -6,7 +6,7 @@ use crate::telemetry::attention::tests::lines;
 use cloudlysis_core::aggregate::{Aggregate, Config, Input, Output};
 use cloudlysis_core::registry::marks;
 use cloudlysis_core::{Cx, ReadTxn, Table, Tick};
-use cloudlysis_io_nats::store::MapSize;
+use cloudlysis_io_nats::store::{MapSize, Usage};
 use std::collections::BTreeMap;
 
 /// A machine for tests. Its inputs say what it does.
@@ -83,7 +83,7 @@ impl Adapter<TestMachine> for TestAdapter {
     fn recovered(&mut self, _: bool) {
         self.0.send(AdapterCall::Recovered).expect("the test receives");
     }
-    fn observe(&self, _: &TestMachine, _: &Statistics) {}
+    fn observe(&self, _: &TestMachine, _: Usage) {}
     fn not_ready(&self, _: &TestMachine) -> Vec<String> {
         Vec::new()
     }
@@ -225,7 +225,7 @@ impl Adapter<Aggregate> for NoEffects {
         false
     }
     fn recovered(&mut self, _: bool) {}
-    fn observe(&self, _: &Aggregate, _: &Statistics) {}
+    fn observe(&self, _: &Aggregate, _: Usage) {}
     fn not_ready(&self, _: &Aggregate) -> Vec<String> {
         Vec::new()
     }

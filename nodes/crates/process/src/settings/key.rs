@@ -177,10 +177,12 @@ keys! {
     BrokerKeyFile = "broker_key_file", EVERY, Kind::File, "", "The private key of the client certificate.";
     BrokerInboxPrefix = "broker_inbox_prefix", EVERY, Kind::Text, "_INBOX", "The prefix of inbox subjects, if the NATS server permits only some.";
     Data = "data", OWNERS, Kind::Text, ".cloudlysis", "The directory in which the node keeps its state.";
+    StoreGib = "store_gib", OWNERS, number((1, 1 << 16)), "1024", "The size limit in GiB of the node's store. Its file takes only the space that it needs.";
+    CacheMib = "cache_mib", AGGREGATE, number((1, 1 << 26)), "1024", "When its rows have this size in MiB, the node removes the less recently changed half of its aggregates. It reads them from the stream when it needs them again.";
     Bootstrap = "bootstrap", OWNERS, Kind::Switch, "false", "Creates missing streams.";
     Replicas = "replicas", EVERY, number((1, 5)), "1", "The number of replicas of a stream that `bootstrap` or `audit.stream` creates.";
-    EventsGib = "events_gib", OWNERS, number((1, 1 << 20)), "16", "The size limit in GiB of the stream of events that `bootstrap` creates. The NATS server reserves this space.";
-    WorkflowGib = "workflow_gib", OWNERS, number((1, 1 << 20)), "4", "The size limit in GiB of each workflow stream that `bootstrap` creates. The NATS server reserves this space.";
+    EventsGib = "events_gib", OWNERS, number((1, 1 << 20)), "16", "The size limit in GiB of the stream of events that `bootstrap` creates, before compression. The NATS server reserves this space.";
+    WorkflowGib = "workflow_gib", OWNERS, number((1, 1 << 20)), "4", "The size limit in GiB of each workflow stream that `bootstrap` creates, before compression. The NATS server reserves this space.";
     Partition = "partition", READERS, number((0, PARTITION_MAX as u64)), "0", "The number of the node's partition.";
     Placement = "placement", READERS, Kind::Text, "all", "Which partition has which tenants. `all`: partition 0 has all of them. `bucket`: as the key-value bucket TENANT_PLACEMENT says. Or a list, `TENANT=PARTITION,…`; the default tenant is `_`.";
     Adopt = "adopt", READERS, Kind::Switch, "false", "Takes over consumers that belong to another data directory.";

@@ -232,14 +232,18 @@ pub fn consumer(node: &'static str, consumer: &str, pending: u64, checkpoint: u6
 }
 
 /// If a stream has no limit, `max_bytes` is not positive.
-pub(crate) fn stream(stream: &'static str, bytes: u64, max_bytes: i64) {
+pub(crate) fn stream(stream: &'static str, bytes: u64, max_bytes: i64, days_until_full: f64) {
     gauge!("cloudlysis_stream_bytes", "stream" => stream).set(bytes as f64);
     gauge!("cloudlysis_stream_max_bytes", "stream" => stream).set(max_bytes.max(0) as f64);
+    gauge!("cloudlysis_stream_days_until_full", "stream" => stream).set(days_until_full);
 }
 
-pub fn storage(node: &'static str, used_bytes: u64, size_bytes: u64) {
-    gauge!("cloudlysis_storage_map_used_bytes", "node" => node).set(used_bytes as f64);
-    gauge!("cloudlysis_storage_map_size_bytes", "node" => node).set(size_bytes as f64);
+pub(crate) fn storage(node: &'static str, usage: cloudlysis_io_nats::store::Usage, days_until_full: f64) {
+    gauge!("cloudlysis_storage_map_used_bytes", "node" => node).set(usage.used_bytes as f64);
+    gauge!("cloudlysis_storage_map_size_bytes", "node" => node).set(usage.map_bytes as f64);
+    gauge!("cloudlysis_storage_file_bytes", "node" => node).set(usage.file_bytes as f64);
+    gauge!("cloudlysis_storage_limit_bytes", "node" => node).set(usage.limit_bytes as f64);
+    gauge!("cloudlysis_storage_days_until_full", "node" => node).set(days_until_full);
 }
 
 pub fn dead_letters(node: &'static str, messages: u64, keys: u64) {

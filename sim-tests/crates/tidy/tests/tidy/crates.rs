@@ -9,7 +9,7 @@ const ARCHITECTURE: &str = "docs/internals/architecture.md";
 
 /// What the crates in `core` may use beside each other: data formats, expressions, hashes and signatures. They have no
 /// runtime, no clock and no source of random numbers.
-const CORE_DEPENDENCIES: [&str; 14] = [
+const CORE_DEPENDENCIES: [&str; 15] = [
     "base64",
     "boon",
     "bytes",
@@ -24,6 +24,7 @@ const CORE_DEPENDENCIES: [&str; 14] = [
     "sha2",
     "strsim",
     "thiserror",
+    "zstd",
 ];
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod definitions;
 mod erasing;
+mod eviction;
 mod exhaustive;
 mod failures;
 mod gap;
@@ -53,6 +54,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::AGGREGATE_QUEUE_UNLIMITED, script::queues_are_limited),
     (faults::AGGREGATE_FAILURE_IS_REFUSAL, failures::a_failed_command_of_a_saga_is_no_refusal),
     (faults::AGGREGATE_REPEAT_IS_NEW, repeated::a_repeated_command_is_a_duplicate_at_a_new_node),
+    (faults::AGGREGATE_EVICTS_COMMANDS, eviction::the_older_half_is_removed_and_its_commands_are_still_known),
     (faults::AGGREGATE_SKIP_UPCAST, definitions::old_payloads_are_converted_before_they_are_applied),
 ];
 

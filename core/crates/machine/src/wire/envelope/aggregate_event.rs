@@ -92,6 +92,33 @@ impl EventMessage {
         ])
     }
 
+    /// Makes `input` equal to [`Self::program_input`]. It reuses the memory of an earlier input.
+    pub fn fill_program_input(&self, input: &mut Value, kind: &Name, payload: &Value, version: u64) {
+        let (Some(fields), Some(timestamp)) = (input.as_object_mut(), &self.timestamp) else {
+            *input = self.program_input(kind, payload, version);
+            return;
+        };
+
+        for (name, value) in fields {
+            let text = match name.as_str() {
+                "aggregate_id" => self.id.as_str(),
+                "aggregate_type" => self.aggregate.as_str(),
+                "name" | "type" => kind.as_str(),
+                "tenant_id" => self.tenant.as_str(),
+                "timestamp" => timestamp,
+                "payload" => {
+                    value.clone_from(payload);
+                    continue;
+                }
+                _version => {
+                    *value = version.into();
+                    continue;
+                }
+            };
+            if let Value::String(earlier) = value { text.clone_into(earlier) } else { *value = text.into() }
+        }
+    }
+
     /// The version of the last event.
     #[must_use]
     pub fn last_version(&self) -> u64 {

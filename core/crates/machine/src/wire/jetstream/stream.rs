@@ -212,8 +212,7 @@ pub struct StreamConfig {
     /// Other streams whose messages are copied into this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<StreamSource>,
-    /// The compression that the file store should use. Clients see no difference, and our server stores messages
-    /// uncompressed.
+    /// The compression that the file store should use. Clients see no difference.
     #[serde(default)]
     pub compression: Compression,
     /// The sequence of the first message; 0 for 1.

@@ -62,6 +62,21 @@ fn decimals_are_filtered_and_sorted_by_value() {
     assert_eq!(node.ids("", "sum", 2).expect("sorted"), ["d", "b", "c", "a"]);
     assert_eq!(node.ids("sum > 9.5", "-sum", 2).expect("a range"), ["a", "c"]);
     assert_eq!(node.ids("sum == '10'", "", 2).expect("equal"), ["c"]);
+    let refused = node.ids("sum > '1,5'", "", 2).expect_err("it is no decimal");
+    assert!(refused.to_string().contains("`sum` is a decimal"), "{refused}");
+}
+
+#[test]
+fn lists_of_decimals_and_times_are_compared_by_value() {
+    let row = "{ view: { sums: '= [decimal(event.payload)]', at: \"= timestamp('2026-06-01T10:00:00Z')\" } }";
+    let mut node = Node::new(view("", row));
+    node.add("a", json!("9.50"));
+    node.settle();
+
+    for filter in ["9.5 in sums", "'9.5' in sums", "at > '2026'", "at > '2026-05'", "at < '2026-06-02'"] {
+        assert_eq!(node.ids(filter, "", 2).expect(filter), ["a"], "{filter}");
+    }
+    assert!(node.ids("at > 'yesterday'", "", 2).is_err() && node.ids("at > 5", "", 2).is_err());
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The test world of the runner: one runner, its three streams, and simulated aggregates and services.
 
 mod checks;
+mod compression;
 mod correlate;
 mod dead_letter;
 mod definitions;
@@ -25,10 +26,10 @@ use super::operate::{self, Operation, OperationResult};
 use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
 use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
-    SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST,
-    SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL,
-    SAGA_RUN_TAKES_COPY, SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TIMER_KEEPS_GRACE,
-    SAGA_TRUSTS_OLD_EVENT, SAGA_TRUSTS_OLD_TIMER,
+    SAGA_COMPRESSION_LOSES_ENTRY, SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED,
+    SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST, SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS,
+    SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL, SAGA_RUN_TAKES_COPY, SAGA_RUNS_OUT_OF_ORDER,
+    SAGA_STATE_ONLY_CACHED, SAGA_TIMER_KEEPS_GRACE, SAGA_TRUSTS_OLD_EVENT, SAGA_TRUSTS_OLD_TIMER,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
@@ -88,6 +89,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::TIMER_OVERTAKES_OUTCOME, order::an_outcome_without_an_answer_comes_first),
     (faults::TIMER_OVERTAKES_DEAD_LETTER, order::a_timer_waits_for_events_that_cannot_be_correlated),
     (faults::DEFERRED_TIMER_OVERTAKES, order::a_deferred_timer_waits_for_the_event_before_it),
+    (
+        SAGA_COMPRESSION_LOSES_ENTRY,
+        compression::a_compressed_instance_has_the_same_history_and_can_be_expanded,
+    ),
     (SAGA_TIMER_KEEPS_GRACE, rebuilt::a_payment_just_after_a_replaced_deadline_stays_ignored),
 ];
 

@@ -5,13 +5,16 @@
 //! history. A finished instance has no transitions, so later answers are not recorded. Only the start events that it
 //! ignores are: every entry after the one that finished it is such an event.
 //!
-//! Limits: [`ENTRIES_MAX`] entries and [`BYTES_MAX`] bytes. Later transitions are not recorded, and the history says so.
+//! Limits: the first [`ENTRIES_MAX`] entries are kept, up to [`BYTES_MAX`]. Of the later ones, only the newest are kept
+//! (module `newest`), and the history says so.
 
 mod compare;
+mod newest;
 mod row;
 
 pub use compare::{Comparison, Difference, compare};
 
+use super::compressed::InlineHistory;
 use super::instance::{Instance, Status};
 use super::operate::Verb;
 use super::transition::Transition;
@@ -26,6 +29,7 @@ use cloudlysis_machine::wire::envelope::{Event, EventMessage};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::Trigger;
 use cloudlysis_manifest::program::contract::WorkItem;
+use newest::Newest;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::borrow::Cow;
@@ -43,12 +47,16 @@ pub struct SagaHistory {
     pub tenant_id: TenantId,
     pub saga: Name,
     pub correlation: EntityId,
-    /// Transitions are missing: the history has reached a limit, or the instance is older than histories.
+    /// `entries` lacks transitions: the history has reached a limit, or the instance is older than histories.
     pub truncated: bool,
     /// Why the next message for the instance is a dead letter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
+    /// The first transitions, without a gap.
     pub entries: Vec<Entry<'static>>,
+    /// The last transitions of a truncated history. There can be a gap before them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub newest: Vec<Entry<'static>>,
 }
 
 /// One transition of an instance.
@@ -100,6 +108,35 @@ pub(super) struct Extent {
     bytes: usize,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     truncated: bool,
+    #[serde(default, skip_serializing_if = "Newest::is_empty")]
+    newest: Newest,
+}
+
+/// The stored entries of one instance.
+struct StoredEntries<'a> {
+    txn: &'a dyn ReadTxn,
+    /// The key of the instance.
+    key: &'a [u8],
+    /// Those in the compressed row of the instance.
+    inline: BTreeMap<u16, &'a [u8]>,
+}
+
+impl<'a> StoredEntries<'a> {
+    fn of(instance: &'a Instance, key: &'a [u8], txn: &'a dyn ReadTxn) -> Result<Self, Halt> {
+        let inline = instance.inline_history.as_ref().map(InlineHistory::rows).transpose()?;
+        Ok(Self { txn, key, inline: inline.unwrap_or_default() })
+    }
+
+    /// An entry in a row of its own is newer than an inline one with the same position.
+    fn get(&self, position: u16) -> Result<Option<Entry<'static>>, Halt> {
+        let row = self.txn.get(Table::SagaHistory, &keys::saga_history(self.key, position))?;
+        row.or_else(|| self.inline.get(&position).copied()).map(Entry::decode).transpose()
+    }
+
+    /// The entries up to the first missing one: retention may have begun to remove the instance.
+    fn read(&self, positions: impl Iterator<Item = u16>) -> Result<Vec<Entry<'static>>, Halt> {
+        positions.map_while(|position| self.get(position).transpose()).collect()
+    }
 }
 
 impl<'a> Received<'a> {
@@ -153,9 +190,9 @@ impl Instance {
     ) -> Result<Option<Wall>, Halt> {
         let Some(extent) = self.history.filter(|extent| !extent.truncated) else { return Ok(None) };
 
+        let stored = StoredEntries::of(self, key, txn)?;
         for position in (0..extent.entries).rev() {
-            let Some(row) = txn.get(Table::SagaHistory, &keys::saga_history(key, position))? else { break };
-            let entry = Entry::decode(row)?;
+            let Some(entry) = stored.get(position)? else { break };
             if entry.decided.work.iter().any(|requested| requested.work.name == *work) {
                 return Ok(Some(entry.at));
             }
@@ -163,13 +200,7 @@ impl Instance {
         Ok(None)
     }
 
-    /// Whether transitions of the instance are missing from its history.
-    #[must_use]
-    pub fn is_history_truncated(&self) -> bool {
-        self.history.is_none_or(|extent| extent.truncated)
-    }
-
-    /// Ends the history, because the instance changes without a message.
+    /// Ends the first part of the history, because the instance changes without a message.
     pub(super) fn truncate_history(&mut self) {
         self.history.iter_mut().for_each(|extent| extent.truncated = true);
     }
@@ -190,14 +221,16 @@ impl Instance {
         cx: &mut Cx<'_, I, O>,
     ) {
         let work = std::mem::take(&mut self.unrecorded);
-        let Some(extent) = self.history.as_mut().filter(|extent| !extent.truncated) else { return };
+        let Some(extent) = self.history.as_mut() else { return };
 
         let timers = self.timers.iter().map(|timer| (timer.name.clone(), timer.due)).collect();
         let decided = Decided { work, timers, status: self.status.as_str().into() };
         let row = Entry { at: now.wall, received, decided }.encode();
 
-        extent.truncated = extent.entries == ENTRIES_MAX || extent.bytes + row.len() > BYTES_MAX;
-        if !extent.truncated {
+        extent.truncated |= extent.entries == ENTRIES_MAX || extent.bytes + row.len() > BYTES_MAX;
+        if extent.truncated {
+            extent.newest.add(key, &row, cx);
+        } else {
             cx.put(Table::SagaHistory, &keys::saga_history(key, extent.entries), &row);
             extent.entries += 1;
             extent.bytes += row.len();
@@ -221,12 +254,10 @@ pub fn read(
     instance: &Instance,
 ) -> Result<SagaHistory, Halt> {
     let key = keys::saga(tenant, saga, correlation);
-    let mut entries = Vec::new();
-    for nth in 0..instance.history.map_or(0, |extent| extent.entries) {
-        // Retention may have begun to remove the instance.
-        let Some(row) = txn.get(Table::SagaHistory, &keys::saga_history(&key, nth))? else { break };
-        entries.push(Entry::decode(row)?);
-    }
+    let stored = StoredEntries::of(instance, &key, txn)?;
+    let extent = instance.history.unwrap_or_default();
+    let entries = stored.read(0..extent.entries)?;
+    let newest = stored.read(extent.newest.positions())?;
 
     let is_whole = instance
         .history
@@ -243,5 +274,6 @@ pub fn read(
         truncated: !is_whole,
         blocked: blocked.map(|blocked| blocked.cause.detail),
         entries,
+        newest,
     })
 }

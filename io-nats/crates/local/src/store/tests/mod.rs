@@ -1,6 +1,7 @@
 //! Tests of the store with real files.
 
 mod journal;
+mod space;
 
 use super::*;
 use cloudlysis_machine::WriteBatch;
@@ -99,7 +100,7 @@ fn a_full_map_is_reported_and_grows() {
         assert_eq!(is_stored, Ok(Ok(true)));
     }
     assert!(grown >= 4, "{grown}");
-    let (used, size) = store.statistics().usage();
+    let Usage { file_bytes: used, map_bytes: size, .. } = store.statistics().usage();
     assert!(used <= size && used > 12 << 20, "{used} of {size}");
     drop((store, snapshots));
     // The map is larger than the configured initial size, because the stored data need it.

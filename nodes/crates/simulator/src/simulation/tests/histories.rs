@@ -90,6 +90,7 @@ fn a_history_that_reaches_its_limit_says_so() {
         .with("simulation/transfers.yaml", "values:", "limits: { timers: 1100 }\nvalues:");
     let history = recorded(&example, 1).remove(0);
     assert_eq!((history.truncated, history.entries.len()), (true, usize::from(ENTRIES_MAX)));
+    assert!(history.newest[0].at > history.entries[history.entries.len() - 1].at);
 }
 
 #[test]

@@ -258,20 +258,12 @@ impl World<'_> {
 
     /// Follows a stored saga instance: its steps, the data of the rules, and a recording that waits for it.
     fn on_instance(&mut self, key: Key, instance: Instance) -> CheckResult {
-        let (tenant, saga, correlation) = &key;
         self.check_stays_finished(&key, &instance)?;
         self.follow_steps(&key, &instance)?;
         self.check_ignored_starts(&key, &instance)?;
 
         let item = json!({ "status": instance.status.as_str(), "state": instance.state });
         self.data.set(Collection::Sagas, &key, Some(item));
-
-        let was_truncated = self.observed.instances.get(&key).is_some_and(Instance::is_history_truncated);
-        if instance.is_history_truncated() && !was_truncated {
-            self.tell(Some(tenant), || {
-                format!("the history of {saga}/{correlation} is full: its later decisions are not shown")
-            });
-        }
 
         self.observed.instances.insert(key, instance);
         self.continue_recording();

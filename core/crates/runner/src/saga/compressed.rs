@@ -1,0 +1,167 @@
+//! A finished instance and its history as one compressed row.
+//!
+//! ```text
+//! row       COMPRESSED 1 │ zstd frame, with the dictionary
+//! content   instance │ "\n" position " " entry │ "\n" position " " entry │ …
+//! ```
+//!
+//! The instance and the entries are the JSON of their uncompressed rows, which has no line breaks. A compressed instance
+//! stays compressed when it changes. Later entries of its history are rows of their own again.
+//!
+//! The dictionary has the texts that most instances share. It is part of the stored format, and never changes.
+//!
+//! Limit: an instance with more than [`CONTENT_BYTES_MAX`] is not compressed.
+
+use super::instance::Instance;
+use super::keys;
+use super::transition::Sagas;
+use crate::saga::registry::faults;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{COMPRESSED, Table, VALUE_BYTES_MAX, WriteBatch, scan_prefix};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use zstd::bulk::{Compressor, Decompressor};
+
+const DICTIONARY: &[u8] = include_bytes!("compressed.dictionary");
+const LEVEL: i32 = 1;
+/// It leaves room for content that cannot be compressed, and for later changes of the instance.
+const CONTENT_BYTES_MAX: usize = VALUE_BYTES_MAX / 4 * 3;
+
+// Loading the dictionary takes longer than compressing a row. The results do not depend on earlier rows.
+thread_local! {
+    static COMPRESSOR: RefCell<Compressor<'static>> =
+        RefCell::new(Compressor::with_dictionary(LEVEL, DICTIONARY).expect("any bytes are a dictionary"));
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> =
+        RefCell::new(Decompressor::with_dictionary(DICTIONARY).expect("any bytes are a dictionary"));
+}
+
+/// The entries of a history that are stored in the row of their instance: the content after the instance.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct InlineHistory(Vec<u8>);
+
+impl InlineHistory {
+    /// The rows of the entries by their positions.
+    pub(super) fn rows(&self) -> Result<BTreeMap<u16, &[u8]>, Halt> {
+        let lines = self.0.split(|byte| *byte == b'\n').skip(1);
+        lines.map(|line| parse_line(line).ok_or_else(|| corrupt("an entry has no position"))).collect()
+    }
+
+    /// The compressed row with this history. `instance` is its uncompressed row.
+    pub(super) fn compress_with(&self, instance: &[u8]) -> Vec<u8> {
+        compress(&[instance, &self.0].concat())
+    }
+}
+
+fn parse_line(line: &[u8]) -> Option<(u16, &[u8])> {
+    let space = line.iter().position(|byte| *byte == b' ')?;
+    let position = str::from_utf8(&line[..space]).ok()?.parse().ok()?;
+    Some((position, &line[space + 1..]))
+}
+
+fn corrupt(detail: impl ToString) -> Halt {
+    Halt::Corrupt { table: Table::Saga, detail: detail.to_string() }
+}
+
+fn compress(content: &[u8]) -> Vec<u8> {
+    let frame = COMPRESSOR.with_borrow_mut(|compressor| compressor.compress(content));
+    [&[COMPRESSED][..], &frame.expect("the buffer is large enough")].concat()
+}
+
+/// The uncompressed row of the instance, and its history. `None` if the row is not compressed.
+pub(super) fn decompress(row: &[u8]) -> Result<Option<(Vec<u8>, InlineHistory)>, Halt> {
+    let [COMPRESSED, frame @ ..] = row else { return Ok(None) };
+    let bytes = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
+    let bytes = bytes.and_then(|bytes| usize::try_from(bytes).ok()).filter(|bytes| *bytes <= VALUE_BYTES_MAX);
+    let bytes = bytes.ok_or_else(|| corrupt("the compressed row has no valid size"))?;
+
+    let content = DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress(frame, bytes));
+    let mut instance = content.map_err(corrupt)?;
+    let end = instance.iter().position(|byte| *byte == b'\n').unwrap_or(instance.len());
+    let history = instance.split_off(end);
+    Ok(Some((instance, InlineHistory(history))))
+}
+
+impl Sagas {
+    /// Moves the history of a finished instance into its row, and compresses it. Returns the size of the rows that it has
+    /// read, or zero if the row was compressed before.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn compress<I, O>(&mut self, key: &[u8], cx: &mut Cx<'_, I, O>) -> Result<usize, Halt> {
+        let row = cx.txn().get(Table::Saga, key)?.filter(|row| row.first() != Some(&COMPRESSED));
+        let Some(mut content) = row.map(<[u8]>::to_vec) else { return Ok(0) };
+
+        let mut positions = Vec::new();
+        scan_prefix(
+            cx.txn(),
+            Table::SagaHistory,
+            &keys::saga_history_prefix(key),
+            &mut |entry_key, entry| {
+                let position = keys::position_in_history(entry_key);
+                // Injected fault: the first entry is lost.
+                if position > 0 || !self.config.faults.has(faults::SAGA_COMPRESSION_LOSES_ENTRY) {
+                    content.extend(format!("\n{position} ").as_bytes());
+                    content.extend(entry);
+                }
+                positions.push(position);
+                ControlFlow::Continue(())
+            },
+        )?;
+        if content.len() > CONTENT_BYTES_MAX {
+            return Ok(content.len());
+        }
+
+        // A cached instance lacks the history that its row has from now on.
+        self.cache.remove(key);
+        cx.put(Table::Saga, key, &compress(&content));
+        for position in positions {
+            cx.delete(Table::SagaHistory, &keys::saga_history(key, position));
+        }
+        Ok(content.len())
+    }
+}
+
+impl Instance {
+    /// Stages the uncompressed rows of a compressed instance. `has_entry` says whether a key of the history has a row.
+    pub(crate) fn stage_uncompressed(
+        (key, row): (&[u8], &[u8]),
+        has_entry: impl Fn(&[u8]) -> Result<bool, Halt>,
+        out: &mut WriteBatch,
+    ) -> Result<(), Halt> {
+        let Some((instance, history)) = decompress(row)? else { return Ok(()) };
+        out.put(Table::Saga, key, &instance);
+        for (position, entry) in history.rows()? {
+            let entry_key = keys::saga_history(key, position);
+            if !has_entry(&entry_key)? {
+                out.put(Table::SagaHistory, &entry_key, entry);
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cloudlysis_machine::wire::id::derive_hex;
+
+    #[test]
+    fn the_dictionary_never_changes() {
+        let dictionary = str::from_utf8(DICTIONARY).expect("text");
+        assert_eq!(derive_hex(&[dictionary]), "e06838202d7f7d76be9a4a4a39db2121");
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_damaged_row_causes_no_panic(at in 0..40_usize, byte: u8) {
+            let mut row = compress(b"{\"status\":\"completed\"}\n0 [1,[],[],{},\"running\"]\n1 {}");
+            let at = at % row.len();
+            row[at] = byte;
+            if let Ok(Some((_, history))) = decompress(&row) {
+                drop(history.rows());
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! How full each store and stream is, and in how many days it is full. The nodes estimate that for their stores.
+
+use super::facts::{Facts, Node, Stream, StreamState};
+use super::{Finding, Severity};
+use crate::verbs::output::{days, size};
+use cloudlysis_core::wire::jetstream::Compression;
+use cloudlysis_process::growth::days_until_stream_is_full;
+use cloudlysis_process::telemetry::exposition;
+use serde::Serialize;
+use std::fmt;
+
+const WARNING_DAYS: f64 = 30.0;
+
+#[derive(Clone, PartialEq, Debug, Serialize)]
+pub(super) struct Capacity {
+    subject: String,
+    used_bytes: u64,
+    limit_bytes: Option<u64>,
+    days_until_full: f64,
+    #[serde(skip)]
+    advice: String,
+}
+
+impl fmt::Display for Capacity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {} used, full in {}", self.subject, size(self.used_bytes), days(self.days_until_full))
+    }
+}
+
+pub(super) fn all(facts: &Facts) -> Vec<Capacity> {
+    facts.nodes.iter().flat_map(of_stores).chain(streams(facts).filter_map(of_stream)).collect()
+}
+
+fn streams(facts: &Facts) -> impl Iterator<Item = &Stream> {
+    facts.broker.iter().flat_map(|broker| &broker.streams)
+}
+
+/// Nodes of earlier releases have no estimate, and are left out.
+fn of_stores(node: &Node) -> Vec<Capacity> {
+    let metrics = exposition::all(&node.metrics);
+    let of_store = |kind: &String| {
+        let gauge = |name: &str| {
+            let mut all = metrics.iter().filter(|series| series.labels.get("node") == Some(kind));
+            all.find(|series| series.name == name).map(|series| series.value)
+        };
+        Some(Capacity {
+            subject: format!("{kind} store of {}", node.name),
+            used_bytes: gauge("storage_map_used_bytes")? as u64,
+            limit_bytes: gauge("storage_limit_bytes").map(|bytes| bytes as u64),
+            days_until_full: gauge("storage_days_until_full")?,
+            advice: "Enlarge its disk, or raise `store_gib`. See docs/operations/sizing.md.".to_owned(),
+        })
+    };
+    node.info.nodes.keys().filter_map(of_store).collect()
+}
+
+fn of_stream(Stream { kind, state }: &Stream) -> Option<Capacity> {
+    let StreamState::Found(info, _) = state else { return None };
+    Some(Capacity {
+        subject: format!("stream {kind}"),
+        used_bytes: info.state.bytes,
+        limit_bytes: u64::try_from(info.config.max_bytes).ok().filter(|bytes| *bytes > 0),
+        days_until_full: days_until_stream_is_full(info),
+        advice: format!("Raise its limit with `cloudlysis stream update {kind} --max-gib GIB`."),
+    })
+}
+
+/// Warns about what is full soon, and about streams without compression.
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let warning = |check, subject, problem, advice| Finding {
+        severity: Severity::Warning,
+        check,
+        subject,
+        problem,
+        advice,
+    };
+    let mut findings = Vec::new();
+
+    for Capacity { subject, days_until_full, advice, .. } in all(facts) {
+        if days_until_full < WARNING_DAYS {
+            let problem = format!("at its growth so far, it is full in {}", days(days_until_full));
+            findings.push(warning("capacity", subject, problem, advice));
+        }
+    }
+
+    for Stream { kind, state } in streams(facts) {
+        if matches!(state, StreamState::Found(info, _) if info.config.compression != Compression::S2) {
+            let problem = "it is not compressed, and needs about five times the disk space".to_owned();
+            let advice = format!("Run `cloudlysis stream update {kind} --compress`.");
+            findings.push(warning("compression", format!("stream {kind}"), problem, advice));
+        }
+    }
+    findings
+}
