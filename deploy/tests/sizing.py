@@ -135,7 +135,9 @@ class Shop:
         for first in range(0, count, SAMPLE):
             numbers = range(self.placed, self.placed + min(SAMPLE, count - first))
             payloads = {n: {"sku": f"s-{n % PRODUCTS}", "qty": 1, "cents": 900} for n in numbers}
-            commands = [(f"/v1/commands/order/o-{n}", {"command": "place", "payload": payload}) for n, payload in payloads.items()]
+            commands = [
+                (f"/v1/commands/order/o-{n}", {"command": "place", "payload": payload}) for n, payload in payloads.items()
+            ]
             send_all(self.gateway, commands, per_second)
             self.placed = numbers.stop
             eventually(self.require_shipped, 3_600)
@@ -161,8 +163,12 @@ class Shop:
         costs = {}
         for kind, process in processes.items():
             seconds, disk = before[kind]
-            cost = Cost((process.seconds() - seconds) * 1_000 / count, (process.disk_bytes() - disk) // count, process.megabytes())
-            print(f"{kind:<11} {cost.cpu_ms:5.2f} ms and {cost.disk_bytes:5} bytes of disk for each order, {cost.memory_mib:4} MiB of memory")
+            cost = Cost(
+                (process.seconds() - seconds) * 1_000 / count, (process.disk_bytes() - disk) // count, process.megabytes()
+            )
+            print(
+                f"{kind:<11} {cost.cpu_ms:5.2f} ms and {cost.disk_bytes:5} bytes for each order, {cost.memory_mib:4} MiB of memory"
+            )
             costs[kind] = cost
         return costs
 
@@ -224,7 +230,9 @@ def written(start: Callable[..., Process], programs: Path, count: int, per_secon
 
     with tempfile.TemporaryDirectory() as traces:
         strace = ["strace", "-ff", "-y", "-s0", "-qq", "-e", "trace=write,writev,pwrite64,pwritev"]
-        tracers = [subprocess.Popen([*strace, "-o", f"{traces}/{kind}", "-p", str(shop.nodes[kind].process.pid)]) for kind in STORED]
+        tracers = [
+            subprocess.Popen([*strace, "-o", f"{traces}/{kind}", "-p", str(shop.nodes[kind].process.pid)]) for kind in STORED
+        ]
         try:
             shop.place(count, per_second)
         finally:

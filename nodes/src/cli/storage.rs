@@ -47,7 +47,7 @@ pub enum Store {
     Compact(StoreArguments),
     /// Convert the stores of stopped nodes for releases before 0.3.0.
     ///
-    /// Finished sagas then need about five times the space. The command can be interrupted and repeated.
+    /// Finished sagas then need about three times the space. The command can be interrupted and repeated.
     Downgrade(StoreArguments),
 }
 
