@@ -10,7 +10,7 @@ use cloudlysis_core::{aggregate, effect, projection, recurring, saga, schedule};
 fn the_longest_keys_fit_into_the_limit() {
     let tenant = TenantId::parse(&"t".repeat(64)).expect("tenant");
     let name = Name::parse(&"n".repeat(64)).expect("name");
-    let id = EntityId::parse(&".".repeat(64)).expect("escapes to 192 bytes");
+    let id = EntityId::parse(&"𠮷".repeat(128)).expect("escapes to 1,536 bytes");
     let command_id = CommandId::parse(&".".repeat(32)).expect("escapes to 96 bytes");
     for key in [
         aggregate::keys::command(&tenant, &name, &id, &command_id),

@@ -34,6 +34,28 @@ pub(crate) async fn ids_with_special_characters_are_not_confused(world: World) {
     assert_eq!(charged.into_iter().collect::<BTreeSet<_>>(), IDS.into());
 }
 
+/// Each character needs 12 bytes in a subject and in a key.
+pub(crate) async fn the_longest_ids_work_everywhere(world: World) {
+    let ids = ["𠮷".repeat(128), format!("{}ж", "𠮷".repeat(127))];
+    let tenant = "t".repeat(64);
+    let mut node = world.dev("data").await;
+    let shop = node.shop();
+    shop.accepted(&Command::add_stock(&tenant, &ids[0], 10).with_command_id("add")).await;
+
+    for id in &ids {
+        let payload = json!({ "sku": ids[0], "qty": 1, "cents": 100 });
+        let place = Command::new(&tenant, "order", id, "place").with_command_id("place");
+        shop.accepted(&place.with(payload)).await;
+        shop.order_becomes(&tenant, id, "shipped").await;
+    }
+
+    node.kill();
+    node.restart().await;
+    node.ready().await;
+    let rows = node.shop().rows(&tenant, "order_summary").await.expect("rows");
+    assert_eq!(rows.into_iter().map(|(id, _)| id).collect::<BTreeSet<_>>(), ids.into());
+}
+
 pub(crate) async fn invalid_ids_are_refused(world: World) {
     let node = world.dev("data").await;
     let shop = node.shop();
@@ -41,8 +63,12 @@ pub(crate) async fn invalid_ids_are_refused(world: World) {
     for (command, code, text) in [
         (Command::place("", "a\0b"), "invalid_aggregate_id", "id has '\\0' at byte 1"),
         (Command::place("", "a\nb"), "invalid_aggregate_id", "id has '\\n' at byte 1"),
-        (Command::place("", &long), "invalid_aggregate_id", "id is 5120 bytes long; at most 128 are allowed"),
-        (Command::place("", &".".repeat(100)), "invalid_aggregate_id", "300 bytes long after escaping"),
+        (
+            Command::place("", &long),
+            "invalid_aggregate_id",
+            "id has 5120 characters; at most 128 are allowed",
+        ),
+        (Command::place("", &"𠮷".repeat(129)), "invalid_aggregate_id", "id has 129 characters"),
         (Command::place("", "o").with_command_id("a\0b"), "invalid_command_id", "command id has '\\0'"),
         (
             Command::place("", "o").with_command_id(&long),

@@ -26,6 +26,7 @@
 //! | [`secrets`] | secrets of effects reach their service and nothing else |
 //! | [`manifests`], [`ids`], [`foreign_data`] | bad input: manifests, ids and payloads, streams and data directories |
 //! | [`deep_expressions`] | the limit on the levels of an expression |
+//! | [`many_items`] | a saga with the longest list of steps |
 //! | [`application_tests`] | `cloudlysis test` |
 //! | [`simulate`] | `cloudlysis simulate`, also with histories from a running node |
 //! | [`preconditions`] | conditional commands and idempotency keys |
@@ -82,6 +83,7 @@ mod kill;
 mod leaf_links;
 mod manifests;
 mod manual_action;
+mod many_items;
 mod metrics;
 mod nats_effects;
 mod on_broker;

@@ -13,9 +13,9 @@ pub use crate::table::Table;
 use crate::halt::{Halt, StoreError};
 use std::ops::{ControlFlow, Range};
 
-/// Longest key in bytes; the limit is LMDB's default. Keys are checked where they are built
-/// ([`wire::keys`](crate::wire::keys)).
-pub const KEY_BYTES_MAX: usize = 511;
+/// Longest key in bytes: the longest escaped id and the parts around it. LMDB allows 1,982 with pages of 4 KiB. Keys are
+/// checked where they are built ([`wire::keys`](crate::wire::keys)).
+pub const KEY_BYTES_MAX: usize = 1_855;
 
 /// Largest value of a row in bytes: the largest payload and the record around it.
 pub const VALUE_BYTES_MAX: usize = 4 << 20;

@@ -1,13 +1,13 @@
 //! Ids and names: types for tenants, entities, commands and manifest names, with their limits.
 //!
-//! | type | who chooses it | may contain | bytes |
+//! | type | who chooses it | may contain | length |
 //! |---|---|---|---|
 //! | [`TenantId`] | operators | `[A-Za-z0-9_-]`, or nothing (the default tenant) | 0–64 |
 //! | [`Name`] | authors of manifests | a letter, then `[A-Za-z0-9_-]` | 1–64 |
-//! | [`EntityId`] | applications | anything but control characters | 1–128, escaped at most 192 |
-//! | [`CommandId`] | callers, or derived | anything but control characters | 1–64, escaped at most 96 |
+//! | [`EntityId`] | applications | anything but control characters | 1–128 characters |
+//! | [`CommandId`] | callers, or derived | anything but control characters | 1–64 bytes, escaped at most 96 |
 //!
-//! With these limits, the longest composed key fits into LMDB's 511 bytes; a test in `keys` checks it.
+//! With these limits, the longest composed key fits into the store; a test in `keys` checks it.
 
 use super::token;
 use crate::time::Wall;
@@ -35,6 +35,16 @@ pub enum IdError {
         /// The limit.
         bytes_max: usize,
     },
+    /// Too many characters.
+    #[error("{what} has {characters} characters; at most {characters_max} are allowed")]
+    TooManyCharacters {
+        /// The kind of id.
+        what: &'static str,
+        /// Its length.
+        characters: usize,
+        /// The limit.
+        characters_max: usize,
+    },
     /// The id is within the limit, but its escaped form for subjects and keys is not.
     #[error("{what} is {bytes} bytes long after escaping; at most {bytes_max} are allowed")]
     TooLongEscaped {
@@ -59,11 +69,35 @@ pub enum IdError {
     },
 }
 
+/// The longest id of a kind.
+#[derive(Clone, Copy)]
+enum Length {
+    Bytes { bytes_max: usize, escaped_bytes_max: usize },
+    Characters { characters_max: usize },
+}
+
+impl Length {
+    fn check(self, what: &'static str, raw: &str) -> Result<(), IdError> {
+        match self {
+            Self::Bytes { bytes_max, .. } if raw.len() > bytes_max => {
+                Err(IdError::TooLong { what, bytes: raw.len(), bytes_max })
+            }
+            Self::Characters { characters_max } if raw.len() > characters_max => {
+                let characters = raw.chars().count();
+                if characters > characters_max {
+                    return Err(IdError::TooManyCharacters { what, characters, characters_max });
+                }
+                Ok(())
+            }
+            Self::Bytes { .. } | Self::Characters { .. } => Ok(()),
+        }
+    }
+}
+
 struct Rules {
     what: &'static str,
     bytes_min: usize,
-    bytes_max: usize,
-    escaped_bytes_max: usize,
+    length: Length,
     allowed: &'static str,
     allows: fn(usize, char) -> bool,
 }
@@ -74,9 +108,7 @@ impl Rules {
         if raw.len() < self.bytes_min {
             return Err(IdError::Empty { what });
         }
-        if raw.len() > self.bytes_max {
-            return Err(IdError::TooLong { what, bytes: raw.len(), bytes_max: self.bytes_max });
-        }
+        self.length.check(what, raw)?;
 
         // Every kind of id allows plain characters after the first one. So in a plain id, only the first needs a check.
         let unchecked = if token::is_all_plain(raw) { &raw[..raw.len().min(1)] } else { raw };
@@ -84,9 +116,11 @@ impl Rules {
             return Err(IdError::Character { what, character, at, allowed: self.allowed });
         }
 
-        let bytes = token::escaped_len(raw);
-        if bytes > self.escaped_bytes_max {
-            return Err(IdError::TooLongEscaped { what, bytes, bytes_max: self.escaped_bytes_max });
+        if let Length::Bytes { escaped_bytes_max: bytes_max, .. } = self.length
+            && let bytes = token::escaped_len(raw)
+            && bytes > bytes_max
+        {
+            return Err(IdError::TooLongEscaped { what, bytes, bytes_max });
         }
         Ok(())
     }
@@ -167,8 +201,7 @@ id! {
     Rules {
         what: "tenant id",
         bytes_min: 0,
-        bytes_max: 64,
-        escaped_bytes_max: 64,
+        length: Length::Bytes { bytes_max: 64, escaped_bytes_max: 64 },
         allowed: "letters, digits, `_` and `-`",
         allows: |_, c| c.is_ascii_alphanumeric() || c == '_' || c == '-',
     }
@@ -180,8 +213,7 @@ id! {
     Rules {
         what: "name",
         bytes_min: 1,
-        bytes_max: 64,
-        escaped_bytes_max: 64,
+        length: Length::Bytes { bytes_max: 64, escaped_bytes_max: 64 },
         allowed: "a letter, then letters, digits, `_` and `-`",
         allows: |at, c| c.is_ascii_alphabetic() || (at > 0 && (c.is_ascii_digit() || c == '_' || c == '-')),
     }
@@ -193,8 +225,7 @@ id! {
     Rules {
         what: "id",
         bytes_min: 1,
-        bytes_max: 128,
-        escaped_bytes_max: 192,
+        length: Length::Characters { characters_max: 128 },
         allowed: "all characters except control characters",
         allows: |_, c| !c.is_control(),
     }
@@ -206,8 +237,7 @@ id! {
     Rules {
         what: "command id",
         bytes_min: 1,
-        bytes_max: 64,
-        escaped_bytes_max: 96,
+        length: Length::Bytes { bytes_max: 64, escaped_bytes_max: 96 },
         allowed: "all characters except control characters",
         allows: |_, c| !c.is_control(),
     }
@@ -219,8 +249,7 @@ id! {
     Rules {
         what: "replica name",
         bytes_min: 1,
-        bytes_max: 48,
-        escaped_bytes_max: 48,
+        length: Length::Bytes { bytes_max: 48, escaped_bytes_max: 48 },
         allowed: "letters, digits, `_` and `-`",
         allows: |_, c| c.is_ascii_alphanumeric() || c == '_' || c == '-',
     }
@@ -261,9 +290,8 @@ impl CommandId {
     /// # Errors
     /// [`IdError`] if the key is empty, has a control character, or is longer than [`IDEMPOTENCY_KEY_BYTES_MAX`].
     pub fn of_idempotency_key(key: &str) -> Result<Self, IdError> {
-        let rules =
-            Rules { bytes_max: IDEMPOTENCY_KEY_BYTES_MAX, escaped_bytes_max: usize::MAX, ..Self::RULES };
-        rules.check(key)?;
+        let length = Length::Bytes { bytes_max: IDEMPOTENCY_KEY_BYTES_MAX, escaped_bytes_max: usize::MAX };
+        Rules { length, ..Self::RULES }.check(key)?;
         Ok(Self::parse(key).unwrap_or_else(|_| Self(format!("k-{}", derive_hex(&[key])).into())))
     }
 
@@ -302,15 +330,20 @@ mod tests {
         assert_eq!(message(EntityId::parse("")), "id is empty");
         assert_eq!(
             message(EntityId::parse(&"x".repeat(5_000))),
-            "id is 5000 bytes long; at most 128 are allowed"
+            "id has 5000 characters; at most 128 are allowed"
         );
         assert_eq!(
             message(EntityId::parse("a\0b")),
             "id has '\\0' at byte 1; allowed are all characters except control characters"
         );
         assert_eq!(
-            message(EntityId::parse(&".".repeat(100))),
-            "id is 300 bytes long after escaping; at most 192 are allowed"
+            CommandId::parse(&".".repeat(50)).expect_err("refused").to_string(),
+            "command id is 150 bytes long after escaping; at most 96 are allowed"
+        );
+        assert!(EntityId::parse(&"𠮷".repeat(128)).is_ok());
+        assert_eq!(
+            message(EntityId::parse(&"𠮷".repeat(129))),
+            "id has 129 characters; at most 128 are allowed"
         );
         assert!(TenantId::parse("a.b").is_err());
         assert!(TenantId::parse("").is_ok());

@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 /// The maximum number of events of one command.
 pub const EVENTS_MAX: usize = 16;
 /// The maximum number of work items in one reaction.
-pub const WORK_MAX: usize = 100;
+pub const WORK_MAX: usize = 1_000;
 /// The largest `item` of a work item, in bytes of JSON.
 pub const ITEM_BYTES_MAX: usize = 4 << 10;
 /// The maximum number of timers that one reaction sets.

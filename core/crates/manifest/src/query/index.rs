@@ -1,7 +1,7 @@
 //! The stored form of an index.
 //!
 //! ```text
-//! view_index   i:TENANT:INDEX:<key of each field><id of the row>  →  the length of that id
+//! view_index   i:TENANT:INDEX:<key of each field><id of the row>  →  the length of that id, little-endian
 //! meta         indexes:view:VERSION                               →  the indexes of a version, with their stages
 //! ```
 //!
@@ -57,7 +57,7 @@ impl Index {
     }
 
     /// The key and the value of the entry for a row.
-    pub fn entry(&self, tenant_token: &str, row: RowRef<'_>) -> (Vec<u8>, [u8; 1]) {
+    pub fn entry(&self, tenant_token: &str, row: RowRef<'_>) -> (Vec<u8>, [u8; 2]) {
         let mut entry = keys::of_view(SPACE, tenant_token, &self.id);
         for field in &self.fields {
             let mut key = field.field.key(row);
@@ -66,7 +66,7 @@ impl Index {
         }
         let id = token::escape(row.id);
         entry.extend_from_slice(id.as_bytes());
-        (entry, [u8::try_from(id.len()).expect("an id is short")])
+        (entry, u16::try_from(id.len()).expect("an id is short").to_le_bytes())
     }
 
     /// Whether the entry of a row is certainly the same after a change.
@@ -76,7 +76,8 @@ impl Index {
 
     /// The escaped id of the row of an entry.
     pub fn row_of<'k>(key: &'k [u8], value: &[u8]) -> &'k [u8] {
-        let id_length = value.first().copied().map_or(0, usize::from);
+        // Earlier releases have written only the first byte.
+        let id_length = value.iter().rev().fold(0, |length, byte| length << 8 | usize::from(*byte));
         &key[key.len().saturating_sub(id_length)..]
     }
 }

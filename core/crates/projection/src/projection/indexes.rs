@@ -36,7 +36,7 @@ pub(super) struct Indexes {
 }
 
 /// The key and the value of the index entry for a stored row.
-fn entry_of(index: &Index, tenant: &str, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, [u8; 1]), Halt> {
+fn entry_of(index: &Index, tenant: &str, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, [u8; 2]), Halt> {
     Ok(index.entry(tenant, ViewRow::decode(stored)?.with_id(&id_of(key)?)))
 }
 

@@ -24,7 +24,8 @@ pub const LIMIT_DEFAULT: usize = 100;
 pub const EXAMINED_MAX: usize = 20_000;
 /// Most keys that one query counts.
 pub const COUNT_MAX: usize = 1_000_000;
-pub const CURSOR_BYTES_MAX: usize = 608;
+/// The longest cursor: that of a sorted page, after a row with the longest id.
+pub const CURSOR_BYTES_MAX: usize = 2_400;
 /// Most bytes of rows in one page. A full page with its ids fits into 4 MiB, the default message limit of gRPC clients.
 pub const PAGE_BYTES_MAX: usize = 3 << 20;
 /// The limit for the bytes that one query examines, plus the gas of its row rules.

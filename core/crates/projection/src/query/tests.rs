@@ -289,7 +289,7 @@ fn fields_select_parts_of_a_row() {
 
 #[test]
 fn the_longest_entry_of_an_index_fits_into_a_key() {
-    let (id, value) = (&".".repeat(64), &json!({ "a": "x".repeat(999) }));
+    let (id, value) = (&"𠮷".repeat(128), &json!({ "a": "x".repeat(999) }));
     for fields in 1..=cloudlysis_manifest::query::index::FIELDS_MAX {
         let index = Index::new(
             &name("v"),

@@ -136,7 +136,7 @@ use cloudlysis_machine::wire::envelope::EffectCommand;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 
 /// Maximum number of work items in flight for one instance. The total number over its life is not limited.
-pub const WORKS_MAX: usize = 256;
+pub const WORKS_MAX: usize = 1_024;
 
 /// Maximum number of pending timers of one instance.
 pub const TIMERS_MAX: usize = 64;

@@ -16,11 +16,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Beyond this number, all compiled rules are forgotten.
 const COMPILED_MAX: usize = 4_096;
-/// Every position is padded to the length of the longest.
-const POSITION_BYTES: usize = cloudlysis_core::query::CURSOR_BYTES_MAX;
-/// Longer than every id, so that a cursor cannot be mistaken for one.
-const SEALED_CHARS: usize = (NONCE_LEN + POSITION_BYTES + MAX_TAG_LEN) / 3 * 4;
-const PREFIX: &str = "cursor.";
+/// A position is padded to the first size that it fits. So a cursor shows only whether the id is unusually long.
+const SIZES: [Size; 2] = [
+    Size { prefix: "cursor.", position_bytes: 608 },
+    Size { prefix: "long-cursor.", position_bytes: cloudlysis_core::query::CURSOR_BYTES_MAX },
+];
+
+struct Size {
+    prefix: &'static str,
+    position_bytes: usize,
+}
+
+impl Size {
+    /// The sealed position and the known one, if the cursor has this size. The first is longer than every id, so that an id
+    /// cannot be mistaken for a cursor.
+    fn split<'c>(&self, cursor: &'c str) -> Option<(&'c str, &'c str)> {
+        let sealed_bytes = NONCE_LEN + self.position_bytes + MAX_TAG_LEN;
+        cursor.strip_prefix(self.prefix)?.split_at_checked(base64::encoded_len(sealed_bytes, false)?)
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct CompiledRules(Mutex<HashMap<String, Arc<RowRule>>>);
@@ -62,13 +76,16 @@ impl Cursors {
             return known.to_owned();
         }
 
+        let [usual, long] = &SIZES;
+        let size = if position.len() <= usual.position_bytes { usual } else { long };
+
         let nonce = random::<NONCE_LEN>();
         let mut sealed = position.as_bytes().to_vec();
-        sealed.resize(POSITION_BYTES, 0);
+        sealed.resize(size.position_bytes, 0);
         self.0
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(scope), &mut sealed)
             .expect("an id is short");
-        format!("{PREFIX}{}{known}", URL_SAFE_NO_PAD.encode([&nonce[..], &sealed].concat()))
+        format!("{}{}{known}", size.prefix, URL_SAFE_NO_PAD.encode([&nonce[..], &sealed].concat()))
     }
 
     /// Whether another process has sealed the cursor.
@@ -81,8 +98,7 @@ impl Cursors {
 
     /// The last position that the caller knows, and the real one. Both are empty at the beginning.
     pub(super) fn open<'c>(&self, scope: &str, cursor: &'c str) -> (&'c str, String) {
-        let parts = cursor.strip_prefix(PREFIX).and_then(|rest| rest.split_at_checked(SEALED_CHARS));
-        let (sealed, known) = parts.unwrap_or(("", cursor));
+        let (sealed, known) = SIZES.iter().find_map(|size| size.split(cursor)).unwrap_or(("", cursor));
         let position = self.decrypt(scope, sealed).unwrap_or_else(|| known.to_owned());
         (known, position)
     }
@@ -103,7 +119,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_the_same_process_and_view_can_read_a_position(known in "(cursor\\.)?\\PC{0,20}", position in "secret\\PC{0,30}") {
+        fn only_the_same_process_and_view_can_read_a_position(known in "(cursor\\.)?\\PC{0,20}", position in "secret(\\PC{0,30}|[a-z]{600,2394})") {
             let cursors = Cursors::new();
             let (cursor, from_known) = (cursors.seal("a", &known, &position), (known.as_str(), known.clone()));
             prop_assert!(!cursor.contains("secret"));

@@ -109,7 +109,7 @@ pub(super) fn parameters() -> Value {
             "name": "id",
             "in": "path",
             "required": true,
-            "description": "At most 128 bytes, without control characters; not `.` or `..`.",
+            "description": "At most 128 characters, without control characters; not `.` or `..`.",
             "schema": { "type": "string", "minLength": 1, "maxLength": 128 },
         },
         "Tenant": {

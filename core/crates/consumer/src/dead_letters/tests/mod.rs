@@ -301,7 +301,7 @@ fn keys_are_unique_and_short_enough() {
     keys.sort();
     keys.dedup();
     assert_eq!(keys.len(), 6, "INV-TEN-1: {keys:?}");
-    let longest = DeadLetterKey::instance(&tenant(&"t".repeat(64)), &saga, &order(&".".repeat(64)));
+    let longest = DeadLetterKey::instance(&tenant(&"t".repeat(64)), &saga, &order(&"𠮷".repeat(128)));
     assert!(longest.is_some_and(|key| key.row(u64::MAX).len() <= KEY_BYTES_MAX));
     assert_eq!(DeadLetterKey::source("consumer", &"s".repeat(KEY_BYTES_MAX)), None);
 }

@@ -8,8 +8,9 @@ use super::{
 use crate::effect::Durable;
 use crate::effect::audit::{Counts, audit};
 use crate::effect::operate::{EffectAfterCommand, Verb};
-use crate::effect::queries::{EffectFilter, Stage, list};
+use crate::effect::queries::{EffectFilter, Stage, list, list_newest};
 use cloudlysis_machine::operator::{Reason, Refusal};
+use cloudlysis_machine::store::Table;
 use cloudlysis_machine::wire::envelope::{EffectOutcome, PAYLOAD_BYTES_MAX};
 use serde_json::{Value, json};
 
@@ -233,6 +234,27 @@ fn effects_are_listed_in_pages_by_name_and_stage() {
     assert_eq!(ids(&filter, b"", 9).0, ["w-2", "w-3"]);
     let filter = EffectFilter { tenant: Some("other".parse().expect("a tenant")), ..EffectFilter::default() };
     assert_eq!(ids(&filter, b"", 9), (vec![], None));
+}
+
+#[test]
+fn a_list_of_open_effects_reads_no_settled_one() {
+    let mut harness = harness();
+    let call = only(harness.turn([received(charge("w-2"))]));
+    harness.turn([answer(&call, 200)]);
+    harness.turn(["w-4", "w-1", "w-3"].map(|id| received(charge(id))));
+    let settled = crate::effect::keys::effect(&tenant(), &"w-2".parse().expect("an id"));
+    harness.store.rows.insert((Table::Effect, settled), b"unreadable".to_vec());
+
+    let open = EffectFilter { stage: Some(Stage::Open), ..EffectFilter::default() };
+    for (is_backwards, expected) in [(false, "w-1 w-3 w-4"), (true, "w-4 w-3 w-1")] {
+        let read = if is_backwards { list_newest } else { list };
+        let first = read(&harness.store, &open, b"", 2).expect("a page");
+        let second = read(&harness.store, &open, &first.next.expect("more"), 2).expect("a page");
+        let effects = first.effects.iter().chain(&second.effects);
+        assert_eq!(effects.map(|listed| listed.command_id.as_str()).collect::<Vec<_>>().join(" "), expected);
+        assert_eq!(second.next, None);
+    }
+    assert!(list(&harness.store, &EffectFilter::default(), b"", 9).is_err());
 }
 
 #[test]

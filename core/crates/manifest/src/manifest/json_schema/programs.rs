@@ -191,7 +191,7 @@ fn compensate() -> Vec<Field> {
 }
 
 fn work_items() -> Field {
-    field("work", "", "at most 100 steps to request: commands and effects", list(reference("work")))
+    field("work", "", "at most 1,000 steps to request: commands and effects", list(reference("work")))
 }
 
 fn work() -> Value {

@@ -297,9 +297,9 @@ fn too_many_items_in_a_program_are_an_error() {
     let timers_of = |count| timers(&many("{ name: late, after: 1s }", count));
     assert_eq!(errors_with("sagas/s.yaml", &timers_of(16)), [""; 0]);
     assert!(errors_with("sagas/s.yaml", &timers_of(17))[0].contains("17 timers; at most 16 are allowed"));
-    let work = many("{ name: refund, effect: { name: refund_card } }", 101);
+    let work = many("{ name: refund, effect: { name: refund_card } }", 1_001);
     let saga = timers_of(1).replace("{ timers:", &format!("{{ work: [{work}], timers:"));
-    assert!(errors_with("sagas/s.yaml", &saga)[0].contains("101 work items; at most 100 are allowed"));
+    assert!(errors_with("sagas/s.yaml", &saga)[0].contains("1001 work items; at most 1000 are allowed"));
     let events_of = |events: &str, more: &str| {
         let text = "aggregate: cart\ninitial_state: {}\nevents: { added: {} }\ncommands:\n  add: ";
         errors_with("aggregates/cart.yaml", &format!("{text}{{ events: [{events}]{more} }}\n"))

@@ -232,7 +232,7 @@ fn only_schedules_of_sagas_wait_while_the_broker_is_away() {
 mod slow {
     use super::*;
 
-    /// A saga that requests as much as one reaction may, for very many tenants at once.
+    /// A saga that requests as much as one reaction may, for many tenants at once.
     #[test]
     #[ignore = "slow: it checks all instances after each turn"]
     fn a_schedule_can_fire_for_many_tenants_at_once() {
@@ -248,7 +248,7 @@ mod slow {
             "saga: much\nstarts_on: [schedule.crowd]\n\
          on_event: {{ schedule.crowd: {{ work: [{work}], timers: [{timers}] }}, {fired} }}\n"
         );
-        let tenants = each(400, &|n| format!("t{n}"));
+        let tenants = each(60, &|n| format!("t{n}"));
         let crowd = format!("schedule: crowd\nevery: 10s\ntenants: [{tenants}]\nsaga: {{ name: much }}\n");
         let app = shop_with(&[("sagas/much.yaml", &saga), ("schedules/crowd.yaml", &crowd)]);
         let limits = crate::schedule::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 0 };
@@ -267,7 +267,7 @@ mod slow {
         }
         assert_eq!(
             (turns, harness.machine().outbox().depth()),
-            (400_usize.div_ceil(FIRED_MAX), 400 * WORK_MAX as u64)
+            (60_usize.div_ceil(FIRED_MAX), 60 * WORK_MAX as u64)
         );
     }
 }
