@@ -166,9 +166,7 @@ class Shop:
             cost = Cost(
                 (process.seconds() - seconds) * 1_000 / count, (process.disk_bytes() - disk) // count, process.megabytes()
             )
-            print(
-                f"{kind:<11} {cost.cpu_ms:5.2f} ms and {cost.disk_bytes:5} bytes for each order, {cost.memory_mib:4} MiB of memory"
-            )
+            print(f"{kind:<11} {cost.cpu_ms:5.2f} ms and {cost.disk_bytes:5} bytes an order, {cost.memory_mib:4} MiB of memory")
             costs[kind] = cost
         return costs
 
