@@ -286,7 +286,7 @@ test("lists and the search work with 100,000 instances, and a full history opens
   await page.goto(`${system.url}/console/#/search?q=i-77`);
   await expect(page.locator("[data-row]")).toHaveText([/item i-77.*completed/]);
   await page.goto(`${system.url}/console/#/saga?tenant=acme&saga=item&id=z-open`);
-  await expect(page.getByText("Later steps were not recorded")).toBeVisible();
-  await page.getByRole("button", { name: "Show 900 earlier steps" }).click();
-  await expect(page.locator("[data-row]")).toHaveCount(1_000);
+  await expect(page.getByText("a full history keeps its first and its newest steps")).toBeVisible();
+  await page.getByRole("button", { name: "Show 1,000 earlier steps" }).click();
+  await expect(page.locator("[data-row]")).toHaveCount(1_100);
 });
