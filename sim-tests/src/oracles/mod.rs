@@ -7,7 +7,7 @@
 //! | [`rows`] | every row that a node commits | INV-AGG-6, INV-CONSUMER-1, INV-CONSUMER-2, INV-CONSUMER-8, INV-DRN-1 |
 //! | | | INV-EFF-1, 2, 4, INV-OUT-2, INV-DEAD-1 |
 //! | `sagas` | every row of a saga instance | INV-SAGA-1 to 3, 6 to 8, 13 |
-//! | [`compact_rows`] | every compressed instance, and every command that a cache removes | INV-KEEP-2, INV-AGG-12 |
+//! | `compact_rows` | every compressed instance, and every command that a cache removes | INV-KEEP-2, INV-AGG-12 |
 //! | [`dead_letters`] | every dead letter that is removed | INV-DEAD-1, INV-DEAD-4 |
 //! | `publishes` | every publish of a node, and its outcome | INV-ANS-1, INV-AGG-3, INV-OUT-3, INV-OUT-6 |
 //! | `drain` | the end of every drain | INV-DRN-3, INV-DRN-4 |
