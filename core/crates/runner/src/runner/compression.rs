@@ -11,7 +11,7 @@
 //!
 //! - INV-KEEP-2: compression changes neither an instance nor its history.
 //!
-//! Limits: [`INSTANCES_MAX`] instances and [`BYTES_MAX`] in one step.
+//! Limits: `INSTANCES_MAX` instances and `BYTES_MAX` in one step.
 
 use super::registry::marks;
 use super::retention::CHECK_MS_MIN;
