@@ -285,7 +285,8 @@ pub(super) fn writes(body: &[u8]) -> impl Iterator<Item = Option<WriteAt>> {
 /// The write at `offset` in the body of a record; `None` if it is malformed or ends after the body.
 fn parse_write(body: &[u8], offset: usize) -> Option<WriteAt> {
     let head = body.get(offset..offset + WRITE_BYTES)?;
-    let (table, kind) = (head[0], head[1]);
+    let table = head[0];
+    let kind = head[1];
     let key_bytes = usize::from(u16::from_le_bytes([head[2], head[3]]));
     let value_bytes = number(head, 4) as usize;
 
