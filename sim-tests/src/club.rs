@@ -22,7 +22,7 @@ pub const MEMBER: &str = "member";
 pub const DUES: &str = "dues";
 /// The saga that starts once, and has no last command.
 pub const TRIAL: &str = "trial";
-pub const SAGAS: [&str; 3] = [DUES, TRIAL, "locker"];
+pub const SAGAS: [&str; 4] = [DUES, TRIAL, "locker", "permit"];
 pub const EFFECTS: [&str; 2] = ["notify", "notify_once"];
 
 /// The host that is broken for a while, and one that is healthy.

@@ -317,6 +317,7 @@ pub const MUTANTS: &[Mutant] = &[
     of_club(faults::SAGA_OLD_OUTCOME_IS_NEW, Scenario::Calm, 500, &[invariants::SAGA_17]),
     of_club(faults::SAGA_TRUSTS_OLD_TIMER, Scenario::Calm, 500, &[invariants::SAGA_18]),
     of_club(faults::SAGA_TRUSTS_OLD_EVENT, Scenario::Calm, 500, &[invariants::SAGA_18]),
+    of_club(faults::SAGA_EVENT_OVERTAKES_RESULT, Scenario::Calm, 500, &[invariants::SAGA_18]),
     of_club(faults::SAGA_KEEPS_UNSENT_COMMANDS, Scenario::Calm, 500, &[invariants::SAGA_18]),
     of_club(faults::RESTORE_TRUSTS_BACKUP, Scenario::Calm, 500, &[invariants::EFF_11]),
     of_club(faults::SAGA_HIDES_IGNORED_START, Scenario::Calm, 500, &[invariants::RENEW_1]),

@@ -168,7 +168,10 @@ pub enum VerbError {
     #[error("{0}")]
     Halted(String),
     /// Some dead letters were replayed and failed again.
-    #[error("{keys} key(s) are still blocked, because a message failed again: `dlq ls` shows the cause")]
+    #[error(
+        "{keys} key(s) are still blocked, because a message failed again: `dlq ls` shows the cause. \
+         A running instance keeps its old definition unless you add --migrate"
+    )]
     FailedAgain { keys: u64 },
     /// `dlq purge` without `--yes` only lists the dead letters.
     #[error(

@@ -21,7 +21,7 @@ pub(super) async fn timeline(node: &NodeArguments, instance: &SagaInstance) -> R
 fn timeline_text(timeline: Timeline) -> String {
     let mut lines: Vec<String> = timeline.steps.into_iter().map(step_line).collect();
     if timeline.truncated {
-        lines.push("steps may be missing: a full history keeps its first and its newest steps".to_owned());
+        lines.push("steps may be missing: a full history keeps its first and its newest steps, and a recovery can skip the last ones".to_owned());
     }
     lines.join("\n")
 }

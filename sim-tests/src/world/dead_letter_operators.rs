@@ -302,11 +302,17 @@ impl World {
             instance.filter(|instance| instance.status == Status::Running)
         };
 
+        // A restored backup can have the discard without the cancellation. Then operators cancel the instance again.
+        let may_run_again = self.plan.club.loss.is_some();
+
         // Instances that no longer run are forgotten. One of the others is cancelled, if its command is surely discarded.
         let mut next = None;
         let mut discarded = std::mem::take(&mut self.dead_letter_operators.discarded);
         discarded.retain(|row, is_certain| {
-            let Some(instance) = running(row) else { return false };
+            let Some(instance) = running(row) else {
+                *is_certain = false;
+                return may_run_again;
+            };
             if *is_certain || instance.works.iter().any(|work| work.by_hand.is_some()) {
                 next = Some(row.clone());
             }

@@ -86,7 +86,7 @@ impl Effects {
                 in_doubt: row.in_doubt,
                 payload: answer.payload,
                 saga: command.saga.clone(),
-                timestamp: Some(now.wall.rfc3339()),
+                timestamp: answer.timestamp.or_else(|| Some(now.wall.rfc3339())),
                 context: command.context.caused_by(command.command_id.as_str()),
             };
             return Ok(LedgerAnswer::Ended(Box::new(Ended { result, arrival: Arrival::HandedOver })));
@@ -136,9 +136,9 @@ impl Effects {
         result: &EffectResult,
         cx: &mut Cx<'_, I, Output>,
     ) -> Result<(), Halt> {
-        let EffectResult { tenant, effect, command_id, outcome, in_doubt, payload, .. } = result;
+        let EffectResult { tenant, effect, command_id, outcome, in_doubt, payload, timestamp, .. } = result;
         let key = keys::effect(tenant, command_id);
-        let answer = Some(Answer { payload: payload.clone() });
+        let answer = Some(Answer { payload: payload.clone(), timestamp: timestamp.clone() });
         let existing = cx.txn().get(Table::Effect, &key)?.map(LedgerRow::decode).transpose()?;
         match existing.as_ref().map(|row| &row.phase) {
             // This ledger calls the effect itself.

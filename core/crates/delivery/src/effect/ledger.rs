@@ -73,6 +73,9 @@ pub struct FailedAttempt {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Answer {
     pub payload: Value,
+    /// The timestamp in the result, RFC 3339. Earlier releases did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timestamp: Option<String>,
 }
 
 /// An operator action on an effect.

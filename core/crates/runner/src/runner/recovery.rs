@@ -246,7 +246,7 @@ impl Runner {
     }
 
     /// Removes the waiting entry of a work item, if there is one.
-    pub(super) fn take_waiting_entry(
+    fn take_waiting_entry(
         &mut self,
         tenant: &TenantId,
         id: &CommandId,

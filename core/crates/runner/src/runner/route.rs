@@ -251,11 +251,6 @@ impl Runner {
         let LateReaction { message, outcome, is_out_of_order } = reaction;
         let (tenant, saga, correlation) = message.subject();
 
-        // The stream has shown the outcome of this command, so it need not be sent.
-        if let Incoming::WorkEnded(ended) = &message {
-            self.take_waiting_entry(tenant, &ended.work_id, cx)?;
-        }
-
         if is_out_of_order {
             let instance =
                 OutOfOrder { tenant: tenant.clone(), saga: saga.clone(), correlation: correlation.clone() };

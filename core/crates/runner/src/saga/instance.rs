@@ -191,6 +191,9 @@ pub struct Work {
     /// It failed or was refused, and no case of a program applied. Release 0.1.0 did not record this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unhandled: bool,
+    /// If it was requested in a rebuild: the earliest time at which the lost runner can have requested it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_after: Option<Wall>,
 }
 
 /// The work item that another one compensates.

@@ -12,10 +12,10 @@
 //! | a timer that was due before it was stored | a single timer can be delayed, or be set in the past (INV-TIME-2) |
 //! | the commands of a timer that fired late | without the outage, they would have ended long before the message |
 //! | the work of a run, if the next start event waits | the run may end with that work; then the message is for the next run |
-//! | older signals, timers and results, in a rebuild | events are read first (`old_events`) |
+//! | older signals, timers and results, in a rebuild | events are read first (`old_events`, `old_calls`) |
 //!
-//! A new message waits only for commands, and not for calls, which can take hours. No message waits for work
-//! if a timer or a result waits behind it.
+//! Outside a rebuild, a new message waits only for commands, and not for calls, which can take hours. And it waits for
+//! no work if a timer or a result waits behind it.
 //!
 //! The runner usually hands over messages and timers in the order of their times, and then nothing waits here. Deferred
 //! messages, held messages and dead letters pass this module when they are applied.
@@ -170,7 +170,7 @@ impl Instance {
         })
     }
 
-    fn has_late_outcome(&self, work: &CommandId) -> bool {
+    pub(super) fn has_late_outcome(&self, work: &CommandId) -> bool {
         self.late_outcomes().any(|id| id == work)
     }
 
@@ -310,11 +310,17 @@ impl Sagas {
             return Some((instance.late.len(), LateMessage { message: incoming.clone(), ..*last }));
         }
 
+        let earlier = self.messages_before_result(instance, incoming);
+        if let Some(last) = instance.late[..earlier].last() {
+            return Some((earlier, LateMessage { message: incoming.clone(), ..*last }));
+        }
+
         let place = incoming.place(instance);
         let is_backlog = place.is_some_and(|place| is_long_ago(now, place));
         let waits_itself = place.is_some_and(|place| {
             self.timers_before(instance, incoming, place).next().is_some()
                 || self.waits_for_work(instance, incoming, is_backlog)
+                || self.waits_for_call(instance, incoming, place)
                 || self.waits_for_past(instance, place, iter::once(incoming))
         });
 
@@ -368,6 +374,7 @@ impl Sagas {
         self.first_waits_for_timer(instance)
             || (!self.is_released_by_outcome(instance) && self.waits_for_past(instance, *place, messages))
             || self.waits_for_old_work(instance, message)
+            || self.waits_for_call(instance, message, *place)
             || (!delays_others && self.waits_for_work(instance, message, *is_backlog))
     }
 
@@ -375,7 +382,12 @@ impl Sagas {
     pub(super) fn first_waits_for_timer(&self, instance: &Instance) -> bool {
         let Some(LateMessage { place, message, .. }) = instance.late.first() else { return false };
         let place = Wall::from_ms(place.as_ms() + self.lost_grace_ms(instance));
-        self.timers_before(instance, message, place).any(|timer| !instance.is_late(timer))
+
+        // A result can set a timer after the stream has shown that the event was in time.
+        let is_confirmed = instance.has_confirmed_event();
+        self.timers_before(instance, message, place).any(|timer| {
+            !instance.is_late(timer) && (!is_confirmed || instance.old_timers.contains_key(&timer.id))
+        })
     }
 
     /// An old event loses its grace period if the stream does not show its command: then the timer had come first.

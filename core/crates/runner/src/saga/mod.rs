@@ -85,6 +85,7 @@ pub mod keys;
 mod late;
 pub mod lost;
 mod migrate;
+mod old_calls;
 mod old_events;
 mod old_timers;
 mod old_works;

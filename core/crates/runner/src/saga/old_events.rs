@@ -8,8 +8,10 @@
 //! |---|---|
 //! | sends a command that the stream shows | is applied at once: it was in time |
 //! | sends a command that the stream does not show | waits for old signals and timers, and for the work in flight |
-//! | requests no work | waits for old signals and timers, unless work is in flight |
+//! | requests no work | waits for old signals, timers and results, unless only commands are in flight |
 //! | requests only effects | is applied at once: these effects wait for a decision |
+//!
+//! An event that passes this table may still wait for the result of an earlier call (`old_calls`).
 //!
 //! The instance may have finished with a call whose result is lost. So a new event or signal that would send a command also
 //! waits for the work in flight.
@@ -45,6 +47,13 @@ enum Forecast {
     Nothing,
     /// Only effects, or something that cannot be foreseen.
     Other,
+}
+
+impl Instance {
+    /// Whether the stream has shown the command of a waiting event: its outcome waits too, but it is not requested yet.
+    pub(super) fn has_confirmed_event(&self) -> bool {
+        self.remade && self.late_outcomes().any(|id| self.works.iter().all(|work| work.id != *id))
+    }
 }
 
 impl Sagas {
@@ -87,7 +96,10 @@ impl Sagas {
 
         match forecast() {
             Forecast::Command(_) => true,
-            Forecast::Nothing => !has_work && instance.late.len() <= WITHOUT_WORK_MAX,
+            Forecast::Nothing => {
+                let has_call = self.awaited_calls(definition, instance).next().is_some();
+                (has_call || !has_work) && instance.late.len() <= WITHOUT_WORK_MAX
+            }
             Forecast::Other => false,
         }
     }
@@ -112,10 +124,9 @@ impl Sagas {
 
     /// Whether an outcome among the late messages ends their wait for the past.
     pub(super) fn is_released_by_outcome(&self, instance: &Instance) -> bool {
-        // The command of a waiting event is not requested yet. The outcome of earlier work does not show that the event
-        // was in time.
-        let is_requested = |id: &CommandId| instance.works.iter().any(|work| work.id == *id);
-        instance.late_outcomes().any(|id| !is_requested(id) || self.unconfirmed_command(instance).is_none())
+        // The outcome of earlier work does not show that the event was in time.
+        let has_outcome = instance.late_outcomes().next().is_some();
+        instance.has_confirmed_event() || (has_outcome && self.unconfirmed_command(instance).is_none())
     }
 
     /// The name of the command that the late messages of an instance would send, if they begin with an old event.
@@ -177,7 +188,7 @@ impl Sagas {
     }
 
     /// The definition of an instance, if it is being rebuilt.
-    fn rebuilds_with(&self, instance: &Instance) -> Option<&SagaDef> {
+    pub(super) fn rebuilds_with(&self, instance: &Instance) -> Option<&SagaDef> {
         let is_rebuilt = instance.remade && instance.status == Status::Running && instance.steps.is_some();
 
         // Injected fault: old events never wait.

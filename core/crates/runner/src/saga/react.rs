@@ -223,7 +223,11 @@ impl Sagas {
                     request
                 }
             };
-            requests.push(request);
+
+            // In a rebuild, the stream may have shown the outcome of this command already. Then it need not be sent.
+            if !instance.has_late_outcome(&id) {
+                requests.push(request);
+            }
 
             instance.works.push(Work {
                 id,
@@ -236,6 +240,7 @@ impl Sagas {
                 handed_over,
                 by_hand: None,
                 unhandled: false,
+                requested_after: instance.earliest_time_of(now),
             });
             instance.asked += 1;
         }

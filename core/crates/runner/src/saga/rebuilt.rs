@@ -14,7 +14,8 @@
 //! their timers run from now. They may also be as old as their request, so the rebuild lasts longer by the difference.
 //!
 //! - INV-SAGA-17: a rebuilt instance calls no effect without a decision that it may have called before, also behind timers.
-//! - INV-SAGA-18: a recovery adds no event to an instance that had finished (`finished_before`, `old_timers`, `old_events`).
+//! - INV-SAGA-18: a recovery adds no event to an instance that had finished (`finished_before`, `old_timers`, `old_events`,
+//!   `old_calls`).
 //!
 //! The event stream may show that the instance had finished (`finished_before`). Otherwise it is up to date as soon as
 //! nothing is in flight and no old timer is pending. All later messages are new to it.
@@ -97,9 +98,13 @@ impl Sagas {
         }
 
         // A command that was accepted before the loss is usually only a moment later than its request. And an old event
-        // without its command shows that the lost runner had got past this work.
+        // without its command shows that the lost runner had got past this work. A call that comes before an old message
+        // needs a time before that message.
         let requested_at = instance.requested_at(key, &ended.saga.work, txn)?;
-        if ended.brought().is_some() || self.unconfirmed_command(instance).is_some() {
+        let is_old = ended.brought().is_some()
+            || self.unconfirmed_command(instance).is_some()
+            || self.has_delayed_old_message(instance, ended);
+        if is_old {
             return Ok(instance.reaction_time(now, requested_at));
         }
 
@@ -140,6 +145,11 @@ impl Instance {
             self.rebuild_delay_ms = 0;
             self.old_timers.clear();
         }
+    }
+
+    /// While it is being rebuilt: the earliest time at which the lost runner can have made the reaction of this moment.
+    pub(super) fn earliest_time_of(&self, moment: Now) -> Option<Wall> {
+        self.remade.then(|| Wall::from_ms(moment.wall.as_ms().saturating_sub(self.rebuild_delay_ms)))
     }
 
     /// Whether a timer that is due at this time may have fired before the store was lost.

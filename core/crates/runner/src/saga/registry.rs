@@ -54,6 +54,7 @@ cloudlysis_machine::register! {
         SAGA_LATE_COMES_FIRST = "SagaLateComesFirst", "a late message does not wait for a timer that was delayed";
         SAGA_TRUSTS_OLD_TIMER = "SagaTrustsOldTimer", "a timer of a rebuilt instance comes before old messages, although the stream shows that it had not fired";
         SAGA_TRUSTS_OLD_EVENT = "SagaTrustsOldEvent", "an old event of a rebuilt instance comes before signals, timers and results that may be older";
+        SAGA_EVENT_OVERTAKES_RESULT = "SagaEventOvertakesResult", "a message of a rebuilt instance comes before the result of an earlier call";
         SAGA_TIMER_KEEPS_GRACE = "SagaTimerKeepsGrace", "in a rebuild, a cancelled timer keeps later timers behind a late event";
         SAGA_COMPRESSION_LOSES_ENTRY = "SagaCompressionLosesEntry", "the first entry of a history is lost when its instance is compressed";
         SAGA_KEEPS_UNSENT_COMMANDS = "SagaKeepsUnsentCommands", "the commands of a rebuilt instance are sent, although the stream shows that it had finished without them";

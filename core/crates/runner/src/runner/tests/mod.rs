@@ -13,6 +13,7 @@ mod operating;
 mod order;
 mod properties;
 mod rebuilt;
+mod rebuilt_calls;
 mod recovery;
 mod redrive;
 mod replay;
@@ -26,10 +27,11 @@ use super::operate::{self, Operation, OperationResult};
 use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
 use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
-    SAGA_COMPRESSION_LOSES_ENTRY, SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED,
-    SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST, SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS,
-    SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL, SAGA_RUN_TAKES_COPY, SAGA_RUNS_OUT_OF_ORDER,
-    SAGA_STATE_ONLY_CACHED, SAGA_TIMER_KEEPS_GRACE, SAGA_TRUSTS_OLD_EVENT, SAGA_TRUSTS_OLD_TIMER,
+    SAGA_COMPRESSION_LOSES_ENTRY, SAGA_EVENT_OVERTAKES_RESULT, SAGA_FIRST_READS_OLD_EVENTS,
+    SAGA_FORGET_DROPPED, SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST, SAGA_OLD_OUTCOME_IS_NEW,
+    SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL, SAGA_RUN_TAKES_COPY,
+    SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TIMER_KEEPS_GRACE, SAGA_TRUSTS_OLD_EVENT,
+    SAGA_TRUSTS_OLD_TIMER,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
@@ -80,6 +82,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_OLD_OUTCOME_IS_NEW, rebuilt::no_effect_behind_a_timer_is_called_again),
     (SAGA_TRUSTS_OLD_TIMER, rebuilt::an_order_that_was_approved_after_an_outage_does_not_expire),
     (SAGA_TRUSTS_OLD_EVENT, rebuilt::a_late_payment_stays_ignored_whatever_had_ended_the_instance),
+    (SAGA_EVENT_OVERTAKES_RESULT, rebuilt_calls::a_recovery_decides_as_a_runner_that_was_only_stopped),
     (SAGA_KEEPS_UNSENT_COMMANDS, rebuilt::a_command_that_the_lost_runner_did_not_request_is_not_sent),
     (SAGA_LATE_COMES_FIRST, order::late_messages_wait_with_a_timer_that_waits_for_a_command),
     (SAGA_RUN_TAKES_COPY, runs::a_copy_of_a_message_that_overtook_a_start_event_is_not_applied_to_its_run),

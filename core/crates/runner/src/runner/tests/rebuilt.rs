@@ -63,7 +63,7 @@ compensation:
   hold: { work: [{ name: free, command: { aggregate: order, id: o-1, name: cancel } }] }
 ";
 
-fn config_with(programs: &str) -> Config {
+pub(super) fn config_with(programs: &str) -> Config {
     let reads_payments = programs.contains("order_confirmed");
     let start = if reads_payments {
         START.to_owned()
@@ -89,8 +89,12 @@ fn finished_and_lost(programs: &str, meanwhile: impl FnOnce(&mut World)) -> Worl
 /// A runner with an empty store that replaces one whose saga has finished.
 fn lost(first: World, programs: &str) -> World {
     assert!(status(&first).is_final());
+    replaced(first, config_with(programs))
+}
 
-    let mut second = World::new(Config { adopt: true, store_id: "store-b".into(), ..config_with(programs) });
+/// A runner with an empty store that replaces this one.
+pub(super) fn replaced(first: World, config: Config) -> World {
+    let mut second = World::new(Config { adopt: true, store_id: "store-b".into(), ..config });
     second.harness.now.wall = first.harness.now.wall;
     second.streams = first.streams;
     second.services = first.services;
@@ -98,7 +102,7 @@ fn lost(first: World, programs: &str) -> World {
     second
 }
 
-fn status(world: &World) -> Status {
+pub(super) fn status(world: &World) -> Status {
     world.instance("timed", "acme", "o-1").expect("an instance").status
 }
 
@@ -343,10 +347,12 @@ fn a_payment_in_time_is_confirmed_by_its_command() {
         let mut world = paid_and_lost(&programs, 1_700);
         let calls = world.services.calls;
         world.live(8_000);
+        let retried = retry_all(&mut world);
+        world.live(1_000);
 
         let instance = world.instance("timed", "acme", "o-1").expect("an instance");
         assert_eq!(instance.state["shipped"], true, "{end}");
-        assert_eq!(world.services.calls, calls, "the stream answers the command: {end}");
+        assert_eq!(world.services.calls, calls + retried as u64, "the stream answers the command: {end}");
     }
 }
 

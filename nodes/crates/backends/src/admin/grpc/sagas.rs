@@ -128,8 +128,19 @@ fn intervention(Intervention { verb, at, reason }: Intervention) -> wire::Interv
 }
 
 fn work(work: Work) -> wire::Work {
-    let Work { id, name, compensates, state, handed_over, by_hand, item, nth: _, undoes: _, unhandled: _ } =
-        work;
+    let Work {
+        id,
+        name,
+        compensates,
+        state,
+        handed_over,
+        by_hand,
+        item,
+        nth: _,
+        undoes: _,
+        unhandled: _,
+        requested_after: _,
+    } = work;
     let state = match state {
         WorkState::InFlight => wire::work::State::InFlight,
         WorkState::Done => wire::work::State::Done,
