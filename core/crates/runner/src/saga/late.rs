@@ -14,8 +14,8 @@
 //! | the work of a run, if the next start event waits | the run may end with that work; then the message is for the next run |
 //! | older signals, timers and results, in a rebuild | events are read first (`old_events`, `old_calls`) |
 //!
-//! Outside a rebuild, a new message waits only for commands, and not for calls, which can take hours. And it waits for
-//! no work if a timer or a result waits behind it.
+//! Outside a rebuild, a new message waits only for commands, and not for calls, which can take hours. If a timer or a result
+//! waits behind such a message, the message does not wait for work.
 //!
 //! The runner usually hands over messages and timers in the order of their times, and then nothing waits here. Deferred
 //! messages, held messages and dead letters pass this module when they are applied.

@@ -1,24 +1,30 @@
 //! The calls of a rebuilt instance: did they end before its messages, or after them?
 //!
 //! A rebuild reads all events first, and the results of calls come later. But the program of a message may read what a result
-//! sets, or cancel a timer that it starts. So messages wait for the calls to whose success the saga reacts.
+//! sets, or cancel a timer that it starts. So messages wait for the calls whose results have a program.
 //!
 //! | the result of the call | the call counts as ended |
 //! |---|---|
 //! | is in `WORKFLOW_EVENTS` | at the time of that result |
 //! | is lost, so an operator decides | at its request; messages of the next half second still come first |
 //!
-//! The messages wait among the late messages of their instance (`late`).
+//! The stream may show the command of a waiting event. Then the event comes first if the result would prevent that command.
+//!
+//! The messages wait among the late messages of their instance (`late`). They do not wait for a call that is repeated at
+//! once, because such a loop may end only with one of them.
 //!
 //! Limit: a lost result has no time. If its call was slow, a message that came during the call now comes after it.
 
 use super::Incoming;
-use super::instance::{Instance, Work};
+use super::instance::{Instance, Work, WorkState};
 use super::late::{LateMessage, place_of};
+use super::old_events::Forecast;
 use super::registry::faults;
 use super::transition::{Sagas, WorkEnded};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
+use cloudlysis_manifest::program::Gas;
+use cloudlysis_manifest::program::contract::{self, Then};
 
 impl Sagas {
     /// Whether a message with this place waits for the result of an earlier call.
@@ -33,7 +39,7 @@ impl Sagas {
             && !self.is_for_other_run(definition, instance, happened)
     }
 
-    /// The calls in flight to whose success the saga reacts.
+    /// The calls in flight whose results have a program.
     pub(super) fn awaited_calls<'i>(
         &self,
         definition: &'i SagaDef,
@@ -42,28 +48,70 @@ impl Sagas {
         // Injected fault: no message waits for a call.
         let awaits_calls = !self.config.faults.has(faults::SAGA_EVENT_OVERTAKES_RESULT);
 
-        instance.unanswered().filter(move |work| {
-            let succeeded = Trigger::Work { work: work.name.clone(), outcome: WorkOutcome::Succeeded };
-            awaits_calls && definition.on_event.contains_key(&succeeded)
-        })
+        let has_program = move |work: &Work| {
+            [WorkOutcome::Succeeded, WorkOutcome::Failed].into_iter().any(|outcome| {
+                definition.on_event.contains_key(&Trigger::Work { work: work.name.clone(), outcome })
+            })
+        };
+        instance
+            .unanswered()
+            .filter(move |work| awaits_calls && has_program(work) && !instance.repeats_at_once(work))
     }
 
-    /// If this is a result from before the loss of the store: how many late messages come before it.
+    /// How many late messages come before this one, if it is the result of a call of a rebuilt instance.
     pub(super) fn messages_before_result(&self, instance: &Instance, incoming: &Incoming) -> usize {
-        let Incoming::WorkEnded(ended) = incoming else { return 0 };
-        let Some(ended_at) = self.old_time_of_result(ended).filter(|_| instance.remade) else { return 0 };
-
-        // The result may have finished the instance. So it does not follow a timer or a command that the stream does not show.
-        let would_add_command =
-            !instance.has_confirmed_event() && self.unconfirmed_command(instance).is_some();
-        if would_add_command || self.first_waits_for_timer(instance) {
+        let (Some(definition), Incoming::WorkEnded(ended)) = (self.rebuilds_with(instance), incoming) else {
+            return 0;
+        };
+        if !ended.is_result() {
             return 0;
         }
 
+        let by_time = self.messages_stored_before(definition, instance, ended);
+        if !instance.has_confirmed_event() || self.keeps_command(definition, instance, ended) {
+            return by_time;
+        }
+
+        let last_outcome =
+            instance.late.iter().rposition(|late| matches!(late.message, Incoming::WorkEnded(_)));
+        by_time.max(last_outcome.map_or(0, |position| position + 1))
+    }
+
+    /// How many late messages come before a result by its time. None do if its time is not from before the loss of the store.
+    fn messages_stored_before(&self, definition: &SagaDef, instance: &Instance, ended: &WorkEnded) -> usize {
+        let Some(ended_at) = self.old_time_of_result(ended) else { return 0 };
         let is_earlier = |late: &&LateMessage| {
             late.place < place_of(ended_at) && !matches!(late.message, Incoming::TimerFired(_))
         };
-        instance.late.iter().take_while(is_earlier).count()
+        let earlier = instance.late.iter().take_while(is_earlier).map(|late| &late.message);
+
+        // The result may have finished the instance. So it comes first if the messages need a timer, or would send a command
+        // that is not in the stream.
+        let would_add_command = !instance.has_confirmed_event()
+            && self.unconfirmed_command(instance).is_some()
+            && matches!(self.forecast(definition, instance, earlier.clone()), Forecast::Command(_));
+        if would_add_command || self.first_waits_for_timer(instance) { 0 } else { earlier.count() }
+    }
+
+    /// Whether the late messages would send the same command after this result as before it.
+    fn keeps_command(&self, definition: &SagaDef, instance: &Instance, ended: &WorkEnded) -> bool {
+        let Some(program) = definition.on_event.get(&ended.trigger()) else {
+            // A failure without a program starts the compensation.
+            return ended.outcome.is_done();
+        };
+
+        let event = instance.event_of(ended, ended.stored_at.unwrap_or_default());
+        let Ok(reaction) =
+            contract::react(program, &instance.state, &event, &mut Gas::new(self.config.gas_max))
+        else {
+            return false;
+        };
+
+        let messages = instance.late.iter().map(|late| &late.message);
+        let after_result = Instance { state: reaction.state, ..instance.clone() };
+        reaction.then == Then::Continue
+            && self.forecast(definition, &after_result, messages.clone())
+                == self.forecast(definition, instance, messages)
     }
 
     /// Whether this is the result of a call, and a message from before the loss of the store has waited for it.
@@ -78,7 +126,18 @@ impl Sagas {
     /// When a call ended, if its result shows that, and if that was before the loss of the store.
     fn old_time_of_result(&self, ended: &WorkEnded) -> Option<Wall> {
         let ended_at = Wall::of_rfc3339(ended.timestamp.as_deref()?)?;
-        (ended.is_result() && ended_at <= self.before?.at).then_some(ended_at)
+        (ended_at <= self.before?.at).then_some(ended_at)
+    }
+}
+
+impl Instance {
+    /// Whether this call repeats one that has ended, and no time has passed between their requests.
+    fn repeats_at_once(&self, call: &Work) -> bool {
+        self.works.iter().any(|work| {
+            let is_same_call = work.name == call.name && work.item == call.item;
+            let is_same_time = work.requested_after.is_some() && work.requested_after >= call.requested_after;
+            is_same_call && is_same_time && work.state != WorkState::InFlight
+        })
     }
 }
 

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | sends a command that the stream shows | is applied at once: it was in time |
 //! | sends a command that the stream does not show | waits for old signals and timers, and for the work in flight |
-//! | requests no work | waits for old signals, timers and results, unless only commands are in flight |
+//! | requests no work | waits for old signals and timers, unless work is in flight; and for old results that have a program |
 //! | requests only effects | is applied at once: these effects wait for a decision |
 //!
 //! An event that passes this table may still wait for the result of an earlier call (`old_calls`).
@@ -19,7 +19,8 @@
 //! An event waits among the late messages of its instance (`late`). An outcome that the stream shows joins them, and ends
 //! their wait. But if they would send a command, only the outcome of that command ends it.
 //!
-//! Limit: [`WITHOUT_WORK_MAX`] events that request no work wait at once. Beyond that, the oldest one is applied.
+//! Limit: [`WITHOUT_WORK_MAX`] events that request no work wait at once. Beyond that, the oldest one is applied,
+//! unless it waits for a call.
 
 use super::finished_before::InstanceKey;
 use super::instance::{Instance, Status};
@@ -41,7 +42,7 @@ const WITHOUT_WORK_MAX: usize = 16;
 
 /// The first work that some events would request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Forecast {
+pub(super) enum Forecast {
     /// The command with this name.
     Command(Name),
     Nothing,
@@ -199,7 +200,7 @@ impl Sagas {
     }
 
     /// Tries the programs of the messages in turn, until one requests work or ends the instance.
-    fn forecast<'m>(
+    pub(super) fn forecast<'m>(
         &self,
         definition: &SagaDef,
         instance: &Instance,

@@ -98,8 +98,8 @@ impl Sagas {
         }
 
         // A command that was accepted before the loss is usually only a moment later than its request. And an old event
-        // without its command shows that the lost runner had got past this work. A call that comes before an old message
-        // needs a time before that message.
+        // without its command shows that the lost runner had got past this work. A result for which an old message has
+        // waited gets the time of its request too.
         let requested_at = instance.requested_at(key, &ended.saga.work, txn)?;
         let is_old = ended.brought().is_some()
             || self.unconfirmed_command(instance).is_some()

@@ -136,3 +136,61 @@ fn a_result_in_the_stream_comes_at_its_time() {
         assert_eq!(decisions(replaced(first, story.config(payment))).1, expected);
     }
 }
+
+/// Places an order whose call gets no response, pays two seconds later, and loses the store. Then the service works again.
+fn paid_during_call_and_lost(results: &str) -> World {
+    let programs = format!(
+        "
+  order.order_placed:
+    set: {{ charged: false }}
+    work: [{{ name: charge, effect: {{ name: send_receipt, payload: {{ order: o-1, cents: 1 }} }} }}]
+{results}"
+    );
+
+    let mut first = World::new(config_with(&programs));
+    first.run();
+    first.services.services_are_down = true;
+    first.store_event("o-1", 1, "order_placed");
+    first.live(2_000);
+    first.store_event("o-1", 2, "order_confirmed");
+    first.live(1_000);
+
+    let mut world = replaced(first, config_with(&programs));
+    world.services.services_are_down = false;
+    world.live(2_000);
+    world
+}
+
+#[test]
+fn an_event_comes_before_a_result_that_would_prevent_its_stored_command() {
+    let payment = format!(
+        "
+  order.order_confirmed:
+    - {{ when: '!state.charged', {SHIP} }}
+    - work: [{{ name: expire, command: {{ aggregate: order, id: o-1, name: cancel }} }}]
+  ship.accepted: {{ set: {{ shipped: true }} }}
+"
+    );
+
+    for result in ["{ set: { charged: true } }", "{ complete: true }"] {
+        let mut world = paid_during_call_and_lost(&format!("  charge.succeeded: {result}{payment}"));
+        retry_all(&mut world);
+        world.live(2_000);
+
+        let instance = world.instance("timed", "acme", "o-1").expect("an instance");
+        assert_eq!(instance.state["shipped"], true, "{result}");
+        assert!(!world.services.log_of("acme/o-1").contains(&"cancel"), "{result}");
+    }
+}
+
+#[test]
+fn an_event_ends_a_call_that_repeats_itself() {
+    let mut world = paid_during_call_and_lost(
+        "
+  charge.succeeded: { work: [{ name: charge, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  order.order_confirmed: { complete: true }
+",
+    );
+    retry_all(&mut world);
+    assert_eq!(status(&world), Status::Completed);
+}
