@@ -400,7 +400,10 @@ impl Sagas {
 
     /// Whether this is an outcome that the event stream shows after an event which waits only for the past of its instance.
     fn follows_waiting_event(&self, instance: &Instance, incoming: &Incoming) -> bool {
-        let is_from_stream = matches!(incoming, Incoming::WorkEnded(ended) if ended.timestamp.is_some());
+        let Incoming::WorkEnded(ended) = incoming else { return false };
+
+        // The result of a call has a timestamp too, and an operator can retry a call while the events are read.
+        let is_from_stream = ended.timestamp.is_some() && !ended.is_result();
         is_from_stream
             && self.reads_past_events()
             && !instance.late.is_empty()

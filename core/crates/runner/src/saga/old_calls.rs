@@ -143,7 +143,7 @@ impl Instance {
 
 impl WorkEnded {
     /// Whether this is the result of a call, and not the outcome of a command.
-    const fn is_result(&self) -> bool {
+    pub(super) const fn is_result(&self) -> bool {
         match self.outcome {
             WorkOutcome::Succeeded | WorkOutcome::Failed => true,
             WorkOutcome::Accepted | WorkOutcome::Refused => false,
