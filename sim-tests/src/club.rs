@@ -22,7 +22,9 @@ pub const MEMBER: &str = "member";
 pub const DUES: &str = "dues";
 /// The saga that starts once, and has no last command.
 pub const TRIAL: &str = "trial";
-pub const SAGAS: [&str; 4] = [DUES, TRIAL, "locker", "permit"];
+/// The saga whose payment depends on the result of a call. It tests a recovery, so it runs only in worlds that lose the runner.
+pub const PERMIT: &str = "permit";
+pub const SAGAS: [&str; 4] = [DUES, TRIAL, "locker", PERMIT];
 pub const EFFECTS: [&str; 2] = ["notify", "notify_once"];
 
 /// The host that is broken for a while, and one that is healthy.

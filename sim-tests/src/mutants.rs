@@ -140,6 +140,7 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::SAGA_OLD_OUTCOME_IS_NEW, 19),
     (faults::SAGA_TRUSTS_OLD_TIMER, 8),
     (faults::SAGA_TRUSTS_OLD_EVENT, 20),
+    (faults::SAGA_EVENT_OVERTAKES_RESULT, 20),
     (faults::SAGA_KEEPS_UNSENT_COMMANDS, 175),
     (faults::RESTORE_TRUSTS_BACKUP, 29),
     (faults::SAGA_HIDES_IGNORED_START, 6),

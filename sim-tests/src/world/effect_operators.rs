@@ -190,7 +190,10 @@ impl World {
             Some(outcome) => row.phase == Phase::Settled { outcome },
             None => true,
         });
-        if agrees {
+
+        // The retention of an effect that was settled earlier may end in the same turn. INV-KEEP-1 checks that removal.
+        let is_removed = row.is_none() && done.outcome.is_some() && !done.changed;
+        if agrees || is_removed {
             return Ok(());
         }
         let detail = format!("{operation:?} is answered {done:?}, the row says {row:?}");

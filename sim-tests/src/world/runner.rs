@@ -3,6 +3,7 @@
 use super::shell::Shell;
 use super::{Nodes, World};
 use crate::app::{next_edition, shop};
+use crate::club::PERMIT;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::{DEAD_LETTERS_MAX, Plan};
@@ -37,7 +38,9 @@ pub(super) fn duplicate(plan: &Plan, partition: u32) -> SimNode<Runner> {
 
 fn runner_node(plan: &Plan, id: NodeId, mode: Mode) -> SimNode<Runner> {
     let app = shop();
-    let sagas = plan.application.sagas(&app);
+    let mut sagas = plan.application.sagas(&app);
+    sagas.retain(|name, _| plan.club.loss.is_some() || name.as_str() != PERMIT);
+
     let schedules = plan.application.schedules();
     let (sagas, schedules, effects) = match mode {
         Mode::Combined(_) => (sagas, schedules, app.effects.clone()),
