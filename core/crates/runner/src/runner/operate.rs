@@ -235,6 +235,12 @@ impl Runner {
         operation: &effect::operate::Operation,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<Result<effect::operate::EffectAfterCommand, Refusal>, Halt> {
+        // A result would overtake the events that are not read yet, and these may show that the call is not needed.
+        if self.reads_past_events() {
+            let detail = "the runner still reads the past events: try again when it is ready".to_owned();
+            return Ok(Err(Refusal::Conflict { detail }));
+        }
+
         let effect::operate::Operation { tenant, command_id, verb } = operation;
         if let effect::operate::Verb::Settle { outcome, payload, .. } = verb
             && let Some(refusal) =

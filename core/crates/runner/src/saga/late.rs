@@ -30,7 +30,7 @@
 
 use super::instance::{Instance, PendingTimer, Work, WorkState};
 use super::registry::{faults, marks};
-use super::transition::{InstanceEvent, Sagas};
+use super::transition::{InstanceEvent, Sagas, WorkEnded};
 use super::{HELD_MAX, Incoming, ReactionOutcome, Requests, WorkRequest, keys};
 use cloudlysis_delivery::outbox::{Entry, Origin};
 use cloudlysis_machine::cx::Cx;
@@ -162,16 +162,16 @@ impl Instance {
         self.works.iter().filter(|work| work.state == WorkState::InFlight && !self.has_late_outcome(&work.id))
     }
 
-    /// The ids of the work items whose outcomes are among the late messages.
-    pub(super) fn late_outcomes(&self) -> impl Iterator<Item = &CommandId> {
+    /// The outcomes of work items among the late messages.
+    pub(super) fn late_outcomes(&self) -> impl Iterator<Item = &WorkEnded> {
         self.late.iter().filter_map(|late| match &late.message {
-            Incoming::WorkEnded(ended) => Some(&ended.work_id),
+            Incoming::WorkEnded(ended) => Some(&**ended),
             Incoming::Happened(_) | Incoming::TimerFired(_) | Incoming::Undoing(_) => None,
         })
     }
 
     pub(super) fn has_late_outcome(&self, work: &CommandId) -> bool {
-        self.late_outcomes().any(|id| id == work)
+        self.late_outcomes().any(|ended| ended.work_id == *work)
     }
 
     /// Whether this pending timer has fired, and is among the late messages.
@@ -402,7 +402,7 @@ impl Sagas {
     fn follows_waiting_event(&self, instance: &Instance, incoming: &Incoming) -> bool {
         let Incoming::WorkEnded(ended) = incoming else { return false };
 
-        // The result of a call has a timestamp too, and an operator can retry a call while the events are read.
+        // The result of a call has a timestamp too.
         let is_from_stream = ended.timestamp.is_some() && !ended.is_result();
         is_from_stream
             && self.reads_past_events()

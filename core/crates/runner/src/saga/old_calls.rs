@@ -93,7 +93,8 @@ impl Sagas {
         if would_add_command || self.first_waits_for_timer(instance) { 0 } else { earlier.count() }
     }
 
-    /// Whether the late messages would send the same command after this result as before it.
+    /// Whether the late messages would send the same command after this result as before it. The stream shows only the id
+    /// of a command, so its payload says nothing about the order.
     fn keeps_command(&self, definition: &SagaDef, instance: &Instance, ended: &WorkEnded) -> bool {
         let Some(program) = definition.on_event.get(&ended.trigger()) else {
             // A failure without a program starts the compensation.
@@ -108,9 +109,8 @@ impl Sagas {
         };
 
         let messages = instance.late.iter().map(|late| &late.message);
-        let after_result = Instance { state: reaction.state, ..instance.clone() };
         reaction.then == Then::Continue
-            && self.forecast(definition, &after_result, messages.clone())
+            && self.forecast_from(reaction.state, definition, instance, messages.clone())
                 == self.forecast(definition, instance, messages)
     }
 

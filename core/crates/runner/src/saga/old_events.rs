@@ -36,6 +36,7 @@ use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use cloudlysis_manifest::program::Gas;
 use cloudlysis_manifest::program::contract::{self, Target, Then};
+use serde_json::Value;
 
 /// Most events without work that wait in one instance. Their programs are tried again for each further event.
 const WITHOUT_WORK_MAX: usize = 16;
@@ -53,7 +54,9 @@ pub(super) enum Forecast {
 impl Instance {
     /// Whether the stream has shown the command of a waiting event: its outcome waits too, but it is not requested yet.
     pub(super) fn has_confirmed_event(&self) -> bool {
-        self.remade && self.late_outcomes().any(|id| self.works.iter().all(|work| work.id != *id))
+        let is_of_coming_command =
+            |ended: &WorkEnded| !ended.is_result() && self.works.iter().all(|work| work.id != ended.work_id);
+        self.remade && self.late_outcomes().any(is_of_coming_command)
     }
 }
 
@@ -206,7 +209,17 @@ impl Sagas {
         instance: &Instance,
         messages: impl Iterator<Item = &'m Incoming>,
     ) -> Forecast {
-        let mut state = instance.state.clone();
+        self.forecast_from(instance.state.clone(), definition, instance, messages)
+    }
+
+    /// Like [`forecast`](Self::forecast), as if the instance had this state.
+    pub(super) fn forecast_from<'m>(
+        &self,
+        mut state: Value,
+        definition: &SagaDef,
+        instance: &Instance,
+        messages: impl Iterator<Item = &'m Incoming>,
+    ) -> Forecast {
         let mut has_ended = false;
 
         for message in messages {

@@ -435,7 +435,12 @@ impl World {
     }
 
     /// Delivers effects and answers until there are no more.
-    fn deliver_all(&mut self, mut outputs: Vec<Output>) {
+    fn deliver_all(&mut self, outputs: Vec<Output>) {
+        self.deliver_until(outputs, |_| false);
+    }
+
+    /// Like [`deliver_all`](Self::deliver_all), but drops the rest as soon as the condition holds.
+    fn deliver_until(&mut self, mut outputs: Vec<Output>, is_reached: impl Fn(&Self) -> bool) {
         loop {
             let mut inputs: Vec<Input> =
                 std::mem::take(&mut outputs).into_iter().filter_map(|output| self.perform(output)).collect();
@@ -448,6 +453,9 @@ impl World {
             }
             for input in inputs {
                 outputs.extend(self.harness.turn([input]));
+                if is_reached(self) {
+                    return;
+                }
             }
         }
     }

@@ -6,7 +6,7 @@ use crate::runner::{Input, operate};
 use cloudlysis_consumer::consumer::keys;
 use cloudlysis_delivery::effect::operate::{Operation, Verb};
 use cloudlysis_delivery::effect::queries::{self, EffectFilter, ListedEffect, Stage};
-use cloudlysis_machine::operator::Reason;
+use cloudlysis_machine::operator::{Reason, Refusal};
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::wire::stream::{ConsumerName, ConsumerRole};
 
@@ -28,14 +28,19 @@ pub(super) fn needs_attention(world: &World) -> Vec<ListedEffect> {
     queries::list(&world.harness.store, &which, b"", 100).expect("reads").effects
 }
 
+fn retry(world: &mut World, effect: ListedEffect) -> Result<operate::OperationResult, Refusal> {
+    let ListedEffect { tenant, command_id, .. } = effect;
+    let reason = Reason::parse("its service knows its keys").expect("a reason");
+    let verb = Verb::Retry { may_repeat: true, reason };
+    let operation = Box::new(operate::Operation::Effect(Operation { tenant, command_id, verb }));
+    world.request(|ticket| Input::OperatorRequest { ticket, operation })
+}
+
 /// An operator retries all effects that need a decision, until there are none.
 pub(super) fn retry_all(world: &mut World) -> usize {
     let mut decisions = 0;
-    while let Some(ListedEffect { tenant, command_id, .. }) = needs_attention(world).pop() {
-        let reason = Reason::parse("its service knows its keys").expect("a reason");
-        let verb = Verb::Retry { may_repeat: true, reason };
-        let operation = Box::new(operate::Operation::Effect(Operation { tenant, command_id, verb }));
-        world.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("it is called again");
+    while let Some(effect) = needs_attention(world).pop() {
+        retry(world, effect).expect("it is called again");
         decisions += 1;
         assert!(decisions < 100, "it never ends");
     }
@@ -64,6 +69,23 @@ fn finished_sagas_stay_finished_and_new_ones_run() {
         assert_eq!(world.services.log_of("acme/o-2"), WHOLE);
         assert_eq!(world.harness.store.table(Table::Recovery).count(), 0);
     }
+}
+
+#[test]
+fn no_effect_is_retried_while_the_past_events_are_read() {
+    let mut first = World::bound_with(Dispatch::Commit);
+    first.place_order("acme", "o-1");
+    first.run();
+
+    // The charge is parked until a later event shows that the saga had finished.
+    let mut world = with_new_store(&first, Dispatch::Commit);
+    let outputs = world.harness.run_due_timers();
+    world.deliver_until(outputs, |world| !needs_attention(world).is_empty());
+    let charge = needs_attention(&world).pop().expect("a parked effect");
+
+    let refusal = retry(&mut world, charge).expect_err("it is too early");
+    assert!(refusal.to_string().contains("still reads the past events"), "{refusal}");
+    assert_eq!(world.services.calls, first.services.calls);
 }
 
 #[test]
