@@ -169,10 +169,9 @@ pub enum VerbError {
     Halted(String),
     /// Some dead letters were replayed and failed again.
     #[error(
-        "{keys} key(s) are still blocked, because a message failed again: `dlq ls` shows the cause. \
-         A running instance keeps its old definition unless you add --migrate"
+        "{keys} key(s) are still blocked, because a message failed again: `dlq ls` shows the cause{hint}"
     )]
-    FailedAgain { keys: u64 },
+    FailedAgain { keys: u64, hint: &'static str },
     /// `dlq purge` without `--yes` only lists the dead letters.
     #[error(
         "nothing was discarded: add --yes to discard; it cannot be undone. Refused steps of a compensation \

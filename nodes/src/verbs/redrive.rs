@@ -19,6 +19,8 @@ use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
+const MIGRATION_HINT: &str = ". A running instance keeps its old definition unless you add --migrate";
+
 /// How often the verb requests the state of a selection.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 /// The progress is printed after so many requests.
@@ -157,7 +159,13 @@ impl<'n> Client<'n> {
             selection.print(self.node, line)?;
             failed += selection.read()?.selection.failed;
         }
-        if failed > 0 { Err(VerbError::FailedAgain { keys: failed }) } else { Ok(()) }
+        if failed == 0 {
+            return Ok(());
+        }
+
+        let may_need_migration = self.kind == DlqNode::Runner && !options.migrate;
+        let hint = if may_need_migration { MIGRATION_HINT } else { "" };
+        Err(VerbError::FailedAgain { keys: failed, hint })
     }
 
     /// Ends selections that will not start, so that others can select their keys.
