@@ -124,6 +124,13 @@ impl Rules {
         }
         Ok(())
     }
+
+    /// Like [`check`](Self::check), but faster, for a string that needs no escaping.
+    #[inline]
+    fn accepts_plain(&self, raw: &str) -> bool {
+        let starts_well = raw.bytes().next().is_some_and(|first| (self.allows)(0, char::from(first)));
+        starts_well && self.length.check(self.what, raw).is_ok()
+    }
 }
 
 macro_rules! id {
@@ -160,8 +167,10 @@ macro_rules! id {
             #[must_use]
             pub fn from_token(text: &str) -> Option<Self> {
                 // A plain token is the id itself, except for `_`, which stands for the empty id.
-                let is_unescaped = text.len() > 1 && token::is_all_plain(text);
-                if is_unescaped { Self::parse(text).ok() } else { Self::parse(&token::unescape(text)?).ok() }
+                if text.len() > 1 && token::is_all_plain(text) {
+                    return Self::RULES.accepts_plain(text).then(|| Self(text.into()));
+                }
+                Self::parse(&token::unescape(text)?).ok()
             }
         }
 
@@ -356,6 +365,16 @@ mod tests {
         for raw in ["o.1", "*", ">", "a b", "x=y", "ü", "tenant.>"] {
             let id = EntityId::parse(raw).expect("legal");
             assert_eq!(EntityId::from_token(&id.token()), Some(id));
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_plain_token_follows_the_rules_of_its_id(text in "[a-b0-1_-]{2,140}") {
+            assert_eq!(TenantId::from_token(&text), TenantId::parse(&text).ok());
+            assert_eq!(Name::from_token(&text), Name::parse(&text).ok());
+            assert_eq!(EntityId::from_token(&text), EntityId::parse(&text).ok());
+            assert_eq!(CommandId::from_token(&text), CommandId::parse(&text).ok());
         }
     }
 

@@ -7,7 +7,7 @@
 use super::version::Version;
 use super::walk::Walk;
 use super::{ProjectionCx, ViewRow, keys};
-use crate::projection::keys::id_of;
+use crate::projection::keys::id_in_token;
 use cloudlysis_consumer::fairness::Fairness;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
@@ -79,7 +79,7 @@ impl Version {
 
         let Some(mut walk) = self.expiry.walk.take() else { return Ok(()) };
         let has_ended = walk.step(cx.txn(), rows_max, &mut |tenant, key, value| {
-            let id = id_of(Index::row_of(key, value))?;
+            let id = id_in_token(Index::row_of(key, value))?;
             let Some(tenant) = TenantId::from_token(tenant) else {
                 return Ok(ControlFlow::Break(()));
             };

@@ -92,8 +92,16 @@ pub fn parse_view(key: &[u8]) -> Option<(TenantId, Name, EntityId)> {
     parse_named("view:", key)
 }
 
-/// The id in a token, or at the end of the key of a row.
-pub(crate) fn id_of(token: &[u8]) -> Result<EntityId, Halt> {
-    view_id(token)
-        .ok_or_else(|| Halt::Corrupt { table: Table::View, detail: "a key is not the key of a row".into() })
+/// The id at the end of the key of a row.
+pub(crate) fn id_of(key: &[u8]) -> Result<EntityId, Halt> {
+    view_id(key).ok_or_else(not_a_row)
+}
+
+/// The id in the last part of the key of a row.
+pub(crate) fn id_in_token(token: &[u8]) -> Result<EntityId, Halt> {
+    std::str::from_utf8(token).ok().and_then(EntityId::from_token).ok_or_else(not_a_row)
+}
+
+fn not_a_row() -> Halt {
+    Halt::Corrupt { table: Table::View, detail: "a key is not the key of a row".into() }
 }

@@ -6,7 +6,7 @@
 use super::page::EXAMINED_MAX;
 use super::plan::Plan;
 use super::{QueryError, Row, Search};
-use crate::projection::keys::id_of;
+use crate::projection::keys::id_in_token;
 use crate::projection::{RowChanged, ViewRow, indexes};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::Wall;
@@ -116,7 +116,7 @@ impl Search<'_> {
         // Only the number of keys limits this scan, not the time.
         let is_finished =
             Search { is_late: &|| false, ..*self }.scan_keys(&plans[0], None, &mut |key, value| {
-                ids.push(id_of(Index::row_of(key, value))?);
+                ids.push(id_in_token(Index::row_of(key, value))?);
                 Ok(if ids.len() > EXAMINED_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
             })?;
         Ok(is_finished.then_some(ids))

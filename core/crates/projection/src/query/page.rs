@@ -7,7 +7,7 @@
 use super::plan::Plan;
 use super::{QueryError, Row, Search};
 use crate::projection::keys;
-use crate::projection::keys::id_of;
+use crate::projection::keys::id_in_token;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cloudlysis_machine::halt::Halt;
@@ -84,37 +84,44 @@ impl Search<'_> {
     pub fn page(&self, after: &str, limit: usize) -> Result<Page, QueryError> {
         self.with_plans(|plans| {
             let (plan, start) = self.continue_at(after, plans)?;
-            let mut page = Page { index: plan.index.map(|index| index.name.clone()), ..Page::default() };
-
+            let limit = limit.min(LIMIT_MAX);
+            let mut page = Page {
+                rows: Vec::with_capacity(limit.min(LIMIT_DEFAULT)),
+                index: plan.index.map(|index| index.name.clone()),
+                ..Page::default()
+            };
             let mut bytes = 0;
 
-            // The key of the last row in the page, and the key after which the next page begins.
+            // The key of the last row in the page, and that of a later row which the caller does not get.
             let mut last = Vec::new();
-            let mut next = Vec::new();
+            let mut skipped = Vec::new();
             let is_finished = self.scan_rows(plan, start.as_deref(), &mut |key, row| {
                 page.examined += 1;
-                if let Some(row) = row {
-                    bytes += row.json.len();
-                    let is_full = page.rows.len() >= limit.min(LIMIT_MAX) || bytes > PAGE_BYTES_MAX;
+                let Some(row) = row else {
+                    key.clone_into(&mut skipped);
+                    return ControlFlow::Continue(());
+                };
 
-                    // A page has at least one row, however large, so that paging always advances.
-                    if is_full && !page.rows.is_empty() {
-                        next.clone_from(&last);
-                        return ControlFlow::Break(());
-                    }
-                    page.rows.push(row);
-                    key.clone_into(&mut last);
+                skipped.clear();
+                bytes += row.json.len();
+                let is_full = page.rows.len() >= limit || bytes > PAGE_BYTES_MAX;
+
+                // A page has at least one row, however large, so that paging always advances.
+                if is_full && !page.rows.is_empty() {
+                    return ControlFlow::Break(());
                 }
-                key.clone_into(&mut next);
+                page.rows.push(row);
+                key.clone_into(&mut last);
                 ControlFlow::Continue(())
             })?;
+            let next = if skipped.is_empty() { &last } else { &skipped };
 
             let cursor = |key: &[u8]| match &self.query.fingerprint {
                 Some(query) => Ok(format!("{query}.{}.{}", plan.order(), URL_SAFE_NO_PAD.encode(key))),
-                None => id_of(key).map(|id| id.to_string()),
+                None => id_in_token(key).map(|id| id.to_string()),
             };
             page.last = if last.is_empty() { after.to_owned() } else { cursor(&last)? };
-            page.next = (!is_finished).then(|| cursor(&next)).transpose()?;
+            page.next = (!is_finished).then(|| cursor(next)).transpose()?;
             Ok(page)
         })
     }
@@ -173,8 +180,7 @@ impl Search<'_> {
         if key.len() < KEY_BYTES_MAX { Ok((plan, Some(key))) } else { Err(invalid()) }
     }
 
-    /// Visits the rows of a plan after a key, within the limits. Returns whether all rows were visited.
-    /// Otherwise at least
+    /// Visits the rows of a plan after a key, within the limits. Returns whether all rows were visited. Otherwise at least
     /// one was.
     fn scan_rows(&self, plan: &Plan<'_>, after: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<bool, Halt> {
         let mut row_key = keys::view_prefix(&self.view.tenant, &self.view.version.name);
@@ -197,14 +203,14 @@ impl Search<'_> {
             cost += stored.map_or(0, <[u8]>::len) as u64;
 
             // An erasure removes rows before their entries.
-            let row =
-                stored.map(|stored| self.show(id_of(id)?, stored, plan.is_exact, &mut cost)).transpose()?;
+            let row = stored
+                .map(|stored| self.show(id_in_token(id)?, stored, plan.is_exact, &mut cost))
+                .transpose()?;
             Ok(visit(&key[plan.prefix.len()..], row.flatten()))
         })
     }
 
-    /// Visits the keys of a plan in its order, after the key `after`.
-    /// Returns whether all were visited: `visit` or the time
+    /// Visits the keys of a plan in its order, after the key `after`. Returns whether all were visited: `visit` or the time
     /// limit can end the scan earlier.
     pub(super) fn scan_keys(
         &self,
