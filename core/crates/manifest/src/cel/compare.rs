@@ -244,7 +244,7 @@ fn string_order(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome
     let as_strings = (**left).cmp(&**right);
     let (by_value, kind) = match left.durations_with(right, meter)? {
         Some([left, right]) => (Some(left.cmp(&right)), ["durations", "duration"]),
-        None => (order_as_amounts(left, right, meter)?, ["numbers", "decimal"]),
+        None => (order_as_numbers(left, right, meter)?, ["numbers", "decimal"]),
     };
     if by_value.is_none_or(|by_value| by_value == as_strings) {
         return Ok(as_strings);
@@ -259,9 +259,14 @@ fn string_order(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome
 }
 
 /// Refuses to compare a stored decimal or time by its characters with a string that is mistyped or of another type, such as
-/// `9,50`. A word or an empty string is a placeholder, and `2026-06` is a bound.
+/// `9,50`. A word or an empty string is a placeholder, and `2026-06` is a bound. But a word from an input of unknown type is
+/// no placeholder for a decimal or a duration: it would be greater than every limit.
 fn check_is_comparable(typed: &Text<'_>, other: &Text<'_>, meter: &mut Meter) -> Outcome<()> {
-    if !typed.is_typed() || !other.starts_with(|c: char| c.is_ascii_digit()) {
+    let is_word = !other.starts_with(|c: char| c.is_ascii_digit());
+    let is_amount_beside_input = matches!(typed.origin(), Origin::Decimal | Origin::Duration)
+        && other.origin() == Origin::Untyped
+        && !other.is_empty();
+    if !typed.is_typed() || (is_word && !is_amount_beside_input) {
         return Ok(());
     }
     let Some(value) = typed.stored(meter)? else { return Ok(()) };
@@ -297,6 +302,31 @@ fn order_as_times(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outco
 
     let times = left.parsed(Kind::Timestamp, meter)?.zip(right.parsed(Kind::Timestamp, meter)?);
     times.map(|(left, right)| order(&left, &right, meter)).transpose()
+}
+
+/// The order by value, if both strings may be meant as numbers.
+fn order_as_numbers(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<Option<Ordering>> {
+    if let Some(order) = order_as_amounts(left, right, meter)? {
+        return Ok(Some(order));
+    }
+    if !is_unusual_number_beside(left, right) && !is_unusual_number_beside(right, left) {
+        return Ok(None);
+    }
+
+    meter.charge(4)?;
+    meter.read(left.len() + right.len())?;
+    let numbers = left.parse::<f64>().ok().zip(right.parse::<f64>().ok());
+    Ok(numbers.and_then(|(left, right)| left.partial_cmp(&right)))
+}
+
+/// Whether an input of unknown type, such as `+1000`, `0900` or `10e9`, may be a number beside one in the usual form. Two
+/// strings of the same length without a sign are codes.
+fn is_unusual_number_beside(input: &Text<'_>, usual: &Text<'_>) -> bool {
+    let is_code = input.len() == usual.len() && !input.starts_with('+');
+    input.origin() == Origin::Untyped
+        && input.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c))
+        && !is_code
+        && Decimal::is_usual(usual)
 }
 
 fn order_as_amounts(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<Option<Ordering>> {

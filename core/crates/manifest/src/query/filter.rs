@@ -103,6 +103,12 @@ impl Condition {
             Self::All(parts) | Self::Any(parts) => parts.iter_mut().for_each(|part| part.apply_shape(row)),
             Self::Not(inner) => inner.apply_shape(row),
             Self::Compare(field, comparison, key) => {
+                // Clients write their own offsets, so a bound with a part of a time of day must be compared by value.
+                let has_offsets = field.shape_in(row) == Some(&Shape::DateTime) && field.function.is_none();
+                if has_offsets && let Some(complete) = completed_time(key) {
+                    *key = complete;
+                }
+
                 // A bound such as "2026-06" is no timestamp, and can only be meant as a string.
                 let typed = typed_key(key);
                 let is_year = typed[0] == key::NUMBER && key[0] == key::TEXT && field.is_time_in(row);
@@ -256,9 +262,39 @@ fn has_item(field: &Field, value: &Value, wanted: &[u8]) -> Option<bool> {
     }
 }
 
+/// The key of a bound such as `2026-06-01T10:30`, as a string with the whole timestamp in UTC.
+fn completed_time(bound: &[u8]) -> Option<Vec<u8>> {
+    const MIDNIGHT: &str = "0000-00-00T00:00:00Z";
+    let start = key::as_text(bound).filter(|text| is_start_of_timestamp(text) && text.contains('T'))?;
+
+    let mut complete = Vec::new();
+    key::text(&[&start, &MIDNIGHT[start.len()..]].concat(), &mut complete);
+    Some(complete)
+}
+
 /// The key of a constant beside a typed field.
 fn typed_key(key: &[u8]) -> Vec<u8> {
     let mut typed = Vec::new();
     let encoded = key::as_text(key).and_then(|text| Function::Typed.encode(&text.into(), &mut typed));
     if encoded.is_some() { typed } else { key.to_vec() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RowRef, Shape};
+    use crate::query::parse;
+    use serde_json::json;
+
+    #[test]
+    fn a_time_with_an_offset_is_compared_with_an_incomplete_bound_by_value() {
+        let shape = Shape::Object([("at".to_owned(), Shape::DateTime)].into(), Box::default());
+        let value = json!({ "at": "2026-01-01T01:00:00+02:00" });
+
+        for filter in ["at < '2026-01-01T00:30:00'", "at < '2026-01-01T00'", "at > '2025-12-31T22:5'"] {
+            let mut condition = parse::filter(filter).expect("a filter");
+            condition.apply_shape(&shape);
+            assert!(condition.mistyped_bound(&shape).is_none(), "{filter}");
+            assert_eq!(condition.test(RowRef { id: "a", seq: 1, value: &value }), Some(true), "{filter}");
+        }
+    }
 }

@@ -72,7 +72,7 @@ fn strings_of_unknown_type_give_the_value_of_all_readings_or_an_error() {
     let state = json!({
         "ten": "10", "nine": "9", "twenty": "20", "word": "tea", "yes": "true", "month": "06",
         "price": "9.50", "same": "9.5", "comma": "1,50", "long": "2h", "short": "90m", "utc": "2026-06-01T10:00:00Z",
-        "noon": "2026-06-01T12:00:00+02:00", "eleven": "2026-06-01T11:00:00Z",
+        "noon": "2026-06-01T12:00:00+02:00", "eleven": "2026-06-01T11:00:00Z", "plus": "+900", "padded": "0900",
     });
     untyped(
         &state,
@@ -87,6 +87,9 @@ fn strings_of_unknown_type_give_the_value_of_all_readings_or_an_error() {
             ("[state.word, state.word].sum()", "!`join` joins strings"),
             ("state.ten < state.twenty", "true"),
             ("state.nine < state.ten", "!another order as numbers"),
+            ("state.plus < state.ten", "!another order as numbers"),
+            ("state.padded < '500'", "!another order as numbers"),
+            ("state.month < state.ten", "true"),
             ("[state.nine, state.ten].max()", "!another order as numbers"),
             ("[state.nine, state.ten].sortBy(x, string(x))", r#"["10","9"]"#),
             ("state.ten == decimal('10.0') && state.word != decimal('1')", "true"),
@@ -109,7 +112,7 @@ fn strings_of_unknown_type_give_the_value_of_all_readings_or_an_error() {
 #[test]
 fn stored_decimals_and_times_calculate_and_are_still_strings() {
     let state = json!({
-        "total": "9.50", "price": "10.50", "unset": "", "people": 3.0,
+        "total": "9.50", "price": "10.50", "unset": "", "people": 3.0, "word": "none",
         "until": "2026-06-01T10:00:00.000Z", "sent": "2026-06-01T12:00:00+02:00", "wait": "PT30M", "day": "2026-06-01",
     });
     let shape = json!({ "object": [{
@@ -129,6 +132,7 @@ fn stored_decimals_and_times_calculate_and_are_still_strings() {
             ("[state].map(row, row.?missing.orValue('9') < '10')", "[true]"),
             ("cel.bind(row, state, row.get('missing', '5') + row.get('missing', '5'))", r#""10""#),
             ("(has(state.missing) ? state.missing : '9.00') < '10.00'", "true"),
+            ("state.total <= state.word", "!is a decimal, but"),
             ("state.total > '9,50'", "!is a decimal, but"),
             ("state.sent > '2026-06-01T11:00:00'", "!is a timestamp, but"),
             ("state.wait > state.until", "!is a duration, but"),
