@@ -139,7 +139,7 @@ volumes:
 # Swarm cannot change a config or a secret. After you change its file, raise the number in its name.
 configs:
   cluster.conf: { name: cloudlysis-cluster-1, file: nats/cluster.conf }
-  users.conf: { name: cloudlysis-users-1, file: nats/users.conf }
+  users.conf: { name: cloudlysis-users-2, file: nats/users.conf }
 
 secrets:
   admin-token: { name: cloudlysis-admin-token-1, file: secrets/admin-token }

@@ -80,7 +80,13 @@ impl<S: ReportSink> ConsumerAdapter<S> {
                 let broker = self.broker.clone();
                 let sink = self.sink.clone();
                 self.runtime.spawn(async move {
-                    let wanted = Inspect { consumer: Some(consumer), tenants, look_at, losses };
+                    let wanted = Inspect {
+                        consumer: Some(consumer),
+                        tenants,
+                        look_at,
+                        losses,
+                        losses_if_missing: true,
+                    };
                     let outcome = inspect(&broker, stream, wanted).await;
                     sink.report(Report::Input(Input::Inspected { token, outcome })).await;
                 });

@@ -9,13 +9,14 @@
 //! $KV.TENANT_ERASURE.stream.<stream>               {"losses": …, "pending": …}        read by nodes that miss messages
 //! ```
 //!
-//! An erasure is identified by a hash of the tenant's name. The name itself is not in the bucket.
+//! The erasure of a tenant is identified by a hash of the tenant's name. The name itself is not in these keys.
 //!
 //! Only one purge of a stream runs at a time. If the record of another purge does not change for a minute, that purge is
 //! considered finished: the missing messages are recorded, and a repeated erasure of that tenant purges the rest.
 //!
-//! Not here: how a node erases a tenant.
+//! Not here: how a node erases a tenant. The keys for single aggregates are in [`aggregates`].
 
+pub mod aggregates;
 mod streams;
 
 pub(crate) use streams::purge;
@@ -141,6 +142,9 @@ struct StreamRecord {
 struct Pending {
     erasure: String,
     purge: Purge,
+    /// If it is not the purge of a tenant: the aggregates whose earlier events are deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    aggregates: Vec<aggregates::ErasedAggregate>,
 }
 
 /// A reader of the bucket, with everything it has read so far.
@@ -186,7 +190,7 @@ pub(crate) async fn losses(
             return Some(Losses::default());
         }
         ApiAnswer::Error(_) | ApiAnswer::NoAnswer => {
-            tracing::warn!(%stream, "messages are missing, and bucket {BUCKET} cannot be read to check whether a tenant was erased");
+            tracing::warn!(%stream, "bucket {BUCKET} cannot be read, so the check for erased messages is repeated later");
             return None;
         }
     };
@@ -369,8 +373,11 @@ impl Bucket {
         // meantime, the write is refused, and the next round reads it again.
         while rounds < ROUNDS_MAX {
             let (mut record, revision) = self.stream_record(stream).await?;
-            if let Some(Pending { erasure: owner, purge: planned }) = record.pending.take() {
-                if owner == erasure.as_str() {
+            if let Some(Pending { erasure: owner, purge: planned, aggregates }) = record.pending.take() {
+                if !aggregates.is_empty() {
+                    // Anybody can finish the plan of an aggregate node.
+                    self.delete_and_announce(&aggregates, revision).await?;
+                } else if owner == erasure.as_str() {
                     purged += self.remove_below(stream, tenant, planned.up_to + 1, overwrites).await?;
                 } else if !is_abandoned(&mut last_change, revision) {
                     // The purge of another tenant is running. Waiting for it does not count as a round.
@@ -380,9 +387,7 @@ impl Bucket {
 
                 // Our purge is finished, or the other one was abandoned: record what is missing now.
                 rounds += 1;
-                let after = extent(&stream_info(&self.broker, stream.name(), &Value::Null).await?);
-                record.losses.push(stream, after.first_seq, planned.done(stream, &after));
-                self.write(subject.clone(), &record, Some(revision)).await?;
+                self.record_as_done(stream, (record, revision), planned).await?;
                 continue;
             }
 
@@ -393,12 +398,25 @@ impl Bucket {
                 TenantMessages { is_exact: false, .. } => {}
                 TenantMessages { messages, extent, .. } => {
                     let purge = Purge::planned(stream, &extent, messages);
-                    record.pending = Some(Pending { erasure: erasure.to_string(), purge });
+                    record.pending =
+                        Some(Pending { erasure: erasure.to_string(), purge, aggregates: Vec::new() });
                     self.write(subject.clone(), &record, Some(revision)).await?;
                 }
             }
         }
         Err(ErasureError::StillPublished(stream))
+    }
+
+    /// Records what is missing after a purge, unless the record of the stream has another revision by now.
+    async fn record_as_done(
+        &self,
+        stream: PlatformStream,
+        (mut record, revision): (StreamRecord, u64),
+        planned: Purge,
+    ) -> Result<(), ErasureError> {
+        let after = extent(&stream_info(&self.broker, stream.name(), &Value::Null).await?);
+        record.losses.push(stream, after.first_seq, planned.done(stream, &after));
+        self.write(stream_subject(stream), &record, Some(revision)).await.map(drop)
     }
 
     /// The record of a stream and its revision. A record about an earlier stream with the same name counts as empty.

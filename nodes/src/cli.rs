@@ -29,7 +29,7 @@ mod view;
 use application::parse_var;
 
 pub use access::{AccessVerb, CheckArguments, KeyVerb};
-pub use aggregate::Aggregate;
+pub use aggregate::{Aggregate, EraseAggregate};
 pub use application::ApplicationArguments;
 pub use audit::Audit;
 pub use bench::{Bench, BenchBrokerArguments, BenchEffects, BenchSagaArguments, Durability};

@@ -152,6 +152,7 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::CONSUMER_TRUST_STREAM_END, 184_455_985_533_052),
     (faults::DEFERRED_TIMER_OVERTAKES, 197),
     (faults::SAGA_TIMER_KEEPS_GRACE, 19_462),
+    (faults::SAGA_IGNORES_NEXT_RUN, 13_925),
 ];
 
 const fn mutant(
@@ -314,6 +315,7 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(faults::CONSUMER_TRUST_STREAM_END, Scenario::Everything, 500, &[invariants::TIME_1]),
     of_club(faults::DEFERRED_TIMER_OVERTAKES, Scenario::Everything, 500, &[invariants::TIME_1]),
     of_club(faults::SAGA_TIMER_KEEPS_GRACE, Scenario::Calm, 500, &[invariants::SAGA_18]),
+    of_club(faults::SAGA_IGNORES_NEXT_RUN, Scenario::Network, 500, &[invariants::SAGA_18]),
     of_club(faults::SAGA_LATE_COMES_FIRST, Scenario::Calm, 500, &[invariants::TIME_2]),
     of_club(faults::SAGA_OLD_OUTCOME_IS_NEW, Scenario::Calm, 500, &[invariants::SAGA_17]),
     of_club(faults::SAGA_TRUSTS_OLD_TIMER, Scenario::Calm, 500, &[invariants::SAGA_18]),

@@ -62,6 +62,7 @@ fn fill(store: &mut MemoryStore, tenant_name: &str) {
     put(Table::Command, aggregate::keys::command(&tenant_id, &name, &id, &command), b"x");
     put(Table::Refusal, aggregate::keys::command(&tenant_id, &name, &id, &command), b"x");
     put(Table::Refusal, aggregate::keys::aggregate(&tenant_id, &name, &id), b"x");
+    put(Table::Erasure, format!("erased:{}:order:o-1", tenant_id.token()).into_bytes(), b"");
     put(Table::View, projection::keys::view(&tenant_id, &name, &id), b"x");
     put(
         Table::ViewIndex,

@@ -217,8 +217,15 @@ pub(super) async fn overwrite(
         next = message.seq + 1;
         let which = json!({ "seq": message.seq });
         let answer = broker.api::<Value>(&format!("STREAM.MSG.DELETE.{stream}"), &which).await;
-        result_of("to delete a message", answer)?;
-        deleted += 1;
+        let Err(error) = result_of("to delete a message", answer) else {
+            deleted += 1;
+            continue;
+        };
+
+        // Another process may have deleted it.
+        if !matches!(broker.message(stream, MessageSelector::At(message.seq)).await, ApiAnswer::Ok(None)) {
+            return Err(error);
+        }
     }
 }
 

@@ -272,7 +272,8 @@ impl SimClient {
     pub(crate) fn consumer(&mut self, index: ConsumerIndex, output: ConsumerOutput) -> Option<Outgoing> {
         match output {
             ConsumerOutput::Inspect { token, stream, consumer, look_at, tenants, losses } => {
-                let inspect = Inspect { consumer: Some(consumer), tenants, look_at, losses };
+                let inspect =
+                    Inspect { consumer: Some(consumer), tenants, look_at, losses, ..Inspect::default() };
                 Some(self.inspect(index, token, stream, inspect))
             }
             ConsumerOutput::Position { token, stream, consumer } => {

@@ -191,3 +191,13 @@ test("the form fills in a schema, and missing events are accepted", async ({ pag
   await expect(page.locator("pre").first()).toContainText('"balance": "2.00"');
   expect(system.shell(line).output).toContain("already accepted");
 });
+
+test("an aggregate is erased", async ({ page, system }) => {
+  cpSync(join(ROOT, "examples/bank"), system.app, { recursive: true });
+  await system.dev();
+  await system.command("acme", "account.open", "a-1", { owner: "anna" });
+  await page.goto(`${system.url}/console/#/aggregate?tenant=acme&type=account&id=a-1`);
+  const line = await act(page, page, "aggregate erase", "It is erased");
+  await expect(page.getByRole("main")).toContainText("It was erased, and refuses all commands");
+  expect(system.shell(line).output).toContain("its earlier events are deleted");
+});

@@ -1,7 +1,7 @@
 //! The arguments of `cloudlysis aggregate`.
 
 use super::{NodeArguments, ReasonArgument};
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub enum Aggregate {
@@ -32,4 +32,30 @@ pub enum Aggregate {
         #[command(flatten)]
         because: ReasonArgument,
     },
+    /// Erase an aggregate: delete its events, its state, its rows in views, and its data in finished sagas.
+    ///
+    /// The exit code is 6 if the deletion has not finished in time; it continues by itself. Instances that are still open are listed.
+    Erase(EraseAggregate),
+}
+
+#[derive(Debug, Args)]
+pub struct EraseAggregate {
+    #[command(flatten)]
+    pub node: NodeArguments,
+    /// Type of the aggregate.
+    #[arg(value_name = "TYPE")]
+    pub kind: String,
+    /// Id of the aggregate.
+    pub id: String,
+    /// Reason for the erasure.
+    ///
+    /// It is stored forever, so it must not contain personal data.
+    #[arg(long)]
+    pub reason: String,
+    /// Confirm the erasure: it cannot be undone, and the id cannot be used again.
+    #[arg(long, required = true)]
+    pub yes: bool,
+    /// How long to wait for the deletion, in seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(..=3_600))]
+    pub wait: u64,
 }

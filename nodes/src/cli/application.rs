@@ -34,7 +34,14 @@ impl ApplicationArguments {
             explicit: self.vars.iter().cloned().collect(),
             environment: from_environment.collect(),
             zones: self.time_zones.zones.clone(),
+            shows_values: false,
         }
+    }
+
+    /// The same for tests and simulations.
+    #[must_use]
+    pub fn overrides_for_tests(&self) -> Overrides {
+        Overrides { shows_values: true, ..self.overrides() }
     }
 }
 

@@ -17,12 +17,16 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 62] = [
+const JSON: [(&str, &str); 63] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     (
+        "aggregate erase",
+        "`changed`, `stream_seq`, `finished`, `messages_left`, `waits_for`, `instances`, `blocked_views`, `still_holds`",
+    ),
+    (
         "aggregate show",
-        "`aggregate`, `id`, `tenant_id`, `version`, `stream_seq`, `state`, `problem`, `has_gap`",
+        "`aggregate`, `id`, `tenant_id`, `version`, `stream_seq`, `state`, `is_erased`, `problem`, `has_gap`",
     ),
     ("audit effects", "`counts` (effect → verdict → number), `doubtful` (effects), `stream`"),
     (

@@ -1,10 +1,12 @@
-//! `cloudlysis aggregate`: shows and repairs aggregates through `/admin` of a running node.
+//! `cloudlysis aggregate`: shows, repairs and erases aggregates through `/admin` of a running node.
+
+mod erase;
 
 use super::answer::Answer;
 use super::request::call;
 use super::{VerbError, print};
 use crate::cli::{Aggregate, ReasonArgument};
-use cloudlysis_backends::admin::messages::aggregates::{AcceptGapBody, GapAccepted, ShownAggregate};
+use cloudlysis_backends::admin::messages::aggregates::{GapAccepted, ReasonBody, ShownAggregate};
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::wire::id::EntityId;
 
@@ -19,8 +21,9 @@ pub(super) async fn run(command: Aggregate) -> Result<(), VerbError> {
                 return Err(VerbError::IncompleteState { problem });
             }
         }
+        Aggregate::Erase(arguments) => erase::run(&arguments).await?,
         Aggregate::AcceptGap { node, kind, id, because: ReasonArgument { reason } } => {
-            let body = AcceptGapBody { reason };
+            let body = ReasonBody { reason };
             let accepted: Answer<GapAccepted> =
                 call(&node, Operation::AggregateAcceptGap, &[&kind, &id], &body).await?;
             accepted.print(&node, |GapAccepted { changed }| {

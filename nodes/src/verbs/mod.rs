@@ -208,6 +208,12 @@ pub enum VerbError {
          their progress"
     )]
     Unfinished { nodes: usize },
+    #[error("the erasure has not finished: it continues by itself; repeat the command to see its progress")]
+    StillErasing,
+    #[error(
+        "a view still has rows of the aggregate: `dlq ls` shows the cause; correct it, and replay the dead letter"
+    )]
+    ErasureBlocked,
     #[error("{0}")]
     Request(#[from] RequestError),
     /// The application refused a command, or the aggregate has another version than expected.
@@ -279,8 +285,8 @@ impl VerbError {
             Self::Request(error) => error.exit_code(),
             Self::UnknownTenant { .. } => exit::NOT_FOUND,
             Self::InvalidTenant { .. } | Self::Reason(_) | Self::PayloadFile { .. } => exit::INVALID,
-            Self::TenantErased { .. } | Self::Refused { .. } => exit::CONFLICT,
-            Self::Unfinished { .. } => exit::UNAVAILABLE,
+            Self::TenantErased { .. } | Self::Refused { .. } | Self::ErasureBlocked => exit::CONFLICT,
+            Self::Unfinished { .. } | Self::StillErasing => exit::UNAVAILABLE,
             Self::Erasure(error) => match error {
                 ErasureError::NoAnswer => exit::UNAVAILABLE,
                 ErasureError::StillPublished(_) | ErasureError::TooMany => exit::CONFLICT,

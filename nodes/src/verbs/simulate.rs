@@ -77,7 +77,7 @@ impl Loaded {
     }
 
     fn of(manifests: Vec<SourceFile>, arguments: &SimulateArguments) -> Result<Self, ApplicationError> {
-        let (app, _) = application::load_files(&manifests, &arguments.application.overrides())?;
+        let (app, _) = application::load_files(&manifests, &arguments.application.overrides_for_tests())?;
         Ok(Self { app: Arc::new(app), manifests })
     }
 

@@ -38,7 +38,7 @@ pub(super) async fn run(arguments: &TestArguments) -> Result<(), VerbError> {
 fn run_once(arguments: &TestArguments) -> Result<(), VerbError> {
     let began_at = Clock::default().now().wall;
     let application = &arguments.application;
-    let suite = match test_suite::load_tests(&application.app_dir, &application.overrides()) {
+    let suite = match test_suite::load_tests(&application.app_dir, &application.overrides_for_tests()) {
         Ok(suite) => suite,
         Err(error) => {
             if arguments.json {

@@ -37,6 +37,7 @@
 //! | [`partitions`] | tenants in two partitions |
 //! | [`tenant_shares`] | tenants that need much of the event stream or of the processor time |
 //! | [`erasing`] | erasing a tenant |
+//! | [`erased_aggregates`] | erasing one aggregate |
 //! | [`access`] | the gateway: callers, roles, TLS, limits and the audit log |
 //! | [`token`] | the admin token |
 //! | [`credentials`] | credentials for the broker, which are never printed |
@@ -76,6 +77,7 @@ mod deep_expressions;
 mod doctor;
 mod documentation;
 mod drain;
+mod erased_aggregates;
 mod erasing;
 mod foreign_data;
 mod ids;
@@ -155,4 +157,9 @@ async fn commands_and_queries_work_on_the_command_line() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_without_an_answer_is_repeated_and_carried_out_once() {
     client_verbs::a_command_without_an_answer_is_repeated_and_carried_out_once(World::without_broker()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_file_has_the_address_of_a_person_who_was_erased_under_load_and_over_a_kill() {
+    erased_aggregates::no_file_has_an_erased_address(World::without_broker()).await;
 }

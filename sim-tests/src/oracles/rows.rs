@@ -104,6 +104,7 @@ impl Rows {
                 | Table::JsMessage
                 | Table::JsConsumer
                 | Table::JsIndex
+                | Table::Erasure
                 | Table::JsSchedule => {}
             }
         }

@@ -5,7 +5,7 @@
 
 use crate::halt::Halt;
 use crate::marks::{Mark, MarkCounts};
-use crate::store::{ReadTxn, Table, Write, WriteBatch};
+use crate::store::{ERASED_AT, ReadTxn, Table, Write, WriteBatch};
 use crate::time::{Mono, Now};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
@@ -171,6 +171,12 @@ impl<'a, I, O> Cx<'a, I, O> {
     /// Stages a removal.
     pub fn delete(&mut self, table: Table, key: &[u8]) {
         self.writes.delete(table, key);
+    }
+
+    /// Asks the store to leave no copy on disk of what was deleted or replaced so far.
+    pub fn remove_copies(&mut self, now: Now) {
+        let stamp = [now.wall.as_ms().to_be_bytes(), now.mono.as_ns().to_be_bytes()].concat();
+        self.put(Table::Meta, ERASED_AT, &stamp);
     }
 
     /// Requests an output. It is released only after the commit.

@@ -24,6 +24,9 @@ pub const VALUE_BYTES_MAX: usize = 4 << 20;
 /// which they were written. A store can use that to fill its pages.
 pub const COMPRESSED: u8 = 1;
 
+/// The key of the row in `meta` that changes whenever erased data is deleted. Then a store on disk rewrites its files.
+pub const ERASED_AT: &[u8] = b"erased_at";
+
 /// Called with the key and value of each row of a scan; `Break` ends the scan.
 pub type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 

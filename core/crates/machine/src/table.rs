@@ -95,6 +95,8 @@ tables! {
     ViewIndex = "view_index",
     /// Stream, run and part → the subjects and sizes of older messages (NATS server).
     JsIndex = "js_index",
+    /// Erased aggregate → its events are still searched for; with a saga instance → that instance still has its data.
+    Erasure = "erasure",
 }
 
 impl fmt::Display for Table {

@@ -21,6 +21,7 @@
 //! - Full segments can be compressed in the background (`compressor`). Positions in the log stay the same.
 //! - `reclaim` limits the disk space. Space can be preallocated, so that a sync does not need the journal of the file
 //!   system.
+//! - The bytes of erased rows are removed in the background (`erased`).
 //!
 //! After a failed write or sync, the store is unusable until [`LogStore::revive`] succeeds. A full disk does not make
 //! it unusable if the incomplete record could be cut off.
@@ -33,6 +34,7 @@ mod cache;
 mod checkpoint;
 mod checkpointer;
 mod compressor;
+mod erased;
 mod evidence;
 mod fields;
 mod format;
@@ -60,6 +62,7 @@ use checkpointer::{Checkpointer, Skipped};
 use cloudlysis_local::store;
 use cloudlysis_machine::{Store, StoreError};
 use compressor::Compressor;
+use erased::Erased;
 use format::{Seal, StoreId};
 use index::Index;
 use reclaim::Reclaim;
@@ -88,6 +91,7 @@ pub struct LogStore {
     cache: RefCell<Cache>,
     syncer: Syncer,
     reclaim: Reclaim,
+    erased: Erased,
     checkpointer: Checkpointer,
     compressor: Compressor,
     /// The last written sync mark: everything before this position is on disk.
@@ -166,6 +170,7 @@ impl LogStore {
             cache: RefCell::new(Cache::new(written_bytes_max, read_bytes_max)),
             syncer,
             reclaim: Reclaim::new(first),
+            erased: Erased::default(),
             checkpointer,
             compressor,
             last_mark: synced,

@@ -165,7 +165,7 @@ impl LogStore {
     }
 
     /// Begins a new segment.
-    fn rotate(&mut self) -> Result<(), StoreError> {
+    pub(super) fn rotate(&mut self) -> Result<(), StoreError> {
         match self.segments.create(self.store_id, self.reclaim.first) {
             Ok(()) => {
                 self.syncer.names_changed();
@@ -221,15 +221,16 @@ impl LogStore {
         self.reclaim.retired.iter().map(bytes).sum()
     }
 
-    /// Returns whether the log is so large that rows should be moved.
+    /// Returns whether the log is so large that rows should be moved, or its oldest segment has erased rows.
     fn should_move_rows(&self) -> bool {
         let slack = SLACK_SEGMENTS * u64::from(self.options.limits.segment_bytes);
         let remaining = self.segments.bytes() - self.retired_bytes();
-        remaining > 2 * self.segments.live_bytes() + slack && self.oldest() < self.segments.last()
+        let is_large = remaining > 2 * self.segments.live_bytes() + slack;
+        (is_large || self.erased.is_in(self.oldest())) && self.oldest() < self.segments.last()
     }
 
     /// Scans this many bytes of the oldest segment, and appends its live rows to the log again.
-    fn move_rows(&mut self, bytes: u64) -> Result<(), StoreError> {
+    pub(super) fn move_rows(&mut self, bytes: u64) -> Result<(), StoreError> {
         if !self.should_move_rows() {
             return Ok(());
         }

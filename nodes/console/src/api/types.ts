@@ -210,6 +210,7 @@ export type EventRecord = {
 export interface Aggregate {
   version: number;
   state: unknown;
+  is_erased: boolean;
   problem: string | null;
   has_gap: boolean;
 }

@@ -109,9 +109,26 @@ function State({ tenant, type, id }: { tenant: string; type: string; id: string 
       return changed ? "It continues without the missing events." : "No events are missing.";
     },
   };
+  const erase: Action = {
+    label: "Erase",
+    description: `${type} ${id} loses its events, its rows in views, and its data in sagas. This cannot be undone. The reason is stored forever.`,
+    target: { tenant },
+    rights: ["aggregate.erase"],
+    isDestructive: true,
+    fields: [REASON],
+    command: (value) => ({
+      verb: "aggregate erase",
+      arguments: [type, id],
+      options: { reason: value("reason"), yes: true },
+    }),
+    run: async (value) => {
+      await post([...path, "erase"], { reason: value("reason") }, { tenant });
+      return "It is erased. The nodes delete its data now; the command shows what is left.";
+    },
+  };
   return (
     <Loaded of={shown}>
-      {({ version, state, problem, has_gap }) => (
+      {({ version, state, is_erased, problem, has_gap }) => (
         <>
           {problem && (
             <Notice tone="bad">
@@ -122,7 +139,8 @@ function State({ tenant, type, id }: { tenant: string; type: string; id: string 
             </Notice>
           )}
           <h2>State at version {version}</h2>
-          <Json value={state} />
+          {is_erased ? <p class="empty">It was erased, and refuses all commands.</p> : <Json value={state} />}
+          <Actions of={[!is_erased && erase]} />
         </>
       )}
     </Loaded>

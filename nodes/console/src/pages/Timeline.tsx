@@ -100,7 +100,8 @@ export function Steps({ timeline, tenant, now }: { timeline: Timeline; tenant: s
       </div>
       {truncated && (
         <Notice tone="warning">
-          Steps may be missing: a full history keeps its first and its newest steps, and very old instances have none.
+          Steps may be missing: a full history keeps its first and its newest steps. A recovery or an erasure removes
+          steps too, and very old instances have none.
         </Notice>
       )}
       {found.length === 0 && <p class="empty">No step matches.</p>}

@@ -1,5 +1,6 @@
 //! The aggregate node: performs the outputs of its machine, and accepts commands over gRPC.
 
+pub mod erasure;
 pub(crate) mod load;
 pub mod share;
 pub mod unknown;
@@ -17,6 +18,7 @@ use cloudlysis_core::source::exact;
 use cloudlysis_core::wire::answer::publish_outcome;
 use cloudlysis_core::wire::context::{Context, TraceParent};
 use cloudlysis_core::wire::envelope::{Command, PAYLOAD_BYTES_MAX};
+use cloudlysis_core::wire::headers::AGGREGATE_ERASED;
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::precondition::{Precondition, VERSIONS_MAX, Versions};
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -124,7 +126,7 @@ impl Adapter<Aggregate> for AggregateAdapter {
         match output {
             Output::Inspect { token, look_at, losses } => {
                 self.spawn_and_report(async move {
-                    let request = Inspect { look_at, losses, ..Inspect::default() };
+                    let request = Inspect { look_at, losses, losses_if_missing: true, ..Inspect::default() };
                     let outcome = inspect(&broker, PlatformStream::AggregateEvents, request).await;
                     Input::Inspected { token, outcome }
                 });
@@ -138,6 +140,12 @@ impl Adapter<Aggregate> for AggregateAdapter {
             Output::Append { token, subject, headers, payload } => {
                 let span = traces::publish(&subject, &headers);
                 self.spawn_and_report(async move {
+                    if headers.get(AGGREGATE_ERASED).is_some()
+                        && let Err(outcome) = erasure::request(&broker, &subject).await
+                    {
+                        return Input::Appended { token, outcome };
+                    }
+
                     let answer = broker.publish(subject, &headers, payload).instrument(span.clone()).await;
                     let outcome = publish_outcome(answer, InjectedFaults::NONE);
                     traces::record_outcome(&span, &outcome);
@@ -162,7 +170,7 @@ impl Adapter<Aggregate> for AggregateAdapter {
     }
 
     fn is_request(input: &Input) -> bool {
-        matches!(input, Input::Commanded { .. } | Input::GapAccepted { .. })
+        matches!(input, Input::Commanded { .. } | Input::GapAccepted { .. } | Input::ErasureRequested { .. })
     }
 
     fn recovered(&mut self, has_answered_all: bool) {
@@ -230,6 +238,11 @@ impl Commands {
     /// Accepts that events of an aggregate are missing. The reply is the same as to a command.
     pub(crate) async fn accept_gap(&self, command: Command, reason: Reason) -> Reply {
         self.call(|request| Input::GapAccepted { request, command, reason }).await
+    }
+
+    /// Erases an aggregate for an operator. The reply is the same as to a command.
+    pub(crate) async fn erase(&self, command: Command, reason: Reason) -> Reply {
+        self.call(|request| Input::ErasureRequested { request, command, reason }).await
     }
 
     /// Sends the input for a new request to the partition, and waits for the reply. If the channel is full, the reply is `Busy`.

@@ -105,13 +105,13 @@ struct ErasureTask {
 }
 
 /// Decides which errors are logged: the first one since the last success. A missing answer is not logged, and does not count.
-#[derive(Default)]
-struct Failures {
+#[derive(Debug, Default)]
+pub struct Failures {
     is_logged: bool,
 }
 
 impl Failures {
-    fn error_to_log(&mut self, result: Result<(), ErasureError>) -> Option<ErasureError> {
+    pub fn error_to_log(&mut self, result: Result<(), ErasureError>) -> Option<ErasureError> {
         match result {
             Ok(()) => {
                 self.is_logged = false;

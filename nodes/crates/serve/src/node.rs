@@ -14,7 +14,7 @@ use cloudlysis_backends::admin::forwarded::{Forwarded, with_caller};
 use cloudlysis_backends::admin::redrive::Redrive;
 use cloudlysis_backends::admin::reload::{Peer, Read, ReloadContext, Reloader};
 use cloudlysis_backends::admin::{self, grpc, http};
-use cloudlysis_backends::aggregate::{Commands, unknown};
+use cloudlysis_backends::aggregate::{Commands, erasure, unknown};
 use cloudlysis_backends::projection::{ProjectionAdapter, Queries, Shared, lag};
 use cloudlysis_backends::runner::{Application, RunnerAdapter, Targets, Watcher};
 use cloudlysis_backends::upstream::Upstream;
@@ -246,6 +246,7 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
 
     let (current, app) = watch::channel(Arc::clone(&common.app));
     tokio::spawn(unknown::follow(common.broker.clone(), app.clone(), store.snapshots()));
+    tokio::spawn(erasure::follow(common.broker.clone(), store.snapshots(), sender.downgrade()));
     let info: Info = Arc::new({
         let app = app.clone();
         let store_id = store.store_id().to_owned();

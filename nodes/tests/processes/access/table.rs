@@ -29,7 +29,7 @@ node.metrics     /metrics
 node.drain       Drain !drain
 node.reload      Reload !reload
 event.show       events events/{seq}
-saga.list        ListSagas sagas
+saga.list        ListSagas sagas erasures/{type}/{id}
 saga.show        ShowSaga {saga}/{id}
 saga.export      ExportSaga ShowSagaTimeline PreviewSagaMigration timeline history migration
 saga.signal      SignalSaga !{signal}
@@ -59,7 +59,8 @@ dlq.select       SelectDeadLetters Unselect !selections !unselect
 dlq.replay       ReplaySelection !replay
 dlq.discard      DiscardSelection SkipDeadLetter !discard !skip
 dlq.edit         EditDeadLetter !edit
-aggregate.show   {type}/{id}
+aggregate.show   aggregate/{type}/{id}
+aggregate.erase  !erase
 aggregate.accept-gap !accept-gap";
 
 const FOR_ALL_TENANTS: [&str; 11] = [

@@ -253,6 +253,9 @@ impl Aggregate {
             next.version -= 1;
         }
         cx.put(Table::Aggregate, &keys::aggregate(&key.tenant, &key.kind, &key.id), &next.encode());
+        if next.is_erased {
+            cx.then(Input::erased(key));
+        }
 
         // A repeated command gets the same answer from this row.
         let Command { name, payload, .. } = &current.pending.command;
@@ -334,6 +337,9 @@ fn append_headers(
     all.append(headers::NATS_MSG_ID, &message_id);
     all.append(headers::COMMAND_FINGERPRINT, &fingerprint.to_string());
     all.append(headers::NATS_EXPECTED_STREAM, PlatformStream::AggregateEvents.name());
+    if message.is_erasure() {
+        all.append(headers::AGGREGATE_ERASED, "true");
+    }
     if !faults.has(faults::AGGREGATE_NO_EXPECTATION) {
         all.append(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, &expected_last_seq.to_string());
     }

@@ -4,12 +4,12 @@ use super::append::NewEvents;
 use super::record::{CommandRow, Record, RecordedRefusal, Refusals, Refused};
 use super::registry::{faults, marks};
 use super::{
-    Aggregate, AggregateKey, CurrentCommand, Input, Output, PendingCommand, Reply, RequestId, Stage, keys,
+    Aggregate, AggregateKey, CurrentCommand, Input, OperatorRequest, Output, PendingCommand, Reply,
+    RequestId, Stage, keys,
 };
 use cloudlysis_consumer::erasure::TENANT_ERASED;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::envelope::Command;
@@ -19,22 +19,23 @@ use cloudlysis_manifest::manifest::AggregateDef;
 use cloudlysis_manifest::program::Gas;
 use cloudlysis_manifest::program::contract::{self, Decision, PROGRAM_FAILED, Refusal};
 use cloudlysis_manifest::program::dag::DagProgram;
+use cloudlysis_manifest::program::payload::FieldError;
 use std::sync::Arc;
 
 /// The code of the answer to a command of an erased tenant.
 pub(super) const ERASED_CODE: &str = "tenant_erased";
 
 impl Aggregate {
-    /// Queues a command, or rejects it at once. With `gap_reason`, it is an operator's request to accept missing events.
+    /// Queues a command, or rejects it at once. With `by_operator`, it only names the aggregate of that request.
     pub(super) fn on_commanded(
         &mut self,
         now: Now,
         request: RequestId,
         command: Command,
-        gap_reason: Option<Reason>,
+        by_operator: Option<OperatorRequest>,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        if let Some(reply) = self.rejection(&command, gap_reason.is_some()) {
+        if let Some(reply) = self.rejection(&command, by_operator.is_some()) {
             cx.emit(Output::Reply { request, reply });
             return Ok(());
         }
@@ -54,18 +55,17 @@ impl Aggregate {
         self.scheduler.command_added(&key.tenant);
         let loading_deadline = now.mono.plus_ms(self.config.limits.loading_ms_max);
         let queue = self.queues.get_or_create(key.clone());
-        queue.waiting.push_back(PendingCommand { request, command, loading_deadline, gap_reason });
+        queue.waiting.push_back(PendingCommand { request, command, loading_deadline, by_operator });
         if queue.current.is_none() { self.start_next(now, &key, cx) } else { Ok(()) }
     }
 
     /// The reply to a command that is invalid, or that the node cannot take now.
-    /// `None` if it may be queued. `accepts_gap` marks the request of an operator to accept missing events, whose command
-    /// name does not matter.
-    fn rejection(&self, command: &Command, accepts_gap: bool) -> Option<Reply> {
+    /// `None` if it may be queued. In the request of an operator, the name of the command does not matter.
+    fn rejection(&self, command: &Command, is_by_operator: bool) -> Option<Reply> {
         let Some(definition) = self.config.definitions.get(&command.aggregate) else {
             return Some(invalid("unknown_aggregate", format!("unknown aggregate `{}`", command.aggregate)));
         };
-        if !accepts_gap && !definition.commands.contains_key(&command.name) {
+        if !is_by_operator && !definition.commands.contains_key(&command.name) {
             let message = format!("aggregate `{}` has no command `{}`", command.aggregate, command.name);
             return Some(invalid("unknown_command", message));
         }
@@ -129,7 +129,7 @@ impl Aggregate {
         }
 
         let has_read_tail = current.has_read_tail;
-        let gap_reason = current.pending.gap_reason.clone();
+        let by_operator = current.pending.by_operator.clone();
         let record = Record::read(key, &definition, self.config.faults, cx.txn())?;
         // If another definition made the row, the event log is read again from its first event (INV-AGG-6).
         if record.is_outdated && !has_read_tail {
@@ -137,9 +137,19 @@ impl Aggregate {
             return Ok(());
         }
 
-        // While events are missing, only an operator's request to accept that gets through (INV-AGG-5).
-        if let Some(reason) = gap_reason {
-            self.accept_gaps(now, key, &definition, record, &reason, cx);
+        if record.is_erased {
+            self.answer_as_erased(key, &record, cx);
+            return Ok(());
+        }
+
+        // While events are missing, only the requests of operators get through (INV-AGG-5).
+        if let Some(request) = by_operator {
+            match request {
+                OperatorRequest::AcceptGaps(reason) => {
+                    self.accept_gaps(now, key, &definition, record, &reason, cx)
+                }
+                OperatorRequest::Erase(reason) => self.erase(now, key, &definition, record, &reason, cx),
+            }
             return Ok(());
         }
         if let Some(after_gaps) = &record.behind {
@@ -255,19 +265,19 @@ impl Aggregate {
         let schemas = &definition.schemas;
         let errors = schemas.commands.get(&command.name).map(|schema| schema.errors(&command.payload));
         if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
-            return Err(Refusal::invalid_payload(errors));
+            return Err(invalid_payload(definition, errors));
         }
 
         let input = command.program_input(now.wall);
         let failed = |detail: String| program_failed(command, Some(program), &detail);
         let decision = contract::decide(program, &record.state, &input, &mut Gas::new(self.config.gas_max))
-            .map_err(|error| failed(error.to_string()))?;
+            .map_err(|error| failed(error.describe(definition.hides_values)))?;
 
         if let Decision::Events(events) = &decision {
-            for event in events {
+            for event in events.iter().filter(|event| !event.is_erasure()) {
                 let errors = schemas.events.get(&event.kind).map(|schema| schema.errors(&event.payload));
                 if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
-                    let detail = Refusal::invalid_payload(errors).message;
+                    let detail = invalid_payload(definition, errors).message;
                     return Err(failed(format!(
                         "event `{}` does not match its schema: {detail}",
                         event.kind
@@ -322,6 +332,19 @@ impl Aggregate {
 
 fn refusal(code: &str, message: &str) -> Refusal {
     Refusal::new(code, message)
+}
+
+/// The refusal of a payload that does not match its schema. It quotes no personal field.
+fn invalid_payload(definition: &AggregateDef, mut errors: Vec<FieldError>) -> Refusal {
+    // The error of the whole payload has no field name, and can quote all fields.
+    let is_personal = |error: &&mut FieldError| {
+        let top_level = error.field.split(['.', '[']).nth(1);
+        definition.personal.iter().any(|name| top_level.is_none_or(|field| field == name))
+    };
+    if definition.hides_values {
+        errors.iter_mut().filter(is_personal).for_each(FieldError::hide_value);
+    }
+    Refusal::invalid_payload(errors)
 }
 
 /// The error for a command if `program` failed on its payload.

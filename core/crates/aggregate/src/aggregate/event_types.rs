@@ -46,7 +46,9 @@ impl Aggregate {
         after_seq: u64,
         cx: &mut Cx<'_, Input, Output>,
     ) {
-        for event in events.iter().filter(|event| event.kind.as_str() != COMMAND_REFUSED) {
+        for event in
+            events.iter().filter(|event| event.kind.as_str() != COMMAND_REFUSED && !event.is_erasure())
+        {
             let event_type = (key.kind.clone(), event.kind.clone());
             if !self.event_types.contains(&event_type) {
                 let row = format!("{PREFIX}{}:{}", key.kind, event.kind);

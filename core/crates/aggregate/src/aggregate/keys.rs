@@ -28,6 +28,11 @@ pub fn command(tenant: &TenantId, kind: &Name, id: &EntityId, command: &CommandI
     compose("command", &[tenant.as_str(), kind.as_str(), id.as_str(), command.as_str()])
 }
 
+/// The common prefix of the [`command`] keys of an aggregate.
+pub(super) fn commands_of(key: &AggregateKey) -> Vec<u8> {
+    [compose("command", &[key.tenant.as_str(), key.kind.as_str(), key.id.as_str()]), vec![b':']].concat()
+}
+
 /// The aggregate to which a key of [`aggregate`] or [`command`] belongs.
 pub(super) fn owner(key: &[u8]) -> Option<AggregateKey> {
     let mut tokens = str::from_utf8(key).ok()?.split(':').skip(1);

@@ -126,6 +126,9 @@ impl Aggregate {
             if let Some(last) = tail.messages.last() {
                 self.record_seen(last.seq, MessageFingerprint::of(&subject(key), &last.payload, None), cx);
             }
+            if record.is_erased {
+                cx.then(Input::erased(key));
+            }
         }
 
         if tail.complete {

@@ -53,11 +53,12 @@
 //! - INV-AGG-11: a failed program or an invalid command is no refusal: it is not recorded, and no saga reacts to it.
 //! - INV-AGG-12: the rows of an aggregate's commands are removed only after its own row (`eviction`).
 //!
-//! Not here: who may send a command, and what it means. Which command starts next: `scheduler`.
+//! Not here: who may send a command, and what it means. Which command starts next: `scheduler`. Erased aggregates: `erase`.
 
 mod append;
 mod bind;
 mod command;
+mod erase;
 mod event_types;
 mod eviction;
 mod gap;
@@ -74,6 +75,7 @@ mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use erase::erasures_applied;
 pub use event_types::known_events;
 pub use inspect::Inspection;
 pub use limits::{CONFLICTS_PER_ATTEMPT, Config, Limits};
@@ -176,6 +178,19 @@ pub enum Input {
         /// Contains the aggregate and the command id; the command's name does not matter.
         command: Command,
         reason: Reason,
+    },
+    /// An operator erases an aggregate. The answer is that of an accepted command.
+    ErasureRequested {
+        request: RequestId,
+        /// Contains the aggregate and the command id; the command's name does not matter.
+        command: Command,
+        reason: Reason,
+    },
+    /// These aggregates are erased.
+    Erased {
+        aggregates: Vec<AggregateKey>,
+        /// The revision of their announcement; `None` if this machine sends it.
+        revision: Option<u64>,
     },
     /// A load was answered.
     Loaded {
@@ -305,8 +320,14 @@ struct PendingCommand {
     command: Command,
     /// If the event log is still being loaded at this time, the caller is told that nothing was done.
     loading_deadline: Mono,
-    /// If set, this is no command: an operator accepts missing events for this reason.
-    gap_reason: Option<Reason>,
+    /// If set, this is no command, and no program runs.
+    by_operator: Option<OperatorRequest>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+enum OperatorRequest {
+    AcceptGaps(Reason),
+    Erase(Reason),
 }
 
 /// The command that an aggregate is processing.
@@ -433,8 +454,12 @@ impl Machine for Aggregate {
         match input {
             Input::Commanded { request, command } => self.on_commanded(now, request, command, None, cx),
             Input::GapAccepted { request, command, reason } => {
-                self.on_commanded(now, request, command, Some(reason), cx)
+                self.on_commanded(now, request, command, Some(OperatorRequest::AcceptGaps(reason)), cx)
             }
+            Input::ErasureRequested { request, command, reason } => {
+                self.on_commanded(now, request, command, Some(OperatorRequest::Erase(reason)), cx)
+            }
+            Input::Erased { aggregates, revision } => self.on_erased(now, &aggregates, revision, cx),
             Input::Loaded { token, outcome } => self.on_loaded(now, token, outcome, cx),
             Input::Appended { token, outcome } => self.on_appended(now, token, outcome, cx),
             Input::Inspected { token, outcome } => self.on_inspected(now, token, outcome, cx),

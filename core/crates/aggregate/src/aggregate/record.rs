@@ -36,6 +36,9 @@ pub struct Record {
     /// The events after missing versions. Earlier releases do not have this field, and stop before the gap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<Box<AfterGaps>>,
+    /// Its last event is `erased`. Then the state is null.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_erased: bool,
     /// Whether the row was made by another fold. Then the event log must be read from its first event before anything is
     /// decided.
     #[serde(skip)]
@@ -96,8 +99,14 @@ pub enum EvolveError {
     #[error("event type `{0}` is not declared by this aggregate")]
     UnknownEvent(Name),
     /// The program failed.
-    #[error("event `{event}`: {error}")]
-    Program { event: Name, error: ProgramError },
+    #[error("event `{event}`: {}", error.describe(*hides_values))]
+    Program { event: Name, error: ProgramError, hides_values: bool },
+}
+
+impl EvolveError {
+    fn of(definition: &AggregateDef, event: &Event, error: ProgramError) -> Self {
+        Self::Program { event: event.kind.clone(), error, hides_values: definition.hides_values }
+    }
 }
 
 impl Record {
@@ -110,6 +119,7 @@ impl Record {
             state: definition.initial_state.clone(),
             fold: definition.fold.clone(),
             behind: None,
+            is_erased: false,
             is_outdated: false,
             size: SizeBound::default(),
         }
@@ -216,15 +226,16 @@ impl Record {
 
     /// Checks the state after the last event of a command against its schema. A replay does not: its events are facts.
     pub(super) fn check_state(&self, definition: &AggregateDef, last: &Event) -> Result<(), EvolveError> {
+        if self.is_erased {
+            return Ok(());
+        }
         let (Some(schema), Some((_, program))) = (&definition.schemas.state, definition.event(&last.kind))
         else {
             return Ok(());
         };
 
         let located = |error: ProgramError| error.at(program.line_of_case(0).map(str::to_owned));
-        schema
-            .check("state", &self.state)
-            .map_err(|error| EvolveError::Program { event: last.kind.clone(), error: located(error) })
+        schema.check("state", &self.state).map_err(|error| EvolveError::of(definition, last, located(error)))
     }
 
     /// Applies all events of the message with this sequence to the [`tip`](Self::tip).
@@ -236,6 +247,11 @@ impl Record {
         gas_max: u64,
         faults: InjectedFaults,
     ) -> Result<(), EvolveError> {
+        // The events before an erasure are missing on purpose.
+        if message.is_erasure() {
+            *self = Self { version: message.version.saturating_sub(1), ..Self::initial(definition) };
+        }
+
         let tip = self.tip();
         for event in &message.events {
             tip.evolve_with(definition, message, event, gas_max, faults)?;
@@ -253,8 +269,13 @@ impl Record {
         gas_max: u64,
         faults: InjectedFaults,
     ) -> Result<(), EvolveError> {
+        if event.is_erasure() {
+            self.is_erased = true;
+            self.state = Value::Null;
+        }
+
         // A recorded refusal counts as a version, but changes no state.
-        if event.kind.as_str() == COMMAND_REFUSED {
+        if self.is_erased || event.kind.as_str() == COMMAND_REFUSED {
             self.version += 1;
             return Ok(());
         }
@@ -263,7 +284,7 @@ impl Record {
             definition.event(&event.kind).ok_or_else(|| EvolveError::UnknownEvent(event.kind.clone()))?;
         let version = self.version + 1;
         let mut gas = Gas::new(gas_max);
-        let failed = |error| EvolveError::Program { event: event.kind.clone(), error };
+        let failed = |error| EvolveError::of(definition, event, error);
 
         let mut input = message.program_input(kind, &event.payload, version);
         if let Some(upcast) = definition.upcasts.get(kind)

@@ -75,7 +75,7 @@ impl CheckpointedConsumer {
                 self.checkpoint.move_to(delivery.stream_seq, AdmittedDelivery::of(delivery).fingerprint);
                 self.stage_checkpoint(cx);
                 cx.emit(Output::Ack { ack });
-                self.check_end_of_past_events(delivery.pending == 0, cx);
+                self.check_end_of_past_events(delivery.pending, cx);
                 Admission::Drop
             }
             DeliveryClass::CaughtUp => self.caught_up(cx),
@@ -150,7 +150,7 @@ impl CheckpointedConsumer {
             None => self.stage_checkpoint(cx),
         }
 
-        self.check_end_of_past_events(self.pending == 0, cx);
+        self.check_end_of_past_events(self.pending, cx);
         Ok(())
     }
 }

@@ -17,7 +17,8 @@
 //! sequence that any owner had seen.
 //!
 //! A new owner first reads all stored events, also those of aggregates that it does not subscribe to otherwise: events
-//! show which commands were carried out.
+//! show which commands were carried out. The last commands of the lost store may be stored only now. So it reads on while
+//! more events have arrived, up to `READ_ON_MAX`.
 //!
 //! Sagas that began under release 0.1.0 have ids that derive from causes. A store that rebuilds sagas must know
 //! which ones, so the metadata of every consumer contains that too.
@@ -38,6 +39,9 @@ use cloudlysis_machine::wire::stream::{
 use cloudlysis_machine::wire::subject::Filter;
 use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;
+
+/// Most events after [`PreviousOwner::stored`] that are read like past events.
+const READ_ON_MAX: u64 = 10_000;
 
 /// What a stream contained when this store replaced a lost one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -183,17 +187,28 @@ impl CheckpointedConsumer {
         }
     }
 
-    /// Called when the checkpoint has advanced, or when there is nothing to read. After the last of the past events, the
-    /// usual filters apply. `is_at_end` says that the broker has no more messages for this consumer.
-    pub(super) fn check_end_of_past_events<I>(&mut self, is_at_end: bool, cx: &mut Cx<'_, I, super::Output>) {
-        let Some(before) = self.before.filter(|before| !before.read) else { return };
-        if is_at_end || self.checkpoint.seq >= before.stored {
-            self.store_previous_owner(PreviousOwner { read: true, ..before }, cx);
+    /// Called when the checkpoint has advanced. `pending` is the number of further messages that the broker has.
+    pub(super) fn check_end_of_past_events<I>(&mut self, pending: u64, cx: &mut Cx<'_, I, super::Output>) {
+        let shows_commands = self.config.stream == PlatformStream::AggregateEvents;
+        let read_on = if shows_commands { READ_ON_MAX } else { 0 };
+        if pending == 0 || self.is_past_stored_by(read_on) {
+            self.end_past_events(cx);
+        }
+    }
 
-            // Only this stream was read with a wider filter. A new binding restores the usual ones.
-            if self.config.stream == PlatformStream::AggregateEvents {
-                self.phase = Phase::Unbound(Unbound::at_once());
-            }
+    /// Whether the checkpoint is at least this far after the last message that was stored at the first binding.
+    pub(super) fn is_past_stored_by(&self, messages: u64) -> bool {
+        self.before.is_some_and(|before| self.checkpoint.seq >= before.stored.saturating_add(messages))
+    }
+
+    /// Records that the past events are read. From now on, the usual filters apply.
+    pub(super) fn end_past_events<I>(&mut self, cx: &mut Cx<'_, I, super::Output>) {
+        let Some(before) = self.before.filter(|before| !before.read) else { return };
+        self.store_previous_owner(PreviousOwner { read: true, ..before }, cx);
+
+        // Only this stream was read with a wider filter. A new binding restores the usual ones.
+        if self.config.stream == PlatformStream::AggregateEvents {
+            self.phase = Phase::Unbound(Unbound::at_once());
         }
     }
 

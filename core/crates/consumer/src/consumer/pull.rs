@@ -204,6 +204,8 @@ impl CheckpointedConsumer {
         bound.record_activity(now);
         // The broker has sent no message since the positioning, so there is none.
         let is_idle = bound.next_consumer_seq == 1;
-        self.check_end_of_past_events(is_idle, cx);
+        if is_idle || self.is_past_stored_by(0) {
+            self.end_past_events(cx);
+        }
     }
 }

@@ -162,6 +162,8 @@ pub struct Inspect {
     pub look_at: Vec<u64>,
     /// Read which messages erasures removed.
     pub losses: bool,
+    /// Read that also if events are missing, so that the erasure of an aggregate interrupts no node.
+    pub losses_if_missing: bool,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -202,6 +204,10 @@ impl Inspection {
         (Self { stream, wanted, facts, reading: InspectionStep::Stream }, Request::StreamInfo(stream))
     }
 
+    fn are_events_missing(&self) -> bool {
+        self.stream == PlatformStream::AggregateEvents && self.facts.extent().missing(self.stream) > 0
+    }
+
     /// Takes in the reply to the last request.
     pub fn on_reply(&mut self, reply: Reply) -> Next<Inspected> {
         match (&mut self.reading, reply) {
@@ -210,7 +216,7 @@ impl Inspection {
                 self.facts.first_seq = info.state.first_seq;
                 self.facts.last_seq = info.state.last_seq;
                 self.facts.messages = info.state.messages;
-                if self.wanted.losses {
+                if self.wanted.losses || (self.wanted.losses_if_missing && self.are_events_missing()) {
                     self.reading = InspectionStep::ErasedMessages;
                     return Next::Send(Request::ErasedMessages(self.stream, self.facts.incarnation.clone()));
                 }

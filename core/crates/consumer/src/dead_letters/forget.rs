@@ -1,5 +1,5 @@
-//! The dead letters of one consumer, which is that of a version of a view: counts its blocked keys, and removes its
-//! messages in steps when the version is removed.
+//! Removes dead letters without applying them: those of a version of a view that is removed, and those of an erased
+//! aggregate.
 //!
 //! If a key is in a selection, its removed messages count as superseded, and the key as released once it has none left.
 
@@ -46,6 +46,33 @@ impl DeadLetters {
             Ok(ControlFlow::Continue(()))
         })?;
 
+        self.remove_first_messages(now, found, cx)?;
+        Ok(messages_max - remaining)
+    }
+
+    /// Removes all dead letters of a key, because their aggregate is erased.
+    ///
+    /// # Errors
+    /// When a row cannot be read.
+    pub fn erase_key<I, O>(
+        &mut self,
+        now: Now,
+        key: &DeadLetterKey,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<(), Halt> {
+        let Some(row) = Self::key_row(cx.txn(), key)? else { return Ok(()) };
+        let messages = row.messages;
+        cx.remove_copies(now);
+        self.remove_first_messages(now, vec![(key.clone(), row, messages)], cx)
+    }
+
+    /// Removes the given number of messages from each key.
+    fn remove_first_messages<I, O>(
+        &mut self,
+        now: Now,
+        found: Vec<(DeadLetterKey, KeyRow, u64)>,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<(), Halt> {
         // A step does not see its own writes, so each group is written once.
         let mut groups = BTreeMap::<String, (u64, u64)>::new();
         for (key, mut row, removed) in found {
@@ -82,6 +109,6 @@ impl DeadLetters {
         for (group, (keys, messages)) in groups {
             remove_from_group(&group, keys, messages, cx)?;
         }
-        Ok(messages_max - remaining)
+        Ok(())
     }
 }

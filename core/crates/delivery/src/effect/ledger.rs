@@ -250,6 +250,12 @@ impl LedgerRow {
         self.failures.push(FailedAttempt { attempt: self.attempts, at, error });
     }
 
+    /// The row without what a service has responded, which can repeat erased data.
+    #[must_use]
+    pub fn encode_without_responses(&self) -> Vec<u8> {
+        Self { last: None, failures: Vec::new(), answer: None, ..self.clone() }.encode()
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         self.encode_short().unwrap_or_else(|| cloudlysis_machine::json::encode(self))
     }

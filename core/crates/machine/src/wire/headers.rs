@@ -20,6 +20,8 @@ pub const TRACE_ID: &str = "trace-id";
 pub const X_CAUSATION_ID: &str = "x-causation-id";
 /// A short hash of the name and payload of the command that caused the events.
 pub const COMMAND_FINGERPRINT: &str = "x-command-fingerprint";
+/// Present on the event that erases its aggregate.
+pub const AGGREGATE_ERASED: &str = "x-aggregate-erased";
 /// The message id, which the broker uses for deduplication.
 pub const NATS_MSG_ID: &str = "Nats-Msg-Id";
 /// The broker stores the message only if this is the last sequence of its subject.

@@ -29,7 +29,7 @@ macro_rules! verbs {
                 match self { $(Self::$verb => $name,)* }
             }
 
-            /// `read` shows no payloads, `inspect` does, `repair` changes data, `manage` changes nodes.
+            /// `read` shows no payloads, `inspect` does, `repair` changes data, `manage` changes nodes, `erase` destroys data.
             #[must_use]
             pub const fn group(self) -> &'static str {
                 match self { $(Self::$verb => $group,)* }
@@ -83,6 +83,7 @@ verbs! {
     EventShow = "event.show", "inspect", TenantOrAll;
     AggregateShow = "aggregate.show", "inspect", Tenant;
     AcceptGap = "aggregate.accept-gap", "repair", Tenant;
+    AggregateErase = "aggregate.erase", "erase", Tenant;
     NodeList = "node.list", "read", Installation;
     NodeInfo = "node.info", "read", Installation;
     NodeMetrics = "node.metrics", "read", Installation;
@@ -100,6 +101,8 @@ impl AdminVerb {
 
     /// The groups, then the verbs.
     pub fn words() -> impl Iterator<Item = &'static str> + Clone {
-        ["read", "inspect", "repair", "manage"].into_iter().chain(Self::ALL.iter().map(|verb| verb.name()))
+        ["read", "inspect", "repair", "manage", "erase"]
+            .into_iter()
+            .chain(Self::ALL.iter().map(|verb| verb.name()))
     }
 }

@@ -15,8 +15,10 @@
 //!     set: { status: placed, sku: = event.payload.sku }
 //! ```
 //!
-//! An event that was renamed lists its former names: see [`renamed`].
+//! An event that was renamed lists its former names: see [`renamed`]. A command can erase its aggregate: see
+//! [`personal`] and [`retention`](super::retention).
 
+use super::personal;
 use super::renamed;
 use super::renamed::Upcast;
 use super::schemas::PayloadSchemas;
@@ -26,7 +28,7 @@ use crate::program::dag::DagProgram;
 use crate::program::reader::{Fields, Reader};
 use crate::program::shared_definitions::{self, UsedDefinitions};
 use crate::source::yaml::{Node, Span, Yaml};
-use cloudlysis_machine::wire::envelope::COMMAND_REFUSED;
+use cloudlysis_machine::wire::envelope::{COMMAND_REFUSED, ERASED};
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -52,6 +54,10 @@ pub struct AggregateDef {
     pub fold: String,
     /// The schemas of payloads and of the state.
     pub schemas: PayloadSchemas,
+    /// The fields of its payloads that contain personal data.
+    pub personal: Vec<String>,
+    /// Whether errors of programs lack their details, because the application has personal fields.
+    pub hides_values: bool,
 }
 
 impl AggregateDef {
@@ -62,6 +68,8 @@ impl AggregateDef {
         let commands_node = fields.required("commands", reader);
         let events_node = fields.required("events", reader);
         let schemas_node = fields.optional("schemas");
+        let personal = personal::read(fields.optional(personal::FIELD), reader);
+        fields.allow(super::retention::FIELD);
         shared_definitions::accept(&mut fields);
         fields.finish(reader);
 
@@ -79,7 +87,18 @@ impl AggregateDef {
 
         let initial_state = initial?.to_json();
         let fold = fold_hash(&initial_state, events_node?, &definitions);
-        Some(Self { name: name?, initial_state, commands, events, renamed, upcasts, fold, schemas })
+        Some(Self {
+            name: name?,
+            initial_state,
+            commands,
+            events,
+            renamed,
+            upcasts,
+            fold,
+            schemas,
+            personal,
+            hides_values: false,
+        })
     }
 
     /// Makes the types of its inputs a part of the [`fold`](Self::fold), after they were inferred.
@@ -90,6 +109,12 @@ impl AggregateDef {
         if let Some(types) = StoredTypes::of_fold(events.chain(upcasts).collect()).to_json() {
             self.fold = derive_hex(&["typed", &self.fold, &types.to_string()]);
         }
+    }
+
+    /// Whether views, sagas and tests can name this event: it is declared, or it is the one that erases an aggregate.
+    #[must_use]
+    pub fn has_event(&self, name: &str) -> bool {
+        name == ERASED || self.events.keys().any(|event| event.as_str() == name)
     }
 
     /// The event type with which a stored event is handled: its current name and its program.

@@ -34,7 +34,7 @@ use crate::source::diagnostic::Diagnostic;
 use crate::source::yaml::{self, Node, Span, first_of};
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A service that the command `dev` starts together with the nodes.
@@ -57,6 +57,8 @@ pub struct App {
     pub aggregates: BTreeMap<Name, Arc<AggregateDef>>,
     pub projections: BTreeMap<Name, Arc<ProjectionDef>>,
     pub sagas: BTreeMap<Name, Arc<SagaDef>>,
+    /// The sagas that stand for the `retention` of an aggregate.
+    pub retentions: BTreeSet<Name>,
     pub effects: BTreeMap<Name, Arc<EffectDef>>,
     pub schedules: BTreeMap<Name, Arc<ScheduleDef>>,
     pub roles: Roles,
@@ -111,6 +113,8 @@ impl App {
         let Manifests { mut parts, shared, roles } =
             Manifests::read(&files, &schema_files, overrides, natives, &mut vars, &mut errors);
 
+        let retentions = parts.add_retentions(&mut errors);
+
         // After an error in the shared definitions no other file was read, so these checks would be wrong.
         if !shared_definitions::have_errors(&errors) {
             vars.check_all_used(&overrides.explicit, header.vars, &mut Reader::new(&main.path, &mut errors));
@@ -120,7 +124,7 @@ impl App {
         let (mut warnings, errors): (Vec<_>, Vec<_>) = errors.into_iter().partition(|entry| entry.is_warning);
         let Some(name) = header.name.filter(|_| errors.is_empty()) else { return Err(errors) };
 
-        let types = parts.link(&overrides.zones, &schema_files, &mut warnings);
+        let types = parts.link(overrides, &schema_files, &mut warnings);
         warnings.sort_by(|a, b| (&a.file, a.span.start).cmp(&(&b.file, b.span.start)));
         warnings.dedup();
 
@@ -130,6 +134,7 @@ impl App {
             aggregates: parts.aggregates.into_defs(),
             projections: parts.projections.into_defs(),
             sagas: parts.sagas.into_defs(),
+            retentions,
             effects: parts.effects.into_defs(),
             natives: natives.clone(),
             schedules: parts.schedules.into_defs(),

@@ -12,13 +12,13 @@ use super::saga::SagaDef;
 use super::schedule::{ROWS_MAX, ScheduleDef, ScheduleTarget};
 use super::trigger::{Trigger, WorkKind, WorkOutcome};
 use super::types::{self, Subject, Types};
-use super::unhandled;
+use super::variables::Overrides;
+use super::{personal, retention, unhandled};
 use crate::program::reader::Reader;
 use crate::source::SourceFile;
 use crate::source::diagnostic::Diagnostic;
 use crate::source::suggest::proposal;
 use crate::source::yaml::{Node, Span, Yaml, first_of};
-use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,13 +47,19 @@ impl<D> Kind<D> {
 
     /// Adds the definition in a file, or only its name if the definition is invalid.
     fn add(&mut self, file: &SourceFile, node: Node, reader: &mut Reader<'_>) {
-        let Some(def) = (self.read)(&node, reader) else { return self.add_invalid(file) };
+        match (self.read)(&node, reader) {
+            Some(def) => self.insert(&file.path, node, def, reader),
+            None => self.add_invalid(file),
+        }
+    }
+
+    fn insert(&mut self, path: &str, node: Node, def: D, reader: &mut Reader<'_>) {
         let name = (self.name)(&def).clone();
         if let Some((other, _, _)) = self.defs.get(&name) {
             reader.error(first_of(&node), format!("`{name}` is already defined in {other}"), None);
             return;
         }
-        self.defs.insert(name, (file.path.clone(), node, def));
+        self.defs.insert(name, (path.to_owned(), node, def));
     }
 
     /// Handles an invalid file: guesses the name of its definition from the file name and from the line with the name field.
@@ -71,6 +77,10 @@ impl<D> Kind<D> {
     }
 
     /// Each definition with the path of its file and its YAML.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&str, &Node, &D)> {
+        self.defs.values().map(|(file, node, def)| (file.as_str(), node, def))
+    }
+
     pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = (&str, &Node, &mut D)> {
         self.defs.values_mut().map(|(file, node, def)| (file.as_str(), &*node, def))
     }
@@ -130,16 +140,36 @@ impl Parts {
         }
     }
 
+    /// Adds a saga for each aggregate that has a retention. Returns their names.
+    pub(super) fn add_retentions(&mut self, errors: &mut Vec<Diagnostic>) -> BTreeSet<Name> {
+        let mut names = BTreeSet::new();
+        for (file, node, def) in self.aggregates.entries() {
+            let reader = &mut Reader::new(file, errors);
+            let saga = node.field(retention::FIELD).and_then(|section| retention::saga(section, def, reader));
+            if let Some((manifest, saga)) = saga {
+                names.insert(saga.name.clone());
+                self.sagas.insert(file, manifest, saga, reader);
+            }
+        }
+        names
+    }
+
     /// Gives the definitions what they need of each other: the types of their inputs, and the former names of events. Their
     /// hashes are complete after this. The references between them must be valid.
     pub(super) fn link(
         &mut self,
-        zones: &Zones,
+        overrides: &Overrides,
         schema_files: &Arc<BTreeMap<String, Value>>,
         warnings: &mut Vec<Diagnostic>,
     ) -> Types {
-        let types = types::infer(self, zones, warnings);
-        self.aggregates.entries_mut().for_each(|(_, _, def)| def.add_types_to_hash());
+        let types = types::infer(self, &overrides.zones, warnings);
+        personal::check(self, &types, warnings);
+
+        let has_personal_fields = self.aggregates.defs().any(|def| !def.personal.is_empty());
+        for (_, _, def) in self.aggregates.entries_mut() {
+            def.add_types_to_hash();
+            def.hides_values = has_personal_fields && !overrides.shows_values;
+        }
 
         let names = EventNames::of(self.aggregates.defs().map(|def| (&def.name, def)));
         for (file, node, def) in self.projections.entries_mut() {
@@ -305,7 +335,7 @@ impl Parts {
         match saga.works.get(work) {
             Some((WorkKind::Command { aggregate, command }, _)) => {
                 let program = self.aggregates.get(aggregate).and_then(|def| def.commands.get(command));
-                program.is_some_and(|program| !program.always_has_section("events"))
+                program.is_some_and(|program| !program.always_has_one_of(&["events", "erase"]))
             }
             Some((WorkKind::Effect { .. }, _)) => true,
             None => false,
@@ -330,7 +360,7 @@ impl Parts {
                 Some("use the new name: it includes the old events".to_owned()),
             );
         }
-        if !def.events.contains_key(event) {
+        if !def.has_event(event.as_str()) {
             let message = format!("`{aggregate}` has no event `{event}`");
             report_unknown(message, event, def.events.keys(), span, reader);
         }

@@ -24,6 +24,7 @@ use crate::program::{Expected, Reads};
 use crate::query::{Field, SortField, index, parse};
 use crate::source::yaml::Node;
 use cloudlysis_machine::calendar::Zones;
+use cloudlysis_machine::wire::envelope::ERASED;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -80,6 +81,18 @@ pub struct ProjectionSource {
     pub view_id: Expression,
     /// The program that computes the new content of the row.
     pub project: DagProgram,
+}
+
+impl ProjectionSource {
+    /// Whether its row has the id of the aggregate.
+    pub(super) fn has_aggregate_id(&self) -> bool {
+        self.view_id.path().is_some_and(|path| path == ["event", "aggregate_id"])
+    }
+
+    /// Whether the items of `for_each` may come from this field of the payload.
+    pub(super) fn has_items_of(&self, field: &str) -> bool {
+        self.for_each.as_ref().is_some_and(|list| list.reads.touches(&["event", "payload", field]))
+    }
 }
 
 impl ProjectionDef {
@@ -233,6 +246,16 @@ impl ProjectionDef {
         let on = |event: &Name| self.on.get(&(aggregate.clone(), event.clone()));
         let event = self.names.known(aggregate, stored, |event| on(event).is_some())?;
         Some((event, on(event)?))
+    }
+
+    /// Whether the erasure of an aggregate of this type removes the row with its id. It does not if the view reacts to the
+    /// erasure, or if that row may be the one of an aggregate of another type.
+    #[must_use]
+    pub fn loses_row_of(&self, aggregate: &Name) -> bool {
+        let by_id =
+            || self.on.iter().filter(|(_, source)| source.has_aggregate_id()).map(|((kind, _), _)| kind);
+        let reacts = self.on.keys().any(|(kind, event)| kind == aggregate && event.as_str() == ERASED);
+        !reacts && by_id().next().is_some() && by_id().all(|kind| kind == aggregate)
     }
 
     /// The aggregate types whose events the view uses, without duplicates.

@@ -171,6 +171,8 @@ pub(super) fn check(
 pub struct EventNames {
     current: Arc<BTreeMap<(Name, Name), Name>>,
     upcasts: Arc<BTreeMap<(Name, Name), Upcast>>,
+    /// See [`AggregateDef::hides_values`]. It is here because earlier definitions get it from those of today.
+    pub hides_values: bool,
 }
 
 /// [`EventNames`] as they are stored with a version of a view.
@@ -184,13 +186,15 @@ impl EventNames {
     pub(super) fn of<'a>(aggregates: impl Iterator<Item = (&'a Name, &'a AggregateDef)>) -> Self {
         let mut current = BTreeMap::new();
         let mut upcasts = BTreeMap::new();
+        let mut hides_values = false;
         for (kind, def) in aggregates {
+            hides_values |= def.hides_values;
             let renamed = def.renamed.iter();
             current.extend(renamed.map(|(former, name)| ((kind.clone(), former.clone()), name.clone())));
             let converted = def.upcasts.iter();
             upcasts.extend(converted.map(|(event, upcast)| ((kind.clone(), event.clone()), upcast.clone())));
         }
-        Self { current: Arc::new(current), upcasts: Arc::new(upcasts) }
+        Self { current: Arc::new(current), upcasts: Arc::new(upcasts), hides_values }
     }
 
     /// The form in which they are stored.
@@ -208,12 +212,18 @@ impl EventNames {
         for (key, source) in &stored.upcasts {
             upcasts.insert(key.clone(), Upcast::of_stored(source, zones)?);
         }
-        Some(Self { current: Arc::new(stored.current.iter().cloned().collect()), upcasts: Arc::new(upcasts) })
+        Some(Self {
+            current: Arc::new(stored.current.iter().cloned().collect()),
+            upcasts: Arc::new(upcasts),
+            hides_values: false,
+        })
     }
 
     /// Lets an earlier definition receive its events under the names that they have got since. `uses` says whether it
     /// contains an event.
     pub(super) fn with_later_names(mut self, today: &Self, uses: impl Fn(&Name, &Name) -> bool) -> Self {
+        self.hides_values = today.hides_values;
+
         let own_names = Arc::make_mut(&mut self.current);
         // `own` is the name that the definition uses, and is a former name today. Map the other names of the event to it.
         for ((kind, own), current) in today.current.iter().filter(|((kind, former), _)| uses(kind, former)) {
@@ -256,6 +266,7 @@ impl EventNames {
         Self {
             current: Arc::new(current.map(|(key, name)| (key.clone(), name.clone())).collect()),
             upcasts: Arc::new(upcasts.map(|(key, upcast)| (key.clone(), upcast.clone())).collect()),
+            hides_values: self.hides_values,
         }
     }
 

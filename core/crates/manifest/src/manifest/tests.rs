@@ -3,6 +3,7 @@
 mod addresses;
 mod definitions;
 mod documented;
+mod erasure;
 mod json_schema;
 mod refused;
 mod schedules;

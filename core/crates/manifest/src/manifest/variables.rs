@@ -27,6 +27,8 @@ pub struct Overrides {
     pub environment: BTreeMap<String, String>,
     /// The time zones that schedules may use.
     pub zones: Zones,
+    /// Errors have their details although the application has personal fields. This is for tests, whose data is invented.
+    pub shows_values: bool,
 }
 
 /// The variables of an application, while its files are read.

@@ -9,7 +9,7 @@ use super::payload::FieldError;
 use super::{Gas, Inputs, Program, ProgramError};
 use cloudlysis_machine::json::{OUTPUT_DEPTH_MAX, is_deeper_than};
 use cloudlysis_machine::time::Wall;
-use cloudlysis_machine::wire::envelope::{Event, PAYLOAD_BYTES_MAX};
+use cloudlysis_machine::wire::envelope::{AGGREGATE_ERASED, Event, PAYLOAD_BYTES_MAX, is_erasure};
 use cloudlysis_machine::wire::id::{EntityId, Name};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -40,10 +40,10 @@ pub(super) fn items_max(section: &str) -> Option<usize> {
     }
 }
 
-/// `decide {state, command} → {events | refusal}`.
+/// `decide {state, command} → {events | refusal | erase}`.
 pub const DECIDE: Contract = Contract {
     inputs: &["state", "command"],
-    sections: &[Section::Template("events"), Section::Template("refusal")],
+    sections: &[Section::Template("events"), Section::Template("refusal"), Section::Expression("erase")],
 };
 
 /// `evolve {state, event} → {state}`; `set` replaces single fields.
@@ -320,7 +320,10 @@ fn decision(sections: &mut Map<String, Value>) -> Result<Decision, ProgramError>
         payload: Value,
     }
 
+    let erases = take_flag(sections, "erase")?;
     match (sections.remove("events"), sections.remove("refusal")) {
+        (None, None) if erases => Ok(Decision::Events(vec![Event::erasure(None)])),
+        _ if erases => Err(invalid_output("`erase` cannot be used with `events` or `refusal`")),
         (Some(events), None) => {
             let emitted: Vec<Emitted> = serde_json::from_value(events)
                 .map_err(|error| invalid_output(format!("`events`: {error}")))?;
@@ -332,6 +335,9 @@ fn decision(sections: &mut Map<String, Value>) -> Result<Decision, ProgramError>
             }
 
             let events = emitted.into_iter().map(|emitted| {
+                if is_erasure(emitted.kind.as_str(), &emitted.payload) {
+                    return Err(invalid_output(format!("the field `{AGGREGATE_ERASED}` is reserved")));
+                }
                 let payload = bounded(emitted.payload, "the payload of an event", PAYLOAD_BYTES_MAX)?;
                 Ok(Event { kind: emitted.kind, payload })
             });

@@ -17,12 +17,14 @@
 //! contract. If no case applies, the output is empty.
 
 mod condition;
+mod copies;
 mod in_place;
 mod infer;
 mod run;
 mod single;
 
 pub use condition::{Condition, NamedValues};
+pub(crate) use copies::Copied;
 pub use in_place::SizeBound;
 pub use infer::Written;
 pub use single::{Expression, ValueTemplate};
@@ -264,11 +266,11 @@ impl DagProgram {
         self.cases.iter().filter(|case| case.has_section(section)).count()
     }
 
-    /// Whether at least one case applies to every input, and all cases have this output section.
+    /// Whether at least one case applies to every input, and each case has one of these output sections.
     #[must_use]
-    pub fn always_has_section(&self, section: &str) -> bool {
+    pub fn always_has_one_of(&self, sections: &[&str]) -> bool {
         self.cases.iter().any(|case| case.when.is_none())
-            && self.cases.iter().all(|case| case.has_section(section))
+            && self.cases.iter().all(|case| sections.iter().any(|section| case.has_section(section)))
     }
 }
 
@@ -417,6 +419,15 @@ fn compile_case(
         let help = "write two cases, the first one with `when`".to_owned();
         let message = "`events` and `refusal` cannot be used together: a command has one result".to_owned();
         reader.error_if_new(first_of(node), message, Some(help));
+    }
+
+    if has("erase") && (has("events") || has("refusal")) {
+        let help = "write two cases, the first one with `when`".to_owned();
+        reader.error(
+            first_of(node),
+            "`erase` cannot be used with `events` or `refusal`".to_owned(),
+            Some(help),
+        );
     }
 
     let when_variables: Vec<&str> = when.iter().flat_map(Expr::variables).collect();

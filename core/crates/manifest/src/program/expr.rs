@@ -145,6 +145,11 @@ impl Expr {
         &self.compiled.parsed.root
     }
 
+    /// Whether it is the constant `true`.
+    pub(super) fn is_true(&self) -> bool {
+        self.compiled.source.trim() == "true"
+    }
+
     /// The variables that it reads.
     pub(super) fn variables(&self) -> impl Iterator<Item = &str> {
         self.compiled.parsed.variables.iter().map(String::as_str)

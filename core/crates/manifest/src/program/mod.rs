@@ -5,7 +5,7 @@
 //!
 //! | contract | inputs | output |
 //! |---|---|---|
-//! | `decide` | `state`, `command` | events, or a refusal |
+//! | `decide` | `state`, `command` | events, a refusal, or an erasure |
 //! | `evolve` | `state`, `event` | the next state |
 //! | `project` | `view`, `event` | a row, its removal, or nothing |
 //! | `upcast` | `event` | the payload of an old event in its present form |
@@ -43,6 +43,9 @@ pub use reads::Reads;
 use serde_json::Value;
 use std::fmt::Debug;
 use thiserror::Error;
+
+/// What an error has instead of its details, if the application has personal fields.
+const HIDDEN: &str = "the details are hidden, because they may be personal";
 
 /// Whether an application can give this name to a definition: it is an identifier, and expressions do not know it yet.
 #[must_use]
@@ -108,6 +111,17 @@ impl ProgramError {
                 Self::Located { error: Box::new(self), location }
             }
             Some(_) | None => self,
+        }
+    }
+
+    /// The error as text. With `hides_values`, it lacks the details, because these can quote an input.
+    #[must_use]
+    pub fn describe(&self, hides_values: bool) -> String {
+        match self {
+            Self::Located { error, location } => format!("{} ({location})", error.describe(hides_values)),
+            Self::Evaluation { .. } if hides_values => format!("expression failed: {HIDDEN}"),
+            Self::Output { .. } if hides_values => format!("invalid output: {HIDDEN}"),
+            Self::Evaluation { .. } | Self::Output { .. } | Self::OutOfGas { .. } => self.to_string(),
         }
     }
 

@@ -174,6 +174,17 @@ fn path(root: &str, pointer: &str) -> String {
     out
 }
 
+const MISSING: &str = "it is missing";
+
+impl FieldError {
+    /// Replaces a message that can quote the value of the field.
+    pub fn hide_value(&mut self) {
+        if self.message != MISSING {
+            self.message = format!("it does not match the schema; {}", super::HIDDEN);
+        }
+    }
+}
+
 /// Adds one entry for each wrong field in a tree of validation errors.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds describe themselves")]
 fn collect(root: &str, error: &ValidationError<'_, '_>, out: &mut BTreeSet<FieldError>) {
@@ -183,7 +194,7 @@ fn collect(root: &str, error: &ValidationError<'_, '_>, out: &mut BTreeSet<Field
     match &error.kind {
         ErrorKind::Required { want } => {
             for name in want {
-                add(format!("{field}.{name}"), "it is missing");
+                add(format!("{field}.{name}"), MISSING);
             }
         }
         ErrorKind::AdditionalProperties { got } => {

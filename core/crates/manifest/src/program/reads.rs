@@ -95,6 +95,12 @@ impl Reads {
         self.asked.append(&mut asked);
     }
 
+    /// Whether the value at this path is read, a part of it, or something that contains it.
+    pub(crate) fn touches(&self, path: &[&str]) -> bool {
+        let mut paths = self.required.iter().chain(&self.asked);
+        paths.any(|read| read.iter().zip(path).all(|(own, other)| own == other))
+    }
+
     /// Derives the shapes from the types of the inputs.
     pub(super) fn set_types(&mut self, inputs: &Variables) {
         self.shapes.clear();

@@ -111,6 +111,16 @@ impl Template {
         }
     }
 
+    /// The expressions whose results can be in the output. Conditions are not among them.
+    pub(super) fn sources(&self) -> Vec<&Expr> {
+        match self {
+            Self::Literal(_) => Vec::new(),
+            Self::Expr(expr) => vec![expr],
+            Self::List(items) => items.iter().flat_map(Item::sources).collect(),
+            Self::Object(fields) => fields.iter().flat_map(|(_, field)| field.sources()).collect(),
+        }
+    }
+
     /// Adds all variables that the template reads to `out`.
     pub(super) fn variables<'t>(&'t self, out: &mut Vec<&'t str>) {
         self.visit(&mut |expr, _| out.extend(expr.variables()));
@@ -195,6 +205,20 @@ impl Item {
             Template::compile(node, &known, reader)
         };
         Self { each, when, literal_gas: template.literal_gas(), template, span: node.span }
+    }
+
+    /// See [`Template::sources`].
+    pub(super) fn sources(&self) -> Vec<&Expr> {
+        self.each.iter().map(|(_, list)| list).chain(self.template.sources()).collect()
+    }
+
+    /// Its field `name`, if that is a literal.
+    pub(super) fn name(&self) -> Option<&str> {
+        let Template::Object(fields) = &self.template else { return None };
+        let (_, Template::Literal(name)) = fields.iter().find(|(field, _)| field == "name")? else {
+            return None;
+        };
+        name.as_str()
     }
 
     /// The type of the values that it adds to its list.

@@ -67,8 +67,12 @@ impl JetStream {
             return failed("stream store EOF");
         }
 
+        let is_durable = stream.is_durable();
         if self.remove_messages(now, &name, &[seq], cx) == 0 {
             return failed("no message found");
+        }
+        if is_durable {
+            cx.remove_copies(now);
         }
         Ok(Answer::MessageDeleted)
     }

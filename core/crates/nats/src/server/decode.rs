@@ -254,7 +254,7 @@ fn direct_get(stream: &str, body: &[u8], reply: Option<String>) -> Call {
 #[serde(default)]
 struct MessageDeleteBody {
     seq: u64,
-    /// Whether to keep the deleted bytes on disk. It has no effect: this server never overwrites deleted messages.
+    /// Whether to keep the deleted bytes on disk. It has no effect: this server always removes them, some time later.
     no_erase: bool,
 }
 

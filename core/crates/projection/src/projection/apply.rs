@@ -1,4 +1,6 @@
 //! Applies one event message to a view, or makes it a dead letter.
+//!
+//! The event that erases an aggregate waits for nothing: it replaces the dead letters of its source, and may follow a gap.
 
 use super::registry::{faults, marks};
 use super::rows::{Failed, RowUpdate, Run};
@@ -100,27 +102,37 @@ impl Projection {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let view = &flow.name;
-        let Some(version) = self.running(view) else { return Ok(()) };
-        if !self.fairness.is_due(&flow, due) {
+        if self.running(view).is_none() || !self.fairness.is_due(&flow, due) {
             return Ok(());
         }
-        let definition = Arc::clone(&version.definition);
-
         let Some(row) = self.fairness.take(&flow, cx)? else { return Ok(()) };
 
-        // Deferred events are stored in the form of dead letters, but have no position under a key.
-        let message = ReleasedMessage::decode(0, &row)?;
+        self.fairness.charge(flow.clone());
+        self.apply_stored(now, view, &row, cx)?;
+        cx.then(Input::DeferredDue(flow, due.next()));
+        Ok(())
+    }
+
+    /// Applies a message that is in the form of a dead letter, but has no position under a key.
+    pub(super) fn apply_stored(
+        &mut self,
+        now: Now,
+        view: &Name,
+        row: &[u8],
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(version) = self.running(view) else { return Ok(()) };
+        let definition = Arc::clone(&version.definition);
+        let message = ReleasedMessage::decode(0, row)?;
         let message = message.as_new(Some(&definition.hash));
 
-        self.fairness.charge(flow.clone());
-        // The consumer settled this message when it was deferred, so a failure is reported from here.
+        // The consumer has settled this message, so a failure is reported from here.
         if let Outcome::Failed(key, cause) = self.apply(now, view, &message, cx)?
             && let Some(key) = key
         {
             let position = Some((PlatformStream::AggregateEvents, message.stream_seq));
             cx.emit(Output::KeyBlocked(Box::new(KeyBlocked { key, cause, position })));
         }
-        cx.then(Input::DeferredDue(flow, due.next()));
         Ok(())
     }
 
@@ -140,6 +152,13 @@ impl Projection {
             && let Some(source) = key(self)
             && self.dead_letters.is_blocked(&source, cx.txn())?
         {
+            // A step does not see its own writes, so the key is free only in the next one.
+            if EventMessage::decode_erasure(subject, payload).is_some() {
+                self.dead_letters.erase_key(now, &source, cx)?;
+                cx.then(Input::ErasureUnblocked { view: view.clone(), row: message.encode(now.wall) });
+                return Ok(Outcome::Done);
+            }
+
             // This message may accept the gap that blocks its source. Then the source is replayed in the next step.
             if gap::accepted_gaps(subject, payload).is_some() {
                 cx.then(Input::GapAccepted { key: source.clone() });
@@ -149,7 +168,7 @@ impl Projection {
             return Ok(Outcome::Done);
         }
 
-        let Err(cause) = self.read_and_project(view, subject, payload, stream_seq, cx)? else {
+        let Err(cause) = self.read_and_project(now, view, subject, payload, stream_seq, cx)? else {
             return Ok(Outcome::Done);
         };
 
@@ -182,6 +201,7 @@ impl Projection {
     /// The inner error makes it a dead letter; the outer one halts the node.
     pub(super) fn read_and_project(
         &mut self,
+        now: Now,
         view: &Name,
         subject: &str,
         payload: &[u8],
@@ -189,7 +209,12 @@ impl Projection {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<Result<(), Cause>, Halt> {
         match EventMessage::decode_without_context(subject, payload) {
-            Ok(message) => self.project(view, &message, seq, cx),
+            Ok(message) => {
+                if message.is_erasure() {
+                    cx.remove_copies(now);
+                }
+                self.project(view, &message, seq, cx)
+            }
             Err(error) => Ok(Err(Cause { kind: "decode".into(), detail: error.to_string() })),
         }
     }
@@ -207,7 +232,7 @@ impl Projection {
         let mut source = Self::source(&source_key, cx.txn())?;
         // A version that was built from a later sequence may lack the first events of the aggregate.
         let may_begin_later = source.version == 0 && self.versions[view].from_seq > 1;
-        source.open |= may_begin_later;
+        source.open |= may_begin_later || message.is_erasure();
 
         // A producer that does not count versions sends zero. Then neither repeats nor gaps can be noticed.
         let has_version = message.version > 0;
@@ -234,6 +259,11 @@ impl Projection {
         let rows = match Run::all(version, message, &mut self.program_input, self.config.gas_max, cx.txn()) {
             Ok(rows) => rows,
             Err(Failed::Store(halt)) => return Err(halt),
+            Err(Failed::Program(error)) => {
+                let detail =
+                    format!("view {view}: {}", error.describe(version.definition.names.hides_values));
+                return Ok(Err(Cause { kind: format!("program_{}", error.kind()), detail }));
+            }
             Err(Failed::Event(Cause { kind, detail })) => {
                 return Ok(Err(Cause { kind, detail: format!("view {view}: {detail}") }));
             }

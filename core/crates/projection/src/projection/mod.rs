@@ -153,6 +153,12 @@ pub enum Input {
         /// The blocked key.
         key: DeadLetterKey,
     },
+    /// The dead letters before the event that erases an aggregate were removed. Only this machine sends it.
+    ErasureUnblocked {
+        view: Name,
+        /// The event, in the form of a dead letter.
+        row: Vec<u8>,
+    },
     /// A dead letter is due for replay or discard. Only this machine sends it.
     DeadLetterDue {
         /// How many may still be processed, this one included.
@@ -406,6 +412,7 @@ impl Machine for Projection {
                 Ok(())
             }
             Input::GapAccepted { key } => self.on_gap_accepted(now, key, cx),
+            Input::ErasureUnblocked { view, row } => self.apply_stored(now, &view, &row, cx),
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
             Input::Stopped { deadline_ms } => {
                 self.drain.stop(now, deadline_ms, self.config.faults);

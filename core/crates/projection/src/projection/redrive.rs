@@ -70,7 +70,7 @@ impl Projection {
     ) -> Result<(), Halt> {
         let Some(next) = self.dead_letters.next_message(cx.txn())? else { return Ok(()) };
         let outcome = match &next.due {
-            Due::Replay { message, .. } => self.replay(&next.key, message, cx)?,
+            Due::Replay { message, .. } => self.replay(now, &next.key, message, cx)?,
             Due::Discard { .. } => {
                 self.record_first_as_dropped(&next.key, cx)?;
                 ReleaseResult::Discarded
@@ -94,6 +94,7 @@ impl Projection {
     /// Applies a dead letter to the view that its key belongs to. It fails again if that view is not running.
     fn replay(
         &mut self,
+        now: Now,
         key: &DeadLetterKey,
         message: &ReleasedMessage,
         cx: &mut Cx<'_, Input, Output>,
@@ -109,7 +110,7 @@ impl Projection {
         };
 
         let ReleasedMessage { subject, payload, stream_seq, .. } = message;
-        let result = self.read_and_project(&view, subject, payload, *stream_seq, cx)?;
+        let result = self.read_and_project(now, &view, subject, payload, *stream_seq, cx)?;
         Ok(match result {
             Ok(()) => ReleaseResult::Applied,
             Err(cause) => ReleaseResult::Failed { cause, definition: Some(definition.hash.clone()) },

@@ -71,6 +71,7 @@ pub(super) struct RowUpdate<'t> {
 
 pub(super) enum Failed {
     Store(Halt),
+    Program(ProgramError),
     Event(Cause),
 }
 
@@ -82,7 +83,7 @@ impl From<Halt> for Failed {
 
 impl From<ProgramError> for Failed {
     fn from(error: ProgramError) -> Self {
-        failed(&format!("program_{}", error.kind()), error.to_string())
+        Self::Program(error)
     }
 }
 
@@ -109,6 +110,14 @@ impl<'r, 't> Run<'r, 't> {
         txn: &'t dyn ReadTxn,
     ) -> Result<BTreeMap<EntityId, RowUpdate<'t>>, Failed> {
         let mut run = Self { version, message, txn, rows: BTreeMap::new(), bytes: 0 };
+        if message.is_erasure() && version.definition.loses_row_of(&message.aggregate) {
+            let update = run.read_row(message.id.clone())?;
+            if update.before.is_some() {
+                update.after = RowChange::Deleted;
+            }
+            return Ok(run.rows);
+        }
+
         for (index, event) in message.events.iter().enumerate() {
             let Some((kind, source)) = version.definition.source(&message.aggregate, &event.kind) else {
                 continue;
@@ -138,6 +147,23 @@ impl<'r, 't> Run<'r, 't> {
         Ok(run.rows)
     }
 
+    /// The row with this id, and its changes by this message.
+    fn read_row(&mut self, id: EntityId) -> Result<&mut RowUpdate<'t>, Halt> {
+        Ok(match self.rows.entry(id) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let stored = self
+                    .txn
+                    .get(Table::View, &keys::view(&self.message.tenant, &self.version.name, entry.key()))?;
+                self.bytes += stored.map_or(0, <[u8]>::len);
+                entry.insert(RowUpdate {
+                    before: stored.map(ViewRow::decode).transpose()?.zip(stored),
+                    after: RowChange::Unchanged,
+                })
+            }
+        })
+    }
+
     /// Runs the programs for one event, or for one `item` of its `for_each`: finds the row, and computes its change.
     fn project_row(
         &mut self,
@@ -148,7 +174,7 @@ impl<'r, 't> Run<'r, 't> {
     ) -> Result<(), Failed> {
         let id = source.view_id.run(&[("event", event), ("item", item.unwrap_or(&Value::Null))], gas);
         let id = id.map_err(|error| match error.kind() {
-            "output" => failed("view_id", error.to_string()),
+            "output" => failed("view_id", error.describe(self.version.definition.names.hides_values)),
             _ => error.into(),
         })?;
         let id = match id.as_str() {
@@ -158,32 +184,20 @@ impl<'r, 't> Run<'r, 't> {
             None => return Err(failed("view_id", format!("{id} is not a string"))),
         };
 
-        let update = match self.rows.entry(id) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                let stored = self
-                    .txn
-                    .get(Table::View, &keys::view(&self.message.tenant, &self.version.name, entry.key()))
-                    .map_err(Halt::from)?;
-                self.bytes += stored.map_or(0, <[u8]>::len);
-                entry.insert(RowUpdate {
-                    before: stored.map(ViewRow::decode).transpose()?.zip(stored),
-                    after: RowChange::Unchanged,
-                })
-            }
-        };
+        let Self { version, message, .. } = *self;
+        let update = self.read_row(id)?;
 
         // The program sees the changes of earlier events of this message, and no row that had expired at the
         // time of the event.
         let row = match &update.after {
             // Injected fault: with `PROJECTION_STALE_ROW`, the program gets the stored row, without the earlier changes.
-            RowChange::Row(row) if !self.version.faults.has(faults::PROJECTION_STALE_ROW) => Some(row),
+            RowChange::Row(row) if !version.faults.has(faults::PROJECTION_STALE_ROW) => Some(row),
             RowChange::Deleted => None,
             RowChange::Row(_) | RowChange::Unchanged => update.before.as_ref().map(|(row, _)| &row.value),
         };
         let has_expired = |row: &Value| {
-            let expires_at = self.version.definition.expires.as_ref()?.time_in(row)?;
-            let event_at = Wall::of_rfc3339(self.message.timestamp.as_ref()?)?;
+            let expires_at = version.definition.expires.as_ref()?.time_in(row)?;
+            let event_at = Wall::of_rfc3339(message.timestamp.as_ref()?)?;
             Some(expires_at <= event_at)
         };
         let row = row.filter(|row| has_expired(row) != Some(true)).unwrap_or(&Value::Null);

@@ -38,7 +38,8 @@ mod config;
 pub(crate) mod correlate;
 mod deferred;
 mod discarded;
-mod erased;
+pub mod erased_aggregates;
+mod erased_tenants;
 mod given_up;
 mod occurrence;
 mod old_signals;
@@ -87,6 +88,7 @@ use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::EffectCommand;
 use cloudlysis_machine::wire::stream::ConsumerName;
 use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
+use erased_aggregates::Erasures;
 use old_signals::OldSignals;
 use operate::{Answered, Operation};
 use order::Order;
@@ -142,6 +144,8 @@ pub enum Input {
     OldSignalsDue,
     /// Finished instances can be compressed.
     CompressionDue,
+    /// More data of erased aggregates can be removed.
+    ErasureDue,
     /// Deferred messages of this flow can be applied.
     DeferredDue(Flow, Due),
     /// Deliveries that waited for earlier messages or timers can be applied.
@@ -225,7 +229,7 @@ pub enum Timer {
     Deferred,
     /// Held deliveries can be applied.
     Held,
-    /// Finished instances or effects may have to be removed.
+    /// Finished instances, effects, or the data of erased aggregates may have to be removed.
     Retention,
     /// Work that waited for the recovery can be sent.
     Recovery,
@@ -265,6 +269,7 @@ pub struct Runner {
     retention: Retention,
     recovery: Recovery,
     old_signals: OldSignals,
+    erasures: Erasures,
     drain: Drain,
     /// Why the current delivery cannot be applied; set and taken within one turn.
     poison: Option<String>,
@@ -330,6 +335,7 @@ impl Machine for Runner {
             retention: Self::recover_retention(txn)?,
             recovery: Recovery::recover(txn)?,
             old_signals: OldSignals::recover(txn)?,
+            erasures: Erasures::recover(txn)?,
             drain: Drain::Running,
             poison: None,
             config,
@@ -370,7 +376,8 @@ impl Machine for Runner {
         let schedule = self.schedule.deadline().map(|(at, timer)| (at, Timer::Schedule(timer)));
         let recurring = self.recurring.deadline().map(|at| (at, Timer::Recurring));
         let dead_letters = self.dead_letters.deadline().map(|at| (at, Timer::DeadLetters));
-        let retention = self.retention.deadline().map(|at| (at, Timer::Retention));
+        let retention = self.retention.deadline().into_iter().chain(self.erasures.deadline()).min();
+        let retention = retention.map(|at| (at, Timer::Retention));
         let recovery =
             self.recovery_deadline().or(self.old_signals.deadline()).map(|at| (at, Timer::Recovery));
         let deferred = self.fairness.deadline(|_| true).map(|at| (at, Timer::Deferred));
@@ -495,6 +502,7 @@ impl Runner {
             Input::LateDue(row) => self.on_late_due(now, &row, cx),
             Input::OldSignalsDue => self.on_old_signals_due(now, cx),
             Input::CompressionDue => self.compress_finished(now, cx),
+            Input::ErasureDue => self.on_erasure_due(now, cx),
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
             Input::CompensationFailed { undoing, cause } => {
                 self.on_compensation_failed(now, undoing, cause, cx)

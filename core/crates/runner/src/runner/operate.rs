@@ -96,7 +96,7 @@ impl Runner {
     ) -> Result<(), Halt> {
         let answer = match &operation {
             _ if self.drain.is_stopping() => Err(Refusal::Draining),
-            operation if self.is_of_erased_tenant(operation) => Err(super::erased::refusal()),
+            operation if self.is_of_erased_tenant(operation) => Err(super::erased_tenants::refusal()),
             Operation::Saga(operation) => {
                 self.on_saga_operation(now, operation, cx)?.map(OperationResult::Saga)
             }

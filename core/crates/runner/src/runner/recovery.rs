@@ -52,6 +52,8 @@ pub(super) const RESTORED: &[u8] = b"restored:";
 enum Trace {
     /// The instance had finished in this way.
     End(Ending),
+    /// The next run of the instance had begun.
+    NextRun,
     /// A timer of the instance had fired.
     Timer,
     /// A waiting event of the instance was in time.
@@ -65,6 +67,7 @@ impl Trace {
             Self::End(Ending::Completed) => b"",
             Self::End(Ending::Compensated) => b":compensated",
             Self::End(Ending::Killed) => b":killed",
+            Self::NextRun => b":next",
             Self::Timer => b":timer",
             Self::Event => b":event",
         };
@@ -230,6 +233,9 @@ impl Runner {
         }
         let Some(id) = &message.command_id else { return Ok(()) };
 
+        // This trace is used up in any case: the run may have begun since it was recorded.
+        let of_next_run = self.take_trace(&Trace::NextRun.key(&message.tenant, id), cx)?;
+
         // If an instance waits for this command, its entry need not be sent.
         if let Some(entry) = self.take_waiting_entry(&message.tenant, id, cx)? {
             if let Some(work) = work_of(&entry) {
@@ -241,6 +247,11 @@ impl Runner {
 
         if let Some(row) = self.take_trace(&Trace::Event.key(&message.tenant, id), cx)? {
             return self.sagas.confirm_events(outcome_of(read(&row)?, message, stream_seq), cx);
+        }
+
+        // The next run replaces the row at once, so it does not matter how this one had ended.
+        if let Some((tenant, saga, correlation)) = of_next_run.as_deref().and_then(saga::keys::parse_saga) {
+            return self.conclude(now, (&tenant, &saga, &correlation), Ending::Completed, cx);
         }
         self.follow_traces(now, message, id, cx)
     }
@@ -339,9 +350,10 @@ impl Runner {
             .map(|(id, ending)| Trace::End(ending).key(tenant, &id));
         let timers =
             self.sagas.traces_of_timers(instance).into_iter().map(|id| Trace::Timer.key(tenant, &id));
+        let next_run = self.sagas.trace_of_next_run(instance).map(|id| Trace::NextRun.key(tenant, &id));
 
         // A set, because two timers can send the same command.
-        for key in ends.chain(timers).collect::<BTreeSet<_>>() {
+        for key in ends.chain(timers).chain(next_run).collect::<BTreeSet<_>>() {
             self.add_trace(&key, &saga::keys::saga(tenant, saga, correlation), cx)?;
         }
 

@@ -48,6 +48,7 @@ impl Runner {
         }
 
         let operated = self.dead_letters.operate(now, operation, cx)?;
+        self.erasures.check_again(now);
 
         // A step does not see its own writes, so the skipped message is still the first one of its key.
         if let (Verb::Skip { reason, .. }, Ok(DeadLetterResult::Key { key, changed: true, .. })) =
@@ -70,6 +71,7 @@ impl Runner {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let Some(next) = self.dead_letters.next_message(cx.txn())? else { return Ok(()) };
+        self.erasures.check_again(now);
 
         match (&next.due, next.key.subject()) {
             (Due::Replay { .. }, Some(Subject::Lane { lane, .. })) => {

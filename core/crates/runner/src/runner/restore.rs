@@ -16,6 +16,7 @@ use super::recovery::RESTORED;
 use super::registry::faults;
 use crate::recurring;
 use crate::saga::Instance;
+use crate::saga::erased_past::ERASED_AT;
 use cloudlysis_consumer::consumer::keys;
 use cloudlysis_delivery::{effect, outbox};
 use cloudlysis_machine::faults::InjectedFaults;
@@ -33,7 +34,8 @@ pub fn convert_row(
 ) -> Result<(), Halt> {
     let (table, key, value) = row;
     // No effect stays open, and the consumers record again what the streams contain.
-    let is_dropped = table == Table::EffectOpen || (table == Table::Meta && keys::is_previous_owner(key));
+    let is_of_earlier_recovery = keys::is_previous_owner(key) || key.starts_with(ERASED_AT);
+    let is_dropped = table == Table::EffectOpen || (table == Table::Meta && is_of_earlier_recovery);
 
     // Injected fault: every row is copied unchanged.
     if faults.has(faults::RESTORE_TRUSTS_BACKUP) {

@@ -283,6 +283,8 @@ impl Runner {
 
     /// Something has finished: schedules a check for the end of its retention, or earlier to read the wall clock.
     pub(super) fn schedule_retention_check(&mut self, now: Now) {
+        self.erasures.check_again(now);
+
         let Config { retention_ms, .. } = self.config;
         self.retention.schedule_check(now, retention_ms.min(self.check_ms_max()));
     }

@@ -83,6 +83,9 @@ impl Runner {
         if let Some(key) = &key
             && self.dead_letters.is_blocked(key, cx.txn())?
         {
+            if let Some(erasure) = EventMessage::decode_erasure(&delivery.subject, &delivery.payload) {
+                self.erasures.add(now, &erasure, cx);
+            }
             self.dead_letter_delivery(now, key, source, delivery, None, cx)?;
             cx.then(Input::DeliveryApplied(pending_ack));
             return Ok(());
@@ -117,6 +120,10 @@ impl Runner {
         Ok(match source {
             Source::Events => match EventMessage::decode(subject, headers, payload, &position) {
                 Ok(message) => {
+                    if message.is_erasure() {
+                        self.erasures.add(now, &message, cx);
+                        self.sagas.note_past_erasure(now, &message, cx)?;
+                    }
                     self.on_command_outcome(now, &message, stream_seq, cx)?;
 
                     let stream = source.stream().name();
@@ -366,6 +373,7 @@ impl Runner {
         settlement: Settlement,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
+        self.erasures.check_again(now);
         cx.emit(Output::EntryEnded(settlement.waited));
         if let Some(stored) = &settlement.stored
             && let Some((source, consumer)) =

@@ -61,6 +61,9 @@ impl Runner {
             }
         }
         self.remove_expired(now, cx)?;
+        if self.erasures.take_step(now) {
+            cx.then(Input::ErasureDue);
+        }
 
         if self.can_store_given_up() {
             cx.then(Input::GivenUp { remaining: STORED_AT_ONCE_MAX });

@@ -217,7 +217,7 @@ impl Sagas {
 
         contract::compensate(program, &instance.state, &event, &mut Gas::new(self.config.gas_max)).map_err(
             |error| {
-                let Cause { kind, detail } = program_cause(transition.saga, &error);
+                let Cause { kind, detail } = program_cause(transition, &error);
                 Cause { kind, detail: format!("`{name}` cannot be compensated: {detail}") }
             },
         )

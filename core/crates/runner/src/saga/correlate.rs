@@ -26,7 +26,7 @@ pub(crate) fn correlated(
     let failure =
         |detail: String| Cause { kind: "correlate".into(), detail: format!("saga {}: {detail}", saga.name) };
     let upcast = saga.names.upcast(&message.aggregate, event_name, seen, &mut Gas::new(gas_max));
-    let mut seen = upcast.map_err(|error| failure(error.to_string()))?;
+    let mut seen = upcast.map_err(|error| failure(error.describe(saga.names.hides_values)))?;
     // One saga reacts to events of several aggregates.
     seen["type"] = json!(format!("{aggregate}.{event_name}"));
 
@@ -34,7 +34,7 @@ pub(crate) fn correlated(
         Ok(Value::Null) => return Ok(None),
         Ok(Value::String(id)) => EntityId::parse(&id).map_err(|error| failure(error.to_string()))?,
         Ok(other) => return Err(failure(format!("{other} is not a string"))),
-        Err(error) => return Err(failure(error.to_string())),
+        Err(error) => return Err(failure(error.describe(saga.names.hides_values))),
     };
 
     // Producers that count versions can repeat an event with another sequence: the version identifies it.

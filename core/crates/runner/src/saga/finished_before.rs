@@ -8,6 +8,7 @@
 //! |---|---|
 //! | running | a command whose program for `accepted` has `complete: true`, whatever was requested before |
 //! | running or compensating | the last command in the compensation of its first work item |
+//! | has a start event that waits for the next run | the first command of that run |
 //!
 //! Limits: there is no trace if the last step is an effect, or if the instance started under release 0.1.0.
 //! Effects that were requested together with the last command count as carried out.
@@ -72,6 +73,36 @@ impl Sagas {
         let compensating = self.last_compensating_command(key, instance, definition, &cause);
         let completing = completing.into_iter().map(|id| (id, Ending::Completed));
         completing.chain(compensating.map(|id| (id, Ending::Compensated))).collect()
+    }
+
+    /// The first command of the next run, if its start event waits. It shows that the open run had finished.
+    ///
+    /// A run from a backup needs this: the outcome of its last command can be before the checkpoint of the backup.
+    #[must_use]
+    pub fn trace_of_next_run(&self, key: InstanceKey<'_>) -> Option<CommandId> {
+        let (tenant, saga, correlation) = key;
+        let instance = self.cache.get(&keys::saga(tenant, saga, correlation))?;
+        let definition = self.config.definitions.get(saga)?;
+
+        // Injected fault: the next run shows nothing.
+        let is_ignored = self.config.faults.has(faults::SAGA_IGNORES_NEXT_RUN);
+        if !instance.remade || !definition.has_many_runs || is_ignored {
+            return None;
+        }
+
+        // Only a run that starts later than all before it has ids that depend on its time alone.
+        let latest_start = instance.starts.latest_start.max(instance.began_at);
+        let start = instance
+            .unapplied()
+            .find(|happened| definition.is_started_by(&happened.trigger) && happened.at > latest_start)?;
+
+        let next_run = self.begin(definition, start);
+        let program = definition.on_event.get(&start.trigger)?;
+        let mut gas = Gas::new(self.config.gas_max);
+        let reaction = contract::react(program, &next_run.state, &start.event, &mut gas).ok()?;
+
+        let command = reaction.work.iter().find(|item| matches!(item.target, Target::Command(_)))?;
+        next_run.coming_id(key, Step::Work(&command.name))
     }
 
     /// The last request of the compensation of the first step, if it is a command: steps are compensated in reverse order.

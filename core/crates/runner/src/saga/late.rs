@@ -182,10 +182,16 @@ impl Instance {
     }
 
     /// Whether a late message loses its grace period with an old event. A signal does not: the stream says nothing about it.
-    /// A timer does if it stands behind the event only because it had not fired, or if it was cancelled since.
+    /// A timer does if it stands behind the event only because it had not fired, or if it was cancelled since. The result
+    /// of a call does, because it only has the place of the message before it.
     fn has_place_of_event(&self, late: &LateMessage) -> bool {
-        let Incoming::TimerFired(fired) = &late.message else { return late.message.event_seq().is_some() };
-        self.is_unconfirmed(&fired.id) || self.timers.iter().all(|timer| timer.id != fired.id)
+        match &late.message {
+            Incoming::TimerFired(fired) => {
+                self.is_unconfirmed(&fired.id) || self.timers.iter().all(|timer| timer.id != fired.id)
+            }
+            Incoming::WorkEnded(ended) => ended.is_result(),
+            Incoming::Happened(_) | Incoming::Undoing(_) => late.message.event_seq().is_some(),
+        }
     }
 
     /// Records the commands that a timer has requested, which fired late.
@@ -225,6 +231,9 @@ impl Sagas {
                 self.cache.hand_over(key, instance);
                 return Ok(ReactionOutcome::Applied(Requests::default()));
             }
+            if let Some(cause) = self.stop_if_incomplete(&instance, incoming, cx)? {
+                return Ok(ReactionOutcome::Poisoned(cause));
+            }
             self.cache.hand_over(key, instance);
         }
         self.dispatch(now, incoming, cx)
@@ -253,8 +262,12 @@ impl Sagas {
         cx.put(Table::Saga, key, &instance.encode());
         self.note_if_ready(key, &instance);
 
+        let stop = self.stop_if_incomplete(&instance, &message, cx)?;
         self.cache.hand_over(key.to_vec(), instance);
-        let outcome = self.dispatch(now, &message, cx)?;
+        let outcome = match stop {
+            Some(cause) => ReactionOutcome::Poisoned(cause),
+            None => self.dispatch(now, &message, cx)?,
+        };
         Ok(Some(LateReaction { message, outcome, is_out_of_order }))
     }
 
@@ -344,8 +357,8 @@ impl Sagas {
         let place_for_events = place.map(|place| Wall::from_ms(place.as_ms().saturating_sub(lost_ms)));
 
         instance.late.iter().rposition(|late| {
-            let keeps_grace = matches!(late.message, Incoming::TimerFired(_))
-                && self.config.faults.has(faults::SAGA_TIMER_KEEPS_GRACE);
+            let keeps_grace =
+                late.message.event_seq().is_none() && self.config.faults.has(faults::SAGA_TIMER_KEEPS_GRACE);
             let loses_grace = instance.has_place_of_event(late) && !keeps_grace;
 
             let place = if loses_grace { place_for_events } else { place };

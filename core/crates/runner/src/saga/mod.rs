@@ -77,6 +77,8 @@ mod compressed;
 pub(crate) mod correlate;
 mod definitions;
 mod dropped;
+pub(crate) mod erase;
+pub(crate) mod erased_past;
 mod event;
 mod finished_before;
 pub mod history;

@@ -43,7 +43,7 @@ impl Sagas {
         let Some(program) = transition.definition.on_event.get(trigger) else { return Ok(None) };
         let mut gas = Gas::new(self.config.gas_max);
         let mut reaction = contract::react(program, &instance.state, event, &mut gas)
-            .map_err(|error| program_cause(transition.saga, &error))?;
+            .map_err(|error| program_cause(transition, &error))?;
         instance.state = reaction.state.take();
         Ok(Some(reaction))
     }

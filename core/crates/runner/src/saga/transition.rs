@@ -457,8 +457,10 @@ fn refusal_error(name: &Name, in_doubt: bool, payload: &Value) -> Cause {
     Cause { kind: "compensation_refused".into(), detail: format!("`{name}` was refused{doubt}: {payload}") }
 }
 
-pub(super) fn program_cause(saga: &Name, error: &ProgramError) -> Cause {
-    Cause { kind: format!("program_{}", error.kind()), detail: format!("saga {saga}: {error}") }
+pub(super) fn program_cause(transition: &Transition<'_>, error: &ProgramError) -> Cause {
+    let detail =
+        format!("saga {}: {}", transition.saga, error.describe(transition.definition.names.hides_values));
+    Cause { kind: format!("program_{}", error.kind()), detail }
 }
 
 /// Deletes all cause markers of a finished instance. It ignores every later event anyway, and a restarted instance must

@@ -63,7 +63,7 @@ pub const fn removal(table: Table) -> Removal {
         Table::Timer => Removal::Swept(Phase::InMemory, Search::ByTenant(1, due)),
         Table::Recurring => Removal::Swept(Phase::InMemory, Search::Scan(schedule)),
         Table::DeadLetterKey => Removal::Swept(Phase::InMemory, Search::DeadLetters),
-        Table::Deferred => Removal::Swept(Phase::InMemory, ALONE),
+        Table::Deferred | Table::Erasure => Removal::Swept(Phase::InMemory, ALONE),
         Table::EffectOpen => Removal::Swept(Phase::InMemory, Search::Scan(open)),
         Table::EffectNeedsAttention => {
             Removal::Swept(Phase::InMemory, Search::ByTenant(1, |key, _| Some((Table::Effect, key.to_vec()))))
@@ -168,6 +168,7 @@ pub(super) const fn row_name(table: Table) -> Option<&'static str> {
         | Table::JsMessage
         | Table::JsConsumer
         | Table::JsIndex
+        | Table::Erasure
         | Table::JsSchedule => None,
     }
 }

@@ -233,11 +233,16 @@ impl HeedStore {
     /// # Errors
     /// [`OpenError`] if another process uses the directory, or if it cannot be opened.
     pub fn open(path: &Path, map: MapSize) -> Result<Self, OpenError> {
-        let io = |source| OpenError::Io { path: path.to_owned(), source };
-        let lmdb = |source| OpenError::Lmdb { path: path.to_owned(), source };
+        std::fs::create_dir_all(path).map_err(|source| OpenError::Io { path: path.to_owned(), source })?;
+        let mut store = Self::open_locked(path, map, lock(path)?)?;
+        if store.request_rewrite_if_erased() {
+            return Self::open_locked(path, map, store.close());
+        }
+        Ok(store)
+    }
 
-        std::fs::create_dir_all(path).map_err(io)?;
-        let lock = lock(path)?;
+    fn open_locked(path: &Path, map: MapSize, lock: File) -> Result<Self, OpenError> {
+        let lmdb = |source| OpenError::Lmdb { path: path.to_owned(), source };
         rewrite::if_requested(path, map_bytes(path, map));
 
         let totals = Arc::default();
@@ -255,6 +260,15 @@ impl HeedStore {
 
         store.apply_journal().map_err(|source| OpenError::Journal { path: path.to_owned(), source })?;
         Ok(store)
+    }
+
+    /// Closes the environment, and returns the lock of the directory. There must be no readers.
+    fn close(self) -> File {
+        let Self { _lock: lock, shared, current, .. } = self;
+        let closed = shared.map(|shared| shared.env.clone().prepare_for_closing());
+        drop(current);
+        closed.inspect(|closed| closed.wait());
+        lock
     }
 
     /// Closes the environment and opens it again, as LMDB requires after an I/O error. The state is what is on disk.

@@ -14,7 +14,9 @@
 //! node does not answer its probes before its store is open. Otherwise the old file is used, and the next start tries it
 //! again. [`compact`] has no such limit.
 
-use super::{HeedStore, MapSize, OpenError, TABLES, map_bytes, open_env, open_tables};
+use super::{Commits, HeedStore, MapSize, OpenError, TABLES, map_bytes, open_env, open_tables};
+use cloudlysis_machine::store::ERASED_AT;
+use cloudlysis_machine::{ReadTxn, Store, Table};
 use heed::{Env, Error, PutFlags, WithoutTls};
 use std::fs::{self, File};
 use std::io;
@@ -22,6 +24,8 @@ use std::path::{Path, PathBuf};
 
 /// The marker file that requests a rewrite.
 const MARKER: &str = "rewrite";
+/// The file with the value of the row `erased_at` for which the last rewrite was requested.
+const ERASED: &str = "erased";
 /// The directory in which the new file is written.
 const NEW_DIRECTORY: &str = "rewriting";
 const DATA: &str = "data.mdb";
@@ -46,10 +50,7 @@ pub fn compact(directory: &Path) -> Result<[u64; 2], CompactError> {
     let before = file_bytes(directory);
 
     // Opening applies the journal. Only the lock stays.
-    let HeedStore { _lock, shared, current, .. } = HeedStore::open(directory, MapSize::default())?;
-    let closed = shared.map(|shared| shared.env.clone().prepare_for_closing());
-    drop(current);
-    closed.inspect(|closed| closed.wait());
+    let _lock = HeedStore::open(directory, MapSize::default())?.close();
 
     rewrite(directory, map_bytes(directory, MapSize::default()))
         .map_err(|source| CompactError::Rewrite { path: directory.to_owned(), source })?;
@@ -58,6 +59,21 @@ pub fn compact(directory: &Path) -> Result<[u64; 2], CompactError> {
 
 fn file_bytes(directory: &Path) -> u64 {
     fs::metadata(directory.join(DATA)).map_or(0, |data| data.len())
+}
+
+impl HeedStore {
+    /// Overwrites the journal and requests a rewrite, if the machine has erased rows since the last one. Returns whether it
+    /// did. After an error the next start tries it again.
+    pub(super) fn request_rewrite_if_erased(&mut self) -> bool {
+        let stamp = self.begin().and_then(|txn| Ok(txn.get(Table::Meta, ERASED_AT)?.map(<[u8]>::to_vec)));
+        let Ok(Some(stamp)) = stamp else { return false };
+        let file = self.path.join(ERASED);
+        if fs::read(&file).is_ok_and(|done| done == stamp) {
+            return false;
+        }
+
+        self.writer(Commits::Journaled).remove_copies().is_ok() && fs::write(file, stamp).is_ok()
+    }
 }
 
 /// Requests a rewrite at the next start.

@@ -3,6 +3,7 @@
 mod checkpoints;
 mod compressed;
 mod engine;
+mod erased;
 mod faults;
 mod model;
 mod power;

@@ -1,6 +1,6 @@
 //! Operations on the aggregates of an aggregate node.
 
-use super::messages::aggregates::ShownAggregate;
+use super::messages::aggregates::{ErasureProgress, ShownAggregate};
 use super::rows;
 use crate::aggregate::{Commands, load};
 use cloudlysis_core::Outcome;
@@ -11,7 +11,10 @@ use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Command, GAP_ACCEPTED};
 use cloudlysis_core::wire::id::CommandId;
+use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::erasure::ErasureError;
+use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, ErasedAggregate, is_replica_away};
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_process::admin_error::{AdminError, Kind, tenant_hint};
 use serde_json::Value;
@@ -64,6 +67,7 @@ impl Aggregates {
             version: record.version,
             stream_seq: record.last_seq,
             state: record.state,
+            is_erased: record.is_erased,
             problem,
             has_gap,
         })
@@ -98,48 +102,104 @@ impl Aggregates {
     /// # Errors
     /// When the aggregate cannot be read for another reason, or the outcome is unknown. The request can be repeated safely.
     pub async fn accept_gap(&self, key: AggregateKey, reason: Reason) -> Result<bool, AdminError> {
-        let AggregateKey { tenant, kind, id } = key;
-        let request_id = uuid::Uuid::now_v7().to_string();
-        let command_id =
-            CommandId::parse(&request_id).map_err(|error| AdminError::invalid("command_id", error))?;
+        let AggregateKey { tenant, kind, id } = &key;
         tracing::info!(
             tenant_id = %tenant, aggregate = %kind, id = %id, %reason,
             "an operator accepts missing events of an aggregate"
         );
 
-        // The machine takes the request in the form of a command. No program runs, so its name and payload are placeholders.
-        let command = Command {
-            tenant,
-            aggregate: kind.clone(),
-            id,
-            name: kind,
-            payload: Value::Null,
-            command_id,
-            context: Context::generate(&request_id),
-            record_refusal: true,
-            precondition: None,
-        };
+        // An accepted gap is stored as a recorded refusal with this code, so that reply means success.
+        let reply = self.commands.accept_gap(placeholder_command(key)?, reason).await;
+        if matches!(&reply, Reply::Refused(refusal) if refusal.code == GAP_ACCEPTED) {
+            return Ok(true);
+        }
 
-        let conflict = |Refusal { code, message, .. }| AdminError::new(Kind::Refused, code, message);
-        match self.commands.accept_gap(command, reason).await {
-            // An accepted gap is stored as a recorded refusal with this code, so that reply means success.
-            Reply::Refused(refusal) if refusal.code == GAP_ACCEPTED => Ok(true),
-            Reply::Invalid(refusal) if refusal.code == "no_gap" => Ok(false),
-            Reply::Invalid(Refusal { code, message, .. }) if code == "unknown_aggregate" => {
-                Err(AdminError::new(Kind::NotFound, code, message))
-            }
-            Reply::Refused(refusal) | Reply::Invalid(refusal) => Err(conflict(refusal)),
-            Reply::Unreadable { detail } => {
-                let message =
-                    format!("the aggregate cannot be read, but not because of missing events: {detail}");
-                Err(conflict(Refusal::new("aggregate_unreadable", message)))
-            }
-            Reply::Busy { reason } => {
-                Err(AdminError::new(Kind::Unavailable, "node_busy", format!("nothing was done: {reason}")))
-            }
-            Reply::Accepted { .. } | Reply::PreconditionFailed { .. } | Reply::Unknown => {
-                Err(AdminError::unknown("the outcome is unknown; the request can be repeated safely"))
-            }
+        let has_no_gap = matches!(&reply, Reply::Invalid(refusal) if refusal.code == "no_gap");
+        if has_no_gap { Ok(false) } else { Err(error_of(reply)) }
+    }
+
+    /// Erases an aggregate, and says how far the deletion of its events is.
+    ///
+    /// # Errors
+    /// When the aggregate has no events or cannot be read, or the outcome is unknown. The request can be repeated safely.
+    pub async fn erase(&self, key: AggregateKey, reason: Reason) -> Result<ErasureProgress, AdminError> {
+        let AggregateKey { tenant, kind, id } = key.clone();
+        let reply = self.commands.erase(placeholder_command(key)?, reason.clone()).await;
+        let Reply::Accepted { seq, duplicate: is_repeated, .. } = reply else { return Err(error_of(reply)) };
+        if !is_repeated {
+            tracing::info!(tenant_id = %tenant, aggregate = %kind, id = %id, %reason, "an operator has erased an aggregate");
+        }
+
+        let subject = Route::Aggregate { tenant, kind, id }.subject().to_string();
+        let progress = self.progress_of(&ErasedAggregate { subject, seq }, is_repeated).await;
+        progress.map_err(|error| AdminError::new(Kind::Unavailable, "broker_away", error.to_string()))
+    }
+
+    async fn progress_of(
+        &self,
+        erased: &ErasedAggregate,
+        is_repeated: bool,
+    ) -> Result<ErasureProgress, ErasureError> {
+        let messages_left = erased.earlier_messages(&self.broker).await?;
+        let mut waits_for = Vec::new();
+        if messages_left > 0 {
+            waits_for = erased.awaited_consumers(&self.broker).await?;
+        }
+
+        // A restore of the stream can bring the events back without their request.
+        if messages_left > 0 && is_repeated {
+            AggregateErasures::new(self.broker.clone()).request(&erased.subject).await?;
+        }
+        Ok(ErasureProgress {
+            changed: !is_repeated,
+            subject: erased.subject.clone(),
+            stream_seq: erased.seq,
+            messages_left,
+            waits_for,
+            waits_for_replica: messages_left > 0 && is_replica_away(&self.broker).await?,
+        })
+    }
+}
+
+/// The machine takes the request of an operator in the form of a command. No program runs, so its name and payload do not matter.
+fn placeholder_command(key: AggregateKey) -> Result<Command, AdminError> {
+    let AggregateKey { tenant, kind, id } = key;
+    let request_id = uuid::Uuid::now_v7().to_string();
+    Ok(Command {
+        tenant,
+        aggregate: kind.clone(),
+        id,
+        name: kind,
+        payload: Value::Null,
+        command_id: CommandId::parse(&request_id)
+            .map_err(|error| AdminError::invalid("command_id", error))?,
+        context: Context::generate(&request_id),
+        record_refusal: true,
+        precondition: None,
+    })
+}
+
+/// The error for a reply that is not the one of a success.
+fn error_of(reply: Reply) -> AdminError {
+    match reply {
+        Reply::Invalid(Refusal { code, message, .. })
+            if code == "unknown_aggregate" || code == "aggregate_not_found" =>
+        {
+            AdminError::new(Kind::NotFound, code, message)
+        }
+        Reply::Refused(Refusal { code, message, .. }) | Reply::Invalid(Refusal { code, message, .. }) => {
+            AdminError::new(Kind::Refused, code, message)
+        }
+        Reply::Unreadable { detail } => {
+            let message =
+                format!("the aggregate cannot be read, but not because of missing events: {detail}");
+            AdminError::new(Kind::Refused, "aggregate_unreadable", message)
+        }
+        Reply::Busy { reason } => {
+            AdminError::new(Kind::Unavailable, "node_busy", format!("nothing was done: {reason}"))
+        }
+        Reply::Accepted { .. } | Reply::PreconditionFailed { .. } | Reply::Unknown => {
+            AdminError::unknown("the outcome is unknown; the request can be repeated safely")
         }
     }
 }

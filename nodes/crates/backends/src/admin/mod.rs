@@ -9,7 +9,7 @@
 //! |---|---|
 //! | [`sagas`], [`schedules`], [`effects`] | list, show and change the sagas, schedules and effects of a runner |
 //! | [`timeline`] | what has happened to a saga instance, and when |
-//! | [`aggregates`] | show the state of an aggregate, and accept gaps in its events |
+//! | [`aggregates`] | show the state of an aggregate, accept gaps in its events, and erase it |
 //! | [`nodes`] | the state of the process, and its figures of the last hour |
 //! | [`views`] | list, compare and change the versions of views |
 //! | [`events`] | show the events of aggregates |

@@ -90,6 +90,8 @@ operations! {
 
     AggregateShow = GET "/admin/aggregate/{type}/{id}", Forward(Right::AggregateShow, Aggregate);
     AggregateAcceptGap = POST "/admin/aggregate/{type}/{id}/accept-gap", Forward(Right::AcceptGap, Aggregate);
+    AggregateErase = POST "/admin/aggregate/{type}/{id}/erase", Forward(Right::AggregateErase, Aggregate);
+    AggregateRemains = GET "/admin/runner/erasures/{type}/{id}", Forward(Right::SagaList, Sagas);
     EventList = GET "/admin/events", Forward(Right::EventShow, Aggregate);
     EventShow = GET "/admin/events/{seq}", Forward(Right::EventShow, Aggregate);
 

@@ -65,7 +65,7 @@ impl UnknownEventTypes {
         // A message that cannot be decoded becomes a dead letter. It is not reported here.
         let Ok(message) = EventMessage::decode(subject, headers, payload, "") else { return };
         for event in message.events {
-            if !is_known(app, &message.aggregate, &event.kind) {
+            if !event.is_erasure() && !is_known(app, &message.aggregate, &event.kind) {
                 let example = Example { tenant: message.tenant.clone(), id: message.id.clone(), seq: *seq };
                 self.0.entry((message.aggregate.clone(), event.kind)).or_insert(example);
             }

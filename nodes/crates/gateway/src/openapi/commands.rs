@@ -9,7 +9,8 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
 /// The codes of commands that the platform refuses, not the application.
-const REFUSED: [&str; 4] = ["command_id_reused", "invalid_payload", "not_applicable", "program_failed"];
+const REFUSED: [&str; 5] =
+    ["aggregate_erased", "command_id_reused", "invalid_payload", "not_applicable", "program_failed"];
 
 pub(super) fn add<'a>(app: &'a App, document: &mut Document<'a>) {
     for aggregate in app.aggregates.values().filter(|aggregate| !aggregate.commands.is_empty()) {

@@ -80,6 +80,9 @@ pub(crate) fn event(node: &Node, app: &App, reader: &mut Reader<'_>) -> Option<(
     let (kind, event) = split(&text, "aggregate.event", node.span, reader)?;
     let (kind, def) = find("aggregate", kind, &app.aggregates, node.span, reader)?;
     check_renamed(&kind, event, def, node.span, reader)?;
+    if def.has_event(event) {
+        return Some((kind, Name::parse(event).ok()?));
+    }
     Some((kind.clone(), member(&kind, "event", event, &def.events, node.span, reader)?))
 }
 

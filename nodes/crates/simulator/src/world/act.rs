@@ -11,7 +11,7 @@ use cloudlysis_core::program::contract::{Refusal, TIMER_MS_MAX};
 use cloudlysis_core::runner::operate::Operation;
 use cloudlysis_core::store::{ReadTxn as _, Table};
 use cloudlysis_core::wire::context::Context;
-use cloudlysis_core::wire::envelope::{Command, Event, EventMessage};
+use cloudlysis_core::wire::envelope::{Command, ERASED, Event, EventMessage};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name};
 use cloudlysis_core::wire::precondition::{Precondition, Versions};
 use cloudlysis_core::{Wall, recurring};
@@ -111,12 +111,22 @@ impl World {
         // No node reads the events of an aggregate without commands. They come from elsewhere, without versions.
         let version = if any_command.is_some() { self.version(aggregate, id) + 1 } else { 0 };
 
+        // The only event that a test can name without a declaration is the one that erases the aggregate.
+        let is_declared =
+            self.cluster.app.aggregates.get(aggregate).is_none_or(|def| def.event(kind).is_some());
+        let is_erasure = kind.as_str() == ERASED && !is_declared;
+        let event = if is_erasure {
+            Event::erasure(None)
+        } else {
+            Event { kind: kind.clone(), payload: payload.clone() }
+        };
+
         let message = EventMessage {
             tenant: self.tenant.clone(),
             aggregate: aggregate.clone(),
             id: id.clone(),
             version,
-            events: vec![Event { kind: kind.clone(), payload: payload.clone() }],
+            events: vec![event],
             command_id: None,
             timestamp: Some(self.now().wall.rfc3339()),
             context: Context::generate(self.next_id().as_str()),
@@ -130,6 +140,7 @@ impl World {
         let never = Precondition { if_match: Some(Versions::OneOf(Vec::new())), if_none_match: None };
         match self.ask(aggregate, id, &any_command, &Value::Null, Some(never))? {
             Reply::PreconditionFailed { .. } => Ok(()),
+            Reply::Refused(_) if is_erasure => Ok(()),
             Reply::Unreadable { detail } => Err(NotDone::Unreadable { detail }),
             reply @ (Reply::Accepted { .. }
             | Reply::Refused(_)

@@ -1,6 +1,7 @@
 //! Test setup for aggregates: an aggregate node, a simulated event stream, and a model of the shop's stock.
 
 mod definitions;
+mod erased;
 mod erasing;
 mod eviction;
 mod exhaustive;

@@ -116,7 +116,13 @@ fn ours() -> ConsumerName {
 
 fn inspect() -> Inspect {
     let tenants: Tenants = [read_tenant("acme").expect("a tenant")].into_iter().collect();
-    Inspect { consumer: Some(ours()), tenants: Some(tenants), look_at: vec![1, 2], losses: true }
+    Inspect {
+        consumer: Some(ours()),
+        tenants: Some(tenants),
+        look_at: vec![1, 2],
+        losses: true,
+        losses_if_missing: false,
+    }
 }
 
 fn creation() -> (Creation, Request) {

@@ -15,12 +15,14 @@
 mod aggregate_event;
 mod command;
 mod effect;
+mod erasure;
 mod gap;
 mod workflow_event;
 
 pub use aggregate_event::{COMMAND_REFUSED, Event, EventMessage};
 pub use command::Command;
 pub use effect::{EffectCommand, EffectOutcome, EffectResult, SagaRef};
+pub use erasure::{AGGREGATE_ERASED, ERASED, is_erasure};
 pub use gap::{GAP_ACCEPTED, GAPS_MAX, Gap, GapsAccepted};
 pub use workflow_event::{Occurrence, WorkflowEvent};
 

@@ -76,8 +76,17 @@ pub(super) fn aggregate() -> Value {
         field("state", "none", state, schema()),
     ];
 
-    let decide = "a program that reads `state` and `command`, and gives `events` or a `refusal`";
+    let decide = "a program that reads `state` and `command`, and gives `events`, a `refusal` or `erase`";
     let evolve = "a program that reads `state` and `event`, and changes the state";
+    let personal = "the fields of payloads that contain personal data";
+    let retention = object(
+        "retention",
+        vec![
+            field("after", "required", "the events with which the aggregate finishes", list(name())),
+            field("keep", "required", "the time after the last of them", such_as(text(), [json!("30d")])),
+            field("command", "required", "the command that is sent then. It must have `erase`", name()),
+        ],
+    );
     object(
         "aggregate",
         vec![
@@ -86,6 +95,8 @@ pub(super) fn aggregate() -> Value {
             field("commands", "required", decide, programs::programs("command")),
             field("events", "required", evolve, programs::programs("event")),
             schemas("schemas of payloads and of the state", declared),
+            field("personal", "none", personal, list(text())),
+            field("retention", "for ever", "when a finished aggregate is erased", retention),
             define(),
         ],
     )

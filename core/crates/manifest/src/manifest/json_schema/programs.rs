@@ -130,6 +130,7 @@ fn decide() -> Vec<Field> {
     vec![
         field("events", "", "1 to 16 events: the command is accepted", list_or_expression(event)),
         field("refusal", "", "the command is refused", refusal),
+        field("erase", "", "`true` erases the aggregate. This cannot be undone", expression()),
     ]
 }
 

@@ -26,7 +26,9 @@ aggregate: room
 initial_state: {}
 define: { most: 3 }
 schemas: { commands: { book: { type: object } }, events: { booked: { type: object } } }
+retention: { after: [opened], keep: 1d, command: forget }
 commands:
+  forget: { erase: true }
   book:
     steps: { one: '1' }
     cases: [{ when: one > most, refusal: { code: a, message: b } }, { events: [{ type: booked }] }]

@@ -19,6 +19,7 @@ use crate::program::reader::Reader;
 use crate::source::Diagnostic;
 use crate::source::yaml::Span;
 use cloudlysis_machine::calendar::Zones;
+use cloudlysis_machine::wire::envelope::ERASED;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::BTreeMap;
 
@@ -79,10 +80,10 @@ fn declared_types(parts: &Parts) -> Types {
 
 /// The subjects that programs read, whether or not others write them.
 fn read_subjects(parts: &Parts) -> impl Iterator<Item = Subject> {
-    let events = parts
-        .aggregates
-        .defs()
-        .flat_map(|def| def.events.keys().map(|event| Subject::Event(def.name.clone(), event.clone())));
+    let events = parts.aggregates.defs().flat_map(|def| {
+        let events = def.events.keys().cloned().chain([Name::parse(ERASED).expect("a name")]);
+        events.map(|event| Subject::Event(def.name.clone(), event))
+    });
     events.chain(parts.effects.defs().map(|def| Subject::Call(def.name.clone())))
 }
 

@@ -1,6 +1,7 @@
 //! Test setup for projections: a projection node with a simulated event stream.
 
 mod deferred;
+mod erased;
 mod node;
 mod properties;
 mod queries;

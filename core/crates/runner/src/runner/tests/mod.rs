@@ -6,6 +6,7 @@ mod correlate;
 mod dead_letter;
 mod definitions;
 mod dropped;
+mod erased_aggregates;
 mod erasing;
 mod explain;
 mod occurrence;
@@ -28,10 +29,10 @@ use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
 use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
     SAGA_COMPRESSION_LOSES_ENTRY, SAGA_EVENT_OVERTAKES_RESULT, SAGA_FIRST_READS_OLD_EVENTS,
-    SAGA_FORGET_DROPPED, SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST, SAGA_OLD_OUTCOME_IS_NEW,
-    SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL, SAGA_RUN_TAKES_COPY,
-    SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TIMER_KEEPS_GRACE, SAGA_TRUSTS_OLD_EVENT,
-    SAGA_TRUSTS_OLD_TIMER,
+    SAGA_FORGET_DROPPED, SAGA_IGNORES_NEXT_RUN, SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST,
+    SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL,
+    SAGA_RUN_TAKES_COPY, SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TIMER_KEEPS_GRACE,
+    SAGA_TRUSTS_OLD_EVENT, SAGA_TRUSTS_OLD_TIMER,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
@@ -97,6 +98,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         compression::a_compressed_instance_has_the_same_history_and_can_be_expanded,
     ),
     (SAGA_TIMER_KEEPS_GRACE, rebuilt::a_payment_just_after_a_replaced_deadline_stays_ignored),
+    (SAGA_IGNORES_NEXT_RUN, restore::a_month_that_was_paid_after_the_backup_does_not_expire),
 ];
 
 #[test]

@@ -1,10 +1,12 @@
 //! A runner that is restored from a backup: it repeats no call that it may have made since.
 
+use super::rebuilt::config_with;
 use super::recovery::{WHOLE, needs_attention, retry_all};
 use super::{Config, Dispatch, Mode, Source, Status, World, config, sent};
 use crate::runner::restore::convert_row;
 use cloudlysis_consumer::fairness::Limits;
 use cloudlysis_consumer::testkit::Sent;
+use cloudlysis_delivery::outbox::{Body, Row};
 use cloudlysis_machine::store::{Store, Table, Txn, WriteBatch};
 use cloudlysis_machine::testkit::{Harness, MemoryStore, injected_faults};
 
@@ -101,4 +103,59 @@ fn deferred_events_of_a_backup_may_have_been_applied_since() {
     world.harness = Harness::with(restored(&world.harness.store), config);
     (0..5).for_each(|_| world.run());
     assert_eq!((calls_of_services(&world), needs_attention(&world).len()), (0, 3), "INV-EFF-11");
+}
+
+/// Each month is a run. It is paid in time, or it expires.
+const MONTHS: &str = "
+  order.order_placed:
+    work: [{ name: open, command: { aggregate: stock, id: o-1, name: add } }]
+    timers: [{ name: deadline, after: 3s }]
+  order.order_confirmed:
+    cancel: [deadline]
+    work: [{ name: settle, command: { aggregate: order, id: o-1, name: ship } }]
+  deadline.fired: { work: [{ name: expire, command: { aggregate: order, id: o-1, name: cancel } }] }
+  settle.accepted: { complete: true }
+  expire.accepted: { complete: true }
+runs: many
+";
+
+/// The aggregate stores the event of the command in the outbox, but its response does not arrive.
+fn accept_without_response(world: &mut World) {
+    let (_, row) = world.harness.store.table(Table::Outbox).next().expect("an entry");
+    let Body::Command(command) = Row::decode(row).expect("a valid row").entry.body else {
+        panic!("the entry is a command");
+    };
+    world.publish_command_event(&command);
+}
+
+#[test]
+pub(super) fn a_month_that_was_paid_after_the_backup_does_not_expire() {
+    let mut world = World::new(config_with(MONTHS));
+    world.run();
+    world.store_event("o-1", 1, "order_placed");
+    world.live(250);
+
+    // In the backup, the first month waits for a response, and its outcome is before the checkpoint.
+    world.services.aggregates_are_down = true;
+    world.store_event("o-1", 2, "order_confirmed");
+    world.live(250);
+    accept_without_response(&mut world);
+    world.store_event("o-1", 3, "order_placed");
+    world.live(250);
+    let backup = world.harness.store.clone();
+
+    // The deadline of the second month runs from the end of an outage. By the time of its start, the payment is late.
+    world.harness.advance_without_waking(5_000);
+    world.store_event("o-1", 4, "order_confirmed");
+    world.services.aggregates_are_down = false;
+    world.restart();
+    world.live(8_000);
+    let before_restore = world.services.log.clone();
+    assert_eq!(world.services.log_of("acme/o-1"), ["add", "ship", "add", "ship"]);
+
+    let now = world.harness.now.wall;
+    world.harness = Harness::with(restored(&backup), config_with(MONTHS));
+    world.harness.now.wall = now;
+    world.live(20_000);
+    assert_eq!(world.services.log, before_restore, "INV-SAGA-18");
 }

@@ -3,7 +3,10 @@
 use super::{Sorted, parse_body, path, tenant_or_default};
 use crate::admin::aggregates::Aggregates;
 use crate::admin::fields;
-use crate::admin::messages::aggregates::{AcceptGapBody, GapAccepted, ShownAggregate};
+use crate::admin::messages::aggregates::{
+    ErasureProgress, ErasureRemains, GapAccepted, ReasonBody, ShownAggregate,
+};
+use crate::admin::sagas::Sagas;
 use axum::body::Bytes;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
@@ -38,7 +41,26 @@ pub(super) async fn accept_gap(
     body: Bytes,
 ) -> Result<Sorted<GapAccepted>, AdminError> {
     let key = key(params, &headers)?;
-    let AcceptGapBody { reason } = parse_body(&body)?;
+    let ReasonBody { reason } = parse_body(&body)?;
     let changed = aggregates.accept_gap(key, fields::reason(&reason)?).await?;
     Ok(Sorted(GapAccepted { changed }))
+}
+
+pub(super) async fn erase(
+    State(aggregates): State<Aggregates>,
+    params: Params,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Sorted<ErasureProgress>, AdminError> {
+    let key = key(params, &headers)?;
+    let ReasonBody { reason } = parse_body(&body)?;
+    Ok(Sorted(aggregates.erase(key, fields::reason(&reason)?).await?))
+}
+
+pub(super) async fn remains(
+    State(sagas): State<Sagas>,
+    params: Params,
+    headers: HeaderMap,
+) -> Result<Sorted<ErasureRemains>, AdminError> {
+    Ok(Sorted(sagas.remains_of(key(params, &headers)?)?))
 }

@@ -33,6 +33,8 @@
 //! Aggregates
 //! GET  /admin/aggregate/TYPE/ID                      its version and its state
 //! POST /admin/aggregate/TYPE/ID/accept-gap           continue an aggregate without its missing events: {"reason"}
+//! POST /admin/aggregate/TYPE/ID/erase                erase an aggregate: {"reason"}
+//! GET  /admin/runner/erasures/TYPE/ID                the instances that still have data of an erased aggregate
 //!
 //! Events, on every node that is connected to the broker
 //! GET  /admin/events?aggregate=&id=&after=&since_ms=&limit=&wait_ms=

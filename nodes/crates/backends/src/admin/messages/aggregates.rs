@@ -13,23 +13,58 @@ pub struct ShownAggregate {
     /// The sequence of the last message that the state contains.
     pub stream_seq: u64,
     pub state: Value,
+    /// Its last event is `erased`, and it has no state.
+    #[serde(default)]
+    pub is_erased: bool,
     /// Why the state does not contain later events.
     pub problem: Option<String>,
     /// Events are missing, and an operator can accept that.
     pub has_gap: bool,
 }
 
-/// Accepts that events of an aggregate are missing.
+/// The body of a request that accepts missing events, or erases an aggregate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct AcceptGapBody {
+pub struct ReasonBody {
     #[serde(default)]
     pub reason: String,
 }
 
-/// The answer to [`AcceptGapBody`].
+/// The answer to a request that accepts missing events.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GapAccepted {
     /// False if no events are missing.
     pub changed: bool,
+}
+
+/// The answer to a request that erases an aggregate.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ErasureProgress {
+    /// False if it was erased before.
+    pub changed: bool,
+    /// The subject of its events.
+    pub subject: String,
+    /// The sequence of the event `erased`.
+    pub stream_seq: u64,
+    /// The number of earlier messages that are not deleted yet.
+    pub messages_left: u64,
+    /// The consumers that must read `erased` before that.
+    pub waits_for: Vec<String>,
+    /// Whether the deletion waits for a NATS server that has a replica of the stream.
+    pub waits_for_replica: bool,
+}
+
+/// What a runner still has of an erased aggregate.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ErasureRemains {
+    /// It still searches for the instances that have received its events.
+    pub is_searching: bool,
+    /// Those that keep their data until they have finished.
+    pub instances: Vec<HoldingInstance>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct HoldingInstance {
+    pub saga: Name,
+    pub correlation: EntityId,
 }

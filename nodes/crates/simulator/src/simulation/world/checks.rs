@@ -135,7 +135,8 @@ impl World<'_> {
             }
         }
 
-        if self.simulation.allowed.waiting.contains(saga) {
+        // A retention whose command was refused waits until its aggregate finishes again.
+        if self.simulation.allowed.waiting.contains(saga) || self.simulation.app.retentions.contains(saga) {
             return Ok(());
         }
         let awaited = if awaited.is_empty() { "nothing".to_owned() } else { awaited.join(", ") };

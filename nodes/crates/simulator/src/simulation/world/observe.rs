@@ -129,7 +129,8 @@ impl World<'_> {
         }
 
         if !is_refusal {
-            self.data.set(Collection::Aggregates, &key, Some(record.state.clone()));
+            // An erased aggregate has no state, so rules do not see it.
+            self.data.set(Collection::Aggregates, &key, (!record.is_erased).then(|| record.state.clone()));
         }
         self.observed.aggregates.insert(key, record);
         Ok(())

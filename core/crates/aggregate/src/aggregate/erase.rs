@@ -1,0 +1,141 @@
+//! Erased aggregates: their last event is `erased`. They have no state, and refuse every command.
+//!
+//! ```text
+//! a command with `erase`, or an operator ─► `erased` is appended ─► the row loses its state, its commands are forgotten
+//! another node has deleted the events ─► Erased ─► the row is removed, and a command in flight is given up
+//! ```
+//!
+//! A node that has not heard of the erasure decides nothing wrong: its append has a conflict, and it reads the event.
+//!
+//! Durable: how far the announcements of other nodes were applied, in `meta`.
+//!
+//! Not here: who deletes the earlier events from the stream.
+
+use super::append::NewEvents;
+use super::command::invalid;
+use super::record::{CommandRow, Record};
+use super::{Aggregate, AggregateKey, Input, OperatorRequest, Output, Reply, keys};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::Reason;
+use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix};
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::envelope::{AGGREGATE_ERASED, Event};
+use cloudlysis_manifest::manifest::AggregateDef;
+use cloudlysis_manifest::program::contract::Refusal;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+const REVISION: &[u8] = b"erasures_applied";
+
+/// The revision of the last announcement of erased aggregates that this store has applied.
+///
+/// # Errors
+/// When the table cannot be read.
+pub fn erasures_applied(txn: &dyn ReadTxn) -> Result<u64, Halt> {
+    Ok(txn.get(Table::Meta, REVISION)?.and_then(keys::parse_position).unwrap_or_default())
+}
+
+impl Aggregate {
+    /// Appends the event `erased` for an operator. Missing events do not prevent that.
+    pub(super) fn erase(
+        &mut self,
+        now: Now,
+        key: &AggregateKey,
+        definition: &Arc<AggregateDef>,
+        record: Record,
+        reason: &Reason,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
+        let record =
+            record.behind.as_ref().map_or_else(|| record.clone(), |after_gaps| after_gaps.record.clone());
+        let has_read_tail = self.queues.current(key).is_some_and(|current| current.has_read_tail);
+
+        if record.version > 0 {
+            let erased = NewEvents { events: vec![Event::erasure(Some(reason.as_str()))], refusal: None };
+            self.append(now, key, definition, record, erased, cx);
+        } else if has_read_tail {
+            // A mistyped id must not be blocked for good.
+            let message = format!("{} `{}` has no events", key.kind, key.id);
+            self.finish(key, invalid("aggregate_not_found", message), cx);
+        } else {
+            self.load(now, key, 1, cx);
+        }
+    }
+
+    /// Answers the current command of an erased aggregate. Nothing is stored: the answer can never change.
+    pub(super) fn answer_as_erased(
+        &mut self,
+        key: &AggregateKey,
+        record: &Record,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
+        let Some(current) = self.queues.current(key) else { return };
+        let reply = match current.pending.by_operator {
+            Some(OperatorRequest::Erase(_)) => {
+                let command_id = current.pending.command.command_id.clone();
+                Reply::Accepted { command_id, seq: record.last_seq, version: record.version, duplicate: true }
+            }
+            Some(OperatorRequest::AcceptGaps(_)) | None => {
+                Reply::Refused(Refusal::new(AGGREGATE_ERASED, "the aggregate was erased"))
+            }
+        };
+        self.finish(key, reply, cx);
+    }
+
+    /// Removes what the store has of erased aggregates. `revision` is that of their announcement, if there was one.
+    pub(super) fn on_erased(
+        &mut self,
+        now: Now,
+        aggregates: &[AggregateKey],
+        revision: Option<u64>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        for key in aggregates {
+            let row_key = keys::aggregate(&key.tenant, &key.kind, &key.id);
+            let record = cx.txn().get(Table::Aggregate, &row_key)?.map(Record::decode).transpose()?;
+            let erased_at = record.filter(|record| record.is_erased).map(|record| record.last_seq);
+            if erased_at.is_none() {
+                // The answer to its load or append could bring the old state back.
+                self.finish(key, Reply::Unknown, cx);
+                cx.delete(Table::Aggregate, &row_key);
+            }
+
+            cx.delete(Table::Refusal, &row_key);
+            remove_commands(key, erased_at, cx)?;
+        }
+
+        cx.remove_copies(now);
+        if let Some(revision) = revision {
+            cx.put(Table::Meta, REVISION, &keys::position(revision));
+        }
+        Ok(())
+    }
+}
+
+/// Removes the rows of commands and recorded refusals, which have hashes of payloads and can quote the state. The command
+/// that has stored `erased` stays, so that it gets the same answer again.
+fn remove_commands(
+    key: &AggregateKey,
+    erased_at: Option<u64>,
+    cx: &mut Cx<'_, Input, Output>,
+) -> Result<(), Halt> {
+    for table in [Table::Command, Table::Refusal] {
+        scan_prefix(cx.txn(), table, &keys::commands_of(key), &mut |command, row| {
+            let is_erasure = table == Table::Command
+                && CommandRow::decode(row).is_ok_and(|row| Some(row.seq) == erased_at);
+            if !is_erasure {
+                cx.delete(table, command);
+            }
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(())
+}
+
+impl Input {
+    /// The follow-up after the row of an aggregate has become an erased one.
+    pub(super) fn erased(key: &AggregateKey) -> Self {
+        Self::Erased { aggregates: vec![key.clone()], revision: None }
+    }
+}

@@ -1,0 +1,111 @@
+//! Single aggregates that are erased, and personal fields in errors.
+
+use super::{
+    Config, EventLog, Harness, Input, RequestId, Style, add, bind, command, commanded, config, harness,
+    key_of, record, reserve, run_until_idle, shop_with, submit,
+};
+use crate::aggregate::{Aggregate, erasures_applied};
+use cloudlysis_machine::operator::Reason;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::wire::envelope::Command;
+use serde_json::{Value, json};
+
+fn erase(node: &mut Harness<Aggregate>, log: &mut EventLog, id: &str, request: u64) -> Vec<String> {
+    let command = add(id, &format!("erase-{request}"), 1);
+    let reason = Reason::parse("request 17").expect("a reason");
+    let outputs = node.turn([Input::ErasureRequested { request: RequestId(request), command, reason }]);
+    run_until_idle(node, log, outputs)
+}
+
+/// A node that has the state of `tea` and both kinds of refusals.
+fn with_tea(log: &mut EventLog) -> Harness<Aggregate> {
+    let mut node = harness(log);
+    submit(&mut node, log, 1, add("tea", "c-1", 2));
+    submit(&mut node, log, 2, reserve("tea", "c-2", 9));
+    submit(&mut node, log, 3, Command { record_refusal: true, ..reserve("tea", "c-3", 9) });
+    assert_eq!(node.store.table(Table::Refusal).count(), 2);
+    node
+}
+
+fn assert_nothing_is_left(node: &Harness<Aggregate>) {
+    let row = record(node, &key_of(&add("tea", "x", 1)));
+    assert!(row.is_none_or(|row| row.is_erased && row.state == Value::Null && row.behind.is_none()));
+    assert_eq!(node.store.table(Table::Refusal).count(), 0);
+    assert!(node.store.table(Table::Command).count() <= 1);
+}
+
+#[test]
+fn every_node_refuses_commands_whichever_events_are_deleted() {
+    for deleted in 0..=2 {
+        let mut log = EventLog::new(Style::Single);
+        let stale = with_tea(&mut log);
+        let mut eraser = harness(&mut log);
+        assert_eq!(erase(&mut eraser, &mut log, "tea", 4), ["4: accepted 3 v3"]);
+        log.messages.retain(|seq, _| *seq > deleted);
+
+        for mut node in [eraser, stale, harness(&mut log)] {
+            assert_eq!(submit(&mut node, &mut log, 5, add("tea", "c-5", 1)), ["5: refused aggregate_erased"]);
+            assert_eq!(erase(&mut node, &mut log, "tea", 6), ["6: accepted 3 v3 again"]);
+            assert_nothing_is_left(&node);
+        }
+        assert_eq!(log.last_seq, 3, "`erased` stays the last event");
+    }
+}
+
+#[test]
+fn an_announcement_clears_the_cache_and_ends_a_command_in_flight() {
+    let mut log = EventLog::new(Style::Single);
+    let mut node = with_tea(&mut log);
+    let append = node.turn([commanded(4, add("tea", "c-4", 1))]);
+    let late_answer = log.perform(&append[0]).expect("it is stored");
+    erase(&mut harness(&mut log), &mut log, "tea", 5);
+
+    let aggregates = vec![key_of(&add("tea", "x", 1))];
+    let outputs = node.turn([Input::Erased { aggregates, revision: Some(7) }, late_answer]);
+    assert_eq!(run_until_idle(&mut node, &mut log, outputs), ["4: unknown"]);
+    assert_nothing_is_left(&node);
+    assert_eq!(erasures_applied(&node.store), Ok(7));
+}
+
+#[test]
+fn an_aggregate_with_a_gap_can_be_erased_but_none_without_events() {
+    let mut log = EventLog::new(Style::Single);
+    with_tea(&mut log);
+    log.messages.remove(&1);
+
+    let mut node = harness(&mut log);
+    assert_eq!(erase(&mut node, &mut log, "tee", 1), ["1: invalid aggregate_not_found"]);
+    assert_eq!(erase(&mut node, &mut log, "tea", 2), ["2: accepted 3 v3"]);
+    assert_nothing_is_left(&node);
+}
+
+#[test]
+fn no_error_quotes_a_personal_field() {
+    const PERSON: &str = "
+aggregate: person
+initial_state: {}
+commands:
+  in_command: { events: [{ type: noted, payload: { email: = int(command.payload.email) } }] }
+  in_event: { events: [{ type: counted, payload: = command.payload }] }
+  in_schema: { events: [{ type: noted, payload: = command.payload }] }
+events: { noted: {}, counted: { set: { n: = int(event.payload.email) } } }
+schemas: { commands: { in_schema: { properties: { email: { pattern: '^b' } } } } }
+";
+    for name in ["in_command", "in_event", "in_schema"] {
+        let is_quoted = |personal: &str| {
+            let definitions =
+                shop_with(&[("aggregates/person.yaml", &[PERSON, personal].concat())]).aggregates;
+            let mut log = EventLog::new(Style::Single);
+            let mut node = Harness::new(Config { definitions, ..config() });
+            bind(&mut node, &mut log);
+
+            let mut outputs =
+                node.turn([commanded(1, command("person", "p", name, "c", json!({ "email": "anna@x" })))]);
+            while let Some(answer) = log.perform(&outputs[0]) {
+                outputs = node.turn([answer]);
+            }
+            format!("{outputs:?}").contains("anna@x")
+        };
+        assert_eq!((is_quoted(""), is_quoted("personal: [email]")), (true, false), "{name}");
+    }
+}

@@ -1,0 +1,188 @@
+//! `personal` of an aggregate: the fields of its payloads that must be gone after it is erased. This module warns of each
+//! definition that copies such a field, and would keep it.
+//!
+//! | copied into | it is kept, unless |
+//! |---|---|
+//! | a row of a view | the erasure removes the row, or the view reacts to `erased` and can find the row |
+//! | the state of a saga | the saga reacts to `erased`, or waits for nothing but its own steps |
+//! | a command for another aggregate | that aggregate has personal fields too |
+//!
+//! Limit: native programs are not examined, nor what a service does with the payload of an effect.
+
+use super::aggregate::AggregateDef;
+use super::parts::Parts;
+use super::types::{Subject, Types};
+use super::{ProjectionDef, SagaDef, SagaProgram, Trigger, WorkKind};
+use crate::program::dag::{Copied, Expression};
+use crate::program::reader::Reader;
+use crate::source::Diagnostic;
+use crate::source::yaml::Node;
+use cloudlysis_machine::wire::envelope::ERASED;
+use cloudlysis_machine::wire::id::Name;
+use std::collections::BTreeSet;
+
+pub(super) const FIELD: &str = "personal";
+const ONLY_ID: &str =
+    "`erased` has only the id of the aggregate: store the field under that id, and elsewhere only the id";
+
+pub(super) fn read(section: Option<&Node>, reader: &mut Reader<'_>) -> Vec<String> {
+    let items = section.map(|node| reader.items(node)).unwrap_or_default();
+    items.iter().filter_map(|item| reader.text(item)).collect()
+}
+
+/// Adds the warnings for all personal fields of an application.
+pub(super) fn check(parts: &Parts, types: &Types, warnings: &mut Vec<Diagnostic>) {
+    for (file, node, aggregate) in parts.aggregates.entries() {
+        for name in &aggregate.personal {
+            let field = PersonalField { aggregate, name, types };
+            if !aggregate.events.keys().any(|event| field.is_in(&aggregate.name, event)) {
+                let message = format!("no event of `{}` has the field `{name}`", aggregate.name);
+                let help = "name a field at the top level of a payload".to_owned();
+                Reader::new(file, warnings).warning(
+                    node.field(FIELD).unwrap_or(node).span,
+                    message,
+                    Some(help),
+                );
+            }
+
+            for (file, _, view) in parts.projections.entries() {
+                field.check_view(view, &mut Reader::new(file, warnings));
+            }
+            for (file, _, saga) in parts.sagas.entries() {
+                field.check_saga(saga, parts, &mut Reader::new(file, warnings));
+            }
+        }
+    }
+}
+
+struct PersonalField<'a> {
+    aggregate: &'a AggregateDef,
+    name: &'a str,
+    types: &'a Types,
+}
+
+impl PersonalField<'_> {
+    /// Whether the payload of an event may have this field.
+    fn is_in(&self, aggregate: &Name, event: &Name) -> bool {
+        let payload = self.types.of(&Subject::Event(aggregate.clone(), event.clone()));
+        let is_known = payload.as_object().is_some_and(|object| object.fields.contains_key(self.name));
+        *aggregate == self.aggregate.name && (is_known || payload.is_dynamic())
+    }
+
+    fn is_read_by(&self, copied: &Copied<'_>) -> bool {
+        copied.reads(&["event", "payload", self.name])
+    }
+
+    /// The key under which views and sagas react to the erasure.
+    fn erased(&self) -> (Name, Name) {
+        (self.aggregate.name.clone(), Name::parse(ERASED).expect("a name"))
+    }
+
+    fn warn(&self, copied: &Copied<'_>, keeper: &str, help: String, reader: &mut Reader<'_>) {
+        let Self { aggregate: AggregateDef { name: kind, .. }, name, .. } = self;
+        let message = format!("{keeper} would keep the personal field `{name}` after a `{kind}` is erased");
+        reader.warning(copied.span, message, Some(help));
+    }
+
+    fn check_view(&self, view: &ProjectionDef, reader: &mut Reader<'_>) {
+        let reacts = view.on.contains_key(&self.erased());
+        for ((aggregate, event), source) in &view.on {
+            let can_be_found = is_found_without_payload(&source.view_id);
+            let is_removed =
+                (reacts && can_be_found) || (source.has_aggregate_id() && view.loses_row_of(aggregate));
+            if !self.is_in(aggregate, event) || is_removed {
+                continue;
+            }
+
+            // The id of a row is stored with anything that the row has.
+            let is_in_id = source.view_id.reads.touches(&["event", "payload", self.name]);
+            let is_in_item = source.has_items_of(self.name);
+            let is_read = |copied: &&Copied<'_>| {
+                is_in_id || self.is_read_by(copied) || (is_in_item && copied.reads(&["item"]))
+            };
+
+            let copies = source.project.copies();
+            if let Some(copied) = copies.iter().filter(|copied| copied.section != "delete").find(is_read) {
+                let help = if can_be_found {
+                    format!("remove it in `{aggregate}.{ERASED}`")
+                } else {
+                    ONLY_ID.to_owned()
+                };
+                self.warn(copied, &format!("view `{}`", view.name), help, reader);
+            }
+        }
+    }
+
+    fn check_saga(&self, saga: &SagaDef, parts: &Parts, reader: &mut Reader<'_>) {
+        let copies = self.copies_in_saga(saga);
+
+        let mut correlations = saga.correlate.iter().filter(|((kind, event), _)| self.is_in(kind, event));
+        let can_be_found = correlations.all(|(_, correlation)| is_found_without_payload(correlation));
+        let can_be_ended = can_be_found && saga.correlate.contains_key(&self.erased());
+        let kept = copies.iter().find(|copied| is_state(copied) && !copied.completes);
+        if let Some(copied) = kept.filter(|_| can_stay_open(saga) && !can_be_ended) {
+            let ending =
+                format!("end the instance in `{}.{ERASED}`: an open one keeps its data", self.aggregate.name);
+            let help = if can_be_found { ending } else { ONLY_ID.to_owned() };
+            self.warn(copied, &format!("saga `{}`", saga.name), help, reader);
+        }
+
+        for copied in copies.iter().filter(|copied| copied.section == "work") {
+            let work = saga.steps().find(|(name, _)| Some(name.as_str()) == copied.part);
+            if let Some((_, WorkKind::Command { aggregate, .. })) = work
+                && parts.aggregates.get(aggregate).is_some_and(|receiver| receiver.personal.is_empty())
+            {
+                let help = format!(
+                    "send only the id, or mark the field as `{FIELD}` there, and erase that aggregate too"
+                );
+                self.warn(copied, &format!("aggregate `{aggregate}`"), help, reader);
+            }
+        }
+    }
+
+    /// The parts of the outputs of a saga that get the field, from an event or through its state.
+    fn copies_in_saga<'s>(&self, saga: &'s SagaDef) -> Vec<Copied<'s>> {
+        let on_event = saga.on_event.iter().map(|(trigger, program)| {
+            let has_field =
+                matches!(trigger, Trigger::Event { aggregate, event } if self.is_in(aggregate, event));
+            (has_field, program)
+        });
+        let mut others = Vec::new();
+        let mut found = Vec::new();
+        for (has_field, program) in on_event.chain(saga.compensation.values().map(|program| (false, program)))
+        {
+            let SagaProgram::Written(program) = program else { continue };
+            for copied in program.copies() {
+                if has_field && self.is_read_by(&copied) { found.push(copied) } else { others.push(copied) }
+            }
+        }
+
+        loop {
+            let state_paths: BTreeSet<Vec<&str>> = found
+                .iter()
+                .filter(|copied| is_state(copied))
+                .map(|copied| std::iter::once("state").chain(copied.part).collect())
+                .collect();
+            let before = found.len();
+            found.extend(others.extract_if(.., |copied| state_paths.iter().any(|path| copied.reads(path))));
+            if found.len() == before {
+                return found;
+            }
+        }
+    }
+}
+
+/// Whether the event `erased` can lead to the same id as this expression.
+fn is_found_without_payload(id: &Expression) -> bool {
+    !id.reads.touches(&["event", "payload"]) && !id.reads.touches(&["item"])
+}
+
+fn is_state(copied: &Copied<'_>) -> bool {
+    matches!(copied.section, "state" | "set")
+}
+
+/// Whether an instance can wait for something else than its own steps, or has no steps that could end it.
+fn can_stay_open(saga: &SagaDef) -> bool {
+    let mut later = saga.on_event.keys().filter(|trigger| !saga.is_started_by(trigger)).peekable();
+    later.peek().is_none() || later.any(|trigger| !matches!(trigger, Trigger::Work { .. }))
+}

@@ -1,0 +1,124 @@
+//! `retention` of an aggregate: some time after it has finished, one of its commands erases it.
+//!
+//! ```yaml
+//! retention: { after: [closed], keep: 30d, command: forget }
+//! ```
+//!
+//! Only a runner has durable timers, so this becomes a saga with the name `TYPE_retention`:
+//!
+//! ```text
+//! an event of `after` ─► timer, set again by each such event ─► the command ─┬─ accepted ─► completed
+//!                          ▲                                                 │
+//!                          └─────────── the next such event ◄── refused ◄────┘
+//! ```
+//!
+//! Limit: `keep` is at most the longest timer.
+
+use super::aggregate::AggregateDef;
+use super::saga::SagaDef;
+use crate::cel::parse_duration;
+use crate::program::contract::TIMER_MS_MAX;
+use crate::program::reader::{Fields, Reader};
+use crate::source::suggest::proposal;
+use crate::source::yaml::Node;
+use cloudlysis_machine::wire::envelope::ERASED;
+use cloudlysis_machine::wire::id::Name;
+use serde_json::{Value, json};
+
+pub(super) const FIELD: &str = "retention";
+
+struct Retention {
+    saga: Name,
+    /// The events with which the aggregate finishes.
+    after: Vec<Name>,
+    keep_ms: u64,
+    command: Name,
+}
+
+/// The saga for the section `retention` of an aggregate, with its manifest.
+pub(super) fn saga(section: &Node, def: &AggregateDef, reader: &mut Reader<'_>) -> Option<(Node, SagaDef)> {
+    let manifest = Node::of_json(&Retention::read(section, def, reader)?.manifest(&def.name));
+    let saga = SagaDef::read(&manifest, reader)?;
+    Some((manifest, saga))
+}
+
+impl Retention {
+    fn read(section: &Node, def: &AggregateDef, reader: &mut Reader<'_>) -> Option<Self> {
+        let mut fields = Fields::of(section, "retention", reader);
+        let after = fields.required("after", reader).and_then(|node| read_events(node, def, reader));
+        let keep_ms = fields.required("keep", reader).and_then(|node| read_keep_ms(node, reader));
+        let command = fields.required("command", reader).and_then(|node| read_command(node, def, reader));
+        fields.finish(reader);
+
+        let saga = Name::parse(&format!("{}_{FIELD}", def.name)).inspect_err(|error| {
+            reader.error(section.span, format!("the saga for `{FIELD}` can have no name: its {error}"), None);
+        });
+        Some(Self { saga: saga.ok()?, after: after?, keep_ms: keep_ms?, command: command? })
+    }
+
+    fn manifest(&self, aggregate: &Name) -> Value {
+        let erased = format!("{aggregate}.{ERASED}");
+        let starts_on: Vec<String> = self.after.iter().map(|event| format!("{aggregate}.{event}")).collect();
+        let correlate: Value =
+            starts_on.iter().chain([&erased]).map(|event| (event, "event.aggregate_id")).collect();
+
+        let command = json!({ "aggregate": aggregate, "id": "= state.id", "name": self.command });
+        let mut on_event = json!({
+            "retention.fired": { "work": [{ "name": "erase_aggregate", "command": command }] },
+            "erase_aggregate.accepted": { "complete": true },
+            "erase_aggregate.refused": {},
+            erased: { "complete": true },
+        });
+
+        let due = format!("= timestamp(event.timestamp) + duration('{}ms')", self.keep_ms);
+        for event in &starts_on {
+            on_event[event] =
+                json!({ "set": { "id": "= event.aggregate_id" }, "timers": [{ "name": FIELD, "at": due }] });
+        }
+        json!({ "saga": self.saga, "correlate": correlate, "starts_on": starts_on, "on_event": on_event })
+    }
+}
+
+fn read_events(node: &Node, def: &AggregateDef, reader: &mut Reader<'_>) -> Option<Vec<Name>> {
+    let items = reader.items(node);
+    if items.is_empty() {
+        reader.error(node.span, "`after` needs at least one event".to_owned(), None);
+        return None;
+    }
+
+    let read_event = |item: &Node| {
+        let event = reader.name(item)?;
+        if !def.events.contains_key(&event) {
+            let help = proposal(event.as_str(), def.events.keys().map(Name::as_str));
+            reader.error(item.span, format!("`{}` has no event `{event}`", def.name), Some(help));
+            return None;
+        }
+        Some(event)
+    };
+    items.iter().map(read_event).collect()
+}
+
+fn read_keep_ms(node: &Node, reader: &mut Reader<'_>) -> Option<u64> {
+    let duration = node.to_json().as_str().and_then(parse_duration);
+    let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());
+    let ms = ms.filter(|ms| *ms <= TIMER_MS_MAX);
+    if ms.is_none() {
+        let message = format!("`keep` must be a duration of at most {} days", TIMER_MS_MAX / 86_400_000);
+        reader.error(node.span, message, Some("write it like `30d` or `12h`".to_owned()));
+    }
+    ms
+}
+
+fn read_command(node: &Node, def: &AggregateDef, reader: &mut Reader<'_>) -> Option<Name> {
+    let command = reader.name(node)?;
+    if !def.commands.get(&command).is_some_and(|program| program.has_section("erase")) {
+        let help = format!("add `{command}: {{ erase: true }}` to `commands`");
+        reader.error(
+            node.span,
+            format!("`{}` has no command `{command}` that erases it", def.name),
+            Some(help),
+        );
+        return None;
+    }
+    Some(command)
+}

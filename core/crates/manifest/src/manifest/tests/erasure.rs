@@ -1,0 +1,150 @@
+//! `erase`, `personal` and `retention` of an aggregate.
+
+use super::{App, file};
+use crate::program::{Gas, contract};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+const CUSTOMER: &str = "
+aggregate: customer
+initial_state: {}
+personal: [email]
+commands:
+  register: { events: [{ type: registered, payload: { email: = command.payload.email, city: = command.payload.city } }] }
+  close: { events: [{ type: closed, payload: {} }] }
+  forget: { erase: true }
+events: { registered: {}, closed: {} }
+";
+const MAILING: &str = "
+aggregate: mailing
+initial_state: {}
+commands: { add: { events: [{ type: added, payload: = command.payload }] } }
+events: { added: {} }
+";
+
+/// The messages of the errors, or else of the warnings.
+fn findings(customer: &str, (path, text): (&str, &str)) -> Vec<String> {
+    let files = [("app.yaml", "app: a"), ("aggregates/customer.yaml", customer), (path, text)];
+    let mut files = Vec::from(files.map(|(path, text)| file(path, text)));
+    if !path.starts_with("aggregates/") {
+        files.push(file("aggregates/mailing.yaml", MAILING));
+    }
+
+    let found = App::load(&files, &BTreeMap::new()).map_or_else(|errors| errors, |app| app.warnings);
+    found.into_iter().map(|finding| finding.message).collect()
+}
+
+fn kept_by(keeper: &str) -> Vec<String> {
+    vec![format!("{keeper} would keep the personal field `email` after a `customer` is erased")]
+}
+
+#[test]
+fn a_view_that_would_keep_a_personal_field_is_named() {
+    let view = |id: &str, project: &str, more: &str| {
+        let text = format!(
+            "projection: v\non:\n  customer.registered: {{ view_id: {id}, project: {project} }}\n{more}"
+        );
+        findings(CUSTOMER, ("projections/v.yaml", &text))
+    };
+
+    let erased = "  customer.erased: { view_id: event.aggregate_id, project: { delete: true } }";
+    let shared = "  mailing.added: { view_id: event.aggregate_id, project: { set: { n: 1 } } }";
+    for project in [
+        "{ set: { to: = event.payload.email } }",
+        "{ view: = event.payload }",
+        "{ steps: { a: event.payload.?email, b: a }, set: { to: = b } }",
+    ] {
+        assert_eq!(view("event.payload.city", project, ""), kept_by("view `v`"), "{project}");
+        assert_eq!(view("event.aggregate_id", project, ""), [""; 0], "{project}");
+        assert_eq!(
+            view("event.payload.city", project, erased),
+            kept_by("view `v`"),
+            "it cannot find the row"
+        );
+        assert_eq!(view("event.tenant_id", project, erased), [""; 0], "{project}");
+        assert_eq!(
+            view("event.aggregate_id", project, shared),
+            kept_by("view `v`"),
+            "the row is not only its own"
+        );
+    }
+
+    let only_tested = "[{ when: event.payload.email != null, set: { city: = event.payload.city } }]";
+    assert_eq!(view("event.payload.city", only_tested, ""), [""; 0]);
+    let as_id = view("event.payload.email", "{ set: { known: true } }", "");
+    assert_eq!(as_id, kept_by("view `v`"));
+}
+
+#[test]
+fn a_saga_or_an_aggregate_that_would_keep_a_personal_field_is_named() {
+    let saga = |correlate: &str, programs: &str| {
+        let text = format!(
+            "saga: s\ncorrelate: {{ customer.registered: event.aggregate_id, {correlate} }}\nstarts_on: [customer.registered]
+on_event:\n  customer.registered: {{ set: {{ to: = event.payload.email, city: = event.payload.city }} }}\n{programs}"
+        );
+        findings(CUSTOMER, ("sagas/s.yaml", &text))
+    };
+    let sends = |field: &str| {
+        let command =
+            format!("{{ aggregate: mailing, id: all, name: add, payload: {{ x: = state.{field} }} }}");
+        let programs = format!(
+            "  signal.go: {{ work: [{{ name: add, command: {command} }}], complete: true }}\n  customer.erased: {{ complete: true }}"
+        );
+        saga("customer.erased: event.aggregate_id", &programs)
+    };
+
+    assert_eq!(saga("", "  signal.go: { complete: true }"), kept_by("saga `s`"));
+    assert!(saga("", "").ends_with(&kept_by("saga `s`")), "it never ends");
+    assert_eq!(sends("to"), kept_by("aggregate `mailing`"));
+    assert_eq!(sends("city"), [""; 0]);
+
+    let ends_at_once =
+        "saga: s\ncorrelate: { customer.registered: event.aggregate_id }\nstarts_on: [customer.registered]
+on_event:\n  customer.registered: { set: { to: = event.payload.email }, complete: true }";
+    assert_eq!(findings(CUSTOMER, ("sagas/s.yaml", ends_at_once)), [""; 0]);
+}
+
+#[test]
+fn mistakes_name_their_field() {
+    let retention = |text: &str| format!("{CUSTOMER}retention: {{ {text} }}");
+    for (customer, message) in [
+        (CUSTOMER.replace("[email]", "[mail]"), "no event of `customer` has the field `mail`"),
+        (
+            CUSTOMER.replace("erase: true", "erase: true, events: [{ type: closed }]"),
+            "`erase` cannot be used with `events` or `refusal`",
+        ),
+        (retention("after: [ended], keep: 1d, command: forget"), "`customer` has no event `ended`"),
+        (retention("after: [], keep: 1d, command: forget"), "`after` needs at least one event"),
+        (
+            retention("after: [closed], keep: 1y, command: forget"),
+            "`keep` must be a duration of at most 3660 days",
+        ),
+        (
+            retention("after: [closed], keep: 3661d, command: forget"),
+            "`keep` must be a duration of at most 3660 days",
+        ),
+        (
+            retention("after: [closed], keep: 1d, command: close"),
+            "`customer` has no command `close` that erases it",
+        ),
+    ] {
+        assert_eq!(findings(&customer, ("aggregates/mailing.yaml", MAILING)), [message]);
+    }
+
+    let longest = retention("after: [closed], keep: 3660d, command: forget");
+    assert_eq!(findings(&longest, ("aggregates/mailing.yaml", MAILING)), [""; 0]);
+}
+
+#[test]
+fn a_client_cannot_forge_an_erasure() {
+    let own_event = MAILING.replace("added", "erased");
+    let files = [file("app.yaml", "app: a"), file("aggregates/mailing.yaml", &own_event)];
+    let app = App::load(&files, &BTreeMap::new()).expect("an application may have an event `erased`");
+    let program = app.aggregates.values().flat_map(|def| def.commands.values()).next().expect("a command");
+
+    let decide =
+        |payload| contract::decide(program, &json!({}), &json!({ "payload": payload }), &mut Gas::new(1_000));
+    assert!(decide(json!({ "by": "anna" })).is_ok());
+    let error = decide(json!({ "aggregate_erased": true })).expect_err("it is reserved");
+    assert!(error.to_string().contains("`aggregate_erased` is reserved"), "{error}");
+}

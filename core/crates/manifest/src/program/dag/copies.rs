@@ -1,0 +1,65 @@
+//! Which inputs a program may copy into its output. A value counts as copied if an expression of the output reads it.
+
+use super::DagProgram;
+use crate::program::Reads;
+use crate::program::expr::Expr;
+use crate::program::template::Template;
+use crate::source::yaml::Span;
+
+/// A part of the output of a case, and what it is computed from.
+pub(crate) struct Copied<'p> {
+    pub(crate) section: &'static str,
+    /// The field of an object, or the `name` of an item of a list. `None` stands for the whole section.
+    pub(crate) part: Option<&'p str>,
+    pub(crate) span: Span,
+    /// Whether its case has `complete: true`.
+    pub(crate) completes: bool,
+    reads: Reads,
+}
+
+impl Copied<'_> {
+    /// See [`Reads::touches`].
+    pub(crate) fn reads(&self, path: &[&str]) -> bool {
+        self.reads.touches(path)
+    }
+}
+
+impl DagProgram {
+    /// The parts of the outputs of all cases.
+    pub(crate) fn copies(&self) -> Vec<Copied<'_>> {
+        let mut all = Vec::new();
+        for case in &self.cases {
+            let completes = case.sections.iter().any(|(section, template)| {
+                *section == "complete" && matches!(template, Template::Expr(flag) if flag.is_true())
+            });
+            for ((section, template), span) in case.sections.iter().zip(&case.place.sections) {
+                let mut add = |part, span, expressions: Vec<&Expr>| {
+                    let reads = self.reads_with_steps(&expressions);
+                    all.push(Copied { section, part, span, completes, reads });
+                };
+                match template {
+                    Template::Object(fields) => {
+                        fields.iter().for_each(|(name, field)| add(Some(name), *span, field.sources()));
+                    }
+                    Template::List(items) => {
+                        items.iter().for_each(|item| add(item.name(), item.span, item.sources()));
+                    }
+                    Template::Literal(_) | Template::Expr(_) => add(None, *span, template.sources()),
+                }
+            }
+        }
+        all
+    }
+
+    /// What these expressions read, directly or through steps.
+    fn reads_with_steps(&self, expressions: &[&Expr]) -> Reads {
+        let variables: Vec<&str> = expressions.iter().flat_map(|expr| expr.variables()).collect();
+        let steps = super::steps_needed_for(&self.steps, &variables);
+
+        let mut reads = Reads::default();
+        for expr in expressions.iter().copied().chain(steps.iter().map(|step| &self.steps[*step].expr)) {
+            reads.add_output(expr);
+        }
+        reads
+    }
+}

@@ -1,0 +1,59 @@
+//! What a view does with the event that erases an aggregate.
+
+use super::{
+    Harness, ODD, Projection, Upstream, added, bind, blocked_keys, config_with, consume, message, reserved,
+    store, value,
+};
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::wire::envelope::Event;
+use serde_json::{Value, json};
+
+/// Applies those events of `tea` whose bits are set, an event of `mug`, and the erasure of `tea`.
+fn after_erasure(view: &str, remaining: u8) -> Harness<Projection> {
+    let mut upstream = Upstream::default();
+    let mut node = Harness::new(config_with("odd", view));
+    bind(&mut node, &mut upstream, "odd");
+
+    // The view cannot apply the second one.
+    for (version, event) in (1..).zip([added(1), reserved(1), added(2)]) {
+        if remaining >> (version - 1) & 1 == 1 {
+            store(&mut upstream, &message("acme", "tea", version, vec![event]));
+        }
+    }
+    store(&mut upstream, &message("acme", "mug", 1, vec![added(5)]));
+    store(&mut upstream, &message("acme", "tea", 4, vec![Event::erasure(None)]));
+    consume(&mut node, &mut upstream, "odd");
+
+    assert_eq!(
+        (blocked_keys(&node), node.store.table(Table::DeadLetter).count()),
+        (Vec::new(), 0),
+        "{remaining:b}"
+    );
+    assert_eq!(value(&node, "odd", "acme", "mug"), json!({ "qty": 5 }));
+    node
+}
+
+#[test]
+fn the_row_and_the_dead_letters_are_removed_whichever_events_were_read() {
+    for remaining in 0..8 {
+        assert_eq!(value(&after_erasure(ODD, remaining), "odd", "acme", "tea"), Value::Null, "{remaining:b}");
+    }
+}
+
+#[test]
+fn a_view_that_reacts_to_the_erasure_decides_itself() {
+    let view = format!(
+        "{ODD}  stock.erased: {{ view_id: event.aggregate_id, project: {{ view: {{ gone: true }} }} }}"
+    );
+    for remaining in 0..8 {
+        assert_eq!(value(&after_erasure(&view, remaining), "odd", "acme", "tea"), json!({ "gone": true }));
+    }
+}
+
+#[test]
+fn a_row_stays_if_it_may_be_that_of_another_aggregate() {
+    let view = format!(
+        "{ODD}  order.order_placed: {{ view_id: event.aggregate_id, project: {{ set: {{ n: 1 }} }} }}"
+    );
+    assert_eq!(value(&after_erasure(&view, 1), "odd", "acme", "tea"), json!({ "qty": 1 }));
+}

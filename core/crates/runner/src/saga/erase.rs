@@ -1,0 +1,160 @@
+//! What an instance has of erased aggregates: which ones it has received events of, and how it loses its data.
+//!
+//! A finished instance keeps its row, so that it still ignores repeated events. It loses its state, its history and the
+//! items of its steps.
+//!
+//! Limit: a truncated history does not show all events. Then the first event counts, and an aggregate with the id of the
+//! instance.
+
+use super::history::{self, Extent, Received};
+use super::instance::{Instance, WorkState};
+use super::transition::{InstanceEvent, Sagas};
+use super::{Incoming, keys};
+use cloudlysis_delivery::effect::{self, LedgerRow};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix};
+use cloudlysis_machine::wire::envelope::is_erasure;
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_manifest::manifest::Trigger;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+/// The type and the id of an aggregate.
+pub(crate) type Source = (Name, EntityId);
+/// The tenant, the saga and the correlation id.
+type Key<'k> = (&'k TenantId, &'k Name, &'k EntityId);
+
+/// The aggregate of a message, if it is an event.
+fn aggregate_of(trigger: &Trigger, event: &Value) -> Option<Source> {
+    let Trigger::Event { aggregate, .. } = trigger else { return None };
+    Some((aggregate.clone(), EntityId::parse(event["aggregate_id"].as_str()?).ok()?))
+}
+
+/// The aggregate whose data is in a message. The event `erased` has none.
+fn source_of(trigger: &Trigger, event: &Value) -> Option<Source> {
+    let has_data = !is_erasure(event["name"].as_str()?, &event["payload"]);
+    aggregate_of(trigger, event).filter(|_| has_data)
+}
+
+impl InstanceEvent {
+    fn source(&self) -> Option<Source> {
+        source_of(&self.trigger, &self.event)
+    }
+}
+
+/// The aggregate whose data is in a stored message for an instance.
+pub(crate) fn source_in(row: &[u8]) -> Option<Source> {
+    let Ok(Incoming::Happened(happened)) = Incoming::decode(row) else { return None };
+    happened.source()
+}
+
+/// Whether a stored message for an instance is an event of an aggregate for which `is_wanted` holds, `erased` included.
+pub(crate) fn is_event_of(row: &[u8], is_wanted: impl Fn(&Source) -> bool) -> bool {
+    let Ok(Incoming::Happened(happened)) = Incoming::decode(row) else { return false };
+    aggregate_of(&happened.trigger, &happened.event).is_some_and(|source| is_wanted(&source))
+}
+
+/// The aggregates whose events an instance has received, or may have received. `kinds` are the types that matter.
+pub(crate) fn sources(
+    key: Key<'_>,
+    instance: &Instance,
+    kinds: &BTreeSet<Name>,
+    txn: &dyn ReadTxn,
+) -> Result<BTreeSet<Source>, Halt> {
+    let (tenant, saga, correlation) = key;
+    let mut sources: BTreeSet<Source> = instance.unapplied().filter_map(InstanceEvent::source).collect();
+
+    let history = history::read(txn, key, instance)?;
+    for entry in history.entries.iter().chain(&history.newest) {
+        if let Received::Message { trigger, event } = &entry.received {
+            sources.extend(source_of(trigger, event));
+        }
+    }
+    if history.truncated && !instance.state.is_null() {
+        sources.extend(instance.first_source());
+        sources.extend(kinds.iter().map(|kind| (kind.clone(), correlation.clone())));
+    }
+
+    if instance.paused.is_some() {
+        let held = keys::saga_waiting_input_prefix(tenant, saga, correlation);
+        scan_prefix(txn, Table::SagaHeld, &held, &mut |_, row| {
+            sources.extend(source_in(row));
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(sources)
+}
+
+impl Instance {
+    /// The aggregate of the event with which it started. Its cause is `event/TYPE/ID/VERSION`.
+    fn first_source(&self) -> Option<Source> {
+        let mut parts = self.began_with.as_ref()?.cause.strip_prefix("event/")?.split('/');
+        Some((Name::parse(parts.next()?).ok()?, EntityId::from_token(parts.next()?)?))
+    }
+}
+
+impl Sagas {
+    /// Removes the data of an instance, if it has finished. Returns whether nothing is left: a step in flight still has its
+    /// payload.
+    pub(crate) fn erase_data<I, O>(&mut self, key: Key<'_>, cx: &mut Cx<'_, I, O>) -> Result<bool, Halt> {
+        let (tenant, saga, correlation) = key;
+        let row_key = keys::saga(tenant, saga, correlation);
+        let Some(row) = cx.txn().get(Table::Saga, &row_key)? else { return Ok(true) };
+        let mut instance = Instance::decode(row)?;
+        if !instance.status.is_final() || instance.unapplied().next().is_some() {
+            return Ok(false);
+        }
+
+        for id in work_ids(key, &instance, cx.txn())? {
+            erase_responses(tenant, &id, cx)?;
+        }
+        for (table, prefix) in [
+            (Table::SagaDone, keys::saga_done_prefix(tenant, saga, correlation)),
+            (Table::SagaHistory, keys::saga_history_prefix(&row_key)),
+        ] {
+            scan_prefix(cx.txn(), table, &prefix, &mut |part, _| {
+                cx.delete(table, part);
+                ControlFlow::Continue(())
+            })?;
+        }
+
+        instance.state = Value::Null;
+        instance.works.iter_mut().for_each(|work| work.item = None);
+        instance.away = None;
+        instance.inline_history = None;
+        instance.history = Some(Extent::default());
+        instance.truncate_history();
+
+        self.cache.remove(&row_key);
+        let erased = instance.encode();
+        if erased != row {
+            cx.put(Table::Saga, &row_key, &erased);
+        }
+        Ok(instance.works.iter().all(|work| work.state != WorkState::InFlight))
+    }
+}
+
+/// The ids of the steps in the row of an instance, and of those whose outcomes are in its history.
+fn work_ids(key: Key<'_>, instance: &Instance, txn: &dyn ReadTxn) -> Result<BTreeSet<CommandId>, Halt> {
+    let history = history::read(txn, key, instance)?;
+    let ended = history.entries.iter().chain(&history.newest).filter_map(|entry| {
+        let Received::Message { event, .. } = &entry.received else { return None };
+        CommandId::parse(event["command_id"].as_str()?).ok()
+    });
+    Ok(ended.chain(instance.works.iter().map(|work| work.id.clone())).collect())
+}
+
+/// Removes the responses from the ledger row of a step, if it is a settled effect.
+fn erase_responses<I, O>(tenant: &TenantId, id: &CommandId, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    let key = effect::keys::effect(tenant, id);
+    let Some(stored) = cx.txn().get(Table::Effect, &key)? else { return Ok(()) };
+    let row = LedgerRow::decode(stored)?;
+
+    let erased = row.encode_without_responses();
+    if matches!(row.phase, effect::Phase::Settled { .. }) && erased != stored {
+        cx.put(Table::Effect, &key, &erased);
+    }
+    Ok(())
+}

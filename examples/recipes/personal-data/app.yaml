@@ -1,0 +1,1 @@
+app: personal_data

@@ -1,0 +1,297 @@
+//! Deletes the earlier events of erased aggregates. Every aggregate node does this, and any of them can finish it.
+//!
+//! ```text
+//! request ─► `erased` is appended ─► all consumers have read it ─► plan ─► events deleted ─► announced ─► losses recorded
+//!
+//! $KV.TENANT_ERASURE.aggregate.request.<hash>   "SUBJECT"                    written before the event, so that it is found
+//! $KV.TENANT_ERASURE.aggregate.erased.<plan>    [{"subject": …, "seq": …}]   tells all nodes to clear their caches
+//! ```
+//!
+//! Only the stream decides what is deleted: a request without the event `erased` deletes nothing. The plan is a purge in the
+//! record of the stream, so nodes accept exactly these missing messages. It lists its aggregates, and each step can be
+//! repeated.
+//!
+//! Limits: [`AT_ONCE_MAX`] aggregates in one plan. An announcement is kept for [`ANNOUNCED_FOR`].
+
+use super::streams::{consumers, overwrite, purge, replicas, stream_info};
+use super::{
+    Bucket, ErasureError, PREFIX, Pending, STREAM, StreamRecord, extent, read, result_of, stream_subject,
+};
+use crate::client::{JetStreamClient, MessageSelector, StoredMessage};
+use crate::clock::Clock;
+use cloudlysis_core::erasure::losses::Purge;
+use cloudlysis_core::wire::envelope::EventMessage;
+use cloudlysis_core::wire::id::derive_hex;
+use cloudlysis_core::wire::jetstream::{ConsumerInfo, err_code};
+use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const EVENTS: PlatformStream = PlatformStream::AggregateEvents;
+pub const AT_ONCE_MAX: usize = 256;
+pub const ANNOUNCED_FOR: Duration = Duration::from_hours(30 * 24);
+/// A request without its event is removed after this time. No append is on its way for so long.
+const REQUESTED_FOR: Duration = Duration::from_hours(1);
+/// A follower answers the heartbeat of its leader every second.
+const SILENT_MAX: Duration = Duration::from_secs(3);
+
+/// An aggregate whose last event is `erased`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ErasedAggregate {
+    pub subject: String,
+    /// The sequence of that event.
+    pub seq: u64,
+}
+
+fn request_subject(subject: &str) -> String {
+    format!("{PREFIX}aggregate.request.{}", derive_hex(&[subject]))
+}
+
+fn announcements() -> String {
+    format!("{PREFIX}aggregate.erased.*")
+}
+
+fn is_older_than(message: &StoredMessage, age: Duration) -> bool {
+    let now = Duration::from_millis(Clock::default().now().wall.as_ms());
+    message.stored_at_ns.is_some_and(|ns| Duration::from_nanos(ns) + age < now)
+}
+
+/// Whether a consumer of a node still has to read an event up to this sequence.
+fn is_behind(consumer: &ConsumerInfo, seq: u64) -> bool {
+    let has_unread = consumer.num_pending + consumer.num_ack_pending > 0;
+    consumer.config.metadata.contains_key(OWNER_METADATA) && has_unread && consumer.ack_floor.stream_seq < seq
+}
+
+impl ErasedAggregate {
+    /// `None` if the last event on this subject is another one.
+    async fn find(broker: &JetStreamClient, subject: String) -> Result<Option<Self>, ErasureError> {
+        let answer = broker.message(EVENTS.name(), MessageSelector::LastOn(&subject)).await;
+        let last = result_of("to read a message", answer)?;
+        let erasure = last.filter(|last| EventMessage::decode_erasure(&subject, &last.payload).is_some());
+        Ok(erasure.map(|erasure| Self { subject, seq: erasure.seq }))
+    }
+
+    /// The number of messages before `erased` that the stream still has.
+    ///
+    /// # Errors
+    /// If the broker refuses the request or does not answer.
+    pub async fn earlier_messages(&self, broker: &JetStreamClient) -> Result<u64, ErasureError> {
+        let info = stream_info(broker, EVENTS.name(), &json!({ "subjects_filter": self.subject })).await?;
+        Ok(info.state.subjects.values().sum::<u64>().saturating_sub(1))
+    }
+
+    /// The names of the consumers for which the deletion waits.
+    ///
+    /// # Errors
+    /// If the broker refuses the request or does not answer.
+    pub async fn awaited_consumers(&self, broker: &JetStreamClient) -> Result<Vec<String>, ErasureError> {
+        let all = consumers(broker, EVENTS).await?;
+        Ok(all
+            .into_iter()
+            .filter(|consumer| is_behind(consumer, self.seq))
+            .map(|consumer| consumer.name)
+            .collect())
+    }
+}
+
+/// Whether a server with a replica of the event stream is away. It would learn that events are deleted, but keep their bytes.
+///
+/// # Errors
+/// If the broker refuses the request or does not answer.
+pub async fn is_replica_away(broker: &JetStreamClient) -> Result<bool, ErasureError> {
+    let answer = broker.api::<Value>(&format!("STREAM.INFO.{}", EVENTS.name()), &Value::Null).await;
+    Ok(has_absent_follower(&result_of("to describe the event stream", answer)?))
+}
+
+/// Reads an answer to `STREAM.INFO`. A follower that only lags applies each deletion by itself.
+fn has_absent_follower(info: &Value) -> bool {
+    let followers = info["cluster"]["replicas"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let is_present = |follower: &&Value| {
+        let silent_for = Duration::from_nanos(follower["active"].as_u64().unwrap_or_default());
+        let was_heard = follower["current"] == true || !silent_for.is_zero();
+        follower["offline"] != true && was_heard && silent_for < SILENT_MAX
+    };
+
+    let copies = 1 + followers.iter().filter(is_present).count() as u64;
+    copies < info["config"]["num_replicas"].as_u64().unwrap_or(1)
+}
+
+/// The erasures of aggregates in the bucket.
+#[derive(Debug)]
+pub struct AggregateErasures {
+    bucket: Bucket,
+}
+
+impl AggregateErasures {
+    #[must_use]
+    pub const fn new(broker: JetStreamClient) -> Self {
+        Self { bucket: Bucket::new(broker) }
+    }
+
+    /// The last revision of the bucket; `None` if it does not exist.
+    ///
+    /// # Errors
+    /// If the broker refuses the request or does not answer.
+    pub async fn revision(&self) -> Result<Option<u64>, ErasureError> {
+        match stream_info(&self.bucket.broker, STREAM, &Value::Null).await {
+            Ok(info) => Ok(Some(info.state.last_seq)),
+            Err(ErasureError::Refused { error, .. }) if error.err_code == err_code::STREAM_NOT_FOUND => {
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Requests that the events on a subject are deleted, as soon as its last event is `erased`.
+    ///
+    /// # Errors
+    /// If the request may not have been stored.
+    pub async fn request(&self, subject: &str) -> Result<(), ErasureError> {
+        if self.revision().await?.is_none() {
+            self.bucket.create_if_missing(replicas(&self.bucket.broker).await?).await?;
+        }
+        self.bucket.write(request_subject(subject), &subject, None).await.map(drop)
+    }
+
+    /// The first announcement after a revision: its revision, and its aggregates.
+    ///
+    /// # Errors
+    /// If the broker refuses the request or does not answer.
+    pub async fn announced_after(
+        &self,
+        revision: u64,
+    ) -> Result<Option<(u64, Vec<ErasedAggregate>)>, ErasureError> {
+        let found = self.bucket.message(MessageSelector::NextOn(&announcements(), revision + 1)).await?;
+        found.map(|message| Ok((message.seq, read(&message)?))).transpose()
+    }
+
+    /// Carries out the recorded plan, or else records one. Returns whether there may be more to do.
+    ///
+    /// # Errors
+    /// If the broker refuses a request or does not answer. The next call continues.
+    pub async fn delete_events(&self) -> Result<bool, ErasureError> {
+        let (mut record, revision) = self.bucket.stream_record(EVENTS).await?;
+        let Some(plan) = record.pending.take() else { return self.plan(record, revision).await };
+
+        // The purge of a tenant may still be running, however old its plan is. Its end changes the revision of the bucket.
+        if plan.aggregates.is_empty() {
+            return Ok(false);
+        }
+
+        self.bucket.delete_and_announce(&plan.aggregates, revision).await?;
+        self.bucket.record_as_done(EVENTS, (record, revision), plan.purge).await?;
+        Ok(true)
+    }
+
+    /// Records a plan for the aggregates that no consumer needs any more. Returns whether there are any requests.
+    async fn plan(&self, mut record: StreamRecord, revision: u64) -> Result<bool, ErasureError> {
+        let broker = &self.bucket.broker;
+        let Some(first) = self.request_after(0).await? else { return Ok(false) };
+        let before = extent(&stream_info(broker, EVENTS.name(), &Value::Null).await?);
+        let aggregates = self.deletable(first, before.last_seq).await?;
+        if aggregates.is_empty() || is_replica_away(broker).await? {
+            return Ok(true);
+        }
+
+        let mut messages = 0;
+        for erased in &aggregates {
+            messages += erased.earlier_messages(broker).await?;
+        }
+
+        // If another node has recorded a plan meanwhile, the write is refused, and the counts do not matter.
+        let purge = Purge::planned(EVENTS, &before, messages);
+        record.pending = Some(Pending { erasure: "aggregates".to_owned(), purge, aggregates });
+        self.bucket.write(stream_subject(EVENTS), &record, Some(revision)).await?;
+        Ok(true)
+    }
+
+    /// The aggregates of the oldest requests, up to the first one that must wait. The stream had reached `last_seq` before
+    /// this call: the consumers say nothing about later events.
+    async fn deletable(
+        &self,
+        first: StoredMessage,
+        last_seq: u64,
+    ) -> Result<Vec<ErasedAggregate>, ErasureError> {
+        let broker = &self.bucket.broker;
+        let consumers = consumers(broker, EVENTS).await?;
+        let must_wait = |seq| seq > last_seq || consumers.iter().any(|consumer| is_behind(consumer, seq));
+
+        let mut aggregates = Vec::new();
+        let mut next = Some(first);
+        while let Some(request) = next.filter(|_| aggregates.len() < AT_ONCE_MAX) {
+            match ErasedAggregate::find(broker, read(&request)?).await? {
+                Some(erased) if must_wait(erased.seq) => break,
+                Some(erased) => aggregates.push(erased),
+                None if is_older_than(&request, REQUESTED_FOR) => self.remove(&request).await?,
+                None => {}
+            }
+            next = self.request_after(request.seq).await?;
+        }
+        Ok(aggregates)
+    }
+
+    async fn request_after(&self, revision: u64) -> Result<Option<StoredMessage>, ErasureError> {
+        let filter = format!("{PREFIX}aggregate.request.*");
+        self.bucket.message(MessageSelector::NextOn(&filter, revision + 1)).await
+    }
+
+    /// Removes the announcements that are older than [`ANNOUNCED_FOR`].
+    ///
+    /// # Errors
+    /// If the broker refuses a request or does not answer.
+    pub async fn remove_old_announcements(&self) -> Result<(), ErasureError> {
+        while let Some(oldest) = self.bucket.message(MessageSelector::NextOn(&announcements(), 1)).await?
+            && is_older_than(&oldest, ANNOUNCED_FOR)
+        {
+            self.remove(&oldest).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes this revision of a key.
+    async fn remove(&self, record: &StoredMessage) -> Result<(), ErasureError> {
+        purge(&self.bucket.broker, STREAM, &record.subject, Some(record.seq + 1)).await.map(drop)
+    }
+}
+
+impl Bucket {
+    /// Carries out the plan with this revision: deletes the events, announces that, and removes the requests.
+    pub(super) async fn delete_and_announce(
+        &self,
+        aggregates: &[ErasedAggregate],
+        revision: u64,
+    ) -> Result<(), ErasureError> {
+        for ErasedAggregate { subject, seq } in aggregates {
+            overwrite(&self.broker, EVENTS.name(), subject, *seq).await?;
+        }
+
+        self.write(format!("{PREFIX}aggregate.erased.{revision}"), &aggregates, None).await?;
+        for ErasedAggregate { subject, .. } in aggregates {
+            purge(&self.broker, STREAM, &request_subject(subject), None).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_absent_follower;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn a_follower_is_absent_if_it_is_silent_and_not_if_it_lags() {
+        let current = json!({ "current": true, "active": 200_000_000 });
+        let beside = |other: Value| {
+            has_absent_follower(
+                &json!({ "config": { "num_replicas": 3 }, "cluster": { "replicas": [current, other] } }),
+            )
+        };
+
+        assert!(!has_absent_follower(&json!({ "config": { "num_replicas": 1 } })));
+        assert!(!beside(json!({ "current": false, "active": 1_000_000, "lag": 9 })));
+        assert!(beside(json!({ "current": true, "active": 9_000_000_000_u64 })));
+        assert!(beside(json!({ "current": false, "active": 0 })));
+        assert!(beside(json!({ "current": true, "offline": true })));
+    }
+}

@@ -1,0 +1,255 @@
+//! One person is erased. Nothing of that person is left, and all other work goes on.
+
+use crate::world::fleet::STREAM_SIZES;
+use crate::world::{Node, World, cloudlysis};
+use cloudlysis_core::erasure::ErasureId;
+use cloudlysis_core::runner::compression::expand_row;
+use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_core::{ReadTxn, Table, Write, WriteBatch};
+use cloudlysis_io_nats::client::{ApiAnswer, MessageSelector};
+use cloudlysis_io_nats::store::{HeedStore, MapSize};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::{Command, Shop};
+use serde_json::{Value, json};
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use tokio::sync::watch;
+
+const APP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/recipes/personal-data");
+const ADDRESS: &str = "anna.4711@example.com";
+const ERASE: [&str; 7] = ["erase", "customer", "anna", "--reason", "request 17", "--yes", "--json"];
+
+fn register(id: &str, email: &str) -> Command {
+    Command::new("acme", "customer", id, "register").with(json!({ "email": email, "city": "Graz" }))
+}
+
+fn has_address(bytes: &[u8]) -> bool {
+    bytes.windows(ADDRESS.len()).any(|window| window == ADDRESS.as_bytes())
+}
+
+fn files_with_address(folder: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
+    let search = |path: PathBuf| {
+        if path.is_dir() {
+            return files_with_address(&path);
+        }
+        // The built-in server removes files meanwhile.
+        std::fs::read(&path).is_ok_and(|bytes| has_address(&bytes)).then_some(path).into_iter().collect()
+    };
+    entries.flat_map(search).collect()
+}
+
+/// A search of the bytes does not see into compressed rows.
+fn compressed_rows_have_address(runner: &Path) -> bool {
+    let store = HeedStore::open(runner, MapSize::default()).expect("no process uses the store");
+    let mut expanded = WriteBatch::default();
+    let scan = |txn: &dyn ReadTxn| {
+        txn.scan(Table::Saga, b"", &mut |key, row| {
+            expand_row(txn, (Table::Saga, key, row), &mut expanded).expect("an instance");
+            ControlFlow::Continue(())
+        })
+    };
+    store.snapshots().read(scan).expect("a snapshot").expect("reads");
+    expanded.iter().any(|write| matches!(write, Write::Put { value, .. } if has_address(value)))
+}
+
+async fn erase(world: &World, node: &Node, more: &[&str]) -> (Option<i32>, Value) {
+    let (code, output) = node.run_for_acme(world, "aggregate", &[&ERASE[..], more].concat()).await;
+    let result = output.lines().find_map(|line| serde_json::from_str(line).ok());
+    (code, result.unwrap_or(Value::String(output)))
+}
+
+async fn stop(node: &mut Node) {
+    node.terminate();
+    assert_eq!(node.exit().await.code(), Some(0), "{}", node.log());
+}
+
+async fn row_becomes(shop: &Shop, view: &str, id: &str, expected: Option<Value>) {
+    eventually(&format!("row {id} of {view}"), async || {
+        let row = shop.row("acme", view, id).await?;
+        if row == expected { Ok(()) } else { Err(format!("{row:?}")) }
+    })
+    .await;
+}
+
+/// Registers other customers until the erasure has finished, and erases every third one by a command. Returns their number.
+async fn register_others(shop: &Shop, finished: watch::Receiver<bool>) -> usize {
+    let mut count = 0;
+    while count < 30 || !*finished.borrow() {
+        let id = format!("c-{count}");
+        shop.accepted(&register(&id, "other@example.com")).await;
+        if count % 3 == 0 {
+            for name in ["close", "forget"] {
+                shop.accepted(&Command::new("acme", "customer", &id, name)).await;
+            }
+        }
+        count += 1;
+    }
+    count
+}
+
+pub(crate) async fn no_file_has_an_erased_address(world: World) {
+    let data = world.data("data");
+    let mut node = world.dev_of(Path::new(APP), "data").await;
+    let shop = node.shop();
+    shop.accepted(&register("anna", ADDRESS)).await;
+    shop.accepted(&Command::new("acme", "customer", "anna", "close")).await;
+    row_becomes(&shop, "customers", "anna", Some(json!({ "email": ADDRESS }))).await;
+    eventually("the broker and each node have the address", async || {
+        let folders: std::collections::BTreeSet<_> =
+            files_with_address(&data).iter().filter_map(|file| Some(file.parent()?.to_owned())).collect();
+        if folders.len() == 4 { Ok(()) } else { Err(format!("{folders:?}")) }
+    })
+    .await;
+
+    let (set_finished, finished) = watch::channel(false);
+    let erasing = async {
+        // Nobody repeats the request after the kill: the nodes finish by themselves.
+        assert_eq!(erase(&world, &node, &["--wait", "0"]).await.1["changed"], true);
+        node.kill();
+        node.restart().await;
+        node.ready().await;
+        eventually("only `erased` is left", async || {
+            let events =
+                shop.get_as("acme", "/admin/events?aggregate=customer&id=anna").await?.body["events"].take();
+            if events.as_array().is_some_and(|events| events.len() == 1) {
+                Ok(())
+            } else {
+                Err(events.to_string())
+            }
+        })
+        .await;
+
+        let result = erase(&world, &node, &[]).await;
+        set_finished.send_replace(true);
+        result
+    };
+    let (others, (code, result)) = tokio::join!(register_others(&shop, finished), erasing);
+    assert_eq!(
+        (code, &result["changed"], &result["instances"]),
+        (Some(0), &json!(false), &json!([])),
+        "{result}"
+    );
+
+    let answer = shop.command(&register("anna", "again@example.com").with_command_id("again")).await;
+    assert_eq!((answer.status, answer.problem()), (422, "aggregate_erased"), "{answer:?}");
+    row_becomes(&shop, "cities", "Graz", Some(json!({ "registered": others + 1 }))).await;
+    eventually("the other customers have their rows", async || {
+        let rows = shop.rows("acme", "customers").await?.len();
+        if rows == others - others.div_ceil(3) { Ok(()) } else { Err(format!("{rows} of {others}")) }
+    })
+    .await;
+
+    // A start rewrites the files of the nodes. The built-in server does that while it runs.
+    node.kill();
+    node.restart().await;
+    node.ready().await;
+    shop.accepted(&register("ben", "ben@example.com")).await;
+    eventually("no file has the address", async || {
+        let files = files_with_address(&data);
+        if files.is_empty() { Ok(()) } else { Err(format!("{files:?}")) }
+    })
+    .await;
+    stop(&mut node).await;
+    assert!(!compressed_rows_have_address(&data.join("runner")) && !node.log().contains(ADDRESS));
+}
+
+/// There are two aggregate nodes, and a projection node that is stopped.
+pub(crate) async fn the_deletion_waits_for_a_stopped_view_and_reaches_every_cache(world: World) {
+    let serve = async |kind: &str, data: &str, extra: &[&str]| {
+        let mut node = world.serve_of(APP, kind, data, &[extra, &STREAM_SIZES].concat()).await;
+        node.ready().await;
+        node
+    };
+    let mut first = world.dev_of(Path::new(APP), "first").await;
+    first.shop().accepted(&register("anna", ADDRESS)).await;
+    first.shop().accepted(&register("ben", "ben@example.com")).await;
+    row_becomes(&first.shop(), "customers", "anna", Some(json!({ "email": ADDRESS }))).await;
+    stop(&mut first).await;
+
+    let second = serve("aggregate", "second", &[]).await;
+    let (code, result) = erase(&world, &second, &["--wait", "1"]).await;
+    assert_eq!(
+        (code, &result["messages_left"], &result["instances"]),
+        (Some(6), &json!(1), &Value::Null),
+        "{result}"
+    );
+    assert!(result["waits_for"].to_string().contains("projection-customers"), "{result}");
+
+    first.restart().await;
+    first.ready().await;
+    let (code, result) = erase(&world, &first, &[]).await;
+    assert_eq!((code, &result["finished"]), (Some(0), &json!(true)), "{result}");
+    row_becomes(&first.shop(), "customers", "anna", None).await;
+
+    // The first event of the stream is gone. New nodes accept that, and so does a view that is built again.
+    let mut replica = serve("projection", "replica", &["--replica", "second"]).await;
+    serve("aggregate", "third", &[]).await;
+    stop(&mut replica).await;
+
+    // Only the announcement can tell the first node of this erasure.
+    first.shop().accepted(&register("cleo", ADDRESS)).await;
+    replica.restart().await;
+    let cleo = ["erase", "customer", "cleo", "--reason", "request 18", "--yes"];
+    let (code, output) = second.run_for_acme(&world, "aggregate", &cleo).await;
+    assert!(code == Some(0) && output.contains("its earlier events are deleted"), "{output}");
+    eventually("the first node has cleared its files", async || {
+        stop(&mut first).await;
+        first.restart().await;
+        first.ready().await;
+        let files = files_with_address(&world.data("first"));
+        if files.is_empty() { Ok(()) } else { Err(format!("{files:?}")) }
+    })
+    .await;
+
+    let typo = ["erase", "customer", "ana", "--reason", "request 19", "--yes"];
+    assert_eq!(second.run_for_acme(&world, "aggregate", &typo).await.0, Some(3));
+    assert_eq!(second.run_for_acme(&world, "aggregate", &typo[..5]).await.0, Some(2), "it needs --yes");
+}
+
+pub(crate) async fn an_aggregate_node_leaves_the_plan_of_a_tenant_alone_and_a_failing_view_is_named(
+    world: World,
+) {
+    let app = world.data("app");
+    crate::world::copy_folder(Path::new(APP), &app);
+    let failing = "projection: failing\non: { customer.erased: { view_id: event.payload.by, project: { delete: true } } }";
+    std::fs::write(app.join("projections/failing.yaml"), failing).expect("written");
+    let node = world.dev_of(&app, "data").await;
+    node.shop().accepted(&register("ben", "ben@example.com")).await;
+    node.shop().accepted(&register("anna", ADDRESS)).await;
+
+    let ben = ["erase", "customer", "ben", "--reason", "request 16", "--yes"];
+    let (code, output) = node.run_for_acme(&world, "aggregate", &ben).await;
+    assert!(
+        code == Some(4) && output.contains("a view cannot apply the erasure") && output.contains("failing"),
+        "{output}"
+    );
+
+    // The record of the stream says that `tenant erase` is deleting.
+    let broker = world.broker().await;
+    let key = "$KV.TENANT_ERASURE.stream.AGGREGATE_EVENTS";
+    let mut record = eventually("the deletion is recorded", async || {
+        let ApiAnswer::Ok(Some(stored)) =
+            broker.message("KV_TENANT_ERASURE", MessageSelector::LastOn(key)).await
+        else {
+            return Err("no record".to_owned());
+        };
+        let record: Value = serde_json::from_slice(&stored.payload).expect("JSON");
+        if record["pending"].is_null() { Ok(record) } else { Err(record.to_string()) }
+    })
+    .await;
+    let purge = json!({ "up_to": 3, "missing": [1, 1], "begins": [2, 2] });
+    record["pending"] =
+        json!({ "erasure": ErasureId::of(&"globex".parse().expect("a tenant")).as_str(), "purge": purge });
+    broker.publish(key.to_owned(), &Headers::default(), record.to_string().into()).await;
+
+    let (_, result) = erase(&world, &node, &["--wait", "2"]).await;
+    assert_eq!(result["messages_left"], 1, "{result}");
+
+    let broker_url = world.broker_url();
+    let tenant =
+        ["tenant", "erase", "globex", "--unknown", "--yes", "--reason", "left", "--broker", &broker_url];
+    let mut tenant_erase = cloudlysis("erase", &tenant.map(str::to_owned), world.dir());
+    assert_eq!(tenant_erase.exit().await.code(), Some(0), "{}", tenant_erase.log());
+    assert_eq!(erase(&world, &node, &[]).await.1["messages_left"], 0);
+}
