@@ -13,8 +13,8 @@
 //!
 //! Durable: `erasure`. Lost on purpose: the progress of a pass. It begins again after a start.
 //!
-//! Limits: [`ROWS_MAX`] rows in one step, and [`AGGREGATES_MAX`] aggregates in one pass. The pause after a pass is
-//! [`PAUSE_FACTOR`] times as long as the pass.
+//! Limits: `ROWS_MAX` rows in one step, and `AGGREGATES_MAX` aggregates in one pass. The pause after a pass is
+//! `PAUSE_FACTOR` times as long as the pass.
 
 use super::{Input, Output, Runner};
 use crate::saga::erase::{self, Source};
