@@ -122,7 +122,18 @@ impl<'c> Checker<'c> {
         let optional = self.argument(function, Parameter::Optional, optional);
 
         let present = if stays_optional { optional } else { optional.content() };
-        present.or(&self.check(default))
+        let of_default = self.check(default);
+
+        let is_only = |of: &Type, kind: Kind| {
+            of.has(kind) && of.kinds().all(|other| other == kind || other == Kind::Null)
+        };
+        for (stored, given, empty) in [(Kind::Map, Kind::List, "{}"), (Kind::List, Kind::Map, "[]")] {
+            if is_only(&present, stored) && is_only(&of_default, given) {
+                let message = format!("the default is {of_default}, but the value is {present}");
+                self.report(default, message, Some(format!("write `{empty}`")));
+            }
+        }
+        present.or(&of_default)
     }
 
     fn condition(&mut self, node: &Node) -> Type {

@@ -244,12 +244,53 @@ fn usual_mistakes_are_found_in_their_file() {
             "\"= [command.payload.amount].sum() * 1.19\"",
             "aggregates/account.yaml",
         ),
+        (
+            "late: = event.payload.due < event.timestamp",
+            "late: true\n        all: = view.?all.orValue([]).merge({})",
+            "projections/totals.yaml",
+        ),
         ("[sum]", "[sum.net]", "projections/totals.yaml"),
         ("payload.amount < 100", "payload.people == 'many'", "access/clerk.yaml"),
         ("row.sum > 0", "row.late > 0", "access/clerk.yaml"),
     ] {
         let findings = load_with(written, instead).warnings;
         assert!(findings.iter().any(|finding| finding.file == file), "{instead}: {findings:#?}");
+    }
+}
+
+#[test]
+fn a_command_without_a_schema_is_checked_with_the_payload_of_its_saga() {
+    const SAGA: &str = "
+saga: repeat
+correlate: { note.begun: event.aggregate_id }
+starts_on: [note.begun]
+on_event:
+  note.begun: { work: [{ name: add, command: { aggregate: note, id: n, name: add, payload: { days: 3 } } }] }
+  add.accepted: { complete: true }
+  add.refused: { complete: true }
+";
+    const NOTE: &str = "
+aggregate: note
+initial_state: {}
+commands:
+  begin: { events: [{ type: begun }] }
+  add: { events: [{ type: added, payload: = command.payload }] }
+events: { begun: {}, added: { set: { value: '= VALUE' } } }
+";
+    for (value, warnings) in [
+        ("event.timestamp + event.payload.days", 1),
+        ("event.payload.weeks", 1),
+        ("event.payload.days + 1", 0),
+        ("has(event.payload.reason) ? event.payload.reason : 0", 0),
+    ] {
+        let note = NOTE.replace("VALUE", value);
+        let files = [
+            file("app.yaml", "app: a"),
+            file("aggregates/note.yaml", &note),
+            file("sagas/repeat.yaml", SAGA),
+        ];
+        let found = App::load(&files, &BTreeMap::new()).expect("it loads").warnings;
+        assert_eq!(found.len(), warnings, "{value}: {found:#?}");
     }
 }
 

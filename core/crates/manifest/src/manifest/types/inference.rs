@@ -16,8 +16,8 @@ use crate::program::Reads;
 use crate::program::dag::Written;
 use crate::program::payload::PayloadSchema;
 use crate::program::reader::Reader;
-use crate::source::Diagnostic;
 use crate::source::yaml::Span;
+use crate::source::{Certainty, Diagnostic};
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::envelope::ERASED;
 use cloudlysis_machine::wire::id::Name;
@@ -27,24 +27,15 @@ const ROUNDS_MAX: usize = 48;
 
 /// Infers all types. The references between the definitions must be valid.
 pub(in crate::manifest) fn infer(parts: &mut Parts, zones: &Zones, findings: &mut Vec<Diagnostic>) -> Types {
-    let mut inference = Inference { types: declared_types(parts), sent: Vec::new() };
-    inference.grow(parts, zones);
-
-    // What no program writes may still exist: an event that is no longer made, for example.
-    let unwritten: Vec<Subject> =
-        read_subjects(parts).filter(|subject| !inference.types.written.contains_key(subject)).collect();
-    if !unwritten.is_empty() {
-        unwritten.into_iter().for_each(|subject| inference.types.add(subject, &Type::dynamic()));
-        inference.grow(parts, zones);
-    }
-
-    inference.round(parts, zones, Some(findings));
+    let mut inference = Inference::run(declared_types(parts), parts, zones, findings);
     for sent in &inference.sent {
         let mut reader = Reader::new(&sent.file, findings);
         for (message, help) in sent.misfits(&inference.types, parts) {
             reader.type_warning(sent.span, message, help);
         }
     }
+
+    inference.check_with_sent_payloads(parts, zones, findings);
     inference.types
 }
 
@@ -76,6 +67,15 @@ fn declared_types(parts: &Parts) -> Types {
         declare(Subject::Response(effect.name.clone()), effect.response.as_ref());
     }
     Types { declared, written: BTreeMap::new() }
+}
+
+/// Whether this is the payload of a command, with all fields that it reads. Otherwise clients probably send other payloads.
+fn is_whole_command(subject: &Subject, payload: &Type, parts: &Parts) -> bool {
+    let Subject::Command(aggregate, command) = subject else { return false };
+    let program = parts.aggregates.get(aggregate).and_then(|def| def.commands.get(command));
+
+    let Some((program, sent)) = program.zip(payload.as_object()) else { return false };
+    program.reads.payload_fields().all(|field| sent.fields.contains_key(field))
 }
 
 /// The subjects that programs read, whether or not others write them.
@@ -146,6 +146,51 @@ struct Inference {
 }
 
 impl Inference {
+    /// Infers all types that are not declared, and reports the findings of the programs.
+    fn run(types: Types, parts: &mut Parts, zones: &Zones, findings: &mut Vec<Diagnostic>) -> Self {
+        let mut inference = Self { types, sent: Vec::new() };
+        inference.grow(parts, zones);
+
+        // What no program writes may still exist: an event that is no longer made, for example.
+        let unwritten: Vec<Subject> =
+            read_subjects(parts).filter(|subject| !inference.types.written.contains_key(subject)).collect();
+        if !unwritten.is_empty() {
+            unwritten.into_iter().for_each(|subject| inference.types.add(subject, &Type::dynamic()));
+            inference.grow(parts, zones);
+        }
+
+        inference.round(parts, zones, Some(findings));
+        inference
+    }
+
+    /// Checks all programs again, as if only sagas and schedules sent their commands. That gives warnings, and changes no type.
+    fn check_with_sent_payloads(&mut self, parts: &mut Parts, zones: &Zones, findings: &mut Vec<Diagnostic>) {
+        let mut narrowed = declared_types(parts);
+        for (subject, payload) in &self.types.written {
+            if is_whole_command(subject, payload, parts) {
+                narrowed.declared.entry(subject.clone()).or_insert_with(|| payload.with_any_strings());
+            }
+        }
+        if narrowed.declared.len() == self.types.declared.len() {
+            return;
+        }
+
+        let mut further = Vec::new();
+        Self::run(narrowed, parts, zones, &mut further);
+        further.retain(|new| findings.iter().all(|old| old.file != new.file || old.span != new.span));
+        findings.extend(further.into_iter().map(|finding| Diagnostic {
+            message: format!(
+                "{} (if a command without a schema comes from a saga or a schedule)",
+                finding.message
+            ),
+            finding: Some(Certainty::Probable),
+            ..finding
+        }));
+
+        // The programs get the shapes of their real inputs back.
+        self.round(parts, zones, None);
+    }
+
     /// Repeats rounds until no type grows.
     fn grow(&mut self, parts: &mut Parts, zones: &Zones) {
         for round in 1.. {
