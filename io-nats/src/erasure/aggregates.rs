@@ -104,6 +104,14 @@ pub async fn is_replica_away(broker: &JetStreamClient) -> Result<bool, ErasureEr
     Ok(has_absent_follower(&result_of("to describe the event stream", answer)?))
 }
 
+/// Whether each replica responds after the start of this call. A server that has just died still counts as present for a while.
+async fn are_replicas_alive(broker: &JetStreamClient) -> Result<bool, ErasureError> {
+    if replicas(broker).await? > 1 {
+        tokio::time::sleep(SILENT_MAX).await;
+    }
+    Ok(!is_replica_away(broker).await?)
+}
+
 /// Reads an answer to `STREAM.INFO`. A follower that only lags applies each deletion by itself.
 fn has_absent_follower(info: &Value) -> bool {
     let followers = info["cluster"]["replicas"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -190,7 +198,7 @@ impl AggregateErasures {
         let Some(first) = self.request_after(0).await? else { return Ok(false) };
         let before = extent(&stream_info(broker, EVENTS.name(), &Value::Null).await?);
         let aggregates = self.deletable(first, before.last_seq).await?;
-        if aggregates.is_empty() || is_replica_away(broker).await? {
+        if aggregates.is_empty() || !are_replicas_alive(broker).await? {
             return Ok(true);
         }
 
