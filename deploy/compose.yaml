@@ -41,6 +41,7 @@ services:
     <<: *node
     command: >-
       serve aggregate --config /run/secrets/aggregate.toml --admin-token-file /run/secrets/admin-token --bootstrap
+      --events-gib 64 --workflow-gib 16
     volumes: ["aggregate:/data"]
     secrets: [aggregate.toml, admin-token]
 

@@ -74,7 +74,7 @@ services:
 
   aggregate:
     <<: *node
-    command: serve aggregate --config /run/secrets/aggregate.toml --bootstrap --replicas 3
+    command: serve aggregate --config /run/secrets/aggregate.toml --bootstrap --replicas 3 --events-gib 64 --workflow-gib 16
     volumes: ["aggregate:/data"]
     secrets: [aggregate.toml, admin-token]
     # Its data is a cache, so it can run anywhere. Two tasks on one machine would share the volume.
@@ -138,7 +138,7 @@ volumes:
 
 # Swarm cannot change a config or a secret. After you change its file, raise the number in its name.
 configs:
-  cluster.conf: { name: cloudlysis-cluster-1, file: nats/cluster.conf }
+  cluster.conf: { name: cloudlysis-cluster-2, file: nats/cluster.conf }
   users.conf: { name: cloudlysis-users-2, file: nats/users.conf }
 
 secrets:

@@ -16,6 +16,7 @@ use cloudlysis_core::wire::jetstream::{ApiError, err_code};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 /// The timeout of a JetStream request.
@@ -211,7 +212,10 @@ fn publish_answer(payload: &[u8]) -> PublishAnswer {
 }
 
 fn header_map(headers: &Headers) -> HeaderMap {
-    let mut out = HeaderMap::new();
+    // Each new map has another random order, but its clones share it. Messages with one order compress better.
+    static EMPTY: LazyLock<HeaderMap> = LazyLock::new(HeaderMap::new);
+
+    let mut out = EMPTY.clone();
     for (name, value) in headers.iter() {
         out.append(name, value);
     }
