@@ -14,6 +14,7 @@ import json
 import os
 import re
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -29,7 +30,7 @@ CLIENTS, PRODUCTS = 16, 1_000
 EVENTS_PER_AGGREGATE, EVENT_BYTES = 4, 400
 STORED = ["aggregate", "projection", "runner"]
 STREAMS = ["AGGREGATE_EVENTS", "WORKFLOW_COMMANDS", "WORKFLOW_EVENTS"]
-# `growth` measures this many orders, at the start and at the end. No figure may grow by more than the factor.
+# `growth` compares with a shop of this many orders. No figure may grow by more than the factor.
 SAMPLE, GROWTH_MAX = 10_000, 1.5
 PAGE_BYTES = 4096
 
@@ -158,7 +159,7 @@ class Shop:
         before = {kind: (process.seconds(), process.disk_bytes()) for kind, process in processes.items()}
         began = time.monotonic()
         self.place(count, per_second)
-        print(f"{count / (time.monotonic() - began):.0f} orders a second, up to order {self.placed}")
+        lines = [f"{count / (time.monotonic() - began):.0f} orders a second, up to order {self.placed}"]
 
         costs = {}
         for kind, process in processes.items():
@@ -166,8 +167,10 @@ class Shop:
             cost = Cost(
                 (process.seconds() - seconds) * 1_000 / count, (process.disk_bytes() - disk) // count, process.megabytes()
             )
-            print(f"{kind:<11} {cost.cpu_ms:5.2f} ms and {cost.disk_bytes:5} bytes an order, {cost.memory_mib:4} MiB of memory")
+            lines.append(f"{kind:<11} {cost.cpu_ms:5.2f} ms and {cost.disk_bytes:5} bytes an order, {cost.memory_mib:4} MiB")
             costs[kind] = cost
+
+        print("\n".join(lines))
         return costs
 
     def restart_seconds(self, kind: str) -> float:
@@ -176,7 +179,7 @@ class Shop:
         self.nodes[kind].start()
         self.wait_until_ready(kind)
         seconds = time.monotonic() - began
-        print(f"{kind:<11} is ready {seconds:.1f} s after a crash")
+        print(f"{kind:<11} is ready {seconds:.2f} s after a crash")
         return seconds
 
 
@@ -194,19 +197,25 @@ def orders(start: Callable[..., Process], programs: Path, count: int, per_second
 
 
 def growth(start: Callable[..., Process], programs: Path, count: int, per_second: int) -> None:
-    """The samples run at 200 orders a second, because the cost of an order depends on the rate."""
-    require(count >= 2 * SAMPLE, f"COUNT must be at least {2 * SAMPLE}")
-    shop = Shop(start, programs, count)
+    """Compares an old shop with a new one. Both are measured at the same time, because the speed of a machine changes."""
+    require(count > SAMPLE, f"COUNT must be more than {SAMPLE}")
+    old = Shop(start, programs, count)
+    old.costs(count - SAMPLE // 2, per_second)
+    for stream, size in old.stream_bytes().items():
+        print(f"{stream:<18} {size // old.placed:5} bytes of disk for each order")
 
-    def sample() -> dict[str, float]:
-        costs = shop.costs(SAMPLE, 200)
-        figures = {f"CPU time of the {kind}": costs[kind].cpu_ms for kind in shop.nodes}
-        figures |= {f"memory of the {kind}": costs[kind].memory_mib for kind in shop.nodes}
-        return figures | {f"restart of the {kind}": shop.restart_seconds(kind) for kind in STORED}
+    new = Shop(lambda name, *command: start(f"new-{name}", *command), programs, count)
+    new.place(SAMPLE // 2, per_second)
 
-    first = sample()
-    shop.place(count - 2 * SAMPLE, per_second)
-    ratios = {name: value / first[name] for name, value in sample().items()}
+    # Both must keep up with the rate, because the cost of an order depends on it.
+    with ThreadPoolExecutor() as pool:
+        old_costs, new_costs = pool.map(lambda shop: shop.costs(SAMPLE // 2, 80), [old, new])
+
+    ratios = {f"CPU time of the {kind}": old_costs[kind].cpu_ms / new_costs[kind].cpu_ms for kind in old.nodes}
+    ratios |= {f"memory of the {kind}": old_costs[kind].memory_mib / new_costs[kind].memory_mib for kind in old.nodes}
+    for kind in STORED:
+        restarts = [old.restart_seconds(kind) / new.restart_seconds(kind) for _ in range(5)]
+        ratios[f"restart of the {kind}"] = statistics.median(restarts)
 
     for name, ratio in ratios.items():
         print(f"{name:<27} {ratio:4.2f} times that at {SAMPLE} orders")

@@ -1,8 +1,8 @@
 //! The applications of the simulated worlds. Every world has the example shop with short delays, an alarm clock, a bank, and
-//! recurring schedules. Some also run the sagas of the [club].
+//! recurring schedules. Some also run the [club] or the [hotel].
 
-use crate::club;
-use cloudlysis_core::manifest::{App, SagaDef, ScheduleDef, SourceFile};
+use crate::{club, hotel};
+use cloudlysis_core::manifest::{App, ProjectionDef, SagaDef, ScheduleDef, SourceFile};
 use cloudlysis_core::runner::Source;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
@@ -46,10 +46,12 @@ pub enum Application {
     Shop,
     /// Deadlines, signals and renewals, beside a few orders.
     Club,
+    /// Guests that are erased, beside a few orders.
+    Hotel,
 }
 
 impl Application {
-    pub const ALL: [Self; 2] = [Self::Shop, Self::Club];
+    pub const ALL: [Self; 3] = [Self::Shop, Self::Club, Self::Hotel];
 
     /// The name on the command line and in scripts.
     #[must_use]
@@ -57,6 +59,7 @@ impl Application {
         match self {
             Self::Shop => "shop",
             Self::Club => "club",
+            Self::Hotel => "hotel",
         }
     }
 
@@ -73,10 +76,18 @@ impl Application {
     pub(crate) fn sagas(self, edition: &App) -> BTreeMap<Name, Arc<SagaDef>> {
         let mut sagas = edition.sagas.clone();
         sagas.retain(|name, _| self == Self::Club || !club::SAGAS.contains(&name.as_str()));
+        sagas.retain(|name, _| self == Self::Hotel || name.as_str() != hotel::VISIT);
         sagas
     }
 
-    /// The schedules that such a world runs. The club has only one, which starts sagas.
+    /// The views of an edition that such a world builds.
+    pub(crate) fn views(self, edition: &App) -> BTreeMap<Name, Arc<ProjectionDef>> {
+        let mut views = edition.projections.clone();
+        views.retain(|name, _| self == Self::Hotel || name.as_str() != hotel::GUESTS);
+        views
+    }
+
+    /// The schedules that such a world runs. The club and the hotel have only one, which starts sagas.
     pub(crate) fn schedules(self) -> BTreeMap<Name, Arc<ScheduleDef>> {
         let mut schedules = SHOP.schedules.clone();
         schedules.retain(|name, _| self == Self::Shop || name.as_str() == "rounds");
@@ -95,7 +106,7 @@ pub fn shop_folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/shop")
 }
 
-/// All definitions of the shop and the club. They are loaded only once.
+/// All definitions of the applications. They are loaded only once.
 #[must_use]
 pub fn shop() -> Arc<App> {
     Arc::clone(&SHOP)
@@ -138,6 +149,10 @@ fn load(folder: &Path, added: &[&str], edition: u8) -> App {
     files.extend(read_manifests(
         &Path::new(env!("CARGO_MANIFEST_DIR")).join("club"),
         &["aggregates", "sagas", "effects"],
+    ));
+    files.extend(read_manifests(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("hotel"),
+        &["aggregates", "projections", "sagas"],
     ));
     files.retain(|file| !added.contains(&file.path.as_str()));
     for name in added {
@@ -226,10 +241,15 @@ fn read(path: &Path, name: String) -> SourceFile {
     SourceFile { path: name, text }
 }
 
-/// The durable consumers of the application.
+/// The type of the aggregates that a view reads. Its name can have a version.
+pub(crate) fn source_of(view: &Name) -> &'static str {
+    ["stock", hotel::GUEST].into_iter().find(|kind| view.as_str().starts_with(kind)).unwrap_or("order")
+}
+
+/// The durable consumers that every world has.
 pub(crate) fn consumers() -> Vec<(PlatformStream, ConsumerName)> {
-    let app = shop();
-    let views = app.projections.keys().map(|view| {
+    let views = Application::Shop.views(&shop());
+    let views = views.keys().map(|view| {
         let name = ConsumerName::new(ConsumerRole::Projection, Some(view), 0);
         (PlatformStream::AggregateEvents, name)
     });

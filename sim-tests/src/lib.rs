@@ -23,8 +23,9 @@
 //! | [`grid`] | how each kind of node reacted to each disaster |
 //! | [`crashes`] | counts at which points processes crashed, and with which result |
 //! | [`report`] | the text output for `sim` and for the tests |
-//! | [`app`] | the applications that worlds run: the example shop, and the club |
+//! | [`app`] | the applications that worlds run: the example shop, the club and the hotel |
 //! | [`club`] | the members, outages and troubles of a world with the club |
+//! | [`hotel`] | the guests of a world with the hotel, and when they are erased |
 //!
 //! The machines are those of production; `io-sim` replaces everything else. Clients send requests as long as faults are
 //! possible. Then the faults stop, and everything that was accepted must finish (INV-LIVE-1).
@@ -46,6 +47,7 @@ pub mod disaster;
 pub mod exemptions;
 pub mod fault_kinds;
 pub mod grid;
+pub mod hotel;
 pub mod mutants;
 pub mod node_id;
 pub mod oracles;

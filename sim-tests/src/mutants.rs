@@ -174,6 +174,11 @@ const fn of_club(
     Mutant { application: Application::Club, ..mutant(fault, scenario, seeds_max, killed_by) }
 }
 
+/// A fault that keeps data of an erased guest.
+const fn of_hotel(fault: InjectedFault, scenario: Scenario) -> Mutant {
+    Mutant { application: Application::Hotel, ..mutant(fault, scenario, 100, &[invariants::ERS_3]) }
+}
+
 pub const MUTANTS: &[Mutant] = &[
     mutant(faults::DRIVER_RELEASE_BEFORE_COMMIT, Scenario::Crashes, 100, &[invariants::DRV_1]),
     mutant(faults::RUNNER_TICK_FOLLOWS_TICK, Scenario::Calm, 300, &[invariants::DRV_3]),
@@ -335,4 +340,6 @@ pub const MUTANTS: &[Mutant] = &[
     of_club(faults::EFFECT_SHARE_CREDENTIALS, Scenario::Calm, 500, &[invariants::EFF_16]),
     of_club(faults::EFFECT_TRUST_ADDRESS, Scenario::Calm, 500, &[invariants::EFF_17]),
     of_club(faults::PROJECTION_IGNORES_RESTORE, Scenario::Calm, 500, &[invariants::PRJ_7]),
+    of_hotel(faults::SAGA_ERASURE_KEEPS_HISTORY, Scenario::Crashes),
+    of_hotel(faults::AGGREGATE_ERASURE_KEEPS_REFUSALS, Scenario::Calm),
 ];

@@ -10,6 +10,7 @@ use crate::chance::RandomFaults;
 use crate::club::{Club, Loss};
 use crate::disaster::Disaster;
 use crate::fault_kinds::{Faults, OneIn};
+use crate::hotel::Guest;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -123,6 +124,7 @@ pub struct Plan {
     pub scenario: Scenario,
     pub application: Application,
     pub club: Club,
+    pub guests: Vec<Guest>,
     /// The fault rates.
     pub faults: Faults,
     /// Number of tenants, at least two.
@@ -190,7 +192,25 @@ impl Plan {
         match application {
             Application::Shop => shop,
             Application::Club => shop.with_club(),
+            Application::Hotel => shop.with_hotel(),
         }
+    }
+
+    /// The same kind of run, with the hotel in place of most orders.
+    fn with_hotel(mut self) -> Self {
+        let mut rng = Rng::new(self.seed).fork("hotel");
+        self.application = Application::Hotel;
+        self.orders = 2;
+        self.transfers = 0;
+
+        // No oracle checks guests after a disaster.
+        if self.disaster.is_none() {
+            self.guests =
+                (0..rng.within(3, 8)).map(|number| Guest::draw(&mut rng, number, self.tenants)).collect();
+        }
+        // A copy of an erased event would be new data.
+        self.faults.republish = 0;
+        self
     }
 
     /// The same kind of run, with the club in place of most orders.
@@ -260,6 +280,7 @@ impl Plan {
             scenario,
             application: Application::Shop,
             club: Club::default(),
+            guests: Vec::new(),
             faults,
             tenants: rng.within(2, 3),
             orders: rng.within(4, 24),

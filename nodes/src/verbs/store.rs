@@ -3,8 +3,7 @@
 use super::output::size;
 use super::{VerbError, print};
 use crate::cli::{Store, StoreArguments};
-use cloudlysis_core::Table;
-use cloudlysis_core::runner::compression::expand_row;
+use cloudlysis_core::runner::compression::{EXPANDED_TABLES, expand_row, long_pause};
 use cloudlysis_io_nats::store::{self, CompactError, HeedStore, MapSize};
 use serde_json::json;
 use std::io;
@@ -56,10 +55,16 @@ fn compact(store: &Path, is_json: bool) -> Result<(), VerbError> {
 }
 
 fn downgrade(store: &Path, is_json: bool) -> Result<(), VerbError> {
-    let tables = [Table::Meta, Table::Saga, Table::Effect];
-    let converted = HeedStore::open(store, MapSize::default())?.convert_rows(&tables, expand_row);
+    let opened = HeedStore::open(store, MapSize::default())?;
     let store = store.display().to_string();
-    converted.map_err(|halt| VerbError::Halted(format!("{store}: {halt}")))?;
+    let failed = |problem: &dyn std::fmt::Display| VerbError::Halted(format!("{store}: {problem}"));
+
+    if let Some(instance) = opened.snapshots().read(long_pause).flatten().map_err(|error| failed(&error))? {
+        return Err(failed(&format!(
+            "{instance} holds more messages than an earlier release can: resume it first"
+        )));
+    }
+    opened.downgrade(&EXPANDED_TABLES, expand_row).map_err(|halt| failed(&halt))?;
 
     print(&if is_json { json!({ "store": store }).to_string() } else { format!("{store}: converted") });
     Ok(())

@@ -9,7 +9,7 @@ use cloudlysis_core::aggregate::{AggregateKey, Reply};
 use cloudlysis_core::program::contract::{self, Decision, Refusal};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::wire::envelope::Command;
+use cloudlysis_core::wire::envelope::{AGGREGATE_ERASED, Command};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -148,6 +148,14 @@ impl Answers {
                 }
                 if matches!(reply, Reply::Accepted { duplicate: false, .. }) {
                     self.check_new(command)?;
+                }
+                self.answered.insert(name);
+                Ok(())
+            }
+            // An erased aggregate has forgotten its commands, also those that it had accepted.
+            Some(Definite::Refused(refusal)) if refusal.code == AGGREGATE_ERASED => {
+                if !timeline.is_some_and(|timeline| timeline.is_erased) {
+                    return Err(broken(invariants::AGG_7, command, "refused as erased, but it is not"));
                 }
                 self.answered.insert(name);
                 Ok(())

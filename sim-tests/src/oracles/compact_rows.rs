@@ -1,5 +1,7 @@
 //! Checks that rows lose nothing when a store makes room: INV-KEEP-2 and INV-AGG-12.
 
+use super::erased_aggregates::is_of_erased_guest;
+use super::logs::Logs;
 use super::{Turn, Violation};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::history::{self, SagaHistory};
@@ -27,9 +29,12 @@ impl ReadTxn for Before<'_> {
     }
 }
 
-pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
+pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change], logs: &Logs) -> Result<(), Violation> {
     for change in changes {
-        if change.table == Table::Saga && change.after.as_ref().is_some_and(|row| row[0] == COMPRESSED) {
+        if change.table == Table::Saga
+            && change.after.as_ref().is_some_and(|row| row[0] == COMPRESSED)
+            && !is_of_erased_guest(&change.key, logs)
+        {
             check_history(turn, changes, &change.key)?;
         } else if change.table == Table::Command && change.after.is_none() {
             check_command_removed(turn, changes, &change.key)?;

@@ -107,7 +107,11 @@ pub(super) fn check_ledger(turn: &Turn<'_>, change: &Change, context: &Context<'
         return Err(broken(invariants::EFF_9, turn, change, &detail));
     }
 
-    if may_follow(change, &before, after.as_ref(), context.forgotten, context.effect_requests) {
+    // An erasure removes the responses from a settled row, and nothing else.
+    let is_erasure = context.logs.timelines().any(|timeline| timeline.is_erased)
+        && matches!(before.phase, Phase::Settled { .. })
+        && after == Some(LedgerRow { last: None, failures: Vec::new(), answer: None, ..before.clone() });
+    if is_erasure || may_follow(change, &before, after.as_ref(), context.forgotten, context.effect_requests) {
         return Ok(());
     }
     let detail = format!("{:?}, and changes to {after:?}", before.phase);

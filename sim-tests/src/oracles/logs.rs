@@ -66,6 +66,7 @@ pub struct Timeline {
     pub events: Vec<(Name, Value)>,
     /// The sequence of the first unreadable message.
     pub poisoned_at: Option<u64>,
+    pub is_erased: bool,
 }
 
 /// The logs as the broker stored them.
@@ -176,6 +177,7 @@ impl Logs {
             refused: BTreeMap::new(),
             events: Vec::new(),
             poisoned_at: None,
+            is_erased: false,
         });
 
         let mut point = last_point(timeline).clone();
@@ -187,8 +189,20 @@ impl Logs {
             return Err(broken(invariants::AGG_1, detail));
         }
 
+        if timeline.is_erased {
+            return Err(broken(
+                invariants::ERS_3,
+                format!("{subject} is erased, and gets an event at {}", message.seq),
+            ));
+        }
+
         for event in &decoded.events {
             point.version += 1;
+            if event.is_erasure() {
+                timeline.is_erased = true;
+                point.state = Value::Null;
+                continue;
+            }
 
             // A recorded refusal takes a version, but changes no state.
             if decoded.refusal().is_some() {

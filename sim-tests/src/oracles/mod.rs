@@ -24,6 +24,7 @@
 //! | [`bank`] | the balances of all accounts at the end | INV-CONS-1 |
 //! | [`ledger`] | every row of the effect ledger, compared with the operators' requests | INV-EFF-4 |
 //! | `club` | the histories, runs, calls and recoveries of the club | see its table |
+//! | `erased_aggregates` | all rows at the end, for the addresses of the guests | INV-ERS-3 |
 //! | [`end`] | everything at the end | INV-CONS-1, INV-ONCE-1, INV-EFF-5, INV-SAGA-3, INV-AGG-2 |
 //!
 //! In addition, every machine checks its own invariants, and a second machine is recovered from its disk and compared with
@@ -43,6 +44,7 @@ pub mod dead_letters;
 pub mod divergence;
 pub(crate) mod drain;
 pub mod end;
+mod erased_aggregates;
 pub mod ledger;
 pub mod logs;
 mod open_instances;
@@ -259,7 +261,7 @@ impl Oracles {
             retry_ms_max: self.retry_ms_max,
         };
         self.rows.on_changes(turn, changes, &context)?;
-        compact_rows::on_changes(turn, changes)?;
+        compact_rows::on_changes(turn, changes, &self.logs)?;
         self.timers.on_changes(turn, changes)?;
         self.order.on_changes(turn, changes)?;
         recurring::on_changes(turn, changes)?;
@@ -419,6 +421,7 @@ impl Oracles {
     /// The invariant that does not hold.
     pub fn on_end(&self, end: &End<'_>) -> Result<(), Violation> {
         self.publishes.check_ids()?;
+        erased_aggregates::check(end)?;
         for member in &end.plan.club.members {
             club::runs::check_months(member, &self.logs)?;
         }

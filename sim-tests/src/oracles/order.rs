@@ -35,7 +35,7 @@ pub(super) struct Order {
 
 impl Order {
     pub(super) fn of(plan: &Plan) -> Self {
-        Self { clock_has_jumped: false, timers_may_wait: plan.application == Application::Club }
+        Self { clock_has_jumped: false, timers_may_wait: plan.application != Application::Shop }
     }
 
     /// Whether the timestamps of the broker can be compared with the times of timers.

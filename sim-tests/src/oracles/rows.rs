@@ -58,7 +58,7 @@ impl Rows {
         changes: &[Change],
         context: &Context<'_>,
     ) -> Result<(), Violation> {
-        let Context { logs, forgotten, .. } = *context;
+        let Context { logs, .. } = *context;
         // Blocked keys explain why something is missing elsewhere, so they are checked first.
         for change in changes.iter().filter(|change| change.table == Table::DeadLetterKey) {
             check_blocked(turn, change, logs)?;
@@ -71,7 +71,7 @@ impl Rows {
             match change.table {
                 Table::Aggregate => check_aggregate(turn, change, logs)?,
                 Table::Command => check_command(turn, change, logs)?,
-                Table::Saga => check_saga(turn, change, forgotten)?,
+                Table::Saga => check_saga(turn, change, context)?,
                 Table::Effect => check_ledger(turn, change, context)?,
                 Table::Outbox => check_outbox(turn, change, context)?,
                 Table::Meta

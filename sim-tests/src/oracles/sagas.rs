@@ -1,8 +1,8 @@
 //! Checks each change to the row of a saga instance.
 
-use super::removed_rows::Forgotten;
+use super::erased_aggregates::is_of_erased_guest;
 use super::rows::{broken, unreadable};
-use super::{Turn, Violation};
+use super::{Context, Turn, Violation};
 use crate::app::{next_edition, shop};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, Status, Work, WorkState, keys};
@@ -18,7 +18,7 @@ const COMPENSATIONS: [(&str, &str); 4] =
     [("lent", "taken_back"), ("charge", "refund"), ("reserve", "release"), ("withdraw", "give_back")];
 
 /// Checks INV-SAGA-1, INV-SAGA-2, INV-SAGA-3, INV-SAGA-6 and INV-SAGA-7 in the rows of instances.
-pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, forgotten: &Forgotten) -> Result<(), Violation> {
+pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, context: &Context<'_>) -> Result<(), Violation> {
     let decode = |row: &Option<Vec<u8>>| row.as_deref().map(Instance::decode).transpose();
     let before = decode(&change.before).map_err(|halt| unreadable(&halt))?;
     let after = decode(&change.after).map_err(|halt| unreadable(&halt))?;
@@ -29,7 +29,7 @@ pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, forgotten: &Forgotten
     if let Some(before) = &before
         && before.status.is_final()
     {
-        return check_finished(turn, change, before, after.as_ref(), forgotten);
+        return check_finished(turn, change, before, after.as_ref(), context);
     }
     let Some(after) = after else {
         return Err(broken(invariants::SAGA_2, turn, change, "an instance vanishes"));
@@ -63,14 +63,15 @@ fn check_finished(
     change: &Change,
     before: &Instance,
     after: Option<&Instance>,
-    forgotten: &Forgotten,
+    context: &Context<'_>,
 ) -> Result<(), Violation> {
     let is_allowed = match after {
-        None => forgotten.is_expired(change),
+        None => context.forgotten.is_expired(change),
         Some(after) => {
             let has_same_works =
                 after.works.iter().map(|work| &work.id).eq(before.works.iter().map(|work| &work.id));
-            after.status == before.status && after.state == before.state && has_same_works
+            let is_erased = after.state.is_null() && is_of_erased_guest(&change.key, context.logs);
+            after.status == before.status && (after.state == before.state || is_erased) && has_same_works
         }
     };
     if is_allowed {

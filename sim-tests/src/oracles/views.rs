@@ -362,6 +362,13 @@ impl Fold {
                 Source { version: decoded.last_version(), dropped: state.dropped + skipped, open: false };
         }
 
+        // The only view that reads erasures has a row for each aggregate.
+        if let Some(key) = self.row_of(&subject).filter(|_| decoded.is_erasure()) {
+            self.rows.remove(&key);
+            touched.insert(key);
+            return Ok(true);
+        }
+
         let mut rows_before = Vec::new();
         for (at, event) in decoded.events.iter().enumerate() {
             let trigger = (decoded.aggregate.clone(), event.kind.clone());

@@ -6,11 +6,11 @@
 
 use super::club::{self, Signal};
 use super::event::{Caller, Event};
-use super::{MS, World};
+use super::{MS, World, hotel};
 use crate::oracles::{Violation, of_definite};
 use crate::plan::Plan;
 use crate::workload::{Bank, DEPOSIT_CENTS, Deposit, GoodsIn, OrderPlan, SKUS, Transfer, tenant};
-use cloudlysis_core::aggregate::Reply;
+use cloudlysis_core::aggregate::{AggregateKey, Reply};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::Command;
@@ -54,6 +54,11 @@ pub enum Step {
         month: usize,
     },
     Signal(Signal),
+    Guest {
+        guest: usize,
+        request: hotel::Request,
+    },
+    AnnounceErasures,
     /// Repeats a command that was already answered.
     Repeat {
         call: u64,
@@ -75,6 +80,8 @@ pub struct Clients {
     pub goods: Vec<GoodsIn>,
     pub orders: Vec<OrderPlan>,
     pub bank: Bank,
+    /// The erased guests, in the order of their announcements.
+    pub(super) erased: Vec<AggregateKey>,
     calls: BTreeMap<u64, Call>,
     next_call: u64,
     /// Number of scheduled steps.
@@ -110,7 +117,15 @@ impl Clients {
             .collect();
 
         let bank = Bank::draw(plan.seed, plan.tenants, plan.transfers);
-        Self { goods, orders, bank, calls: BTreeMap::new(), next_call: 1, scheduled_steps: 0 }
+        Self {
+            goods,
+            orders,
+            bank,
+            erased: Vec::new(),
+            calls: BTreeMap::new(),
+            next_call: 1,
+            scheduled_steps: 0,
+        }
     }
 
     /// A description of something that has not finished.
@@ -206,6 +221,11 @@ impl World {
             Step::Bill { member, month } => club::bill(&self.plan.club.members[member], month),
             Step::Pay { member, month } => club::payment(&self.plan.club.members[member], month),
             Step::Signal(signal) => return self.send_signal(signal),
+            Step::Guest { guest, request } => request.of(&self.plan.guests[guest]),
+            Step::AnnounceErasures => {
+                self.announce_erasures();
+                return Ok(());
+            }
             Step::Repeat { call } => match self.clients.calls.get(&call) {
                 Some(call) => call.command.clone(),
                 None => return Ok(()),
@@ -285,6 +305,8 @@ impl World {
             | Step::Transfer { .. }
             | Step::Bill { .. }
             | Step::Pay { .. }
+            | Step::Guest { .. }
+            | Step::AnnounceErasures
             | Step::Signal(_) => false,
             // The step does not say which order it repeats.
             Step::Repeat { .. } => true,
@@ -300,6 +322,9 @@ impl World {
         let step = pending.step;
         if let Step::Bill { member, month } = step {
             return self.on_billed(member, month);
+        }
+        if let Step::Guest { guest, request } = step {
+            return self.on_guest_answered(guest, request);
         }
 
         let Step::Place { order } = step else { return };

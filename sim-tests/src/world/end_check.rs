@@ -3,7 +3,9 @@
 use super::dead_letter_operators::is_uncorrelated;
 use super::event::Event;
 use super::{MS, World};
+use crate::app::source_of;
 use crate::club::MEMBER;
+use crate::hotel::GUEST;
 use crate::node_id::NodeId;
 use crate::oracles::{End, Violation};
 use cloudlysis_core::consumer::ConsumerStatus;
@@ -12,6 +14,7 @@ use cloudlysis_core::recurring::Row;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Runner, Source};
 use cloudlysis_core::saga::{Instance, Status, keys};
+use cloudlysis_core::store::count_prefix;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Invariant, ReadTxn, Table};
@@ -112,13 +115,16 @@ impl World {
         if runner.effects().open() > 0 {
             return Some(format!("{} effects are open", runner.effects().open()));
         }
+        if count_prefix(&node.store.committed(), Table::Erasure, b"", 1) != Ok(0) {
+            return Some(format!("{id} has not finished an erasure"));
+        }
 
         for (source, consumer) in runner.consumers() {
             let last_of = |kind| self.oracles.last_seq(source.stream(), kind);
             let last = match source {
                 // The sagas read only these events, so their checkpoint need not pass any others.
                 Source::Events => {
-                    last_of(Some("order")).max(last_of(Some("transfer"))).max(last_of(Some(MEMBER)))
+                    ["order", "transfer", MEMBER, GUEST].into_iter().map(Some).map(last_of).max().unwrap_or(0)
                 }
                 Source::Results | Source::Commands => last_of(None),
             };
@@ -154,7 +160,7 @@ impl World {
         }
 
         for (view, consumer) in projection.consumers() {
-            let kind = if view.as_str().starts_with("stock_level") { "stock" } else { "order" };
+            let kind = source_of(view);
             let last = self.oracles.last_seq(PlatformStream::AggregateEvents, Some(kind));
             if let Some(late) = consumer.catch_up() {
                 return Some(format!("view {view} catches up: {late:?}"));

@@ -23,6 +23,7 @@ pub mod duplicate;
 pub mod effect_operators;
 pub mod end_check;
 pub mod event;
+mod hotel;
 mod loss;
 pub mod node;
 pub mod operators;
@@ -354,6 +355,7 @@ impl World {
         self.begin_workload();
         self.begin_bank();
         self.begin_club();
+        self.begin_hotel();
         self.begin_operators();
         self.begin_dead_letter_operators();
         self.begin_schedule_operators();

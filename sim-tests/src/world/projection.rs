@@ -2,7 +2,8 @@
 
 use super::shell::Shell;
 use super::{Nodes, World};
-use crate::app::{next_views, shop};
+use crate::app::{Application, next_views, shop};
+use crate::hotel::GUESTS;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::{DEAD_LETTERS_MAX, Plan};
@@ -20,15 +21,15 @@ use std::collections::BTreeSet;
 const REMOVED_AT_ONCE_MAX: usize = 3;
 
 /// The views of both editions, so that the number of a consumer does not depend on the deployed edition.
-fn views() -> Views {
+fn views(application: Application) -> Views {
     let names: BTreeSet<Name> =
-        shop().projections.keys().chain(next_views().projections.keys()).cloned().collect();
+        application.views(&shop()).into_keys().chain(application.views(&next_views()).into_keys()).collect();
     names.into_iter().collect()
 }
 
 pub(super) fn node(plan: &Plan) -> SimNode<Projection> {
     let config = Config {
-        definitions: shop().projections.clone(),
+        definitions: plan.application.views(&shop()),
         partition: 0,
         replica: None,
         always_promotes: false,
@@ -47,7 +48,7 @@ pub(super) fn node(plan: &Plan) -> SimNode<Projection> {
         seed: plan.seed,
         faults: plan.injected,
     };
-    super::node::new(NodeId::Projection, config, plan).with_views(views())
+    super::node::new(NodeId::Projection, config, plan).with_views(views(plan.application))
 }
 
 impl Shell for Projection {
@@ -65,7 +66,8 @@ impl Shell for Projection {
 
     fn apply_deployment(config: &mut Config, random: &mut Rng) {
         let app = if random.one_in(2) { shop() } else { next_views() };
-        config.definitions.clone_from(&app.projections);
+        let has_guests = config.definitions.keys().any(|view| view.as_str() == GUESTS);
+        config.definitions = if has_guests { Application::Hotel } else { Application::Shop }.views(&app);
     }
 
     fn set_tenants(config: &mut Config, tenants: &Tenants) {

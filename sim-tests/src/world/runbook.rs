@@ -5,6 +5,7 @@ use super::clients::Step;
 use super::disaster::{DisasterState, Stage};
 use super::event::Event;
 use super::{MS, World};
+use crate::app::source_of;
 use crate::disaster::Disaster;
 use crate::fault_kinds::Faults;
 use crate::node_id::NodeId;
@@ -312,7 +313,7 @@ impl World {
             return Some("a view goes on behind missing events".to_owned());
         }
         for (view, consumer) in projection.consumers() {
-            let kind = if view.as_str() == "stock_level" { "stock" } else { "order" };
+            let kind = source_of(view);
             let last = logs.last_seq(PlatformStream::AggregateEvents, kind);
             if consumer.checkpoint().seq < last {
                 return Some(format!("view {view} is at {} of {last}", consumer.checkpoint().seq));

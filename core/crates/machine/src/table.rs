@@ -46,7 +46,8 @@ tables! {
     SagaCause = "saga_cause",
     /// Saga instance and position → an input that waits because the instance is paused.
     SagaHeld = "saga_held",
-    /// Saga instance, life and position → a finished work item that is compensated if the instance compensates.
+    /// Saga instance, life and position → a finished work item that is compensated if the instance compensates. It also has
+    /// the items of long lists.
     SagaDone = "saga_done",
     /// Saga instance and position → what the instance received, and what it decided.
     SagaHistory = "saga_history",

@@ -11,9 +11,10 @@
 //!
 //! RFC 3339 texts may contain years from 1 on. Where only "is it due" matters, a time before 1970 is read as 1970.
 
-use jiff::SignedDuration;
 use jiff::civil::{DateTime, date};
 use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The zero of [`Wall`].
@@ -106,7 +107,12 @@ impl Wall {
     #[must_use]
     pub fn rfc3339(self) -> String {
         let ms = i64::try_from(self.min(Self::MAX).0).unwrap_or(i64::MAX);
-        let at = EPOCH.saturating_add(SignedDuration::from_millis(ms));
+        let at = match Timestamp::from_millisecond(ms) {
+            Ok(timestamp) => Offset::UTC.to_datetime(timestamp),
+            // A timestamp ends before the last day of 9999. This way is slower.
+            Err(_) => EPOCH.saturating_add(SignedDuration::from_millis(ms)),
+        };
+
         // Every transition needs several times, and the general printer is slow.
         let mut text = *b"0000-00-00T00:00:00.000Z";
         let [month, day, hour, minute, second] =

@@ -9,11 +9,14 @@
 //!
 //! Durable: how far the announcements of other nodes were applied, in `meta`.
 //!
+//! - INV-ERS-3: after the erasure of an aggregate, no store has its data, and other aggregates keep theirs.
+//!
 //! Not here: who deletes the earlier events from the stream.
 
 use super::append::NewEvents;
 use super::command::invalid;
 use super::record::{CommandRow, Record};
+use super::registry::faults;
 use super::{Aggregate, AggregateKey, Input, OperatorRequest, Output, Reply, keys};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
@@ -101,7 +104,10 @@ impl Aggregate {
                 cx.delete(Table::Aggregate, &row_key);
             }
 
-            cx.delete(Table::Refusal, &row_key);
+            // Injected fault: the last refusals stay.
+            if !self.config.faults.has(faults::AGGREGATE_ERASURE_KEEPS_REFUSALS) {
+                cx.delete(Table::Refusal, &row_key);
+            }
             remove_commands(key, erased_at, cx)?;
         }
 

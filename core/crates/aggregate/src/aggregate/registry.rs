@@ -31,6 +31,7 @@ cloudlysis_machine::register! {
         AGGREGATE_RETRY_UNREAD = "AggregateRetryUnread", "after a conflict, a command is decided again without reading the stream";
         AGGREGATE_QUEUE_UNLIMITED = "AggregateQueueUnlimited", "the queue of one aggregate has no limit";
         AGGREGATE_EVICTS_COMMANDS = "AggregateEvictsCommands", "the cache forgets the commands of an aggregate, but keeps its state";
+        AGGREGATE_ERASURE_KEEPS_REFUSALS = "AggregateErasureKeepsRefusals", "an erased aggregate keeps its last refusals, which can quote its state";
         AGGREGATE_SKIP_UPCAST = "AggregateSkipUpcast", "an old payload is applied without its `upcast`";
         AGGREGATE_REPEAT_IS_NEW = "AggregateRepeatIsNew", "after an append, the events of an earlier request with the same command id count as our own";
         AGGREGATE_FAILURE_IS_REFUSAL = "AggregateFailureIsRefusal", "a saga is told that a command was refused, although its program failed";

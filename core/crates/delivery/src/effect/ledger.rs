@@ -256,7 +256,8 @@ impl LedgerRow {
         Self { last: None, failures: Vec::new(), answer: None, ..self.clone() }.encode()
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
         self.encode_short().unwrap_or_else(|| cloudlysis_machine::json::encode(self))
     }
 

@@ -414,19 +414,32 @@ pub fn project(
 
 /// Takes the section `work` out of the output, and checks its limits. Without the section, there are no work items.
 fn work_items(sections: &mut Map<String, Value>) -> Result<Vec<WorkItem>, ProgramError> {
-    let Some(work) = sections.remove("work") else { return Ok(Vec::new()) };
-    let work =
-        Vec::<WorkItem>::deserialize(&work).map_err(|error| invalid_output(format!("`work`: {error}")))?;
+    let Some(mut section) = sections.remove("work") else { return Ok(Vec::new()) };
+
+    // The payloads are moved, because the deserialiser would copy each one twice.
+    let payloads: Vec<Value> = section.as_array_mut().into_iter().flatten().map(take_payload).collect();
+    let mut work =
+        Vec::<WorkItem>::deserialize(&section).map_err(|error| invalid_output(format!("`work`: {error}")))?;
     if work.len() > WORK_MAX {
         return Err(invalid_output(format!("{} work items; at most {WORK_MAX} are allowed", work.len())));
     }
 
-    for WorkItem { item, target, .. } in &work {
+    for (WorkItem { item, target, .. }, taken) in work.iter_mut().zip(payloads) {
         let (Target::Command(CommandTarget { payload, .. }) | Target::Effect { payload, .. }) = target;
+        if !taken.is_null() {
+            *payload = taken;
+        }
+
         check_size(payload, "the payload of a work item", PAYLOAD_BYTES_MAX)?;
         item.iter().try_for_each(|item| check_size(item, "`item` of a work item", ITEM_BYTES_MAX))?;
     }
     Ok(work)
+}
+
+/// Takes the payload out of a work item. It is null if there is none.
+fn take_payload(item: &mut Value) -> Value {
+    let target = if item.get("command").is_some() { "command" } else { "effect" };
+    item.get_mut(target).and_then(|target| target.get_mut("payload")).map(Value::take).unwrap_or_default()
 }
 
 /// Parses a duration as it is written in manifests, such as `500ms`, `90s`, `2h 30m` or `30d`. Returns milliseconds.

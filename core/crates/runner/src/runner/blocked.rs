@@ -63,7 +63,7 @@ impl Runner {
         txn: &dyn ReadTxn,
     ) -> Result<Option<String>, Halt> {
         let (tenant, saga, correlation) = incoming.subject();
-        Ok(match saga::queries::show(txn, tenant, saga, correlation)? {
+        Ok(match saga::queries::row(txn, tenant, saga, correlation)? {
             Some(instance) => Some(instance.definition),
             None => self.sagas.definitions().get(saga).map(|definition| definition.hash.clone()),
         })

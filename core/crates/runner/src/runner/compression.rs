@@ -7,20 +7,24 @@
 //! The rows of earlier releases are in the same index, so they are converted in the same way. An instance, its history and
 //! the cursor change in one commit. If the clock is set back, the instances of some seconds stay as they are.
 //!
-//! Durable: the cursor, in `meta`.
+//! One more pass over the index writes each entry again, and the row of each effect. So the rows of earlier releases get their
+//! short form, and the store can pack them.
+//!
+//! Durable: both cursors, in `meta`.
 //!
 //! - INV-KEEP-2: compression changes neither an instance nor its history.
 //!
-//! Limits: `INSTANCES_MAX` instances and `BYTES_MAX` in one step.
+//! Limits: `INSTANCES_MAX` instances, `BYTES_MAX` and `REWRITTEN_MAX` entries in one step.
 
 use super::registry::marks;
 use super::retention::CHECK_MS_MIN;
 use super::{Input, Output, Runner};
-use crate::saga::Instance;
+use crate::saga::long_lists::with_long_lists;
+use crate::saga::{Instance, keys};
 use cloudlysis_delivery::effect::LedgerRow;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::halt::{Halt, StoreError};
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::{COMPRESSED, ReadTxn, Table, WriteBatch, try_scan};
 use cloudlysis_machine::time::{Now, Wall};
@@ -29,9 +33,12 @@ use std::ops::ControlFlow;
 
 /// The key of the cursor: all instances that finished before this time are compressed.
 const CURSOR: &[u8] = b"compressed_until";
+/// The key of the other cursor: the next entry of the index that is written again. It is empty after the last one.
+const REWRITE_CURSOR: &[u8] = b"rewritten_until";
 /// The time between the end of an instance and its compression, in milliseconds. Its last responses usually arrive in it.
 pub(super) const DELAY_MS: u64 = 100;
 const INSTANCES_MAX: usize = 256;
+const REWRITTEN_MAX: usize = 256;
 const BYTES_MAX: usize = 4 << 20;
 
 impl Runner {
@@ -59,8 +66,41 @@ impl Runner {
         if !due.is_empty() || was_clock_set_back {
             cx.put(Table::Meta, CURSOR, &position(next.as_ms()));
         }
+
+        if rewrite_old_rows(cx)? {
+            self.retention.schedule_check(now, CHECK_MS_MIN);
+        }
         Ok(())
     }
+}
+
+/// Writes the next entries of the index again, with their effects. Returns whether there are more.
+fn rewrite_old_rows(cx: &mut Cx<'_, Input, Output>) -> Result<bool, Halt> {
+    let cursor = cx.txn().get(Table::Meta, REWRITE_CURSOR)?;
+    if cursor.is_some_and(<[u8]>::is_empty) {
+        return Ok(false);
+    }
+
+    let mut rows = 0;
+    let mut next = Vec::new();
+    try_scan(cx.txn(), Table::Ended, cursor.unwrap_or_default(), &mut |index, _| {
+        if rows == REWRITTEN_MAX {
+            next = index.to_vec();
+            return Ok(ControlFlow::Break(()));
+        }
+        rows += 1;
+
+        cx.put(Table::Ended, index, b"");
+        if let Some((FinishedKind::Effect, _, key)) = retention::parse_finished(index)
+            && let Some(Ok(row)) = cx.txn().get(Table::Effect, key)?.map(LedgerRow::decode)
+        {
+            cx.put(Table::Effect, key, &row.encode());
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+
+    cx.put(Table::Meta, REWRITE_CURSOR, &next);
+    Ok(!next.is_empty())
 }
 
 /// The uncompressed instances that finished in this period, each with its end and its key. At most one more than a step takes.
@@ -74,13 +114,36 @@ fn uncompressed(txn: &dyn ReadTxn, from: Wall, until: Wall) -> Result<Vec<(Wall,
             return Ok(ControlFlow::Break(()));
         }
 
-        if txn.get(Table::Saga, key)?.is_some_and(|row| row.first() != Some(&COMPRESSED)) {
+        // An instance with a long list is compressed when that list ends.
+        let is_uncompressed = txn.get(Table::Saga, key)?.is_some_and(|row| row.first() != Some(&COMPRESSED));
+        if is_uncompressed && with_long_lists(txn, key)?.is_none() {
             found.push((ended_at, key.to_vec()));
         }
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(found)
 }
+
+/// The key of a paused instance that holds more messages than an earlier release would apply.
+///
+/// # Errors
+/// When the table cannot be read.
+pub fn long_pause(txn: &dyn ReadTxn) -> Result<Option<String>, StoreError> {
+    const EARLIER_HELD_MAX: u64 = 128;
+
+    let mut found = None;
+    txn.scan(Table::SagaHeld, b"", &mut |key, _| {
+        if !key.ends_with(&position(EARLIER_HELD_MAX)) {
+            return ControlFlow::Continue(());
+        }
+        found = Some(keys::instance_of(key).escape_ascii().to_string());
+        ControlFlow::Break(())
+    })?;
+    Ok(found)
+}
+
+/// The tables with rows that [`expand_row`] changes, in the order in which they must be converted.
+pub const EXPANDED_TABLES: [Table; 4] = [Table::Meta, Table::Saga, Table::SagaDone, Table::Effect];
 
 /// Stages the rows that releases without compression can read, in place of one row of a store. Other rows stage nothing.
 ///
@@ -89,11 +152,12 @@ fn uncompressed(txn: &dyn ReadTxn, from: Wall, until: Wall) -> Result<Vec<(Wall,
 pub fn expand_row(txn: &dyn ReadTxn, row: (Table, &[u8], &[u8]), out: &mut WriteBatch) -> Result<(), Halt> {
     let (table, key, value) = row;
     if table == Table::Saga {
-        let has_entry = |entry_key: &[u8]| Ok(txn.get(Table::SagaHistory, entry_key)?.is_some());
-        Instance::stage_uncompressed((key, value), has_entry, out)?;
+        Instance::stage_expanded(txn, key, value, out)?;
+    } else if table == Table::SagaDone && key.starts_with(&keys::saga_lists(&keys::instance_of(key))) {
+        out.delete(table, key);
     } else if table == Table::Effect && !value.starts_with(b"{") {
         out.put(table, key, &json::encode(&LedgerRow::decode(value)?));
-    } else if table == Table::Meta && key == CURSOR {
+    } else if table == Table::Meta && [CURSOR, REWRITE_CURSOR].contains(&key) {
         out.delete(table, key);
     }
     Ok(())

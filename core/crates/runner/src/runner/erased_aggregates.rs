@@ -13,6 +13,8 @@
 //!
 //! Durable: `erasure`. Lost on purpose: the progress of a pass. It begins again after a start.
 //!
+//! - INV-ERS-3: after the erasure of an aggregate, no store has its data, and other aggregates keep theirs.
+//!
 //! Limits: `ROWS_MAX` rows in one step, and `AGGREGATES_MAX` aggregates in one pass. The pause after a pass is
 //! `PAUSE_FACTOR` times as long as the pass.
 

@@ -24,7 +24,7 @@
 
 use super::registry::{faults, marks};
 use super::{Config, Input, Output, Runner, Source, compression};
-use crate::saga::{Instance, keys};
+use crate::saga::{Instance, keys, long_lists};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::DeadLetterKey;
 use cloudlysis_delivery::retention::{self, FinishedKind};
@@ -250,6 +250,7 @@ impl Runner {
                 if !Self::remove_rows(Table::SagaDone, &old_work, capacity, cx)?
                     || !Self::remove_rows(Table::SagaHistory, &keys::saga_history_prefix(row), capacity, cx)?
                 {
+                    long_lists::detach(row, cx)?;
                     return Ok(Removal::Partial);
                 }
 

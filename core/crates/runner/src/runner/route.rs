@@ -408,7 +408,7 @@ pub(super) fn reason(cause: &Cause) -> String {
 /// Whether a result is for an instance that is being rebuilt, and has not requested the effect again yet.
 fn is_ahead_of_instance(result: &EffectResult, txn: &dyn ReadTxn) -> Result<bool, Halt> {
     let Some(saga) = &result.saga else { return Ok(false) };
-    let instance = saga::queries::show(txn, &result.tenant, &saga.saga, &saga.correlation)?;
+    let instance = saga::queries::row(txn, &result.tenant, &saga.saga, &saga.correlation)?;
     Ok(instance.is_some_and(|instance| {
         instance.remade && instance.works.iter().all(|work| work.id != result.command_id)
     }))

@@ -146,7 +146,7 @@ fn counts(txn: &dyn ReadTxn) -> Result<Page, Halt> {
 }
 
 fn instance(txn: &dyn ReadTxn, key: &[u8], row: &[u8]) -> Result<(), Halt> {
-    let instance = Instance::decode(row)?;
+    let instance = Instance::decode(row)?.with_list_items(txn, key)?;
     Runner::check_instance(key, &instance, txn)?;
     Sagas::check_rows_of(txn, key, &instance)
 }

@@ -58,7 +58,7 @@ impl Obstacles<'_> {
             return Ok(false);
         }
 
-        let instance = saga::queries::show(self.txn, &timer.tenant, &timer.saga, &timer.correlation)?;
+        let instance = saga::queries::row(self.txn, &timer.tenant, &timer.saga, &timer.correlation)?;
         let Some(instance) = instance.filter(|instance| instance.remade) else { return Ok(false) };
 
         let awaits_signal = self.has_old_messages && instance.is_unconfirmed(&timer.id);
@@ -79,7 +79,7 @@ impl Obstacles<'_> {
         }
 
         // The outbox has not read all its entries. Any work item that goes through it may be a command.
-        let instance = saga::queries::show(self.txn, tenant, saga, correlation)?;
+        let instance = saga::queries::row(self.txn, tenant, saga, correlation)?;
         let is_in_outbox = |work: &Work| work.state == WorkState::InFlight && !work.handed_over;
         Ok(instance.is_some_and(|instance| instance.works.iter().any(is_in_outbox)))
     }
@@ -178,7 +178,7 @@ impl Runner {
             return Ok(false);
         }
 
-        let instance = saga::queries::show(cx.txn(), &fired.tenant, &fired.saga, &fired.correlation)?;
+        let instance = saga::queries::row(cx.txn(), &fired.tenant, &fired.saga, &fired.correlation)?;
         let Some(timer) = instance.and_then(|instance| timer_of(fired, instance)) else { return Ok(false) };
 
         let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
@@ -227,7 +227,7 @@ impl Runner {
         }
 
         let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, work_id, .. } = ended;
-        let Some(instance) = saga::queries::show(cx.txn(), tenant, saga, correlation)? else {
+        let Some(instance) = saga::queries::row(cx.txn(), tenant, saga, correlation)? else {
             return Ok(Vec::new());
         };
         let until = self.timers_until(now).min(now.wall);

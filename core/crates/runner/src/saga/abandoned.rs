@@ -33,8 +33,7 @@ pub fn abandoned(
     let reason_if_finished =
         can_be_undone.then_some("its saga instance has finished and can no longer compensate it");
 
-    let row = txn.get(Table::Saga, &keys::saga(tenant, saga, correlation))?;
-    let Some(instance) = row.map(Instance::decode).transpose()? else {
+    let Some(instance) = Instance::read(txn, &keys::saga(tenant, saga, correlation))? else {
         // The instance may have finished and been removed. If none was ever removed, it is in another store, or not
         // rebuilt yet.
         let is_forgotten = txn.get(Table::SagaForgotten, &keys::saga_removed_up_to(tenant, saga))?.is_some();

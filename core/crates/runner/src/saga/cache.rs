@@ -69,6 +69,13 @@ impl InstanceCache {
     }
 }
 
+impl Instance {
+    /// The form in which an instance reacts. One that is restored from a backup needs all items of its long lists.
+    pub(super) fn expanded_if_rebuilt(self, txn: &dyn ReadTxn, key: &[u8]) -> Result<Self, Halt> {
+        if self.remade { self.with_list_items(txn, key) } else { Ok(self) }
+    }
+}
+
 impl Sagas {
     /// Reads an instance into the cache.
     ///
@@ -83,9 +90,11 @@ impl Sagas {
 
     /// Takes an instance from the cache, or reads its row. The caller writes it back.
     pub(super) fn load(&mut self, key: &[u8], txn: &dyn ReadTxn) -> Result<Option<Instance>, Halt> {
-        match self.cache.take(key) {
-            Some(instance) => Ok(Some(instance)),
-            None => txn.get(Table::Saga, key)?.map(Instance::decode).transpose(),
+        if let Some(instance) = self.cache.take(key) {
+            return Ok(Some(instance));
         }
+
+        let Some(row) = txn.get(Table::Saga, key)? else { return Ok(None) };
+        Instance::decode(row)?.expanded_if_rebuilt(txn, key).map(Some)
     }
 }

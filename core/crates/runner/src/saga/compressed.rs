@@ -8,23 +8,26 @@
 //! The instance and the entries are the JSON of their uncompressed rows, which has no line breaks. A compressed instance
 //! stays compressed when it changes. Later entries of its history are rows of their own again.
 //!
-//! The dictionary has the texts that most instances share. It is part of the stored format, and never changes.
+//! The dictionary has the texts that most instances share. Its header has the entropy tables that `ZDICT_finalizeDictionary`
+//! gives for the examples; they halve the time for a row. Both are part of the stored format, and never change.
 //!
 //! Limit: an instance with more than [`CONTENT_BYTES_MAX`] is not compressed.
 
 use super::instance::Instance;
 use super::keys;
+use super::long_lists::with_long_lists;
 use super::transition::Sagas;
 use crate::saga::registry::faults;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{COMPRESSED, Table, VALUE_BYTES_MAX, WriteBatch, scan_prefix};
+use cloudlysis_machine::store::{COMPRESSED, ReadTxn, Table, VALUE_BYTES_MAX, WriteBatch, scan_prefix};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use zstd::bulk::{Compressor, Decompressor};
 
 const DICTIONARY: &[u8] = include_bytes!("compressed.dictionary");
+const TABLES: &[u8] = include_bytes!("compressed.tables");
 const LEVEL: i32 = 1;
 /// It leaves room for content that cannot be compressed, and for later changes of the instance.
 const CONTENT_BYTES_MAX: usize = VALUE_BYTES_MAX / 4 * 3;
@@ -32,13 +35,13 @@ const CONTENT_BYTES_MAX: usize = VALUE_BYTES_MAX / 4 * 3;
 // Loading the dictionary takes longer than compressing a row. The results do not depend on earlier rows.
 thread_local! {
     static COMPRESSOR: RefCell<Compressor<'static>> =
-        RefCell::new(Compressor::with_dictionary(LEVEL, DICTIONARY).expect("any bytes are a dictionary"));
+        RefCell::new(Compressor::with_dictionary(LEVEL, &[TABLES, DICTIONARY].concat()).expect("a dictionary"));
     static DECOMPRESSOR: RefCell<Decompressor<'static>> =
-        RefCell::new(Decompressor::with_dictionary(DICTIONARY).expect("any bytes are a dictionary"));
+        RefCell::new(Decompressor::with_dictionary(&[TABLES, DICTIONARY].concat()).expect("a dictionary"));
 }
 
 /// The entries of a history that are stored in the row of their instance: the content after the instance.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct InlineHistory(Vec<u8>);
 
 impl InlineHistory {
@@ -91,8 +94,20 @@ impl Sagas {
     /// When a table cannot be read.
     pub fn compress<I, O>(&mut self, key: &[u8], cx: &mut Cx<'_, I, O>) -> Result<usize, Halt> {
         let row = cx.txn().get(Table::Saga, key)?.filter(|row| row.first() != Some(&COMPRESSED));
-        let Some(mut content) = row.map(<[u8]>::to_vec) else { return Ok(0) };
+        let Some(row) = row else { return Ok(0) };
 
+        // A cached instance lacks the history that its row has from now on.
+        self.cache.remove(key);
+        self.stage_compressed(key, row.to_vec(), cx)
+    }
+
+    /// Like [`compress`](Self::compress). `content` is the uncompressed row.
+    pub(super) fn stage_compressed<I, O>(
+        &self,
+        key: &[u8],
+        mut content: Vec<u8>,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<usize, Halt> {
         let mut positions = Vec::new();
         scan_prefix(
             cx.txn(),
@@ -113,8 +128,6 @@ impl Sagas {
             return Ok(content.len());
         }
 
-        // A cached instance lacks the history that its row has from now on.
-        self.cache.remove(key);
         cx.put(Table::Saga, key, &compress(&content));
         for position in positions {
             cx.delete(Table::SagaHistory, &keys::saga_history(key, position));
@@ -124,17 +137,24 @@ impl Sagas {
 }
 
 impl Instance {
-    /// Stages the uncompressed rows of a compressed instance. `has_entry` says whether a key of the history has a row.
-    pub(crate) fn stage_uncompressed(
-        (key, row): (&[u8], &[u8]),
-        has_entry: impl Fn(&[u8]) -> Result<bool, Halt>,
+    /// Stages an instance as earlier releases store it: not compressed, and with its long lists in its row.
+    pub(crate) fn stage_expanded(
+        txn: &dyn ReadTxn,
+        key: &[u8],
+        row: &[u8],
         out: &mut WriteBatch,
     ) -> Result<(), Halt> {
-        let Some((instance, history)) = decompress(row)? else { return Ok(()) };
+        let Some((instance, history)) = decompress(row)? else {
+            if let Some(instance) = with_long_lists(txn, key)? {
+                out.put(Table::Saga, key, &instance.with_list_items(txn, key)?.encode());
+            }
+            return Ok(());
+        };
+
         out.put(Table::Saga, key, &instance);
         for (position, entry) in history.rows()? {
             let entry_key = keys::saga_history(key, position);
-            if !has_entry(&entry_key)? {
+            if txn.get(Table::SagaHistory, &entry_key)?.is_none() {
                 out.put(Table::SagaHistory, &entry_key, entry);
             }
         }
@@ -151,6 +171,16 @@ mod tests {
     fn the_dictionary_never_changes() {
         let dictionary = str::from_utf8(DICTIONARY).expect("text");
         assert_eq!(derive_hex(&[dictionary]), "e06838202d7f7d76be9a4a4a39db2121");
+        assert_eq!(derive_hex(&[&format!("{TABLES:?}")]), "f85fc36f30c723a59d57c1ba1402f86b");
+    }
+
+    #[test]
+    fn a_row_that_was_compressed_without_the_tables_can_be_read() {
+        let instance = br#"{"status":"completed","state":{"amount":1},"works":[]}"#;
+        let frame = Compressor::with_dictionary(LEVEL, DICTIONARY).and_then(|mut old| old.compress(instance));
+
+        let row = [vec![COMPRESSED], frame.expect("compressed")].concat();
+        assert_eq!(decompress(&row), Ok(Some((instance.to_vec(), InlineHistory::default()))));
     }
 
     proptest::proptest! {

@@ -7,7 +7,7 @@ use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::EntityId;
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use cloudlysis_manifest::program::Gas;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// How a saga sees one event of a message, and for which instance; `None` if the event is not for it.
 pub(crate) fn correlated(
@@ -28,7 +28,7 @@ pub(crate) fn correlated(
     let upcast = saga.names.upcast(&message.aggregate, event_name, seen, &mut Gas::new(gas_max));
     let mut seen = upcast.map_err(|error| failure(error.describe(saga.names.hides_values)))?;
     // One saga reacts to events of several aggregates.
-    seen["type"] = json!(format!("{aggregate}.{event_name}"));
+    seen["type"] = [aggregate.as_str(), event_name.as_str()].join(".").into();
 
     let correlation = match correlate.run(&[("event", &seen)], &mut Gas::new(gas_max)) {
         Ok(Value::Null) => return Ok(None),

@@ -208,7 +208,7 @@ impl Sagas {
     pub fn check(&self, txn: &dyn ReadTxn, visit: VisitInstance<'_>) -> Result<(), Halt> {
         let mut running = BTreeMap::<String, u64>::new();
         try_scan(txn, Table::Saga, b"", &mut |key, row| {
-            let instance = Instance::decode(row)?;
+            let instance = Instance::decode(row)?.expanded_if_rebuilt(txn, key)?;
             self.check_cached(key, &instance)?;
             visit(key, &instance)?;
             if !instance.status.is_final() {
@@ -250,7 +250,7 @@ impl Sagas {
     ) -> Result<(), Halt> {
         for key in changed.keys(Table::Saga) {
             let Some(row) = txn.get(Table::Saga, key)? else { continue };
-            let instance = Instance::decode(row)?;
+            let instance = Instance::decode(row)?.expanded_if_rebuilt(txn, key)?;
 
             self.check_cached(key, &instance)?;
             visit(key, &instance)?;

@@ -6,8 +6,10 @@
 //! Limit: a truncated history does not show all events. Then the first event counts, and an aggregate with the id of the
 //! instance.
 
+use super::compressed::InlineHistory;
 use super::history::{self, Extent, Received};
 use super::instance::{Instance, WorkState};
+use super::registry::faults;
 use super::transition::{InstanceEvent, Sagas};
 use super::{Incoming, keys};
 use cloudlysis_delivery::effect::{self, LedgerRow};
@@ -102,13 +104,15 @@ impl Sagas {
         let (tenant, saga, correlation) = key;
         let row_key = keys::saga(tenant, saga, correlation);
         let Some(row) = cx.txn().get(Table::Saga, &row_key)? else { return Ok(true) };
-        let mut instance = Instance::decode(row)?;
+        let mut instance = Instance::decode(row)?.with_list_items(cx.txn(), &row_key)?;
         if !instance.status.is_final() || instance.unapplied().next().is_some() {
             return Ok(false);
         }
 
         for id in work_ids(key, &instance, cx.txn())? {
-            erase_responses(tenant, &id, cx)?;
+            if let Some(erased) = without_responses(tenant, &id, cx.txn())? {
+                cx.put(Table::Effect, &effect::keys::effect(tenant, &id), &erased);
+            }
         }
         for (table, prefix) in [
             (Table::SagaDone, keys::saga_done_prefix(tenant, saga, correlation)),
@@ -123,7 +127,10 @@ impl Sagas {
         instance.state = Value::Null;
         instance.works.iter_mut().for_each(|work| work.item = None);
         instance.away = None;
-        instance.inline_history = None;
+        // Injected fault: the history stays in a compressed row.
+        if !self.config.faults.has(faults::SAGA_ERASURE_KEEPS_HISTORY) {
+            instance.inline_history = Some(InlineHistory::default());
+        }
         instance.history = Some(Extent::default());
         instance.truncate_history();
 
@@ -146,15 +153,16 @@ fn work_ids(key: Key<'_>, instance: &Instance, txn: &dyn ReadTxn) -> Result<BTre
     Ok(ended.chain(instance.works.iter().map(|work| work.id.clone())).collect())
 }
 
-/// Removes the responses from the ledger row of a step, if it is a settled effect.
-fn erase_responses<I, O>(tenant: &TenantId, id: &CommandId, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
-    let key = effect::keys::effect(tenant, id);
-    let Some(stored) = cx.txn().get(Table::Effect, &key)? else { return Ok(()) };
+/// The ledger row of a step without its responses, if it is a settled effect that has some.
+pub(super) fn without_responses(
+    tenant: &TenantId,
+    id: &CommandId,
+    txn: &dyn ReadTxn,
+) -> Result<Option<Vec<u8>>, Halt> {
+    let Some(stored) = txn.get(Table::Effect, &effect::keys::effect(tenant, id))? else { return Ok(None) };
     let row = LedgerRow::decode(stored)?;
 
     let erased = row.encode_without_responses();
-    if matches!(row.phase, effect::Phase::Settled { .. }) && erased != stored {
-        cx.put(Table::Effect, &key, &erased);
-    }
-    Ok(())
+    let is_settled = matches!(row.phase, effect::Phase::Settled { .. });
+    Ok((is_settled && erased != stored).then_some(erased))
 }

@@ -25,6 +25,8 @@ use cloudlysis_machine::wire::envelope::{AGGREGATE_ERASED, EventMessage};
 use cloudlysis_machine::wire::id::{Name, TenantId, derive_hex};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 
+/// The kind of the dead letter.
+pub(super) const EVENTS_ERASED: &str = "events_erased";
 /// Prefix of the row with the time of the last erasure of an aggregate whose events a saga reads.
 pub(crate) const ERASED_AT: &[u8] = b"erased-at:";
 /// The marker of an instance whose aggregate was erased.
@@ -112,7 +114,7 @@ impl Sagas {
 
         cx.put(Table::SagaCause, &marker, b"");
         let detail = "the instance was rebuilt without the events of an erased aggregate, and may have finished before";
-        Ok(Some(Cause { kind: "events_erased".into(), detail: detail.into() }))
+        Ok(Some(Cause { kind: EVENTS_ERASED.into(), detail: detail.into() }))
     }
 }
 

@@ -21,7 +21,9 @@ pub(crate) fn event<const N: usize>(
         ("timestamp", json!(timestamp)),
         ("type", [source, name].join(".").into()),
     ];
-    let fields: Map<String, Value> =
-        further.into_iter().chain(common).map(|(name, value)| (name.to_owned(), value)).collect();
+
+    // `collect` would first copy and sort them.
+    let mut fields = Map::new();
+    fields.extend(further.into_iter().chain(common).map(|(name, value)| (name.to_owned(), value)));
     Value::Object(fields)
 }

@@ -5,6 +5,7 @@ use super::compressed::{self, InlineHistory};
 use super::dropped::ByOperator;
 use super::history;
 use super::late::LateMessage;
+use super::long_lists::LongList;
 use super::old_timers::OldTimer;
 use super::starts::Starts;
 use super::steps::Steps;
@@ -56,8 +57,11 @@ pub struct Instance {
     pub status: Status,
     /// The data of its programs.
     pub state: Value,
-    /// The work items that it requested last, in order: all in flight, and some that have ended.
+    /// The work items that it requested last, in order: those in flight, and some that have ended. It has only one item of a
+    /// long list, unless the instance is from [`Instance::read`].
     pub works: Vec<Work>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) long_lists: Vec<LongList>,
     /// The number of work items that it ever requested.
     #[serde(default)]
     pub asked: u64,
@@ -233,6 +237,14 @@ impl Work {
 }
 
 impl Instance {
+    /// Applies the end of a work item that is in the row. Returns its index.
+    pub(super) fn end_work(&mut self, ended: &WorkEnded) -> usize {
+        let at =
+            self.works.iter().position(|work| work.id == ended.work_id).expect("the caller has found it");
+        self.works[at].end(ended);
+        at
+    }
+
     /// The input of the program for the end of a work item. Besides the outcome, it has the `item` of the work item, and the
     /// number of work items with the same name that are still in flight.
     pub(super) fn event_of(&self, ended: &WorkEnded, at: Wall) -> Value {
@@ -240,7 +252,8 @@ impl Instance {
         let is_waited_for = |work: &&Work| {
             work.name == ended.saga.work && work.state == WorkState::InFlight && work.id != ended.work_id
         };
-        event["remaining"] = self.works.iter().filter(is_waited_for).count().into();
+        let stored = self.list_items(|name| *name == ended.saga.work);
+        event["remaining"] = (stored + self.works.iter().filter(is_waited_for).count()).into();
         if let Some(work) = self.works.iter().find(|work| work.id == ended.work_id) {
             event["item"] = work.item.clone().unwrap_or_default();
         }
@@ -288,6 +301,7 @@ impl Instance {
             status: Status::Running,
             state: Value::Null,
             works: Vec::new(),
+            long_lists: Vec::new(),
             asked: 0,
             away: None,
             timers: Vec::new(),

@@ -2,7 +2,7 @@
 //!
 //! They are part of the stored format, and never change.
 
-use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::wire::keys::{compose, parse_named};
 
 pub use cloudlysis_machine::wire::keys::{parse_position, position};
@@ -88,11 +88,31 @@ pub fn saga_done_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId) 
     key
 }
 
-/// The key of the saga instance that has this [`saga_done_prefix`].
+/// The key of the saga instance that owns this key of a stored work item, or of a held message.
 #[must_use]
-pub fn saga_of_done_prefix(prefix: &[u8]) -> Vec<u8> {
-    let parts = prefix.strip_prefix(b"done").and_then(|parts| parts.strip_suffix(b":"));
-    [b"saga", parts.unwrap_or_default()].concat()
+pub fn instance_of(key: &[u8]) -> Vec<u8> {
+    let mut parts = vec![&b"saga"[..]];
+    parts.extend(key.split(|byte| *byte == b':').skip(1).take(3));
+    parts.join(&b':')
+}
+
+/// The common prefix of the long lists of the instance that has this key. It begins with its [`saga_done_prefix`]. 0xFF keeps
+/// these keys apart from those of ended items.
+#[must_use]
+pub fn saga_lists(instance: &[u8]) -> Vec<u8> {
+    [b"done", instance.strip_prefix(b"saga").unwrap_or(instance), b":\xFF"].concat()
+}
+
+/// The prefix of the long list whose first item has this position.
+#[must_use]
+pub fn saga_list(instance: &[u8], restarts: u32, first: u64) -> Vec<u8> {
+    [&saga_lists(instance)[..], &restarts.to_be_bytes(), &position(first)].concat()
+}
+
+/// An item of the long list with this prefix. The id is hashed, because it would make the longest key too long.
+#[must_use]
+pub fn saga_list_item(list: &[u8], id: &CommandId) -> Vec<u8> {
+    [list, derive_hex(&[id.as_str()]).as_bytes()].concat()
 }
 
 /// The prefix of the finished work items that were moved out of the instance's row since this restart. The number of the

@@ -25,13 +25,13 @@
 //! Durable: the messages, in the row of the instance. Lost on purpose: nothing. The ready instances get their messages in
 //! the same commit.
 //!
-//! Limits: [`HELD_MAX`] messages, and [`LATE_BYTES_MAX`]. Beyond them, the oldest message waits no longer, and that is
+//! Limits: [`WAITING_MAX`] messages, and [`LATE_BYTES_MAX`]. Beyond them, the oldest message waits no longer, and that is
 //! reported ([`OutOfOrder`]).
 
 use super::instance::{Instance, PendingTimer, Work, WorkState};
 use super::registry::{faults, marks};
 use super::transition::{InstanceEvent, Sagas, WorkEnded};
-use super::{HELD_MAX, Incoming, ReactionOutcome, Requests, WorkRequest, keys};
+use super::{Incoming, ReactionOutcome, Requests, WAITING_MAX, WorkRequest, keys};
 use cloudlysis_delivery::outbox::{Entry, Origin};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
@@ -373,7 +373,7 @@ impl Sagas {
         }
 
         !self.first_must_wait(instance)
-            || instance.late.len() > HELD_MAX
+            || instance.late.len() > WAITING_MAX
             || json::encode(&instance.late).len() > LATE_BYTES_MAX
     }
 

@@ -94,7 +94,7 @@ pub fn list(
         // Without a recorded sequence, the instance may have reacted to a lost event.
         if has_lost_event || instance.reacted_to.is_none_or(is_lost) || instance.brought.is_some_and(is_lost)
         {
-            page.instances.push(affected(txn, key, instance)?);
+            page.instances.push(affected(txn, key, instance.with_list_items(txn, key)?)?);
         }
         Ok(ControlFlow::Continue(()))
     })?;

@@ -85,6 +85,7 @@ pub mod history;
 mod instance;
 pub mod keys;
 mod late;
+pub(crate) mod long_lists;
 pub mod lost;
 mod migrate;
 mod old_calls;
@@ -145,9 +146,14 @@ pub const WORKS_MAX: usize = 1_024;
 pub const TIMERS_MAX: usize = 64;
 
 /// Maximum number of messages held for a paused instance. With one more, all of them become dead letters.
-pub const HELD_MAX: usize = 128;
+pub const HELD_MAX: usize = 1_152;
+// A pause has room for a small outcome of every work item.
+const _: () = assert!(HELD_MAX > WORKS_MAX);
 /// Maximum size of these messages in bytes.
 pub const HELD_BYTES_MAX: u64 = 4 << 20;
+
+/// Maximum number of messages that wait in the row of an instance: for a timer, or for its next run.
+pub const WAITING_MAX: usize = 128;
 
 /// What a reaction requests from the rest of the partition, in the same commit.
 #[derive(Clone, PartialEq, Debug, Default)]

@@ -26,9 +26,6 @@ use std::ops::ControlFlow;
 /// Maximum number of work items in a row. There are more only while they are in flight.
 pub const WORKS_KEPT: usize = 32;
 
-/// The end of the key of a stored item, after the prefix of its instance: the number of restarts, and the position.
-const KEY_SUFFIX_BYTES: usize = size_of::<u32>() + size_of::<u64>();
-
 /// The position of the first stored item at or after `from`.
 fn first(txn: &dyn ReadTxn, prefix: &[u8], from: u64) -> Result<Option<u64>, Halt> {
     let mut found = None;
@@ -193,8 +190,7 @@ impl Sagas {
 
     /// INV-SAGA-3: a stored item belongs to an instance.
     pub(crate) fn check_owner_of_stored_work(txn: &dyn ReadTxn, key: &[u8]) -> Result<(), Halt> {
-        let prefix = &key[..key.len().saturating_sub(KEY_SUFFIX_BYTES)];
-        let has_owner = txn.get(Table::Saga, &keys::saga_of_done_prefix(prefix))?.is_some();
+        let has_owner = txn.get(Table::Saga, &keys::instance_of(key))?.is_some();
         invariant!(has_owner, invariants::SAGA_3, "{} belongs to no instance", key.escape_ascii());
         Ok(())
     }

@@ -175,16 +175,19 @@ impl Sagas {
         Ok(Change { changed: true, released, ..Change::default() })
     }
 
-    /// Ends the pause of an instance that finishes, because such an instance waits for nothing (INV-SAGA-7). The held messages
-    /// are dropped, unless they may be for later runs. Then they are returned.
+    /// Ends the pause of an instance that finishes, because such an instance waits for nothing (INV-SAGA-7). Returns the held
+    /// outcomes and the messages that may be for later runs, and drops the rest.
     pub(super) fn end_pause_for_good<I, O>(
         &self,
         transition: &Transition<'_>,
         instance: &mut Instance,
         cx: &mut Cx<'_, I, O>,
     ) -> Result<Vec<Incoming>, Halt> {
-        let Change { released, .. } = self.resume(transition, instance, cx)?;
-        Ok(if transition.definition.has_many_runs { released } else { Vec::new() })
+        let Change { mut released, .. } = self.resume(transition, instance, cx)?;
+
+        // Without its outcome, a work item would stay in flight for ever.
+        released.retain(|held| transition.definition.has_many_runs || matches!(held, Incoming::WorkEnded(_)));
+        Ok(released)
     }
 
     /// Starts the compensation. A paused instance resumes, and its held messages are applied afterwards.

@@ -9,6 +9,7 @@ pub use explain::{explain, mark_held_calls};
 pub use list::{InstanceFilter, ListedInstance, Page, SCANNED_MAX, StatusFilter, list};
 
 use super::buffer::Incoming;
+use super::erased_past::EVENTS_ERASED;
 use super::instance::{Instance, Status, Work, WorkState};
 use super::runs::TOO_MANY_RUNS;
 use super::{keys, stuck};
@@ -148,7 +149,7 @@ impl Status {
     }
 }
 
-/// Reads the row of an instance; `None` if there is none.
+/// Reads an instance; `None` if there is none.
 ///
 /// # Errors
 /// When the row cannot be read.
@@ -158,7 +159,19 @@ pub fn show(
     saga: &Name,
     correlation: &EntityId,
 ) -> Result<Option<Instance>, Halt> {
-    txn.get(Table::Saga, &keys::saga(tenant, saga, correlation))?.map(Instance::decode).transpose()
+    Instance::read(txn, &keys::saga(tenant, saga, correlation))
+}
+
+/// Like [`show`], but without the items of long lists, unless the instance is being rebuilt.
+pub(crate) fn row(
+    txn: &dyn ReadTxn,
+    tenant: &TenantId,
+    saga: &Name,
+    correlation: &EntityId,
+) -> Result<Option<Instance>, Halt> {
+    let key = keys::saga(tenant, saga, correlation);
+    let Some(row) = txn.get(Table::Saga, &key)? else { return Ok(None) };
+    Instance::decode(row)?.expanded_if_rebuilt(txn, &key).map(Some)
 }
 
 /// The start events that wait until the open run of an instance has finished, in order.
@@ -285,6 +298,10 @@ fn remedies(first: Option<&Incoming>, cause: &Cause, instance: &Instance) -> (&'
     let is_compensation =
         |id: &CommandId| instance.works.iter().any(|work| work.id == *id && work.compensates);
     match first {
+        Some(_) if cause.kind == EVENTS_ERASED => (
+            "continues without the erased events, and can undo finished work; if it had finished, use `saga kill` instead",
+            "discards this message; if the instance had finished, use `saga kill` first",
+        ),
         Some(Incoming::WorkEnded(ended)) if is_compensation(&ended.work_id) => (
             "requests it again, under a new id",
             "marks it as done by hand, and compensates the steps before it",

@@ -12,7 +12,6 @@ use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::outbox::Entry;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Command, EffectCommand, SagaRef};
@@ -61,7 +60,7 @@ impl Sagas {
     ) -> Result<Option<Cause>, Halt> {
         let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, work_id, .. } = ended;
         let key = keys::saga(tenant, saga, correlation);
-        let Some(mut instance) = cx.txn().get(Table::Saga, &key)?.map(Instance::decode).transpose()? else {
+        let Some(mut instance) = Instance::read(cx.txn(), &key)? else {
             return Ok(None);
         };
         let is_awaited = |work: &Work| work.id == *work_id && work.state == WorkState::InFlight;
@@ -183,7 +182,7 @@ impl Sagas {
     ) -> Result<Vec<WorkRequest>, Cause> {
         // Only work in flight counts. Compensation starts when nothing is in flight, so this limit does not block it.
         let in_flight = instance.works.iter().filter(|work| work.state == WorkState::InFlight).count();
-        if in_flight + items.len() > WORKS_MAX {
+        if in_flight + instance.list_items(|_| true) + items.len() > WORKS_MAX {
             let detail = format!("the instance would wait for more than {WORKS_MAX} work items at once");
             return Err(Cause { kind: "too_much_work".into(), detail });
         }

@@ -57,6 +57,7 @@ cloudlysis_machine::register! {
         SAGA_EVENT_OVERTAKES_RESULT = "SagaEventOvertakesResult", "a message of a rebuilt instance comes before the result of an earlier call";
         SAGA_TIMER_KEEPS_GRACE = "SagaTimerKeepsGrace", "in a rebuild, a cancelled timer or a result keeps later timers behind a late event";
         SAGA_IGNORES_NEXT_RUN = "SagaIgnoresNextRun", "in a rebuild, a command of the next run does not end the open one";
+        SAGA_ERASURE_KEEPS_HISTORY = "SagaErasureKeepsHistory", "a compressed instance keeps the events of an erased aggregate in its row";
         SAGA_COMPRESSION_LOSES_ENTRY = "SagaCompressionLosesEntry", "the first entry of a history is lost when its instance is compressed";
         SAGA_KEEPS_UNSENT_COMMANDS = "SagaKeepsUnsentCommands", "the commands of a rebuilt instance are sent, although the stream shows that it had finished without them";
         SAGA_FIRST_READS_OLD_EVENTS = "SagaFirstReadsOldEvents", "a runner without sagas reads no events, so its first saga gets all old ones";

@@ -16,7 +16,7 @@
 //! - INV-RENEW-4: a message behind a waiting start event is kept for the next run, unless the open run reacts to it. It does
 //!   not reach a run that only waits for its last command (`late`).
 //!
-//! Limits: [`HELD_MAX`] waiting messages, and [`WAITING_BYTES_MAX`].
+//! Limits: [`WAITING_MAX`] waiting messages, and [`WAITING_BYTES_MAX`].
 
 use super::history::Received;
 use super::instance::Instance;
@@ -24,7 +24,7 @@ use super::registry::{faults, marks};
 use super::replay::ReplayResult;
 use super::starts::{Starts, covers};
 use super::transition::{InstanceEvent, PriorState, Sagas, Transition};
-use super::{HELD_MAX, Incoming, ReactionOutcome, Requests, keys};
+use super::{Incoming, ReactionOutcome, Requests, WAITING_MAX, keys};
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::cx::Cx;
@@ -167,7 +167,7 @@ impl Sagas {
         }
 
         let waiting = &instance.starts.waiting;
-        if waiting.len() >= HELD_MAX || json::encode(waiting).len() > WAITING_BYTES_MAX {
+        if waiting.len() >= WAITING_MAX || json::encode(waiting).len() > WAITING_BYTES_MAX {
             let detail = format!("{} messages already wait until the current run finishes", waiting.len());
             return Ok(ReactionOutcome::Poisoned(Cause { kind: TOO_MANY_RUNS.into(), detail }));
         }

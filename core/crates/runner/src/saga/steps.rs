@@ -54,7 +54,7 @@ impl Step<'_> {
     /// The name under which the requests of this step are counted. `undoes` is the work item that it compensates.
     fn key(self, undoes: Option<&CommandId>) -> String {
         match (self, undoes) {
-            (Self::Work(name), None) => format!("work/{name}"),
+            (Self::Work(name), None) => ["work/", name.as_str()].concat(),
             (Self::Work(name), Some(undone)) => format!("undo/{undone}/{name}"),
             (Self::Timer(name), _) => format!("timer/{name}"),
         }

@@ -6,9 +6,12 @@ use super::buffer::Incoming;
 use super::cache::InstanceCache;
 use super::definitions::{self, ByHash};
 use super::dropped::ByOperator;
+use super::erase::without_responses;
 use super::event::event;
 use super::history::Received;
 use super::instance::{Instance, Status, Work, WorkState};
+use super::long_lists::ListItem;
+use super::old_works::WORKS_KEPT;
 use super::react::WorkEnd;
 use super::registry::{faults, marks};
 use super::{Dispatch, Ending, Finished, ReactionOutcome, Requests, keys};
@@ -306,6 +309,7 @@ impl Sagas {
             instance.overdue_commands.clear();
             instance.old_timers.clear();
         }
+        instance.store_long_lists(transition.key, cx)?;
         Self::store_old_works(transition, &mut instance, cx);
         let row = instance.encode();
         if !self.config.faults.has(faults::SAGA_STATE_ONLY_CACHED) || prior != PriorState::Running {
@@ -358,13 +362,14 @@ impl Sagas {
             cx.mark(marks::SAGA_UNCORRELATED);
             return Ok(ReactionOutcome::Applied(Requests::default()));
         };
-        let Some(at) = instance.works.iter().position(|work| work.id == *work_id) else {
+        let stored = instance.item_to_move(cx.txn(), &key, work_id)?;
+        let in_row = instance.works.iter().find(|work| work.id == *work_id).map(|work| work.state);
+        let Some(state) = in_row.or(stored.is_some().then_some(WorkState::InFlight)) else {
             cx.mark(marks::SAGA_UNCORRELATED);
             return Ok(ReactionOutcome::Applied(Requests::default()));
         };
 
         // An instance that had finished before its store was lost can still learn how its effects ended.
-        let state = instance.works[at].state;
         let is_unknown = state == WorkState::InDoubt && instance.remade && instance.status.is_final();
         let has_ended = state != WorkState::InFlight && !is_unknown;
         if has_ended && !self.config.faults.has(faults::SAGA_SKIP_DEDUPE) {
@@ -374,10 +379,7 @@ impl Sagas {
 
         instance.brought = instance.brought.max(ended.brought());
         if instance.status.is_final() {
-            // A finished instance does not react. It only records how the work item ended.
-            cx.mark(marks::SAGA_ABSORBED);
-            instance.works[at].end(ended);
-            cx.put(Table::Saga, &key, &instance.encode());
+            self.record_after_end(&key, instance, ended, stored, cx)?;
             return Ok(ReactionOutcome::Applied(Requests::default()));
         }
 
@@ -389,8 +391,9 @@ impl Sagas {
             return self.hold(&transition, instance, message, cx);
         }
 
+        let moved_key = stored.map(|item| instance.move_into_row(item));
         let moment = self.outcome_time(now, ended, &key, &mut instance, cx.txn())?;
-        instance.works[at].end(ended);
+        let at = instance.end_work(ended);
         let trigger = ended.trigger();
         let event = instance.event_of(ended, moment.wall);
         let end = WorkEnd { at, trigger: &trigger, event: &event };
@@ -403,8 +406,46 @@ impl Sagas {
         let received =
             if ended.is_dropped() { Received::Discard } else { Received::message(&trigger, &event) };
         instance.record(moment, &key, received, cx);
+        if let Some(moved_key) = moved_key {
+            cx.delete(Table::SagaDone, &moved_key);
+        }
         self.write(now, &transition, PriorState::Running, instance, None, cx)?;
         Ok(ReactionOutcome::Applied(requests))
+    }
+
+    /// A finished instance does not react. It only records how the work item ended.
+    fn record_after_end<I, O>(
+        &self,
+        key: &[u8],
+        mut instance: Instance,
+        ended: &WorkEnded,
+        stored: Option<ListItem>,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<(), Halt> {
+        cx.mark(marks::SAGA_ABSORBED);
+        let Some(item) = stored else {
+            instance.end_work(ended);
+            cx.put(Table::Saga, key, &instance.encode());
+            return Ok(());
+        };
+
+        cx.delete(Table::SagaDone, &instance.move_into_row(item));
+        let at = instance.end_work(ended);
+        // Failed items stay for operators, and an erasure must find those with stored responses.
+        if instance.works.len() > WORKS_KEPT
+            && ended.outcome.is_done()
+            && without_responses(&ended.tenant, &ended.work_id, cx.txn())?.is_none()
+        {
+            instance.works.remove(at);
+        }
+
+        let row = instance.encode();
+        cx.put(Table::Saga, key, &row);
+        // Compression skips instances with long lists, so it is done now.
+        if instance.long_lists.is_empty() {
+            self.stage_compressed(key, row, cx)?;
+        }
+        Ok(())
     }
 
     /// What an open instance requests after one of its work items has ended. The error says why the message becomes a

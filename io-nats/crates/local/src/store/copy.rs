@@ -8,7 +8,7 @@
 //!
 //! A copy has no checksum: the backup that contains it has one. Limit: a block has [`BLOCK_BYTES`] and one more row.
 
-use super::{Commits, HeedStore, Snapshots, journal};
+use super::{Commits, HeedStore, Snapshots, commit, journal, store_error};
 use cloudlysis_machine::store::{VALUE_BYTES_MAX, try_scan};
 use cloudlysis_machine::{Halt, ReadTxn, Store, StoreError, Table, Txn, Write, WriteBatch};
 use std::io::{self, BufRead};
@@ -18,7 +18,7 @@ use thiserror::Error;
 /// The last byte is the version of the format.
 const MAGIC: [u8; 8] = *b"CLDLYRW1";
 const BLOCK_BYTES: usize = 8 << 20;
-/// The rows in one commit of a conversion. The map grows only between commits.
+/// The rows or packed pages in one commit of a conversion. The map grows only between commits.
 const CONVERTED_AT_ONCE_MAX: usize = 256;
 
 #[derive(Debug, Error)]
@@ -85,11 +85,12 @@ impl Snapshots {
 }
 
 impl HeedStore {
-    /// Changes the store in place. `convert` stages the writes for each row of these tables; they are committed in batches.
+    /// Changes the store in place for an earlier release. `convert` stages the writes for each row of these tables; they are
+    /// committed in batches. Then all rows are unpacked.
     ///
     /// # Errors
     /// If the store fails or `convert` does. The earlier batches stay committed.
-    pub fn convert_rows(
+    pub fn downgrade(
         mut self,
         tables: &[Table],
         convert: impl Fn(&dyn ReadTxn, (Table, &[u8], &[u8]), &mut WriteBatch) -> Result<(), Halt>,
@@ -113,6 +114,22 @@ impl HeedStore {
                 txn.apply(&batch)?;
                 txn.commit()?;
             }
+        }
+
+        drop(writer);
+        Ok(self.unpack()?)
+    }
+
+    fn unpack(&self) -> Result<(), StoreError> {
+        let shared = self.opened();
+        let mut has_blocks = true;
+        while has_blocks {
+            shared.grow_if_nearly_full();
+            let (mut rows, _growing) = shared.write()?;
+            for _ in 0..CONVERTED_AT_ONCE_MAX {
+                has_blocks = has_blocks && rows.unpack_one().map_err(|error| store_error(&error))?;
+            }
+            commit(shared, rows)?;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@
 //!
 //! - The records of an epoch are numbered from one, and follow each other from the beginning of the file. A commit of LMDB
 //!   that contains them starts the next epoch, whose records overwrite them. The file is never truncated.
+//! - A sync writes whole pages. So a record begins at the next page if it then touches one page less.
 //! - Reading ends at the first record that is incomplete, of another epoch, or not the next number. Every acknowledged
 //!   record was synced, so only a record that was never acknowledged can be incomplete.
 //! - A record may begin in the same sector in which the previous one ends. Rewriting that sector must not damage its
@@ -26,6 +27,8 @@ use std::path::{Path, PathBuf};
 pub(super) const BYTES_MAX: usize = 4 << 20;
 /// Size of the part before the ops of a record, in bytes.
 pub(super) const HEADER_BYTES: usize = 24;
+
+pub(super) const PAGE_BYTES: usize = 4096;
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
@@ -49,6 +52,21 @@ pub(super) struct Position {
 impl Position {
     pub(super) const fn first(epoch: u64) -> Self {
         Self { epoch, number: 1, offset: 0 }
+    }
+
+    /// Where a record of this size is written.
+    pub(super) const fn for_record(self, bytes: usize) -> Self {
+        let pages = (self.offset % PAGE_BYTES + bytes).div_ceil(PAGE_BYTES);
+        if pages > bytes.div_ceil(PAGE_BYTES) { self.at_next_page() } else { self }
+    }
+
+    const fn at_next_page(self) -> Self {
+        Self { offset: self.offset.next_multiple_of(PAGE_BYTES), ..self }
+    }
+
+    /// The position after a record of this size.
+    pub(super) const fn after(self, bytes: usize) -> Self {
+        Self { number: self.number + 1, offset: self.offset + bytes, ..self }
     }
 
     /// Whether a record of this size still fits into the file.
@@ -162,13 +180,13 @@ impl Journal {
 
         let mut bytes = Vec::new();
         io::Read::read_to_end(&mut File::open(&self.path)?, &mut bytes)?;
-        while let Some(record) = record_at(&bytes, position) {
+        let read = |at: Position| record_at(&bytes, at).map(|record| (at, record));
+        while let Some((found_at, record)) = read(position).or_else(|| read(position.at_next_page())) {
             let mut ops = &record[HEADER_BYTES..];
             while let Some(write) = next_op(&mut ops)? {
                 each(write)?;
             }
-            position =
-                Position { number: position.number + 1, offset: position.offset + record.len(), ..position };
+            position = found_at.after(record.len());
         }
         Ok(position)
     }

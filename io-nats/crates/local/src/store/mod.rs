@@ -6,8 +6,8 @@
 //!  Snapshots ── readers beside both; each sees everything that was durable when it began
 //! ```
 //!
-//! - There is one named database per [`Table`]. Keys and values are the core's bytes, but compressed rows are
-//!   stored apart (`rows`).
+//! - There is one named database per [`Table`]. Keys and values are the core's bytes, but those of finished work
+//!   are stored apart (`rows`).
 //! - No `NOSYNC` flag is set: a finished commit survives a power loss. A test checks the flags.
 //! - Opening applies the records of the journal that LMDB does not have yet, so every committed turn is visible.
 //! - The file reuses free pages, but never shrinks. It is rewritten by [`compact`], and at the next opening if removed rows
@@ -19,8 +19,10 @@
 //! - A lock file keeps other processes out of the directory, with our own error message. LMDB itself would allow them.
 //! - Readers take snapshots beside the writer. The map grows only while there are none, because LMDB requires it.
 
+mod block;
 mod copy;
 mod journal;
+mod packed;
 mod readers;
 mod rewrite;
 mod rows;
@@ -37,9 +39,9 @@ pub use writer::{Commits, Writer, WriterTxn};
 use cloudlysis_machine::store::Visit;
 use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, WriteBatch};
 use heed::types::Bytes;
-use heed::{CommitOrAbort, Database, Env, EnvOpenOptions, MdbError, RwTxn, WithoutTls};
+use heed::{CommitOrAbort, Database, Env, EnvOpenOptions, MdbError, WithoutTls};
 use journal::Journal;
-use rows::{apply, get, scan};
+use rows::{RowsTxn, get, scan};
 use std::convert::Infallible;
 use std::fs::{File, TryLockError};
 use std::io::Write as _;
@@ -81,8 +83,8 @@ pub enum OpenError {
     Lmdb { path: PathBuf, source: heed::Error },
 }
 
-/// One database for each table, and the archive.
-const TABLES: usize = Table::ALL.len() + 1;
+/// One database for each table, and those for finished work.
+const TABLES: usize = Table::ALL.len() + rows::EXTRA_DATABASES.len();
 type Databases<'t> = [Database<'t, Bytes, Bytes>; TABLES];
 type Tables = Databases<'static>;
 
@@ -121,9 +123,10 @@ struct Totals {
 
 impl Shared {
     /// Begins the write transaction. The guard keeps the map from growing, and must live as long as the transaction.
-    fn write(&self) -> Result<(RwTxn<'_>, RwLockReadGuard<'_, ()>), StoreError> {
+    fn write(&self) -> Result<(RowsTxn<'_>, RwLockReadGuard<'_, ()>), StoreError> {
         let growing = self.growing.read().unwrap_or_else(PoisonError::into_inner);
-        Ok((self.env.write_txn().map_err(|error| store_error(&error))?, growing))
+        let txn = self.env.write_txn().map_err(|error| store_error(&error))?;
+        Ok((RowsTxn::new(txn, &self.tables), growing))
     }
 
     /// The size of the file, with its free pages.
@@ -389,7 +392,7 @@ fn open_tables(env: &Env<WithoutTls>) -> Result<(Tables, String), heed::Error> {
     let mut store_id = String::new();
     let opened = env.create_databases_and_commit(env.write_txn()?, |opener, txn| {
         let mut tables: Vec<Database<'_, Bytes, Bytes>> = Vec::with_capacity(TABLES);
-        for name in Table::ALL.iter().map(|table| table.name()).chain([rows::ARCHIVE_NAME]) {
+        for name in Table::ALL.iter().map(|table| table.name()).chain(rows::EXTRA_DATABASES) {
             tables.push(opener.create_database(txn, Some(name))?);
         }
         let tables: Databases<'_> =
@@ -445,35 +448,37 @@ pub fn lock(path: &Path) -> Result<File, OpenError> {
 
 #[expect(missing_debug_implementations, reason = "LMDB transactions do not implement it")]
 pub struct HeedTxn<'s> {
-    txn: RwTxn<'s>,
+    rows: RowsTxn<'s>,
     shared: &'s Shared,
     _growing: RwLockReadGuard<'s, ()>,
 }
 
 impl ReadTxn for HeedTxn<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
-        get(&self.shared.tables, &self.txn, table, key)
+        get(&self.shared.tables, &self.rows.txn, table, key)
     }
     fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        scan(&self.shared.tables, &self.txn, table, from, visit)
+        scan(&self.shared.tables, &self.rows.txn, table, from, visit)
     }
 }
 
 impl Txn for HeedTxn<'_> {
     fn apply(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
-        batch.iter().try_for_each(|write| apply(&self.shared.tables, &mut self.txn, write))
+        batch.iter().try_for_each(|write| self.rows.apply(write))
     }
 
     fn commit(self) -> Result<(), StoreError> {
         self.shared.totals.commits.fetch_add(1, Ordering::Relaxed);
-        commit(self.shared, self.txn)
+        commit(self.shared, self.rows)
     }
 }
 
 /// Syncs twice: first the data pages, then the meta page that refers to them.
-fn commit(shared: &Shared, txn: RwTxn<'_>) -> Result<(), StoreError> {
+fn commit(shared: &Shared, mut rows: RowsTxn<'_>) -> Result<(), StoreError> {
+    rows.pack().map_err(|error| store_error(&error))?;
+
     shared.totals.syncs.fetch_add(2, Ordering::Relaxed);
-    txn.commit().map_err(|error| match store_error(&error) {
+    rows.txn.commit().map_err(|error| match store_error(&error) {
         full @ (StoreError::Full | StoreError::DiskFull) => full,
         // The data may or may not be on disk.
         StoreError::Io | StoreError::CommitUnknown => StoreError::CommitUnknown,
@@ -487,7 +492,7 @@ impl Store for HeedStore {
 
     fn begin(&mut self) -> Result<HeedTxn<'_>, StoreError> {
         let shared = self.opened();
-        let (txn, growing) = shared.write()?;
-        Ok(HeedTxn { txn, shared, _growing: growing })
+        let (rows, growing) = shared.write()?;
+        Ok(HeedTxn { rows, shared, _growing: growing })
     }
 }

@@ -21,10 +21,9 @@
 //! Not here: when other checkpoints happen. The caller that runs the turns decides.
 
 use super::journal::{self, BYTES_MAX, Position};
-use super::{HeedStore, Shared, apply, commit, get, rewrite, scan, store_error};
+use super::{HeedStore, RowsTxn, Shared, commit, get, rewrite, scan, store_error};
 use cloudlysis_machine::store::Visit;
 use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, Write, WriteBatch};
-use heed::RwTxn;
 use std::io;
 use std::sync::RwLockReadGuard;
 use std::sync::atomic::Ordering;
@@ -43,7 +42,7 @@ pub enum Commits {
 
 /// The LMDB transaction that several turns share.
 pub(super) struct Open<'s> {
-    txn: RwTxn<'s>,
+    rows: RowsTxn<'s>,
     _growing: RwLockReadGuard<'s, ()>,
     pub(super) position: Position,
 }
@@ -147,25 +146,23 @@ impl<'s> Writer<'s> {
     /// Begins a transaction of LMDB, and applies the records of the journal to it.
     fn reopen(&mut self) -> Result<Open<'s>, StoreError> {
         self.shared.grow_if_nearly_full();
-        let (mut txn, growing) = self.shared.write()?;
+        let (mut rows, growing) = self.shared.write()?;
 
         // Directly after a commit of LMDB, the journal has nothing to replay.
         if let Some(position) = self.begins_at.take() {
-            return Ok(Open { txn, _growing: growing, position });
+            return Ok(Open { rows, _growing: growing, position });
         }
 
-        let tables = &self.shared.tables;
-        let epoch = get(tables, &txn, Table::Meta, EPOCH)?;
+        let epoch = get(&self.shared.tables, &rows.txn, Table::Meta, EPOCH)?;
         let epoch = epoch.and_then(|row| row.try_into().ok()).map_or(0, u64::from_be_bytes);
-        let position =
-            self.journal.replay(epoch, |write| apply(tables, &mut txn, write).map_err(ReplayError));
+        let position = self.journal.replay(epoch, |write| rows.apply(write).map_err(ReplayError));
         let position = position.map_err(|ReplayError(error)| error)?;
-        Ok(Open { txn, _growing: growing, position })
+        Ok(Open { rows, _growing: growing, position })
     }
 
     /// Commits the open transaction, which contains the records of the journal.
     fn commit_open(&mut self) -> Result<(), StoreError> {
-        let Some(Open { mut txn, position, .. }) = self.open.take() else { return Ok(()) };
+        let Some(Open { mut rows, position, .. }) = self.open.take() else { return Ok(()) };
         let mut epoch = position.epoch;
 
         // A new epoch makes the records in the journal invalid, also one that may have been written in spite of an error.
@@ -173,10 +170,10 @@ impl<'s> Writer<'s> {
         if position.number > 1 || self.is_uncertain {
             epoch += 1;
             let write = Write::Put { table: Table::Meta, key: EPOCH, value: &epoch.to_be_bytes() };
-            apply(&self.shared.tables, &mut txn, write)?;
+            rows.apply(write)?;
         }
 
-        commit(self.shared, txn)?;
+        commit(self.shared, rows)?;
         self.begins_at = Some(Position::first(epoch));
         self.is_uncertain = false;
         self.shared.totals.visible.committed();
@@ -209,25 +206,25 @@ impl WriterTxn<'_, '_> {
 
 impl ReadTxn for WriterTxn<'_, '_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
-        get(&self.writer.shared.tables, &self.open().txn, table, key)
+        get(&self.writer.shared.tables, &self.open().rows.txn, table, key)
     }
 
     fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        scan(&self.writer.shared.tables, &self.open().txn, table, from, visit)
+        scan(&self.writer.shared.tables, &self.open().rows.txn, table, from, visit)
     }
 }
 
 impl Txn for WriterTxn<'_, '_> {
     fn apply(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         self.is_dirty = true;
-        let Writer { shared, open, record, commits, .. } = &mut *self.writer;
+        let Writer { open, record, commits, .. } = &mut *self.writer;
         let open = open.as_mut().expect("a transaction is open during a turn");
         for write in batch.iter() {
             // A record that is larger than the journal is committed to LMDB instead.
             if *commits == Commits::Journaled && record.len() <= BYTES_MAX {
                 journal::push(record, write);
             }
-            apply(&shared.tables, &mut open.txn, write)?;
+            open.rows.apply(write)?;
         }
         Ok(())
     }
@@ -243,7 +240,7 @@ impl Txn for WriterTxn<'_, '_> {
             writer.shared.totals.visible.journaled();
         }
 
-        let position = match writer.open.as_ref().map(|open| open.position) {
+        let position = match writer.open.as_ref().map(|open| open.position.for_record(writer.record.len())) {
             Some(position) if is_journaled && position.fits(writer.record.len()) => position,
             // No journal is used, or the record does not fit into it.
             Some(_) | None => return writer.commit_open(),
@@ -261,8 +258,7 @@ impl Txn for WriterTxn<'_, '_> {
 
         writer.appended_at = Instant::now();
         if let Some(open) = &mut writer.open {
-            let offset = position.offset + writer.record.len();
-            open.position = Position { number: position.number + 1, offset, ..position };
+            open.position = position.after(writer.record.len());
         }
         Ok(())
     }

@@ -53,7 +53,7 @@ fn every_node_refuses_commands_whichever_events_are_deleted() {
 }
 
 #[test]
-fn an_announcement_clears_the_cache_and_ends_a_command_in_flight() {
+pub(super) fn an_announcement_clears_the_cache_and_ends_a_command_in_flight() {
     let mut log = EventLog::new(Style::Single);
     let mut node = with_tea(&mut log);
     let append = node.turn([commanded(4, add("tea", "c-4", 1))]);

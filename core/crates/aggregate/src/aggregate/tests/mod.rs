@@ -48,6 +48,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::AGGREGATE_KEEPS_OLD_STATE,
         definitions::the_state_is_computed_again_after_the_definition_changed,
     ),
+    (
+        faults::AGGREGATE_ERASURE_KEEPS_REFUSALS,
+        erased::an_announcement_clears_the_cache_and_ends_a_command_in_flight,
+    ),
     (faults::AGGREGATE_SKIPS_GAP, gap::commands_wait_until_missing_events_are_accepted),
     (faults::AGGREGATE_UNREADABLE_IS_REFUSAL, gap::an_unreadable_aggregate_is_no_refusal),
     (faults::AGGREGATE_SNAPSHOT_OFF_BY_ONE, script::the_stored_state_is_the_fold_of_the_stream),

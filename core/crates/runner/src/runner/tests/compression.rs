@@ -52,6 +52,11 @@ pub(super) fn a_compressed_instance_has_the_same_history_and_can_be_expanded() {
     txn.apply(&batch).and_then(|()| txn.commit()).expect("committed");
     assert_eq!(rows_of(&world), uncompressed);
     assert!(world.harness.store.table(Table::Effect).all(|(_, row)| row.starts_with(b"{")));
+
+    // This is the store of an earlier release now.
+    world.restart();
+    assert_eq!((rows_of(&world).len(), history_of(&world)), (1, history));
+    assert!(world.harness.store.table(Table::Effect).all(|(_, row)| row.len() < 30));
 }
 
 #[test]

@@ -78,7 +78,7 @@ impl World {
 }
 
 #[test]
-fn nothing_is_left_after_a_crash_at_any_step_and_other_instances_keep_their_data() {
+pub(super) fn nothing_is_left_after_a_crash_at_any_step_and_other_instances_keep_their_data() {
     for qty in [CANNOT_BE_CORRELATED, CANNOT_START, SHORT] {
         for steps in 0..12 {
             let mut world = World::with_personal_saga();

@@ -9,6 +9,7 @@ mod dropped;
 mod erased_aggregates;
 mod erasing;
 mod explain;
+mod long_lists;
 mod occurrence;
 mod operating;
 mod order;
@@ -28,11 +29,11 @@ use super::operate::{self, Operation, OperationResult};
 use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
 use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
-    SAGA_COMPRESSION_LOSES_ENTRY, SAGA_EVENT_OVERTAKES_RESULT, SAGA_FIRST_READS_OLD_EVENTS,
-    SAGA_FORGET_DROPPED, SAGA_IGNORES_NEXT_RUN, SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST,
-    SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL,
-    SAGA_RUN_TAKES_COPY, SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED, SAGA_TIMER_KEEPS_GRACE,
-    SAGA_TRUSTS_OLD_EVENT, SAGA_TRUSTS_OLD_TIMER,
+    SAGA_COMPRESSION_LOSES_ENTRY, SAGA_ERASURE_KEEPS_HISTORY, SAGA_EVENT_OVERTAKES_RESULT,
+    SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_IGNORES_NEXT_RUN, SAGA_KEEPS_UNSENT_COMMANDS,
+    SAGA_LATE_COMES_FIRST, SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES,
+    SAGA_RUN_TAKES_ALL, SAGA_RUN_TAKES_COPY, SAGA_RUNS_OUT_OF_ORDER, SAGA_STATE_ONLY_CACHED,
+    SAGA_TIMER_KEEPS_GRACE, SAGA_TRUSTS_OLD_EVENT, SAGA_TRUSTS_OLD_TIMER,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
@@ -96,6 +97,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (
         SAGA_COMPRESSION_LOSES_ENTRY,
         compression::a_compressed_instance_has_the_same_history_and_can_be_expanded,
+    ),
+    (
+        SAGA_ERASURE_KEEPS_HISTORY,
+        erased_aggregates::nothing_is_left_after_a_crash_at_any_step_and_other_instances_keep_their_data,
     ),
     (SAGA_TIMER_KEEPS_GRACE, rebuilt::a_payment_just_after_a_replaced_deadline_stays_ignored),
     (SAGA_IGNORES_NEXT_RUN, restore::a_month_that_was_paid_after_the_backup_does_not_expire),
@@ -168,7 +173,7 @@ fn config() -> Config {
             circuit,
         },
         schedule_limits: crate::schedule::Limits { fired_max: 3, clock_check_ms_max: 1_000, settle_ms: 0 },
-        dead_letters_max: 1_000,
+        dead_letters_max: 2_000,
         retention_ms: 3_600_000_000,
         gas_max: 100_000,
         fairness: cloudlysis_consumer::fairness::Limits::default(),

@@ -4,7 +4,7 @@ use super::{
     Config, Dispatch, Harness, Input, Mode, Source, World, config, json, order_events, shop_with, tenant,
 };
 use crate::saga::registry::marks;
-use crate::saga::{HELD_MAX, Verb};
+use crate::saga::{Verb, WAITING_MAX};
 use cloudlysis_consumer::fairness;
 use cloudlysis_machine::cx::Tick;
 use cloudlysis_machine::wire::context::Context;
@@ -285,7 +285,7 @@ pub(super) fn late_messages_wait_with_a_timer_that_waits_for_a_command() {
 #[test]
 fn beyond_the_limit_the_oldest_late_message_waits_no_longer() {
     let world = with_unanswered_command(true, |world| {
-        for version in (3..).take(HELD_MAX + 1) {
+        for version in (3..).take(WAITING_MAX + 1) {
             world.store_event("o-1", version, "order_confirmed");
         }
         world.live(500);

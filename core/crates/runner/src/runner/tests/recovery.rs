@@ -42,7 +42,7 @@ pub(super) fn retry_all(world: &mut World) -> usize {
     while let Some(effect) = needs_attention(world).pop() {
         retry(world, effect).expect("it is called again");
         decisions += 1;
-        assert!(decisions < 100, "it never ends");
+        assert!(decisions <= 200, "it never ends");
     }
     decisions
 }

@@ -10,7 +10,7 @@ use cloudlysis_delivery::outbox::{Body, Row};
 use cloudlysis_machine::store::{Store, Table, Txn, WriteBatch};
 use cloudlysis_machine::testkit::{Harness, MemoryStore, injected_faults};
 
-fn restored(backup: &MemoryStore) -> MemoryStore {
+pub(super) fn restored(backup: &MemoryStore) -> MemoryStore {
     let (mut store, mut batch) = (MemoryStore::default(), WriteBatch::default());
     for table in Table::ALL {
         for (key, value) in backup.table(*table) {

@@ -19,7 +19,7 @@ use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::marks::MarkCounts;
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::memory::MemoryStore;
-use cloudlysis_machine::store::{Store as _, Table, Txn as _, Write, WriteBatch};
+use cloudlysis_machine::store::{Store as _, Table, Txn, Write, WriteBatch};
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::SagaRef;
@@ -75,7 +75,8 @@ pub fn compare(
     let mut rerun = Rerun { history, definition, sagas: Sagas::recover(config, &txn)? };
 
     let mut comparison = Comparison::default();
-    for (nth, entry) in history.entries.iter().enumerate() {
+    while let Some(entry) = history.entries.get(comparison.compared) {
+        let nth = comparison.compared;
         let mut writes = WriteBatch::default();
         let mut marks = MarkCounts::default();
         let mut follow_ups = Vec::new();
@@ -103,6 +104,15 @@ pub fn compare(
             continue;
         }
 
+        // A compensation can need further entries to find its next step. That depends on the storage, and is no decision.
+        let further = further_compensation_entries(&history.entries[nth..]);
+        let is_unfinished = reacted.as_ref().is_some_and(continues_compensation);
+        let last = if is_unfinished { rerun.find_next_compensation(now, &mut txn)? } else { instead.clone() };
+        if last.as_ref() == Some(&history.entries[nth + further].decided) {
+            comparison.compared += further;
+            continue;
+        }
+
         // After other steps or timers, other messages would have come. Then the rest cannot be compared.
         let goes_on = instead.as_ref().is_some_and(|instead| instead.has_same_steps(&entry.decided));
         comparison.differences.push(Difference {
@@ -122,6 +132,19 @@ pub fn compare(
         comparison.state = instance.map(|instance| instance.state);
     }
     Ok(comparison)
+}
+
+/// The number of entries that only continue the compensation of the first one.
+fn further_compensation_entries(entries: &[Entry<'_>]) -> usize {
+    let continues = |pair: &&[Entry<'_>]| {
+        pair[0].decided.work.is_empty() && pair[1].received == Received::NextCompensation
+    };
+    entries.windows(2).take_while(continues).count()
+}
+
+fn continues_compensation(reacted: &ReactionOutcome) -> bool {
+    let ReactionOutcome::Applied(requests) = reacted else { return false };
+    requests.next.as_ref().is_some_and(|next| next.cause.is_none())
 }
 
 /// The entry of the history that a transition has staged, if any.
@@ -292,6 +315,22 @@ impl Rerun<'_> {
             by_operator: None,
         };
         self.sagas.on_compensation_step(now, &step, cx)
+    }
+
+    /// Continues the compensation until it requests work, fails or ends. Returns its last decision.
+    fn find_next_compensation(&mut self, now: Now, txn: &mut impl Txn) -> Result<Option<Decided>, Halt> {
+        loop {
+            let mut writes = WriteBatch::default();
+            let reacted = self.continue_compensation(
+                now,
+                &mut Cx::new(txn, &mut writes, &mut MarkCounts::default(), &mut Vec::new(), &mut Vec::new()),
+            )?;
+
+            txn.apply(&writes)?;
+            if !continues_compensation(&reacted) {
+                return Ok(written_entry(&writes)?.map(|entry| entry.decided));
+            }
+        }
     }
 
     /// Repeats the command of an operator. Returns `false` for those that decide nothing, such as a pause.

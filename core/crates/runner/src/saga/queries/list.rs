@@ -209,7 +209,7 @@ impl PageReader<'_> {
             return Ok(());
         }
 
-        let instance = self.txn.get(Table::Saga, key)?.map(Instance::decode).transpose()?;
+        let instance = Instance::read(self.txn, key)?;
         let Some(instance) = instance.filter(|instance| self.which.matches(instance)) else { return Ok(()) };
         let stuck = self.is_stuck(&tenant_id, &correlation, &instance)?;
         if stuck || self.which.status != Some(StatusFilter::Stuck) {

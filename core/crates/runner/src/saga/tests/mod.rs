@@ -367,8 +367,7 @@ fn cancelled(order: &str) -> Input {
 /// The committed row of an instance.
 fn instance(harness: &Harness<TestMachine>, saga: &str, order: &str) -> Option<Instance> {
     let (saga, order) = (saga.parse().expect("a name"), order.parse().expect("an id"));
-    let row = harness.store.row(Table::Saga, &keys::saga(&tenant(), &saga, &order))?;
-    Some(Instance::decode(row).expect("an instance"))
+    Instance::read(&harness.store, &keys::saga(&tenant(), &saga, &order)).expect("an instance")
 }
 
 fn checkout(harness: &Harness<TestMachine>, order: &str) -> Instance {

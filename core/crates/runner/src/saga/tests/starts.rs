@@ -3,7 +3,7 @@
 use super::{
     Harness, Input, Instance, Reported, SagaConfig, TestMachine, ended, happened, instance, shop_with, tenant,
 };
-use crate::saga::{Dispatch, HELD_MAX, InstanceEvent, ReplayResult, history, queries};
+use crate::saga::{Dispatch, InstanceEvent, ReplayResult, WAITING_MAX, history, queries};
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::injected_faults;
 use cloudlysis_machine::time::Wall;
@@ -163,7 +163,7 @@ fn queries_show_the_run_and_the_start_events_that_wait_for_it() {
 #[test]
 fn the_number_of_waiting_start_events_is_limited() {
     let mut harness = with_many_runs();
-    let last = HELD_MAX as u64 + 2;
+    let last = WAITING_MAX as u64 + 2;
     harness.turn((1..last).map(|version| start(version, version)));
 
     let reported = harness.turn([start(last, last)]);

@@ -1,7 +1,7 @@
 //! Tests of the journal with crashes: committed turns survive, other turns do not, whatever bytes are at the end of the
 //! journal.
 
-use super::super::journal::{BYTES_MAX, HEADER_BYTES, Position};
+use super::super::journal::{BYTES_MAX, HEADER_BYTES, PAGE_BYTES, Position};
 use super::super::{Commits, HeedStore, MapSize, Writer};
 use super::{SMALL, batch};
 use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn};
@@ -68,6 +68,22 @@ fn a_turn_in_the_journal_survives_without_a_checkpoint() {
     assert!(writer.has_journaled_turns());
     drop(writer);
     assert_eq!(store.statistics().syncs(), 2, "one for each");
+    drop(store);
+    assert_eq!(keys(&open(dir.path())), [1, 2]);
+}
+
+#[test]
+fn a_record_does_not_cross_into_a_page_that_can_hold_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = open(dir.path());
+    let mut writer = store.writer(Commits::Journaled);
+    put(&mut writer, 1, 3_000).expect("committed");
+    let record_bytes = position(&writer).offset;
+
+    put(&mut writer, 2, 3_000).expect("committed");
+    assert_eq!(position(&writer).offset, PAGE_BYTES + record_bytes);
+
+    drop(writer);
     drop(store);
     assert_eq!(keys(&open(dir.path())), [1, 2]);
 }

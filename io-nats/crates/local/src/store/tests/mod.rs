@@ -1,6 +1,7 @@
 //! Tests of the store with real files.
 
 mod journal;
+mod packed;
 mod space;
 
 use super::*;

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-fn commit(store: &mut impl Store, batch: &WriteBatch) {
+pub(super) fn commit(store: &mut impl Store, batch: &WriteBatch) {
     let mut txn = store.begin().expect("begins");
     txn.apply(batch).and_then(|()| txn.commit()).expect("committed");
 }

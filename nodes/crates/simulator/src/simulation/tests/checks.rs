@@ -135,3 +135,14 @@ fn a_world_ends_although_a_saga_sets_its_timer_again_and_again() {
     assert!(totals.simulated_ms > 100 * 86_400_000);
     assert!(simulation.gaps(&totals)[0].contains("ended before all timers had fired"));
 }
+
+#[test]
+fn a_long_list_and_its_compensation_are_no_endless_chain() {
+    // The last seat is taken already.
+    let seats = "\"= lists.range(650).map(n, string(n)) + ['0']\"";
+    let example = Example::named("recipes/each-item")
+        .with("simulation/parties.yaml", "times: 4", "times: 1")
+        .with("sagas/seating.yaml", "= event.payload.seats", seats)
+        .with("simulation/parties.yaml", "aggregates.seat.filter(s, s.party == party.id).size() ==", "0 ==");
+    passes(&example.simulation(), 1, Profile::None);
+}

@@ -19,7 +19,7 @@ use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Halt, Table, effect};
 use cloudlysis_io_sim::store::Change;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// Identifies an aggregate, a row or an instance.
@@ -62,7 +62,7 @@ pub(super) struct Observations {
     /// The schedules, each with the number of occurrences at which it is paused.
     pub(super) schedules: BTreeMap<RowKey, (Row, u64)>,
     pub(super) timers_set: u64,
-    /// The steps that were requested since the last timer or occurrence.
+    /// The steps that were requested since the last timer or occurrence. A list counts once, and compensations always end.
     pub(super) steps_in_a_row: u64,
 }
 
@@ -187,8 +187,11 @@ impl World<'_> {
             self.tell_transitions(written(Table::SagaHistory))?;
         }
 
-        for (key, row) in written(Table::Saga).filter_map(|(key, row)| Some((keys::parse_saga(key)?, row))) {
-            self.on_instance(key, Instance::decode(row)?)?;
+        for (row_key, row) in written(Table::Saga) {
+            let Some(key) = keys::parse_saga(row_key) else { continue };
+            let instance =
+                Instance::decode(row)?.with_list_items(&self.cluster.runner.store.committed(), row_key)?;
+            self.on_instance(key, instance)?;
         }
         for change in changes_in(Table::View) {
             let Some(key) = projection::keys::parse_view(&change.key) else { continue };
@@ -289,11 +292,14 @@ impl World<'_> {
             self.observed.open_steps.remove(key);
         }
 
+        let mut new_names = BTreeSet::new();
         for work in &instance.works {
             let work_key = (tenant.clone(), work.id.clone());
             let step = self.observed.steps.entry(work_key.clone()).or_insert_with(|| {
                 self.observed.open_steps.entry(key.clone()).or_default().push(work_key);
-                self.observed.steps_in_a_row += 1;
+                if !work.compensates && new_names.insert(&work.name) {
+                    self.observed.steps_in_a_row += 1;
+                }
                 self.totals.steps.insert((saga.clone(), work.name.clone()));
                 let is_forward = instance.status == Status::Running;
                 Step {

@@ -1,0 +1,77 @@
+//! The hotel in a world: the commands of its guests, and the announcements of their erasures.
+
+use super::clients::{Step, command};
+use super::{MS, World};
+use crate::hotel::{GUEST, Guest};
+use crate::node_id::NodeId;
+use cloudlysis_core::aggregate::{Aggregate, Input, erasures_applied};
+use cloudlysis_core::wire::envelope::Command;
+use serde_json::json;
+
+/// The interval at which aggregate nodes read the announcements.
+const ANNOUNCE_NS: u64 = 1_000 * MS;
+
+/// A command of a guest.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Request {
+    Arrive,
+    Complain,
+    Forget,
+}
+
+impl Request {
+    pub(super) fn of(self, guest: &Guest) -> Box<Command> {
+        let name = match self {
+            Self::Arrive => "arrive",
+            Self::Complain => "complain",
+            Self::Forget => "forget",
+        };
+        command(&guest.key.tenant, GUEST, guest.key.id.as_str(), name, name, json!({ "email": guest.email }))
+    }
+}
+
+impl World {
+    pub(super) fn begin_hotel(&mut self) {
+        for guest in 0..self.plan.guests.len() {
+            let at_ms = self.plan.guests[guest].arrives_at_ms;
+            self.step_later(at_ms * MS, Step::Guest { guest, request: Request::Arrive });
+        }
+    }
+
+    /// Schedules what follows a command with a definite response.
+    pub(super) fn on_guest_answered(&mut self, guest: usize, request: Request) {
+        let Guest { key, complains_after_ms, erased_after_ms, .. } = self.plan.guests[guest].clone();
+        match request {
+            Request::Arrive => {
+                self.step_later(complains_after_ms * MS, Step::Guest { guest, request: Request::Complain });
+                if let Some(after_ms) = erased_after_ms {
+                    self.step_later(after_ms * MS, Step::Guest { guest, request: Request::Forget });
+                }
+            }
+            Request::Complain => {}
+            Request::Forget => {
+                self.clients.erased.push(key);
+                self.step_later(ANNOUNCE_NS, Step::AnnounceErasures);
+            }
+        }
+    }
+
+    /// Gives each aggregate node the next erasure that its store has not applied, until all have the last one.
+    pub(super) fn announce_erasures(&mut self) {
+        let mut is_any_behind = false;
+        for node in (0..self.plan.owners).map(NodeId::Aggregate) {
+            let applied = erasures_applied(&self.rows_of(node)).expect("a simulated store can be read");
+            let Some(next) = self.clients.erased.get(applied as usize).cloned() else { continue };
+
+            is_any_behind = true;
+            self.push::<Aggregate>(
+                node,
+                Input::Erased { aggregates: vec![next], revision: Some(applied + 1) },
+            );
+        }
+
+        if is_any_behind {
+            self.step_later(ANNOUNCE_NS, Step::AnnounceErasures);
+        }
+    }
+}
