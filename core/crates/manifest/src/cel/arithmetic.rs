@@ -37,8 +37,15 @@ pub(super) fn calculate<'a>(
         return calculate_values(operator, left, right, meter);
     }
 
-    if let Some([left, right]) = typed_operands(operator, joins, [left, right], meter)? {
-        return calculate_values(operator, &left, &right, meter);
+    if let Some([first, second]) = typed_operands(operator, joins, [left, right], meter)? {
+        // The error must show a string without a type as it was given: only its content has decided how it is read.
+        let is_untyped = |operand: &Value<'_>| operand.as_text().is_some_and(|text| !text.is_typed());
+        return match calculate_values(operator, &first, &second, meter) {
+            Err(Fault::Type(_)) if is_untyped(left) || is_untyped(right) => {
+                Err(mismatch(operator, left, right))
+            }
+            result => result,
+        };
     }
     match (operator, left, right) {
         (Operator::Add, Value::String(left), Value::String(right)) => join_strings(joins, left, right, meter),

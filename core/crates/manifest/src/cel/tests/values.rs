@@ -28,6 +28,10 @@ fn expressions_read_json_values() {
             ("state.o.c", "!there is no field `c`; `has(x.c)` asks for it"),
             ("state.no.c", "!the field `c` is read from null"),
             ("state.no + 1", "!`+` cannot be used with null and an integer"),
+            (
+                "'0.5s' - timestamp('2026-01-01')",
+                "!`-` cannot be used with the string \"0.5s\" and a timestamp",
+            ),
             ("state.list[3]", "!no item at position 3: the list has 3"),
             ("state.o.lower()", "!`lower`: expected a string, found an object"),
             ("{'a': 1, 'a': 2}", "!`a` is written twice"),
