@@ -301,6 +301,9 @@ impl<'c> Checker<'c> {
         if function.parameter(0) == Parameter::Ordered {
             self.check_amounts_have_order(node, &types[0].item());
         }
+        if function.name == "int" {
+            self.check_cents(&arguments[0], &types[0]);
+        }
         function.returns.of(&types)
     }
 

@@ -183,6 +183,8 @@ impl Checker<'_> {
             self.report(&term.operand, "this divides by zero".to_owned(), None);
         }
         self.check_kinds_of_numbers(left, term, right);
+        self.check_written_amount(&term.operand, left, right);
+        self.check_written_amount(&term.operand, right, left);
         if term.operator != Operator::Add {
             return;
         }
@@ -256,6 +258,33 @@ impl Checker<'_> {
         if results.is_empty() && (is_known || is_optional || is_collection(left) || is_collection(right)) {
             let message = format!("`{}` cannot be used with {left} and {right}", relation.sign());
             self.report(node, message, help_for(false, left, right));
+        }
+        self.check_written_amount(node, left, right);
+        self.check_written_amount(node, right, left);
+    }
+
+    /// Reports a value such as `paid ? decimal(x) : '0.00'` beside an integer. Only one of its branches works.
+    fn check_written_amount(&mut self, node: &Node, amount: &Type, other: &Type) {
+        let is_computed =
+            amount.has(Kind::Decimal) && !amount.has(Kind::StoredDecimal) && !amount.is_dynamic();
+        let written = amount.strings().into_iter().flatten().find(|text| Decimal::is_usual(text));
+
+        if let Some(text) = written.filter(|_| is_computed && other.kinds().eq([Kind::Int])) {
+            let message =
+                format!("this fails when the value is the string {} instead of a decimal", quoted(text));
+            self.report(node, message, Some(format!("write `decimal('{text}')`")));
+        }
+    }
+
+    /// Reports the argument of `int(x * 100)`, if it is a double.
+    pub(super) fn check_cents(&mut self, argument: &Node, of_argument: &Type) {
+        let Form::Arithmetic(_, terms) = &argument.form else { return };
+        let [Term { operator: Operator::Multiply, operand, .. }] = &terms[..] else { return };
+
+        let is_hundred = matches!(operand.form, Form::Literal(Literal::Int(100) | Literal::Double(100.0)));
+        if is_hundred && of_argument.has(Kind::Double) && !of_argument.is_dynamic() {
+            let message = "a double is not exact, so `int` gives 1998 for 19.99 * 100".to_owned();
+            self.report(argument, message, Some("write `int(decimal(x) * 100)`".to_owned()));
         }
     }
 

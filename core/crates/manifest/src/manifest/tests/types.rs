@@ -249,6 +249,12 @@ fn usual_mistakes_are_found_in_their_file() {
             "late: true\n        all: = view.?all.orValue([]).merge({})",
             "projections/totals.yaml",
         ),
+        ("1000 / command", "int(double(command.payload.amount) * 100) / command", "aggregates/account.yaml"),
+        (
+            "= event.payload.due\n",
+            "\"= (state.count > 0 ? decimal(state.total) : '0.00') < 0\"\n",
+            "aggregates/account.yaml",
+        ),
         ("[sum]", "[sum.net]", "projections/totals.yaml"),
         ("payload.amount < 100", "payload.people == 'many'", "access/clerk.yaml"),
         ("row.sum > 0", "row.late > 0", "access/clerk.yaml"),
