@@ -26,6 +26,7 @@ use cloudlysis_machine::wire::id::Name;
 use serde_json::{Value, json};
 
 pub(super) const FIELD: &str = "retention";
+const CONDITION: &str = "a `when` that holds only while the aggregate is finished";
 
 struct Retention {
     saga: Name,
@@ -111,14 +112,20 @@ fn read_keep_ms(node: &Node, reader: &mut Reader<'_>) -> Option<u64> {
 
 fn read_command(node: &Node, def: &AggregateDef, reader: &mut Reader<'_>) -> Option<Name> {
     let command = reader.name(node)?;
-    if !def.commands.get(&command).is_some_and(|program| program.has_section("erase")) {
-        let help = format!("add `{command}: {{ erase: true }}` to `commands`");
+    let Some(program) = def.commands.get(&command).filter(|program| program.has_section("erase")) else {
+        let help = format!("add `{command}` to `commands`, with `erase: true` and {CONDITION}");
         reader.error(
             node.span,
             format!("`{}` has no command `{command}` that erases it", def.name),
             Some(help),
         );
         return None;
+    };
+
+    // No later event stops the timer.
+    if program.always_gives("erase") {
+        let message = format!("`{command}` would also erase a `{}` that is in use again", def.name);
+        reader.warning(node.span, message, Some(format!("give its case {CONDITION}")));
     }
     Some(command)
 }

@@ -236,6 +236,12 @@ impl DagProgram {
         self.cases.iter().any(|case| case.has_section(section))
     }
 
+    /// Whether every run gives this output section: the first case has it, and has no condition.
+    #[must_use]
+    pub fn always_gives(&self, section: &str) -> bool {
+        self.cases.first().is_some_and(|case| case.when.is_none() && case.has_section(section))
+    }
+
     /// Whether a case does nothing on purpose.
     #[must_use]
     pub fn has_empty_case(&self) -> bool {

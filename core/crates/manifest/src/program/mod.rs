@@ -47,6 +47,12 @@ use thiserror::Error;
 /// What an error has instead of its details, if the application has personal fields.
 const HIDDEN: &str = "the details are hidden, because they may be personal";
 
+/// A value for the text of an error. With `hides_values`, the text has a placeholder instead.
+#[must_use]
+pub fn quote(value: &Value, hides_values: bool) -> String {
+    if hides_values { "(hidden, because it may be personal)".to_owned() } else { value.to_string() }
+}
+
 /// Whether an application can give this name to a definition: it is an identifier, and expressions do not know it yet.
 #[must_use]
 pub fn is_free_name(name: &str) -> bool {

@@ -12,8 +12,8 @@ personal: [email]
 commands:
   register: { events: [{ type: registered, payload: { email: = command.payload.email, city: = command.payload.city } }] }
   close: { events: [{ type: closed, payload: {} }] }
-  forget: { erase: true }
-events: { registered: {}, closed: {} }
+  forget: { when: state.?closed == true, erase: true }
+events: { registered: {}, closed: { set: { closed: true } } }
 ";
 const MAILING: &str = "
 aggregate: mailing
@@ -114,6 +114,11 @@ fn mistakes_name_their_field() {
             "`erase` cannot be used with `events` or `refusal`",
         ),
         (retention("after: [ended], keep: 1d, command: forget"), "`customer` has no event `ended`"),
+        (
+            retention("after: [closed], keep: 1d, command: forget")
+                .replace("when: state.?closed == true, ", ""),
+            "`forget` would also erase a `customer` that is in use again",
+        ),
         (retention("after: [], keep: 1d, command: forget"), "`after` needs at least one event"),
         (
             retention("after: [closed], keep: 1y, command: forget"),
