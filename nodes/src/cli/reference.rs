@@ -22,7 +22,7 @@ const JSON: [(&str, &str); 63] = [
     ("aggregate accept-gap", "`changed`"),
     (
         "aggregate erase",
-        "`changed`, `stream_seq`, `finished`, `messages_left`, `waits_for`, `instances`, `blocked_views`, `still_holds`",
+        "`changed`, `stream_seq`, `finished`, `messages_left`, `waits_for`, `waits_for_replica`, `instances`, `blocked_views`, `still_holds`",
     ),
     (
         "aggregate show",

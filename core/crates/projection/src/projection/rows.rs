@@ -11,7 +11,7 @@ use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::EntityId;
 use cloudlysis_manifest::manifest::ProjectionSource;
 use cloudlysis_manifest::program::contract::{self, RowChange};
-use cloudlysis_manifest::program::{Gas, ProgramError};
+use cloudlysis_manifest::program::{Gas, ProgramError, quote};
 use cloudlysis_manifest::query::field::RowRef;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -173,15 +173,16 @@ impl<'r, 't> Run<'r, 't> {
         gas: &mut Gas,
     ) -> Result<(), Failed> {
         let id = source.view_id.run(&[("event", event), ("item", item.unwrap_or(&Value::Null))], gas);
+        let hides_values = self.version.definition.names.hides_values;
         let id = id.map_err(|error| match error.kind() {
-            "output" => failed("view_id", error.describe(self.version.definition.names.hides_values)),
+            "output" => failed("view_id", error.describe(hides_values)),
             _ => error.into(),
         })?;
         let id = match id.as_str() {
             Some(id) => EntityId::parse(id).map_err(|error| failed("view_id", error.to_string()))?,
             // The program says that the event concerns no row.
             None if id.is_null() => return Ok(()),
-            None => return Err(failed("view_id", format!("{id} is not a string"))),
+            None => return Err(failed("view_id", format!("{} is not a string", quote(&id, hides_values)))),
         };
 
         let Self { version, message, .. } = *self;

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! No index leads from an aggregate to its instances: it would cost something for every event. So one pass reads all
-//! instances, for all pending aggregates together. It reads the dead letters twice, because messages can move between them
-//! and the instances meanwhile.
+//! instances of their tenants, for all pending aggregates together. It reads the dead letters twice, because messages can move
+//! between them and the instances meanwhile.
 //!
 //! A holder loses its data when it has finished. Until then it is checked again whenever something ends.
 //!
@@ -20,7 +20,7 @@
 
 use super::{Input, Output, Runner};
 use crate::saga::erase::{self, Source};
-use crate::saga::{Instance, keys};
+use crate::saga::{Instance, compressed, keys};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_machine::cx::Cx;
@@ -36,7 +36,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 const ROWS_MAX: usize = 64;
-/// A step also ends after instances of this size.
+/// A step also ends after instances of this size, without compression.
 const BYTES_MAX: usize = 1 << 20;
 const AGGREGATES_MAX: usize = 100_000;
 const PAUSE_FACTOR: u64 = 10;
@@ -98,7 +98,7 @@ fn rows_after(
         if !key.starts_with(prefix) || rows.len() == max || bytes > BYTES_MAX {
             return ControlFlow::Break(());
         }
-        bytes += row.len();
+        bytes += compressed::content_bytes(row).unwrap_or(row.len());
         rows.push((key.to_vec(), row.to_vec()));
         ControlFlow::Continue(())
     })?;
@@ -124,6 +124,8 @@ struct Pass {
     /// The keys of the pending rows at its beginning.
     aggregates: BTreeSet<Vec<u8>>,
     kinds: BTreeSet<Name>,
+    /// The key prefixes of the instances that it has not read yet, one for each tenant.
+    unread: BTreeSet<Vec<u8>>,
     stage: Stage,
     /// The last key that this stage has read.
     after: Vec<u8>,
@@ -150,8 +152,14 @@ impl Erasures {
     /// Records an erased aggregate.
     pub(super) fn add<I, O>(&mut self, now: Now, message: &EventMessage, cx: &mut Cx<'_, I, O>) {
         let source = (message.aggregate.clone(), message.id.clone());
-        cx.put(Table::Erasure, &pending_key(&message.tenant, &source), b"");
+        let key = pending_key(&message.tenant, &source);
+        cx.put(Table::Erasure, &key, b"");
         cx.remove_copies(now);
+
+        // If it is recorded again, the running pass may be past its new instances. So it is left to the next one.
+        if let Some(pass) = &mut self.pass {
+            pass.aggregates.remove(&key);
+        }
 
         self.has_rows = true;
         self.check_again(now);
@@ -193,14 +201,16 @@ impl Pass {
             began_at: now.mono,
             aggregates: BTreeSet::new(),
             kinds: BTreeSet::new(),
+            unread: BTreeSet::new(),
             stage: Stage::Holders,
             after: Vec::new(),
         }
     }
 
     /// Makes it search for the aggregate with this pending row too.
-    fn add(&mut self, key: &[u8], kind: Name) {
+    fn add(&mut self, key: &[u8], tenant: &TenantId, kind: Name) {
         self.aggregates.insert(key.to_vec());
+        self.unread.insert([compose("saga", &[tenant.as_str()]), vec![b':']].concat());
         self.kinds.insert(kind);
         self.stage = Stage::DeadLetters;
     }
@@ -219,9 +229,14 @@ impl Pass {
         }
     }
 
-    /// Reads the next instances. Returns whether there were any.
+    /// Reads the next instances. Returns whether there may be more.
     fn search_instances<I, O>(&mut self, cx: &mut Cx<'_, I, O>) -> Result<bool, Halt> {
-        let rows = rows_after(cx.txn(), Table::Saga, b"", &self.after, ROWS_MAX)?;
+        let Some(prefix) = self.unread.first() else { return Ok(false) };
+        let rows = rows_after(cx.txn(), Table::Saga, prefix, &self.after, ROWS_MAX)?;
+        if rows.is_empty() {
+            self.unread.pop_first();
+        }
+
         for (key, row) in &rows {
             self.after.clone_from(key);
             let Some(instance) = keys::parse_saga(key) else { continue };
@@ -230,7 +245,7 @@ impl Pass {
                 erase::sources((tenant, saga, correlation), &Instance::decode(row)?, &self.kinds, cx.txn())?;
             self.add_holder(&instance, &sources, cx);
         }
-        Ok(!rows.is_empty())
+        Ok(!self.unread.is_empty())
     }
 }
 
@@ -268,9 +283,10 @@ impl Runner {
 
         let mut pass = Pass::begin(now);
         for (key, _) in &pending {
-            if let Some((_, kind, _)) = parse_named(PENDING, key).filter(|(tenant, ..)| !is_deferred(tenant))
+            if let Some((tenant, kind, _)) =
+                parse_named(PENDING, key).filter(|(tenant, ..)| !is_deferred(tenant))
             {
-                pass.add(key, kind);
+                pass.add(key, &tenant, kind);
             }
         }
 

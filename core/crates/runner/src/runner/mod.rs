@@ -46,6 +46,7 @@ mod old_signals;
 pub mod operate;
 mod order;
 mod queries;
+mod read_types;
 mod recovery;
 mod redrive;
 pub mod registry;
@@ -92,6 +93,7 @@ use erased_aggregates::Erasures;
 use old_signals::OldSignals;
 use operate::{Answered, Operation};
 use order::Order;
+use read_types::ReadTypes;
 use recovery::Recovery;
 use registry::faults;
 use retention::Retention;
@@ -270,6 +272,7 @@ pub struct Runner {
     recovery: Recovery,
     old_signals: OldSignals,
     erasures: Erasures,
+    read_types: ReadTypes,
     drain: Drain,
     /// Why the current delivery cannot be applied; set and taken within one turn.
     poison: Option<String>,
@@ -298,7 +301,8 @@ impl Machine for Runner {
         };
         let sagas = Sagas::recover(sagas, txn)?;
         placement::check_narrowing(config.narrows, &config.tenants, &config.erased, txn)?;
-        let consumers = Self::recover_consumers(&config, &sagas, incarnation, txn)?;
+        let read_types = ReadTypes::recover(txn)?;
+        let consumers = Self::recover_consumers(&config, &sagas, &read_types, incarnation, txn)?;
 
         // Nothing is sent or called until the consumers are bound: see `hold_outgoing`.
         let on_hold = !consumers.is_empty();
@@ -336,6 +340,7 @@ impl Machine for Runner {
             recovery: Recovery::recover(txn)?,
             old_signals: OldSignals::recover(txn)?,
             erasures: Erasures::recover(txn)?,
+            read_types,
             drain: Drain::Running,
             poison: None,
             config,
@@ -452,12 +457,13 @@ impl Runner {
     fn recover_consumers(
         config: &Config,
         sagas: &Sagas,
+        read_types: &ReadTypes,
         incarnation: u64,
         txn: &dyn ReadTxn,
     ) -> Result<BTreeMap<Source, CheckpointedConsumer>, Halt> {
         let mut consumers = BTreeMap::new();
         for source in config.mode.sources().iter().copied() {
-            let filters = route::filters(source, sagas, config.faults);
+            let filters = route::filters(source, sagas, read_types, config.faults);
             // A consumer without filters would read the whole stream.
             let reads_nothing = filters.is_empty() || config.tenants == Tenants::from_iter([]);
             let consumer = consumer::Config {

@@ -101,7 +101,7 @@ impl Runner {
                 self.on_saga_operation(now, operation, cx)?.map(OperationResult::Saga)
             }
             Operation::Restart(restart) => self.on_restart(now, restart, cx)?.map(OperationResult::Saga),
-            Operation::Replay(replay) => self.on_replay(replay, cx)?.map(OperationResult::Replay),
+            Operation::Replay(replay) => self.on_replay(now, replay, cx)?.map(OperationResult::Replay),
             Operation::DeadLetters(operation) => {
                 self.on_dead_letters_operation(now, operation, cx)?.map(OperationResult::DeadLetters)
             }

@@ -18,12 +18,14 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Refusal;
 use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::Now;
 
 impl Runner {
     /// Replays one message for one saga, and counts the results of its events. `None` if the consumer has not read the
     /// message yet. The inner error is the refusal for the operator.
     pub(super) fn on_replay(
         &mut self,
+        now: Now,
         replay: &Replay,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<Result<Option<ReplayCounts>, Refusal>, Halt> {
@@ -40,6 +42,14 @@ impl Runner {
         }
         if *stream_seq > consumer.passed(&message.tenant) {
             return Ok(Ok(None));
+        }
+
+        if !dry_run {
+            self.read_types.record(&message.aggregate, &self.sagas, cx);
+            // The earlier events may not be deleted yet, so this replay may have brought their data back.
+            if message.is_erasure() {
+                self.erasures.add(now, message, cx);
+            }
         }
 
         // The message must not overtake dead letters of its subject, of the consumer or of this saga.

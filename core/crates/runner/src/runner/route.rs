@@ -3,6 +3,7 @@
 
 use super::deferred::flow_of;
 use super::order::stored_at;
+use super::read_types::ReadTypes;
 use super::{Input, OccurrenceEnded, Output, PendingAck, Runner, Source, consumer_cx, occurrence};
 use crate::saga::registry::faults;
 use crate::saga::{
@@ -33,16 +34,23 @@ use std::collections::BTreeSet;
 /// checkpoint that moves with every message shows whether one expired unread.
 ///
 /// Without sagas, the events are read too, and nothing reacts to them. So the first saga of an application does not react to
-/// events that were there before it (INV-SAGA-15).
-pub(super) fn filters(source: Source, sagas: &Sagas, faults: InjectedFaults) -> Vec<Filter> {
+/// events that were there before it (INV-SAGA-15). `earlier` are the types that removed sagas may have read.
+pub(super) fn filters(
+    source: Source,
+    sagas: &Sagas,
+    earlier: &ReadTypes,
+    faults: InjectedFaults,
+) -> Vec<Filter> {
     let parse = |raw: &str| Filter::parse(raw).expect("a filter of ours");
     match source {
         Source::Events => {
-            let kinds: BTreeSet<Name> = sagas.in_use().flat_map(|saga| saga.aggregates()).collect();
+            let mut kinds: BTreeSet<Name> = sagas.in_use().flat_map(|saga| saga.aggregates()).collect();
             // Injected fault: a runner without sagas gets no filter, and so reads no events.
             if kinds.is_empty() && !faults.has(faults::SAGA_FIRST_READS_OLD_EVENTS) {
                 return vec![parse("tenant.*.aggregate.>")];
             }
+
+            kinds.extend(earlier.iter().cloned());
             kinds.iter().map(Filter::aggregates).collect()
         }
         Source::Results => vec![parse("tenant.*.effect_result.>"), parse("tenant.*.workflow_event.*.*")],
@@ -120,6 +128,7 @@ impl Runner {
         Ok(match source {
             Source::Events => match EventMessage::decode(subject, headers, payload, &position) {
                 Ok(message) => {
+                    self.read_types.record(&message.aggregate, &self.sagas, cx);
                     if message.is_erasure() {
                         self.erasures.add(now, &message, cx);
                         self.sagas.note_past_erasure(now, &message, cx)?;
@@ -202,11 +211,11 @@ impl Runner {
         })
     }
 
-    /// Whether some saga reads events of this subject.
+    /// Whether some saga reads events of this subject, or has read them.
     fn is_read_by_sagas(&self, subject: &str) -> bool {
         let subject = Filter::parse(subject).ok();
         subject.is_some_and(|subject| {
-            filters(Source::Events, &self.sagas, self.config.faults)
+            filters(Source::Events, &self.sagas, &self.read_types, self.config.faults)
                 .iter()
                 .any(|filter| filter.covers(&subject))
         })

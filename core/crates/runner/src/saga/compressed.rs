@@ -72,12 +72,17 @@ fn compress(content: &[u8]) -> Vec<u8> {
     [&[COMPRESSED][..], &frame.expect("the buffer is large enough")].concat()
 }
 
+/// The size of a compressed row without compression. `None` for another row, or if the size is invalid.
+pub(crate) fn content_bytes(row: &[u8]) -> Option<usize> {
+    let [COMPRESSED, frame @ ..] = row else { return None };
+    let bytes = zstd::zstd_safe::get_frame_content_size(frame).ok()??;
+    usize::try_from(bytes).ok().filter(|bytes| *bytes <= VALUE_BYTES_MAX)
+}
+
 /// The uncompressed row of the instance, and its history. `None` if the row is not compressed.
 pub(super) fn decompress(row: &[u8]) -> Result<Option<(Vec<u8>, InlineHistory)>, Halt> {
     let [COMPRESSED, frame @ ..] = row else { return Ok(None) };
-    let bytes = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
-    let bytes = bytes.and_then(|bytes| usize::try_from(bytes).ok()).filter(|bytes| *bytes <= VALUE_BYTES_MAX);
-    let bytes = bytes.ok_or_else(|| corrupt("the compressed row has no valid size"))?;
+    let bytes = content_bytes(row).ok_or_else(|| corrupt("the compressed row has no valid size"))?;
 
     let content = DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress(frame, bytes));
     let mut instance = content.map_err(corrupt)?;

@@ -6,7 +6,7 @@ use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::EntityId;
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
-use cloudlysis_manifest::program::Gas;
+use cloudlysis_manifest::program::{Gas, quote};
 use serde_json::Value;
 
 /// How a saga sees one event of a message, and for which instance; `None` if the event is not for it.
@@ -33,7 +33,9 @@ pub(crate) fn correlated(
     let correlation = match correlate.run(&[("event", &seen)], &mut Gas::new(gas_max)) {
         Ok(Value::Null) => return Ok(None),
         Ok(Value::String(id)) => EntityId::parse(&id).map_err(|error| failure(error.to_string()))?,
-        Ok(other) => return Err(failure(format!("{other} is not a string"))),
+        Ok(other) => {
+            return Err(failure(format!("{} is not a string", quote(&other, saga.names.hides_values))));
+        }
         Err(error) => return Err(failure(error.describe(saga.names.hides_values))),
     };
 

@@ -109,11 +109,7 @@ impl Sagas {
             return Ok(false);
         }
 
-        for id in work_ids(key, &instance, cx.txn())? {
-            if let Some(erased) = without_responses(tenant, &id, cx.txn())? {
-                cx.put(Table::Effect, &effect::keys::effect(tenant, &id), &erased);
-            }
-        }
+        remove_responses(key, &instance, cx)?;
         for (table, prefix) in [
             (Table::SagaDone, keys::saga_done_prefix(tenant, saga, correlation)),
             (Table::SagaHistory, keys::saga_history_prefix(&row_key)),
@@ -141,6 +137,21 @@ impl Sagas {
         }
         Ok(instance.works.iter().all(|work| work.state != WorkState::InFlight))
     }
+}
+
+/// Removes the responses to the settled effects of an instance from the ledger.
+pub(super) fn remove_responses<I, O>(
+    key: Key<'_>,
+    instance: &Instance,
+    cx: &mut Cx<'_, I, O>,
+) -> Result<(), Halt> {
+    let (tenant, ..) = key;
+    for id in work_ids(key, instance, cx.txn())? {
+        if let Some(erased) = without_responses(tenant, &id, cx.txn())? {
+            cx.put(Table::Effect, &effect::keys::effect(tenant, &id), &erased);
+        }
+    }
+    Ok(())
 }
 
 /// The ids of the steps in the row of an instance, and of those whose outcomes are in its history.

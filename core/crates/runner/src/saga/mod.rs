@@ -73,7 +73,7 @@ mod abandoned;
 mod buffer;
 mod cache;
 mod compensate;
-mod compressed;
+pub(crate) mod compressed;
 pub(crate) mod correlate;
 mod definitions;
 mod dropped;

@@ -18,6 +18,7 @@
 //!
 //! Limits: [`WAITING_MAX`] waiting messages, and [`WAITING_BYTES_MAX`].
 
+use super::erase::remove_responses;
 use super::history::Received;
 use super::instance::Instance;
 use super::registry::{faults, marks};
@@ -263,6 +264,11 @@ fn remove_finished_run<I, O>(
     let Transition { tenant, saga, correlation, key, .. } = *transition;
     if let Some(index) = retention_index(cx.txn(), key, finished)? {
         cx.delete(Table::Ended, &index);
+    }
+
+    // An erasure finds effects only through the row and the history of their run.
+    if transition.definition.names.hides_values {
+        remove_responses((tenant, saga, correlation), finished, cx)?;
     }
 
     for (table, prefix) in [

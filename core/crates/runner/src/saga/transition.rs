@@ -27,7 +27,7 @@ use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
-use cloudlysis_manifest::program::{Natives, ProgramError};
+use cloudlysis_manifest::program::{Natives, ProgramError, quote};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -480,7 +480,7 @@ impl Sagas {
             // A refused compensation becomes a dead letter. It is requested again when an operator replays that.
             Status::Compensating { .. } if compensates && !is_done => match ended.by_operator {
                 Some(_) => self.retry_refused(now, transition, instance, at, cx).map(Requests::from),
-                None => Err(refusal_error(&ended.saga.work, ended.in_doubt, &ended.payload)),
+                None => Err(refusal_error(transition, ended)),
             },
             Status::Compensating { .. } => {
                 self.update_state(transition, instance, trigger, event)?;
@@ -493,8 +493,10 @@ impl Sagas {
 }
 
 /// The error when a service or aggregate refuses a compensation: an operator has to decide.
-fn refusal_error(name: &Name, in_doubt: bool, payload: &Value) -> Cause {
-    let doubt = if in_doubt { ", but may have been carried out" } else { "" };
+fn refusal_error(transition: &Transition<'_>, ended: &WorkEnded) -> Cause {
+    let name = &ended.saga.work;
+    let payload = quote(&ended.payload, transition.definition.names.hides_values);
+    let doubt = if ended.in_doubt { ", but may have been carried out" } else { "" };
     Cause { kind: "compensation_refused".into(), detail: format!("`{name}` was refused{doubt}: {payload}") }
 }
 

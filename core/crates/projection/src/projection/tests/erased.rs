@@ -7,6 +7,7 @@ use super::{
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::wire::envelope::Event;
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 /// Applies those events of `tea` whose bits are set, an event of `mug`, and the erasure of `tea`.
 fn after_erasure(view: &str, remaining: u8) -> Harness<Projection> {
@@ -56,4 +57,20 @@ fn a_row_stays_if_it_may_be_that_of_another_aggregate() {
         "{ODD}  order.order_placed: {{ view_id: event.aggregate_id, project: {{ set: {{ n: 1 }} }} }}"
     );
     assert_eq!(value(&after_erasure(&view, 1), "odd", "acme", "tea"), json!({ "qty": 1 }));
+}
+
+#[test]
+fn with_personal_fields_the_error_of_a_view_id_quotes_no_value() {
+    let view = "projection: odd\non: { stock.stock_added: { view_id: dyn(event.payload), project: { set: { n: 1 } } } }";
+    let mut config = config_with("odd", view);
+    config.definitions.values_mut().for_each(|view| Arc::make_mut(view).names.hides_values = true);
+
+    let mut upstream = Upstream::default();
+    let mut node = Harness::new(config);
+    bind(&mut node, &mut upstream, "odd");
+    store(&mut upstream, &message("acme", "tea", 1, vec![added(4711)]));
+    consume(&mut node, &mut upstream, "odd");
+
+    let detail = blocked_keys(&node).remove(0).cause.detail;
+    assert!(detail.contains("hidden") && !detail.contains("4711"), "{detail}");
 }

@@ -8,7 +8,7 @@ use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_consumer::dead_letters::operate::Verb as Redrive;
 
 /// Reserves and charges, and then compensates at once.
-const TRIP: &str = "
+pub(super) const TRIP: &str = "
 saga: odd
 correlate: { order.order_placed: event.aggregate_id }
 starts_on: [order.order_placed]

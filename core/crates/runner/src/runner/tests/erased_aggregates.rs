@@ -1,12 +1,15 @@
 //! The data of an erased aggregate in instances and dead letters.
 
 use super::rebuilt::replaced;
+use super::replay::Options;
 use super::{Config, Source, Status, World, config, order_events, shop_with, tenant};
 use crate::runner::compression::expand_row;
 use crate::runner::erased_aggregates::remains;
+use cloudlysis_delivery::effect::LedgerRow;
 use cloudlysis_machine::store::{Table, WriteBatch};
-use cloudlysis_machine::wire::envelope::Event;
+use cloudlysis_machine::wire::envelope::{Event, EventMessage};
 use serde_json::json;
+use std::sync::Arc;
 
 const SECRET: &str = "anna@example.com";
 
@@ -31,7 +34,43 @@ const CANNOT_START: u64 = 1;
 const SHORT: u64 = 2;
 const LONG: u64 = 30;
 
+/// Ends with its first event.
+const NOTE: &str = "
+saga: odd
+correlate: { order.order_placed: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event: { order.order_placed: { set: { email: = event.payload.email }, complete: true } }
+";
+/// Reads no orders.
+const STOCK: &str = "
+saga: odd
+correlate: { stock.stock_added: event.aggregate_id }
+starts_on: [stock.stock_added]
+on_event: { stock.stock_added: { complete: true } }
+";
+
+fn placed(order: &str, email: &str, qty: u64) -> EventMessage {
+    let mut message = order_events("acme", order, 1, &["order_placed"]);
+    message.events[0].payload = json!({ "email": email, "qty": qty });
+    message
+}
+
+fn erasure(order: &str) -> EventMessage {
+    EventMessage { events: vec![Event::erasure(None)], ..order_events("acme", order, 3, &[]) }
+}
+
 impl World {
+    /// With one saga, of an application that has personal fields.
+    fn hiding_values(manifest: &str) -> Self {
+        let mut sagas = shop_with(&[("sagas/odd.yaml", manifest)]).sagas;
+        sagas.retain(|name, _| name.as_str() == "odd");
+        sagas.values_mut().for_each(|saga| Arc::make_mut(saga).names.hides_values = true);
+
+        let mut world = Self::new(Config { sagas, ..config() });
+        world.run();
+        world
+    }
+
     fn with_personal_saga() -> Self {
         let mut sagas = shop_with(&[("sagas/timed.yaml", SAGA)]).sagas;
         sagas.retain(|name, _| name.as_str() == "timed");
@@ -41,16 +80,12 @@ impl World {
     }
 
     fn place_with(&mut self, order: &str, email: &str, qty: u64) {
-        let mut message = order_events("acme", order, 1, &["order_placed"]);
-        message.events[0].payload = json!({ "email": email, "qty": qty });
-        self.publish(&message);
+        self.publish(&placed(order, email, qty));
         self.run();
     }
 
     fn store_erasure(&mut self, order: &str) {
-        let mut message = order_events("acme", order, 3, &[]);
-        message.events = vec![Event::erasure(None)];
-        self.publish(&message);
+        self.publish(&erasure(order));
         self.run();
     }
 
@@ -129,6 +164,105 @@ fn a_finished_instance_is_listed_while_its_call_has_no_result() {
     super::recovery::retry_all(&mut world);
     world.live(60_000);
     assert!(!world.has_text(SECRET) && world.holders("o-1").is_empty());
+}
+
+#[test]
+fn the_instances_of_a_removed_saga_lose_their_data() {
+    let mut world = World::with_odd_saga(NOTE);
+    world.place_with("o-1", SECRET, SHORT);
+    let mut world = world.restarted_with(STOCK);
+    assert!(world.has_text(SECRET));
+
+    world.store_erasure("o-1");
+    world.live(5_000);
+    assert!(!world.has_text(SECRET));
+}
+
+#[test]
+fn data_that_a_replay_brings_back_is_removed_again() {
+    for steps in [0, 1, 2, 3, 4, 5, 1_000] {
+        let mut world = World::with_personal_saga();
+        world.place_with("o-1", SECRET, CANNOT_START);
+        let mut world = world.restarted_with(NOTE);
+        world.store_erasure("o-1");
+        world.wait(249);
+        (0..steps).for_each(|_| world.wait(1));
+
+        let options = Options { saga: "odd", may_repeat: true, dry_run: false };
+        world.replay_message(1, placed("o-1", SECRET, SHORT), &options);
+        assert!(world.instance("odd", "acme", "o-1").is_some());
+        world.replay_message(2, erasure("o-1"), &options);
+        world.live(5_000);
+        assert!(!world.has_text(SECRET), "after {steps} steps");
+    }
+}
+
+#[test]
+fn the_instances_of_other_tenants_add_no_steps() {
+    let steps_beside = |others: u64| {
+        let mut world = World::with_odd_saga(NOTE);
+        world.place_with("o-1", SECRET, SHORT);
+        for n in 0..others {
+            world.publish(&EventMessage {
+                tenant: tenant("acme2"),
+                ..placed(&format!("o-{n}"), "ben", SHORT)
+            });
+        }
+        world.store_erasure("o-1");
+        world.wait(249);
+
+        (0..100).find(|_| {
+            world.wait(1);
+            world.harness.store.table(Table::Erasure).count() == 0
+        })
+    };
+
+    assert!(steps_beside(0).is_some());
+    assert_eq!(steps_beside(130), steps_beside(0));
+}
+
+#[test]
+fn with_personal_fields_a_new_run_removes_the_responses_of_the_last_one() {
+    let saga = "
+saga: odd
+runs: many
+correlate: { order.order_placed: \"'all'\" }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed:
+    work: [{ name: charge, effect: { name: charge_card, payload: { order: = event.aggregate_id, cents: 1, card: valid } } }]
+  charge.succeeded: { complete: true }
+  charge.failed: { complete: true }
+";
+    let mut world = World::hiding_values(saga);
+    let has_failure = |world: &World| {
+        let mut rows = world.harness.store.table(Table::Effect);
+        rows.any(|(_, row)| LedgerRow::decode(row).expect("a row").last.is_some())
+    };
+
+    world.place_with("broke", SECRET, SHORT);
+    assert!(has_failure(&world));
+    world.place_with("o-2", "ben@example.com", SHORT);
+    assert!(!has_failure(&world));
+}
+
+#[test]
+fn with_personal_fields_a_refused_compensation_quotes_no_response() {
+    let mut world = World::hiding_values(super::dropped::TRIP);
+    world.services.refuses_refunds = true;
+    world.place_with("o-1", SECRET, SHORT);
+
+    let (_, blocked) = world.only_blocked_key();
+    assert_eq!(blocked.cause.detail, "`refund` was refused: (hidden, because it may be personal)");
+}
+
+#[test]
+fn with_personal_fields_the_error_of_a_correlation_quotes_no_value() {
+    let mut world = World::hiding_values(&NOTE.replacen("event.aggregate_id", "dyn(event.payload)", 1));
+    world.place_with("o-1", SECRET, SHORT);
+
+    let blocked = format!("{:?}", world.only_blocked_key());
+    assert!(blocked.contains("hidden") && !blocked.contains(SECRET), "{blocked}");
 }
 
 /// Another order confirms the order `o-1`. Without that, it is cancelled.

@@ -6,6 +6,7 @@ use crate::runner::Input;
 use crate::runner::operate::Replay;
 use crate::saga::ReplayCounts;
 use cloudlysis_machine::operator::Reason;
+use cloudlysis_machine::wire::envelope::EventMessage;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -29,19 +30,28 @@ on_event:
   order.order_shipped: { set: { shipped: 2 } }
 ";
 
-struct Options {
-    saga: &'static str,
-    may_repeat: bool,
-    dry_run: bool,
+pub(super) struct Options {
+    pub(super) saga: &'static str,
+    pub(super) may_repeat: bool,
+    pub(super) dry_run: bool,
 }
 
 impl World {
     /// Replays the first message of an order.
     fn replay(&mut self, stream_seq: u64, order: &str, options: &Options) -> Option<ReplayCounts> {
+        self.replay_message(stream_seq, order_events("acme", order, 1, &["order_placed"]), options)
+    }
+
+    pub(super) fn replay_message(
+        &mut self,
+        stream_seq: u64,
+        message: EventMessage,
+        options: &Options,
+    ) -> Option<ReplayCounts> {
         let Options { saga, may_repeat, dry_run } = *options;
         let replay = Replay {
             saga: saga.parse().expect("a name"),
-            message: order_events("acme", order, 1, &["order_placed"]),
+            message,
             stream_seq,
             may_repeat,
             dry_run,
