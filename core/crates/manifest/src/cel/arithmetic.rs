@@ -100,7 +100,7 @@ fn meaning_beside<'a>(
 
 fn join_strings<'a>(joins: bool, left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<Value<'a>> {
     let is_ambiguous = !joins && (may_be_sum(left, right) || may_be_sum_of_times(left, right, meter)?);
-    if is_ambiguous || is_date_and_duration(left, right, meter)? {
+    if is_ambiguous || is_time_and_duration(left, right, meter)? {
         return Err(Fault::of_type(format!(
             "{} + {} may be a sum or a longer string: convert both with `decimal(x)`, `timestamp(x)` or `duration(x)`, \
              or write `string(a) + b`",
@@ -147,12 +147,14 @@ fn may_be_sum_of_times(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> 
     Ok(is_time || left.durations_with(right, meter)?.is_some())
 }
 
-/// Such as `payload.day + '1d'`. A date is a string for a schema, so it is not known whether a later date is meant.
-fn is_date_and_duration(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<bool> {
+/// Such as `payload.day + '1d'`. A date is a string for a schema, so it is not known whether a later date is meant. The
+/// same holds for a timestamp of unknown type.
+fn is_time_and_duration(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<bool> {
     let may_be_date = left.origin() != Origin::Expression
         && left.len() == "2026-06-01".len()
         && is_start_of_timestamp(left);
-    Ok(may_be_date
+    let may_be_timestamp = left.origin() == Origin::Untyped && left.has_form_of_timestamp();
+    Ok((may_be_date || may_be_timestamp)
         && right.starts_with(|c: char| c.is_ascii_digit())
         && right.parsed(Kind::Duration, meter)?.is_some())
 }

@@ -244,6 +244,9 @@ fn string_order(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome
     let as_strings = (**left).cmp(&**right);
     let (by_value, kind) = match left.durations_with(right, meter)? {
         Some([left, right]) => (Some(left.cmp(&right)), ["durations", "duration"]),
+        None if is_time_beside_date(left, right) || is_time_beside_date(right, left) => {
+            (order_of_times(left, right, meter)?.filter(|order| order.is_ne()), ["times", "timestamp"])
+        }
         None => (order_as_numbers(left, right, meter)?, ["numbers", "decimal"]),
     };
     if by_value.is_none_or(|by_value| by_value == as_strings) {
@@ -299,7 +302,16 @@ fn order_as_times(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outco
     if !has_input || have_same_form || !left.has_form_of_timestamp() || !right.has_form_of_timestamp() {
         return Ok(None);
     }
+    order_of_times(left, right, meter)
+}
 
+/// Whether an input of unknown type has an offset, so that its day in UTC may be another one than it spells.
+fn is_time_beside_date(time: &Text<'_>, date: &Text<'_>) -> bool {
+    let has_offset = time.has_form_of_timestamp() && !time.ends_with('Z');
+    time.origin() == Origin::Untyped && has_offset && date.len() == "2026-06-01".len()
+}
+
+fn order_of_times(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<Option<Ordering>> {
     let times = left.parsed(Kind::Timestamp, meter)?.zip(right.parsed(Kind::Timestamp, meter)?);
     times.map(|(left, right)| order(&left, &right, meter)).transpose()
 }

@@ -161,6 +161,8 @@ pub struct Type {
     item: Option<Arc<Type>>,
     object: Option<Arc<Object>>,
     content: Option<Arc<Type>>,
+    /// It is null in place of an empty optional that a program has stored.
+    was_optional: bool,
     /// The number of types inside it, and their levels.
     size: usize,
     depth: usize,
@@ -336,6 +338,11 @@ impl Type {
         Kind::ALL.into_iter().filter(move |kind| bits & kind.bit() != 0)
     }
 
+    /// Whether it is null wherever a program has stored an empty optional.
+    pub(super) const fn was_optional(&self) -> bool {
+        self.was_optional && self.has(Kind::Null)
+    }
+
     /// All plain strings that it can be, if they are known.
     #[must_use]
     pub fn strings(&self) -> Option<&BTreeSet<String>> {
@@ -403,6 +410,7 @@ impl Type {
             item: either(self.item.as_ref(), other.item.as_ref(), Self::or),
             object: either(self.object.as_ref(), other.object.as_ref(), Object::or),
             content: either(self.content.as_ref(), other.content.as_ref(), Self::or),
+            was_optional: self.was_optional || other.was_optional,
             ..Self::default()
         };
         union.measured()
@@ -435,7 +443,7 @@ impl Type {
         ];
 
         let mut stored = if self.has(Kind::Optional) {
-            self.content().stored().or_null()
+            Self { was_optional: true, ..self.content().stored().or_null() }
         } else {
             self.mapped(Self::stored)
         };

@@ -56,6 +56,14 @@ impl PartialEq for Native {
 }
 
 impl SagaProgram {
+    /// `None` for a native program.
+    pub(super) fn as_written(&self) -> Option<&DagProgram> {
+        match self {
+            Self::Written(program) => Some(program),
+            Self::Native(_) => None,
+        }
+    }
+
     pub(super) fn read(node: &Node, contract: Contract, reader: &mut Reader<'_>) -> Option<Self> {
         let is_native = node.field(NATIVE).is_some();
         if is_native {

@@ -3,20 +3,23 @@
 //!
 //! | copied into | it is kept, unless |
 //! |---|---|
-//! | a row of a view | the erasure removes the row, or the view reacts to `erased` and can find the row |
-//! | the state of a saga | the saga reacts to `erased`, or waits for nothing but its own steps |
+//! | a row of a view | the erasure removes the row, or the program for `erased` can find the row and removes the field |
+//! | the state of a saga | the program for `erased` ends the instance or removes the field, or it waits only for its own steps |
+//! | the id of a saga instance | it is always kept |
 //! | a command for another aggregate | that aggregate has personal fields too |
+//!
+//! A field of an event that is an unchanged copy of a personal field is personal too.
 //!
 //! Limit: native programs are not examined, nor what a service does with the payload of an effect.
 
 use super::aggregate::AggregateDef;
 use super::parts::Parts;
 use super::types::{Subject, Types};
-use super::{ProjectionDef, SagaDef, SagaProgram, Trigger, WorkKind};
-use crate::program::dag::{Copied, Expression};
+use super::{ProjectionDef, ProjectionSource, SagaDef, SagaProgram, Trigger, WorkKind};
+use crate::program::dag::{Copied, DagProgram, Expression};
 use crate::program::reader::Reader;
 use crate::source::Diagnostic;
-use crate::source::yaml::Node;
+use crate::source::yaml::{Node, Span};
 use cloudlysis_machine::wire::envelope::ERASED;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::BTreeSet;
@@ -33,7 +36,7 @@ pub(super) fn read(section: Option<&Node>, reader: &mut Reader<'_>) -> Vec<Strin
 /// Adds the warnings for all personal fields of an application.
 pub(super) fn check(parts: &Parts, types: &Types, warnings: &mut Vec<Diagnostic>) {
     for (file, node, aggregate) in parts.aggregates.entries() {
-        for name in &aggregate.personal {
+        for name in with_copies(aggregate) {
             let field = PersonalField { aggregate, name, types };
             if !aggregate.events.keys().any(|event| field.is_in(&aggregate.name, event)) {
                 let message = format!("no event of `{}` has the field `{name}`", aggregate.name);
@@ -48,9 +51,37 @@ pub(super) fn check(parts: &Parts, types: &Types, warnings: &mut Vec<Diagnostic>
             for (file, _, view) in parts.projections.entries() {
                 field.check_view(view, &mut Reader::new(file, warnings));
             }
-            for (file, _, saga) in parts.sagas.entries() {
-                field.check_saga(saga, parts, &mut Reader::new(file, warnings));
+            for (file, node, saga) in parts.sagas.entries() {
+                let reader = &mut Reader::new(file, warnings);
+                field.check_correlation(saga, node.field("correlate").unwrap_or(node).span, reader);
+                field.check_saga(saga, parts, reader);
             }
+        }
+    }
+}
+
+/// The personal fields of an aggregate, and the fields of its events that copy them from a command or through the state.
+fn with_copies(aggregate: &AggregateDef) -> BTreeSet<&str> {
+    let into_events: Vec<_> = aggregate.commands.values().flat_map(DagProgram::unchanged_copies).collect();
+    let into_state: Vec<_> = aggregate.events.values().flat_map(DagProgram::unchanged_copies).collect();
+
+    let mut in_events: BTreeSet<&str> = aggregate.personal.iter().map(String::as_str).collect();
+    let mut in_state = in_events.clone();
+    loop {
+        let is_personal = |path: &[&str]| match path {
+            ["command" | "event", "payload", field, ..] => in_events.contains(field),
+            ["state", field, ..] => in_state.contains(field),
+            _ => false,
+        };
+        let [events, state] = [&into_events, &into_state].map(|copies| {
+            Vec::from_iter(copies.iter().filter(|(_, path)| is_personal(path)).map(|(field, _)| *field))
+        });
+
+        let before = in_events.len() + in_state.len();
+        in_events.extend(events);
+        in_state.extend(state);
+        if in_events.len() + in_state.len() == before {
+            return in_events;
         }
     }
 }
@@ -78,19 +109,24 @@ impl PersonalField<'_> {
         (self.aggregate.name.clone(), Name::parse(ERASED).expect("a name"))
     }
 
-    fn warn(&self, copied: &Copied<'_>, keeper: &str, help: String, reader: &mut Reader<'_>) {
+    /// Whether the program for `erased` can remove a copy: it has one of these sections, or it sets that field.
+    fn is_removed_by(&self, program: &DagProgram, sections: &[&str], copied: &Copied<'_>) -> bool {
+        sections.iter().any(|section| program.has_section(section))
+            || program.may_set(copied.part.unwrap_or(self.name))
+    }
+
+    fn warn(&self, span: Span, keeper: &str, help: String, reader: &mut Reader<'_>) {
         let Self { aggregate: AggregateDef { name: kind, .. }, name, .. } = self;
         let message = format!("{keeper} would keep the personal field `{name}` after a `{kind}` is erased");
-        reader.warning(copied.span, message, Some(help));
+        reader.warning(span, message, Some(help));
     }
 
     fn check_view(&self, view: &ProjectionDef, reader: &mut Reader<'_>) {
-        let reacts = view.on.contains_key(&self.erased());
+        let on_erased = view.on.get(&self.erased());
         for ((aggregate, event), source) in &view.on {
             let can_be_found = is_found_without_payload(&source.view_id);
-            let is_removed =
-                (reacts && can_be_found) || (source.has_aggregate_id() && view.loses_row_of(aggregate));
-            if !self.is_in(aggregate, event) || is_removed {
+            let loses_row = source.has_aggregate_id() && view.loses_row_of(aggregate);
+            if !self.is_in(aggregate, event) || loses_row {
                 continue;
             }
 
@@ -101,15 +137,34 @@ impl PersonalField<'_> {
                 is_in_id || self.is_read_by(copied) || (is_in_item && copied.reads(&["item"]))
             };
 
+            let is_kept = |copied: &&Copied<'_>| {
+                let removes = |erased: &ProjectionSource| {
+                    self.is_removed_by(&erased.project, &["delete", "view"], copied)
+                };
+                copied.section != "delete" && !(can_be_found && on_erased.is_some_and(removes))
+            };
+
             let copies = source.project.copies();
-            if let Some(copied) = copies.iter().filter(|copied| copied.section != "delete").find(is_read) {
+            if let Some(copied) = copies.iter().filter(is_read).find(is_kept) {
                 let help = if can_be_found {
                     format!("remove it in `{aggregate}.{ERASED}`")
                 } else {
                     ONLY_ID.to_owned()
                 };
-                self.warn(copied, &format!("view `{}`", view.name), help, reader);
+                self.warn(copied.span, &format!("view `{}`", view.name), help, reader);
             }
+        }
+    }
+
+    /// A finished instance keeps its id. `span` is the position of `correlate`.
+    fn check_correlation(&self, saga: &SagaDef, span: Span, reader: &mut Reader<'_>) {
+        let is_in_id = saga.correlate.iter().any(|((kind, event), correlation)| {
+            self.is_in(kind, event) && correlation.reads.names(&["event", "payload", self.name])
+        });
+        if is_in_id {
+            let help =
+                "it is a part of the id of an instance: use the id of the aggregate instead".to_owned();
+            self.warn(span, &format!("saga `{}`", saga.name), help, reader);
         }
     }
 
@@ -118,13 +173,20 @@ impl PersonalField<'_> {
 
         let mut correlations = saga.correlate.iter().filter(|((kind, event), _)| self.is_in(kind, event));
         let can_be_found = correlations.all(|(_, correlation)| is_found_without_payload(correlation));
-        let can_be_ended = can_be_found && saga.correlate.contains_key(&self.erased());
-        let kept = copies.iter().find(|copied| is_state(copied) && !copied.completes);
-        if let Some(copied) = kept.filter(|_| can_stay_open(saga) && !can_be_ended) {
+        let (aggregate, event) = self.erased();
+        let on_erased = saga.on_event.get(&Trigger::Event { aggregate, event }).filter(|_| can_be_found);
+        let is_removed = |copied: &Copied<'_>| {
+            let endings = ["complete", "compensate", "work", "timers", "state"];
+            let removes = |program: &DagProgram| self.is_removed_by(program, &endings, copied);
+            on_erased.is_some_and(|program| program.as_written().is_none_or(removes))
+        };
+
+        let kept = copies.iter().find(|copied| is_state(copied) && !copied.completes && !is_removed(copied));
+        if let Some(copied) = kept.filter(|_| can_stay_open(saga)) {
             let ending =
                 format!("end the instance in `{}.{ERASED}`: an open one keeps its data", self.aggregate.name);
             let help = if can_be_found { ending } else { ONLY_ID.to_owned() };
-            self.warn(copied, &format!("saga `{}`", saga.name), help, reader);
+            self.warn(copied.span, &format!("saga `{}`", saga.name), help, reader);
         }
 
         for copied in copies.iter().filter(|copied| copied.section == "work") {
@@ -135,7 +197,7 @@ impl PersonalField<'_> {
                 let help = format!(
                     "send only the id, or mark the field as `{FIELD}` there, and erase that aggregate too"
                 );
-                self.warn(copied, &format!("aggregate `{aggregate}`"), help, reader);
+                self.warn(copied.span, &format!("aggregate `{aggregate}`"), help, reader);
             }
         }
     }

@@ -38,6 +38,13 @@ fn owned(path: &[&str]) -> Path {
     path.iter().map(|name| (*name).to_owned()).collect()
 }
 
+/// The path of `container[key]`, if the key is a constant string.
+fn path_with_key(container: &Node, key: &Node) -> Option<Path> {
+    let mut path = container.path()?;
+    path.push(key.as_string_literal()?);
+    Some(owned(&path))
+}
+
 impl Reads {
     /// Adds an expression whose result is a part of the output.
     pub(super) fn add_output(&mut self, expr: &Expr) {
@@ -81,6 +88,26 @@ impl Reads {
         let mut asked = BTreeSet::new();
         let mut pending = vec![(root, false)];
         while let Some((node, is_in_has)) = pending.pop() {
+            if let Form::Get(operands) = &node.form
+                && let [container, key, default] = &**operands
+                && let Some(path) = path_with_key(container, key)
+            {
+                asked.insert(path);
+                pending.push((default, false));
+                continue;
+            }
+            if let Form::Index { operand, index, is_optional } = &node.form
+                && let Some(path) = path_with_key(operand, index)
+            {
+                let is_asked = *is_optional || operand.is_optional_path();
+                if is_asked {
+                    asked.insert(path)
+                } else {
+                    required.insert(path)
+                };
+                continue;
+            }
+
             match node.path() {
                 Some(path) if is_in_has || node.is_optional_path() => drop(asked.insert(owned(&path))),
                 Some(path) => drop(required.insert(owned(&path))),
@@ -99,6 +126,12 @@ impl Reads {
     pub(crate) fn touches(&self, path: &[&str]) -> bool {
         let mut paths = self.required.iter().chain(&self.asked);
         paths.any(|read| read.iter().zip(path).all(|(own, other)| own == other))
+    }
+
+    /// Whether an expression names this path, or a part of its value.
+    pub(crate) fn names(&self, path: &[&str]) -> bool {
+        let path = owned(path);
+        self.required.iter().chain(&self.asked).any(|read| read.starts_with(&path))
     }
 
     /// Derives the shapes from the types of the inputs.

@@ -212,12 +212,14 @@ impl Item {
         self.each.iter().map(|(_, list)| list).chain(self.template.sources()).collect()
     }
 
+    pub(super) fn field(&self, name: &str) -> Option<&Template> {
+        let Template::Object(fields) = &self.template else { return None };
+        fields.iter().find(|(field, _)| field == name).map(|(_, template)| template)
+    }
+
     /// Its field `name`, if that is a literal.
     pub(super) fn name(&self) -> Option<&str> {
-        let Template::Object(fields) = &self.template else { return None };
-        let (_, Template::Literal(name)) = fields.iter().find(|(field, _)| field == "name")? else {
-            return None;
-        };
+        let Template::Literal(name) = self.field("name")? else { return None };
         name.as_str()
     }
 

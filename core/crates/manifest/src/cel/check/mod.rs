@@ -10,6 +10,7 @@
 
 mod constants;
 mod operators;
+mod slips;
 
 use super::definitions::{Body, Definition};
 use super::functions::signature::{ORDERED, Parameter, keys_of};
@@ -108,7 +109,8 @@ impl<'c> Checker<'c> {
             }
             Form::Get(operands) => {
                 let [container, index, default] = &**operands;
-                self.index(node, container, index, true).content().or(&self.check(default))
+                let present = self.index(node, container, index, true).content();
+                self.with_default(&present, default)
             }
             Form::OrElse { operands, stays_optional } => self.or_else(operands, *stays_optional),
             Form::Definition(definition, arguments) => self.definition(node, definition, arguments),
@@ -122,17 +124,12 @@ impl<'c> Checker<'c> {
         let optional = self.argument(function, Parameter::Optional, optional);
 
         let present = if stays_optional { optional } else { optional.content() };
-        let of_default = self.check(default);
+        self.with_default(&present, default)
+    }
 
-        let is_only = |of: &Type, kind: Kind| {
-            of.has(kind) && of.kinds().all(|other| other == kind || other == Kind::Null)
-        };
-        for (stored, given, empty) in [(Kind::Map, Kind::List, "{}"), (Kind::List, Kind::Map, "[]")] {
-            if is_only(&present, stored) && is_only(&of_default, given) {
-                let message = format!("the default is {of_default}, but the value is {present}");
-                self.report(default, message, Some(format!("write `{empty}`")));
-            }
-        }
+    fn with_default(&mut self, present: &Type, default: &Node) -> Type {
+        let of_default = self.check(default);
+        self.check_default(default, &of_default, present);
         present.or(&of_default)
     }
 
@@ -301,8 +298,10 @@ impl<'c> Checker<'c> {
         if function.parameter(0) == Parameter::Ordered {
             self.check_amounts_have_order(node, &types[0].item());
         }
-        if function.name == "int" {
-            self.check_cents(&arguments[0], &types[0]);
+        match function.name {
+            "int" => self.check_cents_of_double(&arguments[0], &types[0]),
+            "strftime" => self.check_time_format(&arguments[1]),
+            _ => {}
         }
         function.returns.of(&types)
     }

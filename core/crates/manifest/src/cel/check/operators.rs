@@ -120,6 +120,8 @@ impl Checker<'_> {
 
     pub(super) fn chain(&mut self, first: &Node, terms: &[Term]) -> Type {
         let mut result = self.check(first);
+        self.check_lost_cents(first, terms);
+
         for term in terms {
             let operand = self.check(&term.operand);
             let earlier = self.findings.len();
@@ -194,7 +196,8 @@ impl Checker<'_> {
         let has_amount = left.has(Kind::StoredDecimal) || right.has(Kind::StoredDecimal);
         if !term.joins && has_amount && (is_any_string(left) || is_any_string(right)) {
             let help = "write `decimal(x)` for a sum, or `string(x)` to join them".to_owned();
-            self.report(&term.operand, "`+` joins a decimal with a string".to_owned(), Some(help));
+            let message = "`+` joins a decimal with a string, unless that spells a number".to_owned();
+            self.report(&term.operand, message, Some(help));
         }
 
         let written = right.strings().filter(|_| only_strings(right)).into_iter().flatten();
@@ -238,7 +241,10 @@ impl Checker<'_> {
         let first = self.check(left);
         let second = self.check(right);
         match relation {
-            Relation::Equal | Relation::NotEqual => self.check_equality(node, &first, &second),
+            Relation::Equal | Relation::NotEqual => {
+                self.check_equality(node, &first, &second);
+                self.check_month(node, left, right);
+            }
             Relation::In => self.check_membership(node, &first, (right, &second)),
             Relation::Less | Relation::LessOrEqual | Relation::Greater | Relation::GreaterOrEqual => {
                 self.check_order(node, relation, &first, &second);
@@ -273,18 +279,6 @@ impl Checker<'_> {
             let message =
                 format!("this fails when the value is the string {} instead of a decimal", quoted(text));
             self.report(node, message, Some(format!("write `decimal('{text}')`")));
-        }
-    }
-
-    /// Reports the argument of `int(x * 100)`, if it is a double.
-    pub(super) fn check_cents(&mut self, argument: &Node, of_argument: &Type) {
-        let Form::Arithmetic(_, terms) = &argument.form else { return };
-        let [Term { operator: Operator::Multiply, operand, .. }] = &terms[..] else { return };
-
-        let is_hundred = matches!(operand.form, Form::Literal(Literal::Int(100) | Literal::Double(100.0)));
-        if is_hundred && of_argument.has(Kind::Double) && !of_argument.is_dynamic() {
-            let message = "a double is not exact, so `int` gives 1998 for 19.99 * 100".to_owned();
-            self.report(argument, message, Some("write `int(decimal(x) * 100)`".to_owned()));
         }
     }
 

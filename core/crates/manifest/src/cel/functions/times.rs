@@ -9,7 +9,7 @@ use crate::cel::fault::{Fault, Outcome, quoted};
 use crate::cel::json::PRINT_GAS;
 use crate::cel::timestamp::{self, Timestamp, out_of_range};
 use crate::cel::types::Kind;
-use crate::cel::value::Value;
+use crate::cel::value::{Origin, Text, Value};
 use jiff::civil::{Date, DateTime, Weekday};
 use jiff::fmt::strtime::BrokenDownTime;
 use jiff::tz::TimeZone;
@@ -160,7 +160,11 @@ pub(super) fn get_milliseconds<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>
 pub(super) fn date<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {
     let (local, _) = local(call, 1)?;
     call.meter.charge(PRINT_GAS / 2)?;
-    call.new_string(&local.date().to_string())
+
+    // As with a date of an input, `+ '30d'` is then an error.
+    let date = local.date().to_string();
+    call.meter.create(date.len())?;
+    Ok(Value::String(Text::Shared(date.into(), Origin::String)))
 }
 
 /// The first moment of a period that begins with a day.

@@ -8,6 +8,7 @@ fn state() -> Type {
     Type::record([
         ("status", Type::union(["new", "paid"].map(Type::string))),
         ("name", Type::from(Kind::String).or_null()),
+        ("note", Type::optional(Kind::String.into()).stored()),
         ("qty", Kind::Int.into()),
         ("total", Type::string("0.00").or(&Kind::StoredDecimal.into())),
         ("price", Kind::Numeric.into()),
@@ -51,6 +52,8 @@ fn right_expressions_have_a_type_and_no_findings() {
         ("state.?legacy.orValue(1) + twice(state.qty)", "an integer"),
         ("state.name == null || state.status in ['new', 'paid'] || state.total > 5", "a bool"),
         ("decimal(state.price) < state.total && state.total == '0.00'", "a bool"),
+        ("int(state.total / 100) * 100 + int(state.qty) * 100", "an integer"),
+        ("state.?name.orValue('none')", "a string or null"),
         ("state.any.foo", "a value of unknown type"),
         ("dyn(state.qty).trim()", "a string"),
     ] {
@@ -89,6 +92,11 @@ fn each_mistake_has_one_finding() {
         ("state.lines.sort()", "values that have an order"),
         ("'a' in state.name", "`a.contains(b)`"),
         ("twice(state.name)", "in `twice`: `*` cannot be used with a string or null and an integer"),
+        ("int(state.total) * 100", "drops the fraction"),
+        ("state.at.getMonth() == 12", "December is 11"),
+        ("state.at.strftime('dd.MM.yyyy')", "printed as it is"),
+        ("state.?note.orValue('none')", "replaces only a missing field"),
+        ("state.get('note', 'none')", "replaces only a missing field"),
         ("state.qty / 0", "divides by zero"),
         ("state.qty + [1, 2][2]", "this always fails"),
         ("'a'.padStart()", "takes 2 to 3 values"),

@@ -77,6 +77,7 @@ fn strings_of_unknown_type_give_the_value_of_all_readings_or_an_error() {
         "ten": "10", "nine": "9", "twenty": "20", "word": "tea", "yes": "true", "month": "06",
         "price": "9.50", "same": "9.5", "comma": "1,50", "long": "2h", "short": "90m", "utc": "2026-06-01T10:00:00Z",
         "noon": "2026-06-01T12:00:00+02:00", "eleven": "2026-06-01T11:00:00Z", "plus": "+900", "padded": "0900",
+        "night": "2026-06-01T00:30:00+02:00",
     });
     untyped(
         &state,
@@ -107,6 +108,11 @@ fn strings_of_unknown_type_give_the_value_of_all_readings_or_an_error() {
             ("state.short < state.long", "!another order as durations"),
             ("state.short + state.long", "!may be a sum"),
             ("state.noon + state.long", "!may be a sum"),
+            ("state.noon + '1d'", "!may be a sum"),
+            ("timestamp(state.noon).date() + '30d'", "!may be a sum"),
+            ("string(timestamp(state.noon).date()) + '30d'", r#""2026-06-0130d""#),
+            ("state.night < '2026-06-01'", "!another order as times"),
+            ("state.noon > '2026-06-01' && state.night < '2026-06-02'", "true"),
             ("state.noon < state.eleven && state.noon == state.utc", "true"),
             ("state.noon == timestamp('2026-06-01T10:00:00Z')", "true"),
         ],

@@ -62,6 +62,8 @@ fn a_view_that_would_keep_a_personal_field_is_named() {
             "it cannot find the row"
         );
         assert_eq!(view("event.tenant_id", project, erased), [""; 0], "{project}");
+        let only_marks = erased.replace("delete: true", "set: { gone: true }");
+        assert_eq!(view("event.tenant_id", project, &only_marks), kept_by("view `v`"), "{project}");
         assert_eq!(
             view("event.aggregate_id", project, shared),
             kept_by("view `v`"),
@@ -71,6 +73,11 @@ fn a_view_that_would_keep_a_personal_field_is_named() {
 
     let only_tested = "[{ when: event.payload.email != null, set: { city: = event.payload.city } }]";
     assert_eq!(view("event.payload.city", only_tested, ""), [""; 0]);
+    for other in ["event.payload['city']", "event.payload.get('city', '')"] {
+        assert_eq!(view("event.tenant_id", &format!("{{ set: {{ city: \"= {other}\" }} }}"), ""), [""; 0]);
+    }
+    let clears = erased.replace("delete: true", "set: { to: null }");
+    assert_eq!(view("event.tenant_id", "{ set: { to: = event.payload.email } }", &clears), [""; 0]);
     let as_id = view("event.payload.email", "{ set: { known: true } }", "");
     assert_eq!(as_id, kept_by("view `v`"));
 }
@@ -95,6 +102,8 @@ on_event:\n  customer.registered: {{ set: {{ to: = event.payload.email, city: = 
 
     assert_eq!(saga("", "  signal.go: { complete: true }"), kept_by("saga `s`"));
     assert!(saga("", "").ends_with(&kept_by("saga `s`")), "it never ends");
+    let ignores_erasure = "  signal.go: { complete: true }\n  customer.erased: {}";
+    assert_eq!(saga("customer.erased: event.aggregate_id", ignores_erasure), kept_by("saga `s`"));
     assert_eq!(sends("to"), kept_by("aggregate `mailing`"));
     assert_eq!(sends("city"), [""; 0]);
 
@@ -102,6 +111,20 @@ on_event:\n  customer.registered: {{ set: {{ to: = event.payload.email, city: = 
         "saga: s\ncorrelate: { customer.registered: event.aggregate_id }\nstarts_on: [customer.registered]
 on_event:\n  customer.registered: { set: { to: = event.payload.email }, complete: true }";
     assert_eq!(findings(CUSTOMER, ("sagas/s.yaml", ends_at_once)), [""; 0]);
+    let as_id = ends_at_once.replace("event.aggregate_id", "event.payload.email");
+    assert_eq!(findings(CUSTOMER, ("sagas/s.yaml", &as_id)), kept_by("saga `s`"));
+}
+
+#[test]
+fn a_copy_of_a_personal_field_under_another_name_is_personal_too() {
+    let customer = CUSTOMER
+        .replace("registered: {}", "registered: { set: { address: = event.payload.email } }")
+        .replace("payload: {} }", "payload: { contact: { to: = state.address } } }");
+    let view = "projection: v\non: { customer.closed: { view_id: event.tenant_id, project: { set: { last: = event.payload.contact } } } }";
+    assert_eq!(
+        findings(&customer, ("projections/v.yaml", view)),
+        [kept_by("view `v`")[0].replace("email", "contact")]
+    );
 }
 
 #[test]

@@ -255,12 +255,33 @@ fn usual_mistakes_are_found_in_their_file() {
             "\"= (state.count > 0 ? decimal(state.total) : '0.00') < 0\"\n",
             "aggregates/account.yaml",
         ),
+        ("total: = state.total", "totl: = state.total", "aggregates/account.yaml"),
+        ("count: = state.count", "cuonts: = state.count", "aggregates/account.yaml"),
+        ("{ set: { open: = state.open - event", "{ set: { Open: = state.open - event", "sagas/collect.yaml"),
+        (
+            "payment.failed: { complete: true }",
+            "payment.failed: [{ when: state.open > 0, set: { ok: 'false' } }, { set: { ok: true } }]",
+            "sagas/collect.yaml",
+        ),
+        (
+            "payment.failed: { complete: true }",
+            "payment.failed: [{ when: state.open > 0, set: { n: '0' } }, { set: { n: 1 } }]",
+            "sagas/collect.yaml",
+        ),
         ("[sum]", "[sum.net]", "projections/totals.yaml"),
         ("payload.amount < 100", "payload.people == 'many'", "access/clerk.yaml"),
         ("row.sum > 0", "row.late > 0", "access/clerk.yaml"),
     ] {
         let findings = load_with(written, instead).warnings;
         assert!(findings.iter().any(|finding| finding.file == file), "{instead}: {findings:#?}");
+    }
+}
+
+#[test]
+fn fields_with_similar_names_are_no_mistakes() {
+    for fields in ["totals: 1", "total2: 1", "mount: 1", "dug: 1", "total_net: 1"] {
+        let events = format!("events:\n  noted: {{ set: {{ {fields} }} }}\n  charged:");
+        assert_eq!(load_with("events:\n  charged:", &events).warnings, [], "{fields}");
     }
 }
 

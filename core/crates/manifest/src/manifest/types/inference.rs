@@ -5,15 +5,16 @@
 
 use super::conformity::{self, Misfit};
 use super::inputs::{self, variables};
+use super::writers::Writers;
 use super::{Subject, Types};
-use crate::cel::{Kind, Type};
+use crate::cel::{Kind, Object, Type};
 use crate::manifest::parts::Parts;
 use crate::manifest::{
     AggregateDef, EffectDef, ProjectionDef, SagaDef, SagaProgram, ScheduleDef, ScheduleTarget, Trigger,
     WorkKind, WorkOutcome,
 };
 use crate::program::Reads;
-use crate::program::dag::Written;
+use crate::program::dag::{DagProgram, Written};
 use crate::program::payload::PayloadSchema;
 use crate::program::reader::Reader;
 use crate::source::yaml::Span;
@@ -85,6 +86,23 @@ fn read_subjects(parts: &Parts) -> impl Iterator<Item = Subject> {
         events.map(|event| Subject::Event(def.name.clone(), event))
     });
     events.chain(parts.effects.defs().map(|def| Subject::Call(def.name.clone())))
+}
+
+/// The programs that read a state or a row. `None` for another subject.
+fn readers_of<'p>(subject: &Subject, parts: &'p Parts) -> Option<Vec<&'p Reads>> {
+    let programs: Vec<&DagProgram> = if let Subject::State(name) = subject {
+        let def = parts.aggregates.get(name)?;
+        def.commands.values().chain(def.events.values()).collect()
+    } else if let Subject::Row(name) = subject {
+        parts.projections.get(name)?.on.values().map(|source| &source.project).collect()
+    } else if let Subject::Instance(name) = subject {
+        let def = parts.sagas.get(name)?;
+        let programs = def.on_event.values().chain(def.compensation.values());
+        programs.filter_map(SagaProgram::as_written).collect()
+    } else {
+        return None;
+    };
+    Some(programs.into_iter().map(|program| &program.reads).collect())
 }
 
 /// A value that a program writes.
@@ -160,7 +178,37 @@ impl Inference {
         }
 
         inference.round(parts, zones, Some(findings));
+        inference.compare_writers(parts, findings);
         inference
+    }
+
+    /// Reports the sections that do not fit the others of the same state or row, if that has no schema.
+    fn compare_writers(&self, parts: &Parts, findings: &mut Vec<Diagnostic>) {
+        let mut by_subject = BTreeMap::<&Subject, Vec<(&Sent, &Object)>>::new();
+        for sent in self.sent.iter().filter(|sent| !self.types.declared.contains_key(&sent.subject)) {
+            by_subject
+                .entry(&sent.subject)
+                .or_default()
+                .extend(sent.value.as_object().map(|object| (sent, object)));
+        }
+
+        for (subject, sections) in by_subject {
+            let (Some((first, of_first)), Some(readers)) = (sections.first(), readers_of(subject, parts))
+            else {
+                continue;
+            };
+            let writers = Writers {
+                variable: first.name(),
+                sections: sections.iter().map(|(_, object)| *object).collect(),
+                initial: matches!(subject, Subject::State(_)).then_some(of_first),
+                readers,
+            };
+            for (sent, section) in &sections {
+                for (message, help) in writers.misfits(section) {
+                    Reader::new(&sent.file, findings).type_warning(sent.span, message, help);
+                }
+            }
+        }
     }
 
     /// Checks all programs again, as if only sagas and schedules sent their commands. That gives warnings, and changes no type.
@@ -180,7 +228,7 @@ impl Inference {
         further.retain(|new| findings.iter().all(|old| old.file != new.file || old.span != new.span));
         findings.extend(further.into_iter().map(|finding| Diagnostic {
             message: format!(
-                "{} (if a command without a schema comes from a saga or a schedule)",
+                "{} (checked with what sagas and schedules send to a command without a schema)",
                 finding.message
             ),
             finding: Some(Certainty::Probable),

@@ -14,6 +14,7 @@ mod conformity;
 mod inference;
 pub(super) mod inputs;
 pub(super) mod stored;
+mod writers;
 
 pub(super) use inference::infer;
 

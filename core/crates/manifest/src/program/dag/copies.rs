@@ -51,6 +51,37 @@ impl DagProgram {
         all
     }
 
+    /// The fields of states and of payloads of events that get an input unchanged, each with the path of that input.
+    pub(crate) fn unchanged_copies(&self) -> Vec<(&str, Vec<&str>)> {
+        let mut objects = Vec::new();
+        for (section, template) in self.cases.iter().flat_map(|case| &case.sections) {
+            match (*section, template) {
+                ("events", Template::List(items)) => {
+                    objects.extend(items.iter().filter_map(|item| item.field("payload")))
+                }
+                ("state" | "set", _) => objects.push(template),
+                _ => {}
+            }
+        }
+
+        let mut copies = Vec::new();
+        for object in objects {
+            let Template::Object(fields) = object else { continue };
+            for (name, field) in fields {
+                let paths = field.sources().into_iter().filter_map(|expr| expr.root().path());
+                copies.extend(paths.map(|path| (name.as_str(), path)));
+            }
+        }
+        copies
+    }
+
+    /// Whether a case writes this field with `set`, or may do so.
+    pub(crate) fn may_set(&self, field: &str) -> bool {
+        self.copies()
+            .iter()
+            .any(|copied| copied.section == "set" && copied.part.is_none_or(|part| part == field))
+    }
+
     /// What these expressions read, directly or through steps.
     fn reads_with_steps(&self, expressions: &[&Expr]) -> Reads {
         let variables: Vec<&str> = expressions.iter().flat_map(|expr| expr.variables()).collect();
