@@ -170,7 +170,7 @@ impl Report {
                 keys.iter().for_each(|key| print(&format!("a view cannot apply the erasure: {key}")))
             }
             None => print(
-                "views were not checked: that needs a projection node behind --node, and the right `dlq.list`",
+                "views were not checked: that needs a running projection node behind --node, and the right `dlq.list`",
             ),
         }
 

@@ -262,11 +262,13 @@ impl Sagas {
         cx.put(Table::Saga, key, &instance.encode());
         self.note_if_ready(key, &instance);
 
-        let stop = self.stop_if_incomplete(&instance, &message, cx)?;
-        self.cache.hand_over(key.to_vec(), instance);
-        let outcome = match stop {
+        let outcome = match self.stop_if_incomplete(&instance, &message, cx)? {
+            // The instance stays out of the cache, so that `take_late` finds this message in its row.
             Some(cause) => ReactionOutcome::Poisoned(cause),
-            None => self.dispatch(now, &message, cx)?,
+            None => {
+                self.cache.hand_over(key.to_vec(), instance);
+                self.dispatch(now, &message, cx)?
+            }
         };
         Ok(Some(LateReaction { message, outcome, is_out_of_order }))
     }

@@ -300,3 +300,38 @@ fn a_rebuilt_instance_that_may_lack_erased_events_waits_for_an_operator() {
     world.live(1_000);
     assert_eq!(world.services.log_of("acme/o-1"), ["cancel"]);
 }
+
+#[test]
+fn a_waiting_message_of_an_incomplete_instance_becomes_its_dead_letter() {
+    let saga = "
+saga: timed
+correlate: { order.order_placed: event.aggregate_id, order.order_confirmed: \"'o-1'\" }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { timers: [{ name: deadline, after: 1h }] }
+  order.order_confirmed: { work: [{ name: confirm, command: { aggregate: order, id: o-1, name: confirm } }] }
+  confirm.accepted: { complete: true }
+  deadline.fired: { complete: true }
+";
+    let mut sagas = shop_with(&[("sagas/timed.yaml", saga)]).sagas;
+    sagas.retain(|name, _| name.as_str() == "timed");
+    let config = Config { sagas, ..config() };
+
+    // The stream does not show the command of the event, so the event waits in the rebuild.
+    let mut first = World::new(config.clone());
+    first.run();
+    first.services.aggregates_are_down = true;
+    first.store_event("o-1", 1, "order_placed");
+    first.store_event("o-2", 1, "order_confirmed");
+    first.live(1_000);
+    first.store_erasure("o-3");
+
+    let mut world = replaced(first, config);
+    world.services.aggregates_are_down = false;
+    world.live(8_000);
+    assert!(format!("{:?}", world.only_blocked_key()).contains("events_erased"));
+
+    world.replay_all();
+    world.live(8_000);
+    assert_eq!(world.services.log_of("acme/o-1"), ["confirm"]);
+}
