@@ -26,6 +26,7 @@ tests_with_broker!(
     storage::the_limit_of_a_stream_is_raised_while_nodes_run,
     storage::a_small_cache_forgets_aggregates_but_no_command,
     many_items::each_item_of_the_longest_list_counts_once_over_a_kill,
+    signals::a_runner_that_is_behind_refuses_no_signal,
     orders::an_order_is_placed_and_shipped,
     orders::an_order_cancelled_while_its_card_is_charged_is_refunded,
     orders::refused_commands_get_a_problem_with_a_code,

@@ -2,7 +2,7 @@
 
 use crate::timers::ALARM;
 use crate::world::World;
-use crate::world::fleet::STREAM_SIZES;
+use crate::world::fleet::{Fleet, STREAM_SIZES};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Answer, Command, Shop};
 use reqwest::header::HeaderMap;
@@ -102,6 +102,40 @@ pub(crate) async fn a_signal_from_a_client_is_applied_once(world: World) {
     assert_eq!((conditional.status, conditional.problem()), (400, "invalid_precondition"));
     let without_body = shop.post_as("acme", "/v1/signal/alarm//stop?id=o-3", String::new()).await;
     assert_eq!(without_body.expect("a response").status, 202);
+}
+
+/// The instance starts with the last event of a backlog, which the runner reads after an outage, or after the loss of its disk.
+pub(crate) async fn a_runner_that_is_behind_refuses_no_signal(world: World) {
+    const ORDERS: usize = 150;
+
+    let app = world.application_with(&[("sagas/alarm.yaml", ALARM)]);
+    let app = app.to_str().expect("a path that is text");
+    let fleet = Fleet::start(&world).await;
+    let gateway = fleet.gateway.url();
+    let mut runner = fleet.runner_of(app, &world, &[]).await;
+
+    for (round, flags) in [("outage", &[][..]), ("loss", &["--adopt"])] {
+        runner.kill();
+        if round == "loss" {
+            std::fs::remove_dir_all(world.data("data").join("runner")).expect("the runner had a folder");
+        }
+        for n in 1..=ORDERS {
+            fleet.gateway.shop().accepted(&Command::place("acme", &format!("{round}-{n}"))).await;
+        }
+
+        let flags = [&["--gateway", &gateway][..], &STREAM_SIZES, flags].concat();
+        runner = world.serve_of(app, "runner", "data", &flags).await;
+        let path = format!("/admin/runner/sagas/alarm/{round}-{ORDERS}/signals/stop");
+        let answer = eventually("the runner decides", async || {
+            let answer = runner
+                .shop()
+                .post_as("acme", &path, json!({ "payload": { "who": "me" } }).to_string())
+                .await?;
+            if answer.status < 500 { Ok(answer) } else { Err(answer.body.to_string()) }
+        })
+        .await;
+        assert_eq!(answer.status, 202, "{round}: {answer:?}");
+    }
 }
 
 /// Two runners have one tenant each. The gateway finds the right one.

@@ -8,6 +8,7 @@ use cloudlysis_core::effect::{self, NotSent};
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::{App, BuiltinRequest, Delivery, EffectRequest, UNAUTHORIZED_STATUSES};
 use cloudlysis_core::outbox::{self, CommandAccepted, CommandRefused, Found, SubjectEnd, Target};
+use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::program::payload::FieldError;
 use cloudlysis_core::runner::{Input, Output, Runner, Source};
@@ -167,6 +168,7 @@ pub struct RunnerAdapter {
     consumers: BTreeMap<Source, (ConsumerAdapter<SourceSink>, UnsettledSpans)>,
     waiting: PendingRequests,
     held_calls: watch::Sender<effect::HeldCalls>,
+    tenants_behind: watch::Sender<Tenants>,
     drained: Option<Report>,
 }
 
@@ -181,6 +183,7 @@ impl RunnerAdapter {
             consumers: BTreeMap::new(),
             waiting: PendingRequests::default(),
             held_calls: watch::channel(effect::HeldCalls::new()).0,
+            tenants_behind: watch::channel(Tenants::All).0,
             drained: None,
         }
     }
@@ -195,6 +198,12 @@ impl RunnerAdapter {
     #[must_use]
     pub fn held_calls(&self) -> watch::Receiver<effect::HeldCalls> {
         self.held_calls.subscribe()
+    }
+
+    /// See [`Runner::tenants_behind`]. They are updated together with the metrics.
+    #[must_use]
+    pub fn tenants_behind(&self) -> watch::Receiver<Tenants> {
+        self.tenants_behind.subscribe()
     }
 
     fn spawn_and_report(&self, work: impl Future<Output = Input> + Send + 'static) {
@@ -414,6 +423,7 @@ impl Adapter<Runner> for RunnerAdapter {
         telemetry::circuits(effects.waiting_for_upstream(), effects.circuits());
         telemetry::throttled(effects.queued());
         self.held_calls.send_replace(effects.held_calls());
+        self.tenants_behind.send_replace(machine.tenants_behind());
 
         let dead_letters = machine.dead_letters();
         telemetry::dead_letters("runner", dead_letters.message_count(), dead_letters.keys());

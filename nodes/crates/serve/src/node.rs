@@ -427,12 +427,11 @@ pub fn runner_watched(
         watcher,
     };
     let adapter = RunnerAdapter::new(targets, &sender, Handle::current());
-    let operator = adapter.operator();
     follow_connection(&common.broker, &sender, |connected| runner::Input::ConnectionChanged { connected });
 
     let snapshots = store.snapshots();
     let info = runner_parts::info(common, &store, application.clone());
-    let admin_runner = runner_parts::admin(common, &application, &snapshots, operator, adapter.held_calls());
+    let admin_runner = runner_parts::admin(common, &application, &snapshots, &adapter);
     let check = http::store_check("runner", snapshots.clone());
 
     let erasures = Erasures::of(&store, &common.erased);

@@ -237,6 +237,11 @@ impl Fairness {
         self.queues.keys().any(may_run).then_some(Mono::ZERO)
     }
 
+    /// The flows that have deferred messages.
+    pub fn flows(&self) -> impl Iterator<Item = &Flow> {
+        self.queues.keys()
+    }
+
     /// Deletes at most `max` deferred messages of a view that is being removed, for all tenants. Returns the number of
     /// deleted messages.
     ///

@@ -255,6 +255,10 @@ impl Runner {
         self.consumers.get(&stream.source()).is_some_and(|consumer| consumer.is_next(&timed.delivery))
     }
 
+    pub(super) fn has_unread_events(&self) -> bool {
+        self.has_backlog(Stream::Events)
+    }
+
     fn has_backlog(&self, stream: Stream) -> bool {
         let Some(consumer) = self.consumers.get(&stream.source()) else { return false };
         consumer.status() != ConsumerStatus::Bound

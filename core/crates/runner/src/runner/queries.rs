@@ -6,6 +6,7 @@ use crate::schedule::Timers;
 use cloudlysis_consumer::consumer::{CheckpointedConsumer, ConsumerStatus};
 use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_consumer::fairness::Fairness;
+use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_delivery::effect::Effects;
 use cloudlysis_delivery::outbox::Outbox;
 use cloudlysis_machine::drain::Remaining;
@@ -70,6 +71,15 @@ impl Runner {
             }
         }
         reasons
+    }
+
+    /// The tenants whose instances may lack stored events: in a recovery, after an outage, or while messages are deferred.
+    #[must_use]
+    pub fn tenants_behind(&self) -> Tenants {
+        if self.reads_past_events() || self.has_unread_events() {
+            return Tenants::All;
+        }
+        self.fairness.flows().map(|flow| flow.tenant.clone()).collect()
     }
 
     /// The work that a drain still waits for.

@@ -14,6 +14,7 @@ use cloudlysis_core::effect::HeldCalls;
 use cloudlysis_core::effect::queries::Stage;
 use cloudlysis_core::manifest::SagaDef;
 use cloudlysis_core::outbox::lane_of_instance;
+use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::runner::erased_aggregates::{Remains, remains};
 use cloudlysis_core::saga::lost::{self, AffectedInstance};
 use cloudlysis_core::saga::queries::{self, InstanceFilter, ListedInstance, WaitsFor};
@@ -44,6 +45,8 @@ pub struct Sagas {
     pub operator: OperatorClient,
     /// The calls that wait for a circuit breaker. Only the machine knows them.
     pub held_calls: watch::Receiver<HeldCalls>,
+    /// The tenants whose instances may lack stored events.
+    pub tenants_behind: watch::Receiver<Tenants>,
 }
 
 /// Identifies an instance.

@@ -4,6 +4,9 @@
 //! signal ─► would it change the instance? ─► WORKFLOW_EVENTS ─► the machine
 //! ```
 //!
+//! A runner that is behind may not have the instance yet, or not its present state. It refuses a signal only when it has caught
+//! up, and after `CATCH_UP_WAIT` it asks the caller to repeat it.
+//!
 //! The caller chooses the id of a signal, and can send the signal again with the same id. The id belongs to one instance, as the
 //! id of a command belongs to one aggregate. In the stream, ids are unique only within a saga. So the id in the stream is
 //! derived from the instance and from the id that the caller has chosen.
@@ -27,6 +30,10 @@ use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::time::Duration;
+
+/// The longest time for which a signal waits for a runner that is behind.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct Signal<'a> {
@@ -69,7 +76,12 @@ impl Sagas {
         let now = Clock::default().now().wall;
 
         // A refusal is returned only below, because the search for an earlier attempt needs the event.
-        let checked = self.check_signal(&key, &signal, &payload, now);
+        let mut checked = self.check_signal(&key, &signal, &payload, now);
+        if checked.is_err() {
+            checked =
+                self.catch_up(&key).await.and_then(|()| self.check_signal(&key, &signal, &payload, now));
+        }
+
         let id = id_in_stream(&key, &signal_id);
         let Key { tenant, saga, correlation } = key;
         let event = WorkflowEvent {
@@ -96,6 +108,20 @@ impl Sagas {
                 self.find_earlier_signal(&event, &signal_id).await?.ok_or_else(|| outcome_unknown(&signal_id))
             }
         }
+    }
+
+    /// Waits until the runner has applied the stored events of the tenant.
+    async fn catch_up(&self, key: &Key) -> Result<(), AdminError> {
+        let mut behind = self.tenants_behind.clone();
+        let caught_up = behind.wait_for(|tenants| !tenants.has(&key.tenant));
+        if tokio::time::timeout(CATCH_UP_WAIT, caught_up).await.is_ok_and(|result| result.is_ok()) {
+            return Ok(());
+        }
+        Err(AdminError::new(
+            Kind::Unavailable,
+            "busy",
+            "the runner has not read all events yet: send the signal again",
+        ))
     }
 
     /// Fails unless the instance exists and the signal would change it.

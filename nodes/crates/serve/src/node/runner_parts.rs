@@ -12,15 +12,13 @@ use cloudlysis_backends::admin::redrive::Redrive;
 use cloudlysis_backends::admin::sagas::Sagas;
 use cloudlysis_backends::admin::schedules::Schedules;
 use cloudlysis_backends::admin::signal_service::Signals;
-use cloudlysis_backends::runner::Application;
-use cloudlysis_core::effect::HeldCalls;
+use cloudlysis_backends::runner::{Application, RunnerAdapter};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::fairness;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::runner::{Config, Mode};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
-use cloudlysis_process::operator::OperatorClient;
 use cloudlysis_process::probes::Info;
 use cloudlysis_process::settings::Key;
 use cloudlysis_process::{server, telemetry};
@@ -76,9 +74,9 @@ pub(super) fn admin(
     common: &Common,
     application: &watch::Receiver<Application>,
     snapshots: &Snapshots,
-    operator: OperatorClient,
-    held_calls: watch::Receiver<HeldCalls>,
+    adapter: &RunnerAdapter,
 ) -> admin::Runner {
+    let operator = adapter.operator();
     let mode = common.settings.mode();
     admin::Runner {
         sagas: runs_sagas(mode).then(|| Sagas {
@@ -86,7 +84,8 @@ pub(super) fn admin(
             snapshots: snapshots.clone(),
             broker: common.broker.clone(),
             operator: operator.clone(),
-            held_calls,
+            held_calls: adapter.held_calls(),
+            tenants_behind: adapter.tenants_behind(),
         }),
         schedules: runs_sagas(mode).then(|| Schedules {
             application: application.clone(),
