@@ -151,7 +151,13 @@ class Shop:
         require("shipped" in json.dumps(last), last)
 
     def stream_bytes(self) -> dict[str, int]:
-        return {stream: self.nats.disk_bytes(f"jetstream/$G/streams/{stream}") for stream in STREAMS}
+        """The blocks of messages and the index of subjects. The server writes that index only from time to time."""
+        sizes = {}
+        for stream in STREAMS:
+            folder = self.nats.folder / "jetstream/$G/streams" / stream / "msgs"
+            for part, files in [("messages", "*.blk"), ("index", "index.db")]:
+                sizes[f"{stream} {part}"] = sum(file.stat().st_blocks * 512 for file in folder.glob(files))
+        return sizes
 
     def costs(self, count: int, per_second: int) -> dict[str, Cost]:
         """Places orders. Returns the CPU time and the disk space for each, and the memory afterwards."""
@@ -191,7 +197,7 @@ def orders(start: Callable[..., Process], programs: Path, count: int, per_second
     shop.costs(count, per_second)
 
     for stream, size in shop.stream_bytes().items():
-        print(f"{stream:<18} {(size - before[stream]) // count:5} bytes of disk for each order")
+        print(f"{stream:<27} {(size - before[stream]) // count:5} bytes of disk for each order")
     for kind in STORED:
         shop.restart_seconds(kind)
 
@@ -202,7 +208,7 @@ def growth(start: Callable[..., Process], programs: Path, count: int, per_second
     old = Shop(start, programs, count)
     old.costs(count - SAMPLE // 2, per_second)
     for stream, size in old.stream_bytes().items():
-        print(f"{stream:<18} {size // old.placed:5} bytes of disk for each order")
+        print(f"{stream:<27} {size // old.placed:5} bytes of disk for each order")
 
     new = Shop(lambda name, *command: start(f"new-{name}", *command), programs, count)
     new.place(SAMPLE // 2, per_second)

@@ -310,6 +310,24 @@ impl Node {
         if let Form::Literal(Literal::String(text)) = &self.form { Some(text) } else { None }
     }
 
+    /// The arguments, if it calls the built-in function with this name.
+    pub(crate) fn arguments_of(&self, name: &str) -> Option<&[Self]> {
+        let Form::Call(function, arguments) = &self.form else { return None };
+        (function.name == name).then_some(arguments)
+    }
+
+    /// The children whose values can be a part of its own. A condition passes none on.
+    pub(crate) fn sources(&self) -> Vec<&Self> {
+        if let Form::Conditional(parts) = &self.form {
+            return parts[1..].iter().collect();
+        }
+        let is_condition = matches!(
+            self.form,
+            Form::Has(_) | Form::Compare(..) | Form::Matches(..) | Form::Not(_) | Form::And(_) | Form::Or(_)
+        );
+        if is_condition { Vec::new() } else { self.children() }
+    }
+
     /// The body and the arguments, if it calls a function of the application.
     pub(crate) fn as_call_of_definition(&self) -> Option<(&Self, &[Self])> {
         let Form::Definition(definition, arguments) = &self.form else { return None };

@@ -139,7 +139,7 @@ impl EffectDef {
         shared_definitions::accept(&mut fields);
         fields.finish(reader);
 
-        let timeout_ms = timeout_ms.map_or(Some(10_000), |node| reader.integer(node, 1, TIMEOUT_MS_MAX));
+        let timeout_ms = timeout_ms.map_or(Some(10_000), |node| read_timeout_ms(node, reader));
         let delivery = delivery.map_or(Some(Delivery::AtLeastOnce), |node| read_delivery(node, reader));
         let retry = read_retry(retry, reader);
         let limits = limits.map(|node| EffectLimits::read(node, reader));
@@ -321,6 +321,18 @@ fn read_upstream(
         }
         None => Some(Upstream::Builtin),
     }
+}
+
+fn read_timeout_ms(node: &Node, reader: &mut Reader<'_>) -> Option<u64> {
+    /// A number up to this one is probably meant as seconds.
+    const SECONDS_MAX: u64 = 60;
+
+    let timeout_ms = reader.integer(node, 1, TIMEOUT_MS_MAX)?;
+    if timeout_ms <= SECONDS_MAX {
+        let help = format!("for {timeout_ms} seconds, write {}", timeout_ms * 1_000);
+        reader.warning(node.span, format!("few services respond within {timeout_ms} ms"), Some(help));
+    }
+    Some(timeout_ms)
 }
 
 fn read_delivery(node: &Node, reader: &mut Reader<'_>) -> Option<Delivery> {

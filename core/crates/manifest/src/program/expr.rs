@@ -11,7 +11,7 @@ use super::expected::Expected;
 use super::gas::Gas;
 use super::reader::Reader;
 use crate::cel::{
-    self, Checker, Definitions, Evaluator, Fault, Form, Parsed, Shapes, Type, Value, Variables,
+    self, Checker, Definitions, Evaluator, Fault, Form, Kind, Parsed, Shapes, Type, Value, Variables,
 };
 use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::calendar::Zones;
@@ -194,6 +194,25 @@ impl Expr {
             reader.finding(self.compiled.span, finding);
         }
         found
+    }
+
+    /// Warns if a field whose name says cents gets a decimal amount without a calculation.
+    pub(super) fn check_unit(&self, field: &str, variables: &Variables, reader: &mut Reader<'_>) {
+        let says_cents = |name: &str| name.split('_').any(|word| word == "cents") || name.ends_with("Cents");
+        if !reader.reports_findings() || !says_cents(field) {
+            return;
+        }
+
+        let amount = self.root().arguments_of("int").and_then(<[_]>::first).unwrap_or(self.root());
+        let Some(path) = amount.path().filter(|path| !path.iter().copied().any(says_cents)) else { return };
+        let Some(of_variable) = variables.get(path[0]) else { return };
+
+        let of_amount = path[1..].iter().fold(of_variable.clone(), |object, name| object.field(name));
+        if of_amount.has(Kind::StoredDecimal) {
+            let amount = path.join(".");
+            let message = format!("`{field}` gets the decimal `{amount}`, which is probably not in cents");
+            reader.type_warning(self.compiled.span, message, Some(format!("write `int({amount} * 100)`")));
+        }
     }
 
     /// Names this expression as the place of a fault.

@@ -54,14 +54,19 @@ impl Reads {
             None => self.add_used(expr.root(), false),
         }
         self.may_differ |= expr.root().may_differ_without_types();
-        self.add_presence(expr.root());
+        self.add_presence(expr.root(), Node::children);
     }
 
     /// Adds an expression whose result other expressions read.
     pub(super) fn add_intermediate(&mut self, expr: &Expr) {
         self.add_used(expr.root(), true);
         self.may_differ |= expr.root().may_differ_without_types();
-        self.add_presence(expr.root());
+        self.add_presence(expr.root(), Node::children);
+    }
+
+    /// Adds only the paths whose values can be a part of the result of an expression.
+    pub(super) fn add_sources(&mut self, expr: &Expr) {
+        self.add_presence(expr.root(), Node::sources);
     }
 
     fn add_used(&mut self, node: &Node, is_divided: bool) {
@@ -83,7 +88,7 @@ impl Reads {
         }
     }
 
-    fn add_presence(&mut self, root: &Node) {
+    fn add_presence(&mut self, root: &Node, parts_of: fn(&Node) -> Vec<&Node>) {
         let mut required = BTreeSet::new();
         let mut asked = BTreeSet::new();
         let mut pending = vec![(root, false)];
@@ -113,7 +118,7 @@ impl Reads {
                 Some(path) => drop(required.insert(owned(&path))),
                 None => {
                     let is_has = matches!(node.form, Form::Has(_));
-                    pending.extend(node.children().into_iter().map(|child| (child, is_has)));
+                    pending.extend(parts_of(node).into_iter().map(|child| (child, is_has)));
                 }
             }
         }

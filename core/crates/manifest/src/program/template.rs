@@ -157,9 +157,12 @@ impl Template {
             Self::List(items) => {
                 Type::list(Type::union(items.iter().map(|item| item.check(variables, reader))))
             }
-            Self::Object(fields) => {
-                Type::record(fields.iter().map(|(name, field)| (name, field.check(variables, reader))))
-            }
+            Self::Object(fields) => Type::record(fields.iter().map(|(name, field)| {
+                if let Self::Expr(expr) = field {
+                    expr.check_unit(name, variables, reader);
+                }
+                (name, field.check(variables, reader))
+            })),
         }
     }
 

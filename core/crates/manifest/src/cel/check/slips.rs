@@ -4,12 +4,6 @@ use super::Checker;
 use crate::cel::syntax::{Form, Literal, Node, Operator, Term};
 use crate::cel::types::{Kind, Type};
 
-/// The arguments, if a node calls this function.
-fn arguments_of<'n>(node: &'n Node, name: &str) -> Option<&'n [Node]> {
-    let Form::Call(function, arguments) = &node.form else { return None };
-    (function.name == name).then_some(arguments)
-}
-
 fn multiplies_by_hundred(term: &Term) -> bool {
     term.operator == Operator::Multiply
         && matches!(term.operand.form, Form::Literal(Literal::Int(100) | Literal::Double(100.0)))
@@ -37,7 +31,7 @@ impl Checker<'_> {
 
     /// Reports `int(x) * 100`, if `x` can have a fraction.
     pub(super) fn check_lost_cents(&mut self, first: &Node, terms: &[Term]) {
-        let Some([amount]) = arguments_of(first, "int") else { return };
+        let Some([amount]) = first.arguments_of("int") else { return };
         if !is_only_read(amount) || !terms.first().is_some_and(multiplies_by_hundred) {
             return;
         }
@@ -55,7 +49,7 @@ impl Checker<'_> {
 
     /// Reports `time.getMonth() == 12`.
     pub(super) fn check_month(&mut self, node: &Node, month: &Node, number: &Node) {
-        if arguments_of(month, "getMonth").is_some() && matches!(number.form, Form::Literal(Literal::Int(12)))
+        if month.arguments_of("getMonth").is_some() && matches!(number.form, Form::Literal(Literal::Int(12)))
         {
             let help = "it counts from 0, so December is 11".to_owned();
             self.report(node, "`getMonth` is never 12".to_owned(), Some(help));

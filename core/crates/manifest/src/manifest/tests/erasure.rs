@@ -73,7 +73,12 @@ fn a_view_that_would_keep_a_personal_field_is_named() {
 
     let only_tested = "[{ when: event.payload.email != null, set: { city: = event.payload.city } }]";
     assert_eq!(view("event.payload.city", only_tested, ""), [""; 0]);
-    for other in ["event.payload['city']", "event.payload.get('city', '')"] {
+    for other in [
+        "event.payload['city']",
+        "event.payload.get('city', '')",
+        "event.payload.email != '' ? 1 : 0",
+        "has(event.payload.email)",
+    ] {
         assert_eq!(view("event.tenant_id", &format!("{{ set: {{ city: \"= {other}\" }} }}"), ""), [""; 0]);
     }
     let clears = erased.replace("delete: true", "set: { to: null }");

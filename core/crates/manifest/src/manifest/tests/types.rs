@@ -268,6 +268,17 @@ fn usual_mistakes_are_found_in_their_file() {
             "payment.failed: [{ when: state.open > 0, set: { n: '0' } }, { set: { n: 1 } }]",
             "sagas/collect.yaml",
         ),
+        (
+            "{ amount: = event.payload.amount }",
+            "{ cents: = int(event.payload.amount) }",
+            "sagas/collect.yaml",
+        ),
+        (
+            "{ open: = event.payload.amount }",
+            "{ open: = event.payload.amount, fee_cents: = event.payload.amount }",
+            "sagas/collect.yaml",
+        ),
+        ("effect: pay\n", "effect: pay\ntimeout_ms: 30\n", "effects/pay.yaml"),
         ("[sum]", "[sum.net]", "projections/totals.yaml"),
         ("payload.amount < 100", "payload.people == 'many'", "access/clerk.yaml"),
         ("row.sum > 0", "row.late > 0", "access/clerk.yaml"),

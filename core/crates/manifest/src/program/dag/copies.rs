@@ -1,4 +1,5 @@
-//! Which inputs a program may copy into its output. A value counts as copied if an expression of the output reads it.
+//! Which inputs a program may copy into its output. A value counts as copied if an expression of the output reads it
+//! outside a condition.
 
 use super::DagProgram;
 use crate::program::Reads;
@@ -89,7 +90,7 @@ impl DagProgram {
 
         let mut reads = Reads::default();
         for expr in expressions.iter().copied().chain(steps.iter().map(|step| &self.steps[*step].expr)) {
-            reads.add_output(expr);
+            reads.add_sources(expr);
         }
         reads
     }
