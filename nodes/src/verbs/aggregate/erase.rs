@@ -18,8 +18,9 @@ use std::time::{Duration, Instant};
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// Places that may contain data of an aggregate after its erasure.
-const REMAINING_DATA: [&str; 6] = [
+const REMAINING_DATA: [&str; 7] = [
     "views and aggregates that have copied it: `cloudlysis validate` names those of personal fields",
+    "sagas with a truncated history, if its events are only in the gap of that history",
     "backups: after a restore, repeat this command",
     "free space in the files of nodes, until their next start",
     "the Raft log of NATS servers, and the files of one that stopped during the deletion",

@@ -20,7 +20,7 @@
 
 use super::{Input, Output, Runner};
 use crate::saga::erase::{self, Source};
-use crate::saga::{Instance, compressed, keys};
+use crate::saga::{Instance, Sagas, compressed, keys};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_machine::cx::Cx;
@@ -123,7 +123,6 @@ struct Pass {
     began_at: Mono,
     /// The keys of the pending rows at its beginning.
     aggregates: BTreeSet<Vec<u8>>,
-    kinds: BTreeSet<Name>,
     /// The key prefixes of the instances that it has not read yet, one for each tenant.
     unread: BTreeSet<Vec<u8>>,
     stage: Stage,
@@ -200,7 +199,6 @@ impl Pass {
         Self {
             began_at: now.mono,
             aggregates: BTreeSet::new(),
-            kinds: BTreeSet::new(),
             unread: BTreeSet::new(),
             stage: Stage::Holders,
             after: Vec::new(),
@@ -208,10 +206,9 @@ impl Pass {
     }
 
     /// Makes it search for the aggregate with this pending row too.
-    fn add(&mut self, key: &[u8], tenant: &TenantId, kind: Name) {
+    fn add(&mut self, key: &[u8], tenant: &TenantId) {
         self.aggregates.insert(key.to_vec());
         self.unread.insert([compose("saga", &[tenant.as_str()]), vec![b':']].concat());
-        self.kinds.insert(kind);
         self.stage = Stage::DeadLetters;
     }
 
@@ -230,7 +227,7 @@ impl Pass {
     }
 
     /// Reads the next instances. Returns whether there may be more.
-    fn search_instances<I, O>(&mut self, cx: &mut Cx<'_, I, O>) -> Result<bool, Halt> {
+    fn search_instances<I, O>(&mut self, sagas: &Sagas, cx: &mut Cx<'_, I, O>) -> Result<bool, Halt> {
         let Some(prefix) = self.unread.first() else { return Ok(false) };
         let rows = rows_after(cx.txn(), Table::Saga, prefix, &self.after, ROWS_MAX)?;
         if rows.is_empty() {
@@ -242,7 +239,7 @@ impl Pass {
             let Some(instance) = keys::parse_saga(key) else { continue };
             let (tenant, saga, correlation) = &instance;
             let sources =
-                erase::sources((tenant, saga, correlation), &Instance::decode(row)?, &self.kinds, cx.txn())?;
+                erase::sources((tenant, saga, correlation), &Instance::decode(row)?, sagas, cx.txn())?;
             self.add_holder(&instance, &sources, cx);
         }
         Ok(!self.unread.is_empty())
@@ -256,7 +253,7 @@ impl Runner {
 
         let has_more = match pass.stage {
             Stage::DeadLetters | Stage::DeadLettersAgain => self.search_dead_letters(now, &mut pass, cx)?,
-            Stage::Instances => pass.search_instances(cx)?,
+            Stage::Instances => pass.search_instances(&self.sagas, cx)?,
             Stage::Holders => self.erase_holders(now, &mut pass, cx)?,
         };
         if !has_more {
@@ -283,10 +280,9 @@ impl Runner {
 
         let mut pass = Pass::begin(now);
         for (key, _) in &pending {
-            if let Some((tenant, kind, _)) =
-                parse_named(PENDING, key).filter(|(tenant, ..)| !is_deferred(tenant))
+            if let Some((tenant, ..)) = parse_named(PENDING, key).filter(|(tenant, ..)| !is_deferred(tenant))
             {
-                pass.add(key, &tenant, kind);
+                pass.add(key, &tenant);
             }
         }
 

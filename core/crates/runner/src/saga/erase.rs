@@ -3,8 +3,8 @@
 //! A finished instance keeps its row, so that it still ignores repeated events. It loses its state, its history and the
 //! items of its steps.
 //!
-//! Limit: a truncated history does not show all events. Then the first event counts, and an aggregate with the id of the
-//! instance.
+//! Limit: a truncated history does not show all events. Then the first event counts too, and the aggregate with the id of the
+//! instance, if the saga correlates its type by that id.
 
 use super::compressed::InlineHistory;
 use super::history::{self, Extent, Received};
@@ -58,11 +58,11 @@ pub(crate) fn is_event_of(row: &[u8], is_wanted: impl Fn(&Source) -> bool) -> bo
     aggregate_of(&happened.trigger, &happened.event).is_some_and(|source| is_wanted(&source))
 }
 
-/// The aggregates whose events an instance has received, or may have received. `kinds` are the types that matter.
+/// The aggregates whose events an instance has received, or may have received.
 pub(crate) fn sources(
     key: Key<'_>,
     instance: &Instance,
-    kinds: &BTreeSet<Name>,
+    sagas: &Sagas,
     txn: &dyn ReadTxn,
 ) -> Result<BTreeSet<Source>, Halt> {
     let (tenant, saga, correlation) = key;
@@ -76,7 +76,10 @@ pub(crate) fn sources(
     }
     if history.truncated && !instance.state.is_null() {
         sources.extend(instance.first_source());
-        sources.extend(kinds.iter().map(|kind| (kind.clone(), correlation.clone())));
+        for definition in sagas.in_use().filter(|definition| definition.name == *saga) {
+            let by_id = definition.aggregates().into_iter().filter(|kind| definition.correlates_by_id(kind));
+            sources.extend(by_id.map(|kind| (kind, correlation.clone())));
+        }
     }
 
     if instance.paused.is_some() {

@@ -198,6 +198,25 @@ fn data_that_a_replay_brings_back_is_removed_again() {
 }
 
 #[test]
+fn a_long_instance_with_the_id_of_an_unrelated_aggregate_keeps_its_data() {
+    let saga = "
+saga: odd
+correlate: { order.order_placed: \"'o-1'\" }
+starts_on: [order.order_placed]
+on_event: { order.order_placed: { set: { email: = event.payload.email }, complete: event.payload.qty == 30 } }
+";
+    // A few large events truncate the history.
+    let mut world = World::with_odd_saga(saga);
+    (2..12).for_each(|n| world.place_with(&format!("o-{n}"), &"x".repeat(200_000), SHORT));
+    world.place_with("o-12", "ben@example.com", LONG);
+
+    world.store_erasure("o-1");
+    world.live(5_000);
+    let instance = world.instance("odd", "acme", "o-1").expect("an instance");
+    assert_eq!((instance.status, &instance.state["email"]), (Status::Completed, &json!("ben@example.com")));
+}
+
+#[test]
 fn the_instances_of_other_tenants_add_no_steps() {
     let steps_beside = |others: u64| {
         let mut world = World::with_odd_saga(NOTE);
