@@ -2,7 +2,7 @@
 
 use super::rebuilt::replaced;
 use super::replay::Options;
-use super::{Config, Source, Status, World, config, order_events, shop_with, tenant};
+use super::{Config, Dispatch, Mode, Source, Status, World, config, order_events, shop_with, tenant};
 use crate::runner::compression::expand_row;
 use crate::runner::erased_aggregates::remains;
 use cloudlysis_delivery::effect::LedgerRow;
@@ -321,36 +321,41 @@ fn a_rebuilt_instance_that_may_lack_erased_events_waits_for_an_operator() {
 }
 
 #[test]
-fn a_waiting_message_of_an_incomplete_instance_becomes_its_dead_letter() {
+fn a_waiting_signal_of_an_incomplete_instance_becomes_its_dead_letter() {
     let saga = "
 saga: timed
 correlate: { order.order_placed: event.aggregate_id, order.order_confirmed: \"'o-1'\" }
 starts_on: [order.order_placed]
 on_event:
-  order.order_placed: { timers: [{ name: deadline, after: 1h }] }
-  order.order_confirmed: { work: [{ name: confirm, command: { aggregate: order, id: o-1, name: confirm } }] }
-  confirm.accepted: { complete: true }
-  deadline.fired: { complete: true }
+  order.order_placed:
+    set: { approved: false }
+    work: [{ name: pay, effect: { name: charge_card, payload: { order: o-1, cents: 1, card: valid } } }]
+  order.order_confirmed: { set: { approved: true } }
+  signal.approve: { set: { approved: true } }
+  pay.succeeded: { complete: true }
 ";
     let mut sagas = shop_with(&[("sagas/timed.yaml", saga)]).sagas;
     sagas.retain(|name, _| name.as_str() == "timed");
-    let config = Config { sagas, ..config() };
+    let config = Config { sagas, mode: Mode::Combined(Dispatch::Broker), ..config() };
 
-    // The stream does not show the command of the event, so the event waits in the rebuild.
+    // The signal comes during the call, so in the rebuild it waits until the result shows their order.
     let mut first = World::new(config.clone());
     first.run();
-    first.services.aggregates_are_down = true;
+    first.services.services_are_down = true;
     first.store_event("o-1", 1, "order_placed");
-    first.store_event("o-2", 1, "order_confirmed");
-    first.live(1_000);
-    first.store_erasure("o-3");
+    first.live(2_000);
+    first.store_approval("timed", "o-1");
+    first.live(2_000);
+    first.services.services_are_down = false;
+    first.live(60_000);
+    first.store_erasure("o-2");
 
     let mut world = replaced(first, config);
-    world.services.aggregates_are_down = false;
     world.live(8_000);
     assert!(format!("{:?}", world.only_blocked_key()).contains("events_erased"));
 
     world.replay_all();
     world.live(8_000);
-    assert_eq!(world.services.log_of("acme/o-1"), ["confirm"]);
+    let instance = world.instance("timed", "acme", "o-1").expect("an instance");
+    assert_eq!((instance.status, &instance.state["approved"]), (Status::Completed, &json!(true)));
 }
