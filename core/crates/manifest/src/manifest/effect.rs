@@ -367,6 +367,11 @@ fn read_retry(node: Option<&Node>, reader: &mut Reader<'_>) -> Option<Retry> {
     let backoff_ms_max = backoff_max.map_or(Some(default.backoff_ms_max.max(backoff_ms)), |node| {
         reader.integer(node, backoff_ms, 86_400_000)
     })?;
+
+    if let Some(total) = total.filter(|_| backoff_max.is_some() && total_ms_max < backoff_ms_max) {
+        let message = "`total_ms_max` is less than `backoff_ms_max`".to_owned();
+        reader.warning(total.span, message, Some("both are in milliseconds".to_owned()));
+    }
     Some(Retry { attempts_max, total_ms_max, backoff_ms, backoff_ms_max })
 }
 

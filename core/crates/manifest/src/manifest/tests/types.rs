@@ -279,6 +279,11 @@ fn usual_mistakes_are_found_in_their_file() {
             "sagas/collect.yaml",
         ),
         ("effect: pay\n", "effect: pay\ntimeout_ms: 30\n", "effects/pay.yaml"),
+        (
+            "effect: pay\n",
+            "effect: pay\nretry: { total_ms_max: 3600, backoff_ms_max: 60000 }\n",
+            "effects/pay.yaml",
+        ),
         ("[sum]", "[sum.net]", "projections/totals.yaml"),
         ("payload.amount < 100", "payload.people == 'many'", "access/clerk.yaml"),
         ("row.sum > 0", "row.late > 0", "access/clerk.yaml"),
