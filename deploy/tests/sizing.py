@@ -19,10 +19,11 @@ import subprocess
 import sys
 import tempfile
 import time
+import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from project import ROOT, eventually, require, run
 
@@ -33,6 +34,7 @@ STREAMS = ["AGGREGATE_EVENTS", "WORKFLOW_COMMANDS", "WORKFLOW_EVENTS"]
 # `growth` compares with a shop of this many orders. No figure may grow by more than the factor.
 SAMPLE, GROWTH_MAX = 10_000, 1.5
 PAGE_BYTES = 4096
+ATTEMPTS_MAX = 120
 
 
 class Process:
@@ -69,10 +71,18 @@ class Process:
         return int(run("du", "-sB1", self.folder / part).split()[0])
 
 
-def request(connection, path, body=None):
-    connection.request("POST" if body else "GET", path, body and json.dumps(body), {"x-tenant-id": "acme"})
-    answer = connection.getresponse()
-    text = answer.read()
+def request(connection: http.client.HTTPConnection, path: str, body: dict[str, Any] | None = None) -> Any:
+    """Repeats the request after 503 and 504, as every client must."""
+    headers = {"x-tenant-id": "acme", "idempotency-key": str(uuid.uuid4())}
+    for _ in range(ATTEMPTS_MAX):
+        connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
+        answer = connection.getresponse()
+        text = answer.read()
+        if answer.status not in (503, 504):
+            break
+        print(f"{path} is repeated: {json.loads(text)['detail']}", file=sys.stderr)
+        time.sleep(1)
+
     require(answer.status < 300, text)
     return json.loads(text)
 
