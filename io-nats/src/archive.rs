@@ -8,7 +8,7 @@
 //! An archive has no consumers: nodes create them again from their checkpoints.
 
 use crate::client::{ApiAnswer, JetStreamClient};
-use async_nats::{Request, StatusCode};
+use async_nats::{Request, RequestError, RequestErrorKind, StatusCode};
 use bytes::Bytes;
 use cloudlysis_core::wire::jetstream::{ApiError, err_code};
 use cloudlysis_core::wire::restores::{self, RESTORES_METADATA};
@@ -23,6 +23,9 @@ const CHUNK_BYTES: u64 = 128 << 10;
 const CHUNK_WITHIN: Duration = Duration::from_secs(60);
 /// The server may unpack the whole archive before it answers.
 const RESULT_WITHIN: Duration = Duration::from_secs(6 * 3_600);
+/// How often a chunk is sent again if nobody subscribes to its subject, and the pause before that.
+const RESENDS_MAX: u32 = 100;
+const RESEND_PAUSE: Duration = Duration::from_millis(50);
 
 /// What the server says about an archive. It needs the same to restore it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -194,14 +197,18 @@ pub async fn restore(
     loop {
         let mut chunk = Vec::new();
         let is_last = archive.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? == 0;
-        let request = Request::new().payload(chunk.into());
-        let request = request.timeout(Some(if is_last { RESULT_WITHIN } else { CHUNK_WITHIN }));
+        let chunk = Bytes::from(chunk);
+        let send = || {
+            let timeout = if is_last { RESULT_WITHIN } else { CHUNK_WITHIN };
+            let request = Request::new().payload(chunk.clone()).timeout(Some(timeout));
+            broker.connection().client().send_request(deliver_subject.clone(), request)
+        };
 
         // The reply is lost with the connection. Without watching it, the last request would wait for hours.
         let mut changes = broker.connection().changes();
         changes.mark_unchanged();
         let reply = tokio::select! {
-            reply = broker.connection().client().send_request(deliver_subject.clone(), request) => reply.ok(),
+            reply = send_until_received(send) => reply.ok(),
             _ = changes.changed() => None,
         };
         let reply = reply.ok_or(ArchiveError::NoAnswer)?.payload;
@@ -214,6 +221,43 @@ pub async fn restore(
             Ok(_) | Err(_) => {
                 return Err(ArchiveError::Refused(String::from_utf8_lossy(&reply).into_owned()));
             }
+        }
+    }
+}
+
+/// Repeats a request that nobody has received. In a cluster, the subject for the chunks can reach the client before its own
+/// server knows of the subscription.
+async fn send_until_received<T, F>(send: impl Fn() -> F) -> Result<T, RequestError>
+where
+    F: Future<Output = Result<T, RequestError>>,
+{
+    for _ in 0..RESENDS_MAX {
+        match send().await {
+            Err(error) if error.kind() == RequestErrorKind::NoResponders => {
+                tokio::time::sleep(RESEND_PAUSE).await
+            }
+            result => return result,
+        }
+    }
+    send().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[tokio::test]
+    async fn only_a_chunk_that_nobody_has_received_is_sent_again() {
+        for (failure, expected) in
+            [(RequestErrorKind::NoResponders, Some(3)), (RequestErrorKind::TimedOut, None)]
+        {
+            let attempts = Cell::new(0);
+            let send = || {
+                attempts.update(|attempts| attempts + 1);
+                std::future::ready(if attempts.get() < 3 { Err(failure.into()) } else { Ok(attempts.get()) })
+            };
+            assert_eq!(send_until_received(send).await.ok(), expected);
         }
     }
 }
