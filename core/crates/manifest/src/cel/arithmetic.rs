@@ -99,14 +99,20 @@ fn meaning_beside<'a>(
 }
 
 fn join_strings<'a>(joins: bool, left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<Value<'a>> {
-    let is_ambiguous = !joins && (may_be_sum(left, right) || may_be_sum_of_times(left, right, meter)?);
-    if is_ambiguous || is_time_and_duration(left, right, meter)? {
-        return Err(Fault::of_type(format!(
+    let ambiguity = || {
+        format!(
             "{} + {} may be a sum or a longer string: convert both with `decimal(x)`, `timestamp(x)` or `duration(x)`, \
              or write `string(a) + b`",
             quoted(left),
             quoted(right)
-        )));
+        )
+    };
+    if !joins && (may_be_sum(left, right) || may_be_sum_of_times(left, right, meter)?) {
+        return Err(Fault::of_type(ambiguity()));
+    }
+    // This depends only on what the strings spell, so no type shows it.
+    if is_time_and_duration(left, right, meter)? {
+        return Err(Fault::of_value(ambiguity()));
     }
 
     meter.create(left.len() + right.len())?;

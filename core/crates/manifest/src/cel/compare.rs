@@ -239,7 +239,7 @@ fn string_order(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome
     check_is_comparable(right, left, meter)?;
 
     // The tests for other readings take longer than the comparison.
-    meter.charge(3)?;
+    meter.charge(6)?;
     meter.read(left.len().min(right.len()))?;
     let as_strings = (**left).cmp(&**right);
     let (by_value, kind) = match left.durations_with(right, meter)? {
