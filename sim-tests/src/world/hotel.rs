@@ -4,7 +4,7 @@ use super::clients::{Step, command};
 use super::{MS, World};
 use crate::hotel::{GUEST, Guest};
 use crate::node_id::NodeId;
-use cloudlysis_core::aggregate::{Aggregate, Input, erasures_applied};
+use cloudlysis_core::aggregate::{Aggregate, AggregateKey, Input, erasures_applied};
 use cloudlysis_core::wire::envelope::Command;
 use serde_json::json;
 
@@ -48,12 +48,17 @@ impl World {
                     self.step_later(after_ms * MS, Step::Guest { guest, request: Request::Forget });
                 }
             }
+            // Real nodes announce an erasure after its events are deleted. Here they stay in the stream, so this command may
+            // have made a node read them again.
+            Request::Complain if self.clients.erased.contains(&key) => self.announce_later(key),
             Request::Complain => {}
-            Request::Forget => {
-                self.clients.erased.push(key);
-                self.step_later(ANNOUNCE_NS, Step::AnnounceErasures);
-            }
+            Request::Forget => self.announce_later(key),
         }
+    }
+
+    fn announce_later(&mut self, erased: AggregateKey) {
+        self.clients.erased.push(erased);
+        self.step_later(ANNOUNCE_NS, Step::AnnounceErasures);
     }
 
     /// Gives each aggregate node the next erasure that its store has not applied, until all have the last one.
