@@ -102,6 +102,13 @@ pub(crate) async fn a_signal_from_a_client_is_applied_once(world: World) {
     assert_eq!((conditional.status, conditional.problem()), (400, "invalid_precondition"));
     let without_body = shop.post_as("acme", "/v1/signal/alarm//stop?id=o-3", String::new()).await;
     assert_eq!(without_body.expect("a response").status, 202);
+
+    // The runner may not have the event that starts the instance yet.
+    for order in (10..16).map(|number| format!("o-{number}")) {
+        shop.accepted(&Command::place("acme", &order)).await;
+        let answer = stop(&shop, &order, "at-once", "me").await;
+        assert_ne!(answer.status, 404, "{answer:?}");
+    }
 }
 
 /// The instance starts with the last event of a backlog, which the runner reads after an outage, or after the loss of its disk.

@@ -115,6 +115,12 @@ impl PersonalField<'_> {
             || program.may_set(copied.part.unwrap_or(self.name))
     }
 
+    /// Whether the program of a view for `erased` takes the copy from the old row into the new one.
+    fn is_copied_again_by(&self, program: &DagProgram, copied: &Copied<'_>) -> bool {
+        let path = ["view", copied.part.unwrap_or(self.name)];
+        program.copies().iter().any(|again| again.section != "delete" && again.names(&path))
+    }
+
     fn warn(&self, span: Span, keeper: &str, help: String, reader: &mut Reader<'_>) {
         let Self { aggregate: AggregateDef { name: kind, .. }, name, .. } = self;
         let message = format!("{keeper} would keep the personal field `{name}` after a `{kind}` is erased");
@@ -140,6 +146,7 @@ impl PersonalField<'_> {
             let is_kept = |copied: &&Copied<'_>| {
                 let removes = |erased: &ProjectionSource| {
                     self.is_removed_by(&erased.project, &["delete", "view"], copied)
+                        && !self.is_copied_again_by(&erased.project, copied)
                 };
                 copied.section != "delete" && !(can_be_found && on_erased.is_some_and(removes))
             };

@@ -2,7 +2,11 @@
 //!
 //! ```text
 //! check of the retention ─► the index of finished rows, from the cursor on ─► each instance is compressed ─► cursor
+//! end of a turn ─► the instances that came to rest in earlier turns ─► each instance is compressed
 //! ```
+//!
+//! The first way finds every instance. The second one is a shortcut for a busy runner: the store need not write most
+//! uncompressed rows to its pages. It takes instances that expect no more responses, and a restart forgets them.
 //!
 //! The rows of earlier releases are in the same index, so they are converted in the same way. An instance, its history and
 //! the cursor change in one commit. If the clock is set back, the instances of some seconds stay as they are.
@@ -14,11 +18,13 @@
 //!
 //! - INV-KEEP-2: compression changes neither an instance nor its history.
 //!
-//! Limits: `INSTANCES_MAX` instances, `BYTES_MAX` and `REWRITTEN_MAX` entries in one step.
+//! Limits: one step reads about `ENTRIES_MAX` entries, compresses `INSTANCES_MAX` instances or `BYTES_MAX`, and writes
+//! `REWRITTEN_MAX` entries again.
 
 use super::registry::marks;
 use super::retention::CHECK_MS_MIN;
 use super::{Input, Output, Runner};
+use crate::saga::compressed::AtRest;
 use crate::saga::long_lists::with_long_lists;
 use crate::saga::{Instance, keys};
 use cloudlysis_delivery::effect::LedgerRow;
@@ -37,7 +43,10 @@ const CURSOR: &[u8] = b"compressed_until";
 const REWRITE_CURSOR: &[u8] = b"rewritten_until";
 /// The time between the end of an instance and its compression, in milliseconds. Its last responses usually arrive in it.
 pub(super) const DELAY_MS: u64 = 100;
+/// The shortcut waits for this many instances. So it seldom causes a commit in a quiet runner.
+const AT_REST_MIN: usize = 8;
 const INSTANCES_MAX: usize = 256;
+const ENTRIES_MAX: usize = 1_024;
 const REWRITTEN_MAX: usize = 256;
 const BYTES_MAX: usize = 4 << 20;
 
@@ -47,23 +56,28 @@ impl Runner {
         let until = Wall::from_ms(now.wall.as_ms().saturating_sub(DELAY_MS));
         let cursor = cx.txn().get(Table::Meta, CURSOR)?.and_then(parse_position).map(Wall::from_ms);
         let from = cursor.unwrap_or(Wall::from_ms(0));
-        let due = uncompressed(cx.txn(), from, until)?;
+        let finished = finished_between(cx.txn(), from, until)?;
 
+        let mut instances = 0;
         let mut bytes = 0;
         let mut next = until;
-        for (nth, (ended_at, key)) in due.iter().enumerate() {
-            // A step ends only where the cursor can move: large instances stay uncompressed, and would be read for ever.
-            if nth == INSTANCES_MAX || (bytes > BYTES_MAX && *ended_at > from) {
+        for (nth, (ended_at, key)) in finished.iter().enumerate() {
+            // A step ends only where the cursor can move, unless it has made progress: some instances stay uncompressed, and
+            // would be read for ever.
+            if instances == INSTANCES_MAX || (*ended_at > from && (nth >= ENTRIES_MAX || bytes > BYTES_MAX)) {
                 next = *ended_at;
                 self.retention.schedule_check(now, CHECK_MS_MIN);
                 break;
             }
-            bytes += self.sagas.compress(key, cx)?;
-            cx.mark(marks::INSTANCE_COMPRESSED);
+
+            if let Some(read) = self.compress_instance(key, cx)? {
+                instances += 1;
+                bytes += read;
+            }
         }
 
         let was_clock_set_back = from > until;
-        if !due.is_empty() || was_clock_set_back {
+        if !finished.is_empty() || was_clock_set_back {
             cx.put(Table::Meta, CURSOR, &position(next.as_ms()));
         }
 
@@ -71,6 +85,45 @@ impl Runner {
             self.retention.schedule_check(now, CHECK_MS_MIN);
         }
         Ok(())
+    }
+
+    /// Compresses the instances that came to rest in earlier turns. The callers of those turns have not waited for it.
+    pub(super) fn compress_at_rest(&mut self, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        let earlier =
+            if self.at_rest.len() >= AT_REST_MIN { std::mem::take(&mut self.at_rest) } else { AtRest::new() };
+        self.at_rest.append(&mut self.sagas.take_at_rest());
+
+        let mut bytes = 0;
+        for (ended_at, key) in earlier {
+            if bytes > BYTES_MAX {
+                break;
+            }
+
+            // The instance may have been restarted or removed since.
+            let index = retention::finished(FinishedKind::Instance, ended_at, &key);
+            if cx.txn().get(Table::Ended, &index)?.is_some() {
+                bytes += self.compress_instance(&key, cx)?.unwrap_or(0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the size of the rows that it has read, or `None` if there was nothing to do.
+    fn compress_instance(
+        &mut self,
+        key: &[u8],
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Option<usize>, Halt> {
+        let row = cx.txn().get(Table::Saga, key)?.filter(|row| row.first() != Some(&COMPRESSED));
+        let Some(row) = row else { return Ok(None) };
+
+        // An instance with a long list is compressed when that list ends.
+        if with_long_lists(cx.txn(), key)?.is_some() {
+            return Ok(None);
+        }
+
+        cx.mark(marks::INSTANCE_COMPRESSED);
+        self.sagas.compress(key, row, cx).map(Some)
     }
 }
 
@@ -103,23 +156,23 @@ fn rewrite_old_rows(cx: &mut Cx<'_, Input, Output>) -> Result<bool, Halt> {
     Ok(!next.is_empty())
 }
 
-/// The uncompressed instances that finished in this period, each with its end and its key. At most one more than a step takes.
-fn uncompressed(txn: &dyn ReadTxn, from: Wall, until: Wall) -> Result<Vec<(Wall, Vec<u8>)>, Halt> {
+/// The instances that finished in this period, each with its end and its key. It ends with the first one that a step leaves.
+fn finished_between(txn: &dyn ReadTxn, from: Wall, until: Wall) -> Result<Vec<(Wall, Vec<u8>)>, Halt> {
     let mut found = Vec::new();
-    try_scan(txn, Table::Ended, &retention::finished(FinishedKind::Instance, from, b""), &mut |index, _| {
+    txn.scan(Table::Ended, &retention::finished(FinishedKind::Instance, from, b""), &mut |index, _| {
         let Some((FinishedKind::Instance, ended_at, key)) = retention::parse_finished(index) else {
-            return Ok(ControlFlow::Break(()));
+            return ControlFlow::Break(());
         };
-        if ended_at >= until || found.len() > INSTANCES_MAX {
-            return Ok(ControlFlow::Break(()));
+        if ended_at >= until {
+            return ControlFlow::Break(());
         }
 
-        // An instance with a long list is compressed when that list ends.
-        let is_uncompressed = txn.get(Table::Saga, key)?.is_some_and(|row| row.first() != Some(&COMPRESSED));
-        if is_uncompressed && with_long_lists(txn, key)?.is_none() {
-            found.push((ended_at, key.to_vec()));
+        found.push((ended_at, key.to_vec()));
+        if found.len() > ENTRIES_MAX && ended_at > from {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
         }
-        Ok(ControlFlow::Continue(()))
     })?;
     Ok(found)
 }

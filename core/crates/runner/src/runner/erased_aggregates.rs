@@ -208,7 +208,7 @@ impl Pass {
     /// Makes it search for the aggregate with this pending row too.
     fn add(&mut self, key: &[u8], tenant: &TenantId) {
         self.aggregates.insert(key.to_vec());
-        self.unread.insert([compose("saga", &[tenant.as_str()]), vec![b':']].concat());
+        self.unread.insert(keys::sagas_of_tenant(tenant));
         self.stage = Stage::DeadLetters;
     }
 

@@ -69,6 +69,7 @@ pub use occurrence::OccurrenceEnded;
 pub use source::{Mode, Source};
 
 use crate::recurring::{self, Recurring};
+use crate::saga::compressed::AtRest;
 use crate::saga::{
     CompensationStep, Finished, IgnoredStart, Incoming, OutOfOrder, SagaConfig, Sagas, TimerChange,
 };
@@ -269,6 +270,8 @@ pub struct Runner {
     dead_letters: DeadLetters,
     fairness: Fairness,
     retention: Retention,
+    /// The instances of earlier turns that can be compressed at once. Lost on purpose.
+    at_rest: AtRest,
     recovery: Recovery,
     old_signals: OldSignals,
     erasures: Erasures,
@@ -337,6 +340,7 @@ impl Machine for Runner {
             dead_letters: DeadLetters::recover(config.dead_letters_max, config.faults, txn)?,
             fairness: Fairness::recover(config.fairness, config.faults, txn)?,
             retention: Self::recover_retention(txn)?,
+            at_rest: AtRest::new(),
             recovery: Recovery::recover(txn)?,
             old_signals: OldSignals::recover(txn)?,
             erasures: Erasures::recover(txn)?,
@@ -365,6 +369,10 @@ impl Machine for Runner {
 
     fn was_blocked(&mut self, ms: u64) {
         self.effects.was_blocked(ms);
+    }
+
+    fn finish_turn(&mut self, _: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        self.compress_at_rest(cx)
     }
 
     fn released(&mut self) {

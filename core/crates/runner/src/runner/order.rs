@@ -40,7 +40,7 @@ pub(super) const APPLIED_AT_ONCE_MAX: u32 = 512;
 
 /// A stream with messages for sagas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stream {
+pub(super) enum Stream {
     Events,
     Results,
 }
@@ -255,11 +255,7 @@ impl Runner {
         self.consumers.get(&stream.source()).is_some_and(|consumer| consumer.is_next(&timed.delivery))
     }
 
-    pub(super) fn has_unread_events(&self) -> bool {
-        self.has_backlog(Stream::Events)
-    }
-
-    fn has_backlog(&self, stream: Stream) -> bool {
+    pub(super) fn has_backlog(&self, stream: Stream) -> bool {
         let Some(consumer) = self.consumers.get(&stream.source()) else { return false };
         consumer.status() != ConsumerStatus::Bound
             || consumer.pending() > 0

@@ -1,5 +1,6 @@
 //! Queries about a runner: its parts, whether it is ready, and what remains during a drain.
 
+use super::order::Stream;
 use super::{Runner, Source};
 use crate::recurring::Recurring;
 use crate::schedule::Timers;
@@ -76,7 +77,7 @@ impl Runner {
     /// The tenants whose instances may lack stored events: in a recovery, after an outage, or while messages are deferred.
     #[must_use]
     pub fn tenants_behind(&self) -> Tenants {
-        if self.reads_past_events() || self.has_unread_events() {
+        if self.reads_past_events() || self.has_backlog(Stream::Events) {
             return Tenants::All;
         }
         self.fairness.flows().map(|flow| flow.tenant.clone()).collect()

@@ -29,6 +29,8 @@ pub(super) struct InstanceCache {
     old: BTreeMap<Vec<u8>, Box<Instance>>,
     /// One instance of any size.
     last: Option<(Vec<u8>, Instance)>,
+    /// The key of an instance that the current step has not found.
+    missing: Option<Vec<u8>>,
 }
 
 impl InstanceCache {
@@ -63,6 +65,11 @@ impl InstanceCache {
         self.last = Some((key, instance));
     }
 
+    /// Spares the next [`Sagas::load`] the search for an instance that does not exist. `None` ends that.
+    pub(super) fn set_missing(&mut self, key: Option<Vec<u8>>) {
+        self.missing = key;
+    }
+
     pub(super) fn get(&self, key: &[u8]) -> Option<&Instance> {
         let last = self.last.as_ref().filter(|(last, _)| last == key).map(|(_, instance)| instance);
         last.or_else(|| self.young.get(key).or_else(|| self.old.get(key)).map(Box::as_ref))
@@ -90,6 +97,9 @@ impl Sagas {
 
     /// Takes an instance from the cache, or reads its row. The caller writes it back.
     pub(super) fn load(&mut self, key: &[u8], txn: &dyn ReadTxn) -> Result<Option<Instance>, Halt> {
+        if self.cache.missing.take().is_some_and(|missing| missing == key) {
+            return Ok(None);
+        }
         if let Some(instance) = self.cache.take(key) {
             return Ok(Some(instance));
         }

@@ -13,7 +13,7 @@
 //!
 //! Limit: an instance with more than [`CONTENT_BYTES_MAX`] is not compressed.
 
-use super::instance::Instance;
+use super::instance::{Instance, WorkState};
 use super::keys;
 use super::long_lists::with_long_lists;
 use super::transition::Sagas;
@@ -21,16 +21,21 @@ use crate::saga::registry::faults;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{COMPRESSED, ReadTxn, Table, VALUE_BYTES_MAX, WriteBatch, scan_prefix};
+use cloudlysis_machine::time::Wall;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::ops::ControlFlow;
 use zstd::bulk::{Compressor, Decompressor};
 
 const DICTIONARY: &[u8] = include_bytes!("compressed.dictionary");
 const TABLES: &[u8] = include_bytes!("compressed.tables");
 const LEVEL: i32 = 1;
+const USUAL_HISTORY_BYTES: usize = 2 << 10;
 /// It leaves room for content that cannot be compressed, and for later changes of the instance.
 const CONTENT_BYTES_MAX: usize = VALUE_BYTES_MAX / 4 * 3;
+/// The most instances that come to rest in one turn and are remembered. The others are compressed later.
+const AT_REST_MAX: usize = 1_024;
 
 // Loading the dictionary takes longer than compressing a row. The results do not depend on earlier rows.
 thread_local! {
@@ -91,28 +96,46 @@ pub(super) fn decompress(row: &[u8]) -> Result<Option<(Vec<u8>, InlineHistory)>,
     Ok(Some((instance, InlineHistory(history))))
 }
 
+/// The instances that have finished, and expect no more responses. Each has the time of its end, and its key.
+pub(crate) type AtRest = Vec<(Wall, Vec<u8>)>;
+
 impl Sagas {
+    /// Remembers an instance whose row was written, if it can be compressed at once.
+    pub(super) fn note_if_at_rest(&mut self, key: &[u8], instance: &Instance) {
+        let Some(ended_at) = instance.ended_at else { return };
+
+        let expects_response = instance.works.iter().any(|work| work.state == WorkState::InFlight);
+        if instance.status.is_final() && !expects_response && self.at_rest.len() < AT_REST_MAX {
+            self.at_rest.push((ended_at, key.to_vec()));
+        }
+    }
+
+    /// The instances that have come to rest since the last call.
+    pub(crate) fn take_at_rest(&mut self) -> AtRest {
+        std::mem::take(&mut self.at_rest)
+    }
+
     /// Moves the history of a finished instance into its row, and compresses it. Returns the size of the rows that it has
-    /// read, or zero if the row was compressed before.
+    /// read. `row` is its uncompressed row.
     ///
     /// # Errors
     /// When a table cannot be read.
-    pub fn compress<I, O>(&mut self, key: &[u8], cx: &mut Cx<'_, I, O>) -> Result<usize, Halt> {
-        let row = cx.txn().get(Table::Saga, key)?.filter(|row| row.first() != Some(&COMPRESSED));
-        let Some(row) = row else { return Ok(0) };
-
+    pub fn compress<I, O>(&mut self, key: &[u8], row: &[u8], cx: &mut Cx<'_, I, O>) -> Result<usize, Halt> {
         // A cached instance lacks the history that its row has from now on.
         self.cache.remove(key);
-        self.stage_compressed(key, row.to_vec(), cx)
+        self.stage_compressed(key, row, cx)
     }
 
-    /// Like [`compress`](Self::compress). `content` is the uncompressed row.
+    /// Like [`compress`](Self::compress), for an instance that is not cached.
     pub(super) fn stage_compressed<I, O>(
         &self,
         key: &[u8],
-        mut content: Vec<u8>,
+        row: &[u8],
         cx: &mut Cx<'_, I, O>,
     ) -> Result<usize, Halt> {
+        let mut content = Vec::with_capacity(row.len() + USUAL_HISTORY_BYTES);
+        content.extend(row);
+
         let mut positions = Vec::new();
         scan_prefix(
             cx.txn(),
@@ -122,7 +145,7 @@ impl Sagas {
                 let position = keys::position_in_history(entry_key);
                 // Injected fault: the first entry is lost.
                 if position > 0 || !self.config.faults.has(faults::SAGA_COMPRESSION_LOSES_ENTRY) {
-                    content.extend(format!("\n{position} ").as_bytes());
+                    write!(content, "\n{position} ").expect("writing to memory");
                     content.extend(entry);
                 }
                 positions.push(position);

@@ -13,6 +13,14 @@ pub fn saga(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
     compose("saga", &[tenant.as_str(), saga.as_str(), correlation.as_str()])
 }
 
+/// The common prefix of the instances of a tenant.
+#[must_use]
+pub fn sagas_of_tenant(tenant: &TenantId) -> Vec<u8> {
+    let mut key = compose("saga", &[tenant.as_str()]);
+    key.push(b':');
+    key
+}
+
 /// Reads the key of a saga instance back.
 #[must_use]
 pub fn parse_saga(key: &[u8]) -> Option<(TenantId, Name, EntityId)> {

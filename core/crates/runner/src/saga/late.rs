@@ -235,8 +235,13 @@ impl Sagas {
                 return Ok(ReactionOutcome::Poisoned(cause));
             }
             self.cache.hand_over(key, instance);
+        } else {
+            self.cache.set_missing(Some(key));
         }
-        self.dispatch(now, incoming, cx)
+
+        let outcome = self.dispatch(now, incoming, cx);
+        self.cache.set_missing(None);
+        outcome
     }
 
     /// Applies the first late message of the instance with this row, if it need not wait any more.

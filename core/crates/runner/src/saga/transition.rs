@@ -4,6 +4,7 @@
 
 use super::buffer::Incoming;
 use super::cache::InstanceCache;
+use super::compressed::AtRest;
 use super::definitions::{self, ByHash};
 use super::dropped::ByOperator;
 use super::erase::without_responses;
@@ -136,6 +137,8 @@ pub struct Sagas {
     pub(super) cache: InstanceCache,
     /// The rows of the instances whose late messages can be applied. The owner takes them after each step.
     pub(super) ready: BTreeSet<Vec<u8>>,
+    /// The instances that can be compressed at once. The owner takes them after each turn.
+    pub(super) at_rest: AtRest,
     /// The rows of the instances whose late messages wait for the old signals. The owner takes them after each step.
     pub(super) waiting_for_signals: BTreeSet<Vec<u8>>,
     /// Set by the owner: signals from before the loss of the store may still arrive.
@@ -208,6 +211,7 @@ impl Sagas {
             waiting_for_signals: BTreeSet::new(),
             awaits_old_signals: false,
             before: None,
+            at_rest: AtRest::new(),
             by_cause: 0,
         })
     }
@@ -342,6 +346,7 @@ impl Sagas {
         }
 
         self.note_if_ready(transition.key, &instance);
+        self.note_if_at_rest(transition.key, &instance);
         self.cache.insert(transition.key, instance, row.len());
         Ok(())
     }
@@ -415,7 +420,7 @@ impl Sagas {
 
     /// A finished instance does not react. It only records how the work item ended.
     fn record_after_end<I, O>(
-        &self,
+        &mut self,
         key: &[u8],
         mut instance: Instance,
         ended: &WorkEnded,
@@ -426,6 +431,7 @@ impl Sagas {
         let Some(item) = stored else {
             instance.end_work(ended);
             cx.put(Table::Saga, key, &instance.encode());
+            self.note_if_at_rest(key, &instance);
             return Ok(());
         };
 
@@ -443,7 +449,7 @@ impl Sagas {
         cx.put(Table::Saga, key, &row);
         // Compression skips instances with long lists, so it is done now.
         if instance.long_lists.is_empty() {
-            self.stage_compressed(key, row, cx)?;
+            self.stage_compressed(key, &row, cx)?;
         }
         Ok(())
     }

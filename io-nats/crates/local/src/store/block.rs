@@ -8,6 +8,7 @@
 //! Limit: a key and a value have at most 255 bytes each.
 
 use heed::{Error, MdbError};
+use std::cmp::Ordering;
 
 /// A page of 4 KiB, less its header.
 pub(super) const BYTES_MAX: usize = 4096 - 16;
@@ -69,10 +70,13 @@ pub(super) fn find<'b>(mut block: &'b [u8], key: &[u8]) -> Result<Option<&'b [u8
         }
 
         if row.shared == matched {
-            if row.rest_of_key == &key[matched..] {
-                return Ok(Some(row.value));
+            let shared = shared_bytes(row.rest_of_key, &key[matched..]);
+            matched += shared;
+            match row.rest_of_key.get(shared).cmp(&key.get(matched)) {
+                Ordering::Less => {}
+                Ordering::Equal => return Ok(Some(row.value)),
+                Ordering::Greater => break,
             }
-            matched += shared_bytes(row.rest_of_key, &key[matched..]);
         }
     }
     Ok(None)

@@ -76,11 +76,7 @@ impl Sagas {
         let now = Clock::default().now().wall;
 
         // A refusal is returned only below, because the search for an earlier attempt needs the event.
-        let mut checked = self.check_signal(&key, &signal, &payload, now);
-        if checked.is_err() {
-            checked =
-                self.catch_up(&key).await.and_then(|()| self.check_signal(&key, &signal, &payload, now));
-        }
+        let checked = self.check_signal(&key, &signal, &payload, now).await;
 
         let id = id_in_stream(&key, &signal_id);
         let Key { tenant, saga, correlation } = key;
@@ -113,7 +109,12 @@ impl Sagas {
     /// Waits until the runner has applied the stored events of the tenant.
     async fn catch_up(&self, key: &Key) -> Result<(), AdminError> {
         let mut behind = self.tenants_behind.clone();
-        let caught_up = behind.wait_for(|tenants| !tenants.has(&key.tenant));
+        let caught_up = async {
+            // The present value can be older than the event that starts the instance.
+            behind.mark_unchanged();
+            behind.changed().await?;
+            behind.wait_for(|tenants| !tenants.has(&key.tenant)).await.map(drop)
+        };
         if tokio::time::timeout(CATCH_UP_WAIT, caught_up).await.is_ok_and(|result| result.is_ok()) {
             return Ok(());
         }
@@ -125,13 +126,25 @@ impl Sagas {
     }
 
     /// Fails unless the instance exists and the signal would change it.
-    fn check_signal(&self, key: &Key, signal: &Name, payload: &Value, now: Wall) -> Result<(), AdminError> {
-        let (instance, definition) = self.find(key)?;
-        let definition = definition.as_deref();
-        match saga::check_signal(&key.tenant, &instance, definition, signal, payload, now, GAS_MAX_DEFAULT) {
-            Some(reason) => Err(signal_refusal(key, &reason)),
-            None => Ok(()),
+    async fn check_signal(
+        &self,
+        key: &Key,
+        signal: &Name,
+        payload: &Value,
+        now: Wall,
+    ) -> Result<(), AdminError> {
+        let check = || -> Result<_, AdminError> {
+            let (instance, definition) = self.find(key)?;
+            let definition = definition.as_deref();
+            Ok(saga::check_signal(&key.tenant, &instance, definition, signal, payload, now, GAS_MAX_DEFAULT))
+        };
+
+        let mut refusal = check();
+        if refusal.as_ref().map_or(true, |reason| reason.as_ref().is_some_and(depends_on_events)) {
+            self.catch_up(key).await?;
+            refusal = check();
         }
+        refusal?.map_or(Ok(()), |reason| Err(signal_refusal(key, &reason)))
     }
 
     /// Finds the signal that an earlier request with the same id has stored, and checks that it is the same signal.
@@ -212,6 +225,14 @@ fn read_payload(payload: &[u8]) -> Result<Value, AdminError> {
             .map_err(|error| AdminError::new(Kind::Invalid, "invalid_payload", error.to_string()))?;
     }
     fields::parsed("payload", serde_json::from_slice(payload))
+}
+
+/// Whether an event that the runner has not applied yet can remove this reason.
+const fn depends_on_events(reason: &SignalWithoutEffect) -> bool {
+    match reason {
+        SignalWithoutEffect::Finished { .. } | SignalWithoutEffect::NoChange { .. } => true,
+        SignalWithoutEffect::NoProgram { .. } | SignalWithoutEffect::InvalidPayload(_) => false,
+    }
 }
 
 /// The error for a signal that is not stored, because it would change nothing.

@@ -83,6 +83,10 @@ fn a_view_that_would_keep_a_personal_field_is_named() {
     }
     let clears = erased.replace("delete: true", "set: { to: null }");
     assert_eq!(view("event.tenant_id", "{ set: { to: = event.payload.email } }", &clears), [""; 0]);
+    for (new_row, expected) in [("{ gone: true }", vec![]), ("{ old: = view.to }", kept_by("view `v`"))] {
+        let replaces = erased.replace("delete: true", &format!("view: {new_row}"));
+        assert_eq!(view("event.tenant_id", "{ set: { to: = event.payload.email } }", &replaces), expected);
+    }
     let as_id = view("event.payload.email", "{ set: { known: true } }", "");
     assert_eq!(as_id, kept_by("view `v`"));
 }

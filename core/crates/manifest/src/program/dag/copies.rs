@@ -23,6 +23,11 @@ impl Copied<'_> {
     pub(crate) fn reads(&self, path: &[&str]) -> bool {
         self.reads.touches(path)
     }
+
+    /// See [`Reads::names`].
+    pub(crate) fn names(&self, path: &[&str]) -> bool {
+        self.reads.names(path)
+    }
 }
 
 impl DagProgram {

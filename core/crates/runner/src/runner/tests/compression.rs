@@ -60,6 +60,34 @@ pub(super) fn a_compressed_instance_has_the_same_history_and_can_be_expanded() {
 }
 
 #[test]
+fn a_busy_runner_compresses_instances_soon_after_their_end() {
+    let compressed_rows = |programs: &str| {
+        let mut world = started_with(programs);
+        for number in 2..=20 {
+            world.store_event(&format!("o-{number}"), 1, "order_placed");
+            world.run();
+        }
+        assert_eq!(history_of(&world).entries.len(), 1, "INV-KEEP-2");
+        world.harness.store.table(Table::Saga).filter(|(_, row)| row[0] == COMPRESSED).count()
+    };
+
+    assert_eq!(compressed_rows("{ order.order_placed: { complete: true }, order.order_confirmed: {} }"), 16);
+    assert_eq!(compressed_rows("{ order.order_placed: {}, order.order_confirmed: {} }"), 0);
+}
+
+#[test]
+fn the_cursor_moves_past_instances_that_are_compressed_already() {
+    let mut world = started_with("{ order.order_placed: { complete: true }, order.order_confirmed: {} }");
+    for number in 2..=8 {
+        world.store_event(&format!("o-{number}"), 1, "order_placed");
+        world.run();
+    }
+
+    pass(&mut world, 61_000);
+    assert!(world.harness.store.row(Table::Meta, b"compressed_until").is_some());
+}
+
+#[test]
 fn a_start_event_that_a_compressed_instance_ignores_is_added_to_its_history() {
     let mut world = started_with("{ order.order_placed: { complete: true }, order.order_confirmed: {} }");
     pass(&mut world, 61_000);
