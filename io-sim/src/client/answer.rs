@@ -103,7 +103,9 @@ impl SimClient {
         let message = if is_error(&answer, err_code::NO_MESSAGE_FOUND) {
             None
         } else {
-            let Answer::Message(message) = answer else { return done(Outcome::Unknown) };
+            let Answer::Message(message) = answer else {
+                return done(reader.interrupt().map_or(Outcome::Unknown, Outcome::Done));
+            };
             let StoredMessage { seq, headers, payload, .. } = *message;
             Some(StoredEvents { seq, headers: headers.to_headers(), payload })
         };

@@ -348,7 +348,9 @@ impl SimClient {
             Conversation::Inspect { index, token, .. } => inspected(index, token, Outcome::Unknown),
             Conversation::Create { index, token, .. } => created(index, token, Outcome::Unknown),
             Conversation::ReadMessage { token } => Fact::MessageRead(token, Outcome::Unknown),
-            Conversation::Load { token, .. } => Fact::Loaded(token, Outcome::Unknown),
+            Conversation::Load { token, reader, .. } => {
+                Fact::Loaded(token, reader.interrupt().map_or(Outcome::Unknown, Outcome::Done))
+            }
         }
     }
 }

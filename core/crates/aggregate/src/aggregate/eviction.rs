@@ -1,8 +1,10 @@
 //! Keeps the store of an aggregate node small: when it is full, the rows of the less recently changed half are removed.
 //!
 //! ```text
-//! CacheFull ─► aggregates: the older half of each batch ─► commands without an aggregate ─► refusals without an aggregate
+//! CacheFull ─► find the median sequence ─► aggregates up to it ─► commands without an aggregate ─► refusals without one
 //! ```
+//!
+//! The median is that of all batches. A batch has neighbouring keys, so all its aggregates can be busy ones with long histories.
 //!
 //! An aggregate without a row is read from the stream again, as at a new node. That also restores the rows of its commands
 //! and recorded refusals. Refusals that are not recorded are forgotten.
@@ -37,7 +39,22 @@ pub(super) struct Eviction {
     table: usize,
     /// The key at which the next step begins.
     from: Vec<u8>,
+    cutoff: Cutoff,
     pub(super) due_at: Mono,
+}
+
+/// Which aggregates a pass removes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Cutoff {
+    /// The aggregates are being read for the first time. These are the median sequences of the batches so far.
+    Medians(Vec<u64>),
+    /// Those whose last message has at most this sequence.
+    UpTo(u64),
+}
+
+fn median(mut sequences: Vec<u64>) -> Option<u64> {
+    sequences.sort_unstable();
+    sequences.get(sequences.len().saturating_sub(1) / 2).copied()
 }
 
 /// A row that may be removed.
@@ -50,7 +67,12 @@ struct Candidate {
 impl Aggregate {
     /// Begins a pass, unless one is running.
     pub(super) fn on_cache_full(&mut self, now: Now) {
-        self.eviction.get_or_insert(Eviction { table: 0, from: Vec::new(), due_at: now.mono });
+        self.eviction.get_or_insert(Eviction {
+            table: 0,
+            from: Vec::new(),
+            cutoff: Cutoff::Medians(Vec::new()),
+            due_at: now.mono,
+        });
     }
 
     /// Requests the next step of a pass if it is due. The step must see all earlier writes, so it is a follow-up.
@@ -63,15 +85,23 @@ impl Aggregate {
 
     /// Removes rows of the next batch.
     pub(super) fn evict(&mut self, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-        let Some(eviction) = self.eviction.take() else { return Ok(()) };
+        let Some(mut eviction) = self.eviction.take() else { return Ok(()) };
         let table = TABLES[eviction.table];
-        let (mut candidates, next) = self.candidates(table, &eviction.from, cx.txn())?;
+        let (candidates, next) = self.candidates(table, &eviction.from, cx.txn())?;
 
-        if table == Table::Aggregate {
-            candidates.sort_by_key(|candidate| candidate.last_seq);
-            candidates.truncate(candidates.len().div_ceil(2));
-        }
-        for Candidate { key, .. } in candidates {
+        let cutoff = match &mut eviction.cutoff {
+            Cutoff::UpTo(cutoff) => *cutoff,
+            Cutoff::Medians(medians) => {
+                medians.extend(median(candidates.iter().map(|candidate| candidate.last_seq).collect()));
+                if next.is_none() {
+                    eviction.cutoff = Cutoff::UpTo(median(std::mem::take(medians)).unwrap_or(0));
+                }
+                self.eviction = Some(Eviction { from: next.unwrap_or_default(), ..eviction });
+                return Ok(());
+            }
+        };
+
+        for Candidate { key, .. } in candidates.into_iter().filter(|candidate| candidate.last_seq <= cutoff) {
             cx.mark(marks::AGGREGATE_EVICTED);
             cx.delete(table, &key);
         }

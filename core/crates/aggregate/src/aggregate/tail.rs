@@ -3,7 +3,7 @@
 //! The leader of the stream is asked for one message after the other. After a few messages, a consumer may read many at once.
 //! But only the leader knows that there are no more, because the replica that serves a consumer can be behind.
 //!
-//! Not here: a request without a reply. Then the outcome of the whole load is unknown.
+//! Not here: a request without a reply. Then the adapter interrupts the reading.
 
 use super::{StoredEvents, Tail};
 
@@ -42,5 +42,11 @@ impl TailReader {
         self.messages.extend(message);
         let ends = complete || self.messages.len() >= self.messages_max;
         ends.then(|| Tail { messages: std::mem::take(&mut self.messages), complete })
+    }
+
+    /// Ends the reading early. Returns the messages so far, if there are any.
+    #[must_use]
+    pub fn interrupt(self) -> Option<Tail> {
+        (!self.messages.is_empty()).then_some(Tail { messages: self.messages, complete: false })
     }
 }

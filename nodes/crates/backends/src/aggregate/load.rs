@@ -10,29 +10,43 @@
 //! Usually only a few messages are new, and one request for each is fast. For many messages that would be far too slow, so
 //! a consumer reads it. But only the leader knows whether there are more messages, because the replica that serves a
 //! consumer can be behind.
+//!
+//! A server may read its whole stream to create a consumer. So there are only [`CONSUMERS_MAX`] at a time, and a slow load
+//! returns what it has before the machine gives it up. Otherwise many long loads at once would be repeated for ever.
 
 use cloudlysis_core::Outcome;
 use cloudlysis_core::aggregate::{StoredEvents, Tail, TailReader};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::subject_reader::SubjectReader;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
 
-/// Reads the messages of a subject from a sequence on, at most `messages_max`. `Unknown` if the broker does not answer.
+const STREAM: PlatformStream = PlatformStream::AggregateEvents;
+const CONSUMERS_MAX: usize = 2;
+const CONSUMER_TIME_MAX: Duration = Duration::from_millis(1_500);
+/// No request begins after this time. With the timeout of the last one, it is less than the machine waits.
+const TIME_MAX: Duration = Duration::from_millis(2_500);
+
+static CONSUMERS: Semaphore = Semaphore::const_new(CONSUMERS_MAX);
+
+/// Reads the messages of a subject from a sequence on, at most `messages_max`. `Unknown` if the broker returns none in time.
 pub(crate) async fn tail(
     broker: &JetStreamClient,
     subject: &str,
     from_seq: u64,
     messages_max: usize,
 ) -> Outcome<Tail, std::convert::Infallible> {
-    let stream = PlatformStream::AggregateEvents;
+    let deadline = Instant::now() + TIME_MAX;
     let mut reader = TailReader::new(from_seq, messages_max);
-    loop {
-        // After a few single requests, a consumer reads the next `batch` messages. If it cannot be opened, requests go on.
-        if let Some(batch) = reader.consumer_batch()
-            && let Some(subject_reader) =
-                SubjectReader::open(broker, stream, subject, reader.next_seq()).await
-        {
-            for message in subject_reader.read(batch).await {
+
+    while Instant::now() < deadline {
+        // After a few single requests, a consumer reads the next `batch` messages. If it cannot, the requests go on.
+        if let Some(batch) = reader.consumer_batch() {
+            for message in
+                read_by_consumer(broker, subject, reader.next_seq(), batch).await.unwrap_or_default()
+            {
                 if let Some(tail) = reader.on_message(Some(message)) {
                     return Outcome::Done(tail);
                 }
@@ -40,9 +54,7 @@ pub(crate) async fn tail(
         }
 
         let next = MessageSelector::NextOn(subject, reader.next_seq());
-        let ApiAnswer::Ok(message) = broker.message(stream.name(), next).await else {
-            return Outcome::Unknown;
-        };
+        let ApiAnswer::Ok(message) = broker.message(STREAM.name(), next).await else { break };
         let events = message.map(|message| StoredEvents {
             seq: message.seq,
             headers: message.headers,
@@ -52,4 +64,18 @@ pub(crate) async fn tail(
             return Outcome::Done(tail);
         }
     }
+    reader.interrupt().map_or(Outcome::Unknown, Outcome::Done)
+}
+
+async fn read_by_consumer(
+    broker: &JetStreamClient,
+    subject: &str,
+    from_seq: u64,
+    messages_max: usize,
+) -> Option<Vec<StoredEvents>> {
+    let _permit = CONSUMERS.try_acquire().ok()?;
+    let read = async {
+        Some(SubjectReader::open(broker, STREAM, subject, from_seq).await?.read(messages_max).await)
+    };
+    timeout(CONSUMER_TIME_MAX, read).await.ok()?
 }

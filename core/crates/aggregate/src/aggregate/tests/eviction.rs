@@ -33,6 +33,21 @@ pub(super) fn the_older_half_is_removed_and_its_commands_are_still_known() {
 }
 
 #[test]
+fn recently_changed_aggregates_stay_although_they_have_a_batch_of_their_own() {
+    let mut log = EventLog::new(Style::Single);
+    let mut harness = harness(&mut log);
+    let old = (0..512).map(|number| add(&format!("old-{number}"), "first", 5));
+    let recent = ["tea", "wine"].map(|id| add(id, "first", 5));
+    for command in old.chain(recent.clone()) {
+        submit(&mut harness, &mut log, 1, command);
+    }
+
+    evict(&mut harness);
+    assert_eq!(harness.store.table(Table::Aggregate).count(), 258);
+    assert!(recent.iter().all(|command| record(&harness, &key_of(command)).is_some()));
+}
+
+#[test]
 fn an_aggregate_with_a_command_in_flight_stays() {
     let mut log = EventLog::new(Style::Single);
     let mut harness = harness(&mut log);
