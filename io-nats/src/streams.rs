@@ -8,7 +8,7 @@
 use crate::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::wire::jetstream::{ApiError, StreamConfig, StreamInfo, err_code};
+use cloudlysis_core::wire::jetstream::{ApiError, Compression, StreamConfig, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{
     APPLICATION_METADATA, INCARNATION_METADATA, Mismatch, PlatformStream, RESTORING_METADATA, StreamCapacity,
     validate,
@@ -102,6 +102,16 @@ impl<'a> Application<'a> {
     }
 }
 
+/// Why a stream with several replicas is not compressed. After a crash, that server compresses the last block of such a
+/// stream, and then appends uncompressed messages to it. No replica can read the block again.
+pub const COMPRESSION_RISK: &str = "nats-server 2.15 with `sync_interval: always` can lose messages of a compressed stream with several replicas";
+
+/// Whether a stream with this many replicas may be compressed: see [`COMPRESSION_RISK`].
+#[must_use]
+pub const fn may_compress(replicas: u64) -> bool {
+    replicas <= 1
+}
+
 /// Checks that every platform stream exists with a valid configuration, and creates missing ones on request. `known` says
 /// whether the store has state from a stream.
 /// `room` is the size and the number of replicas of the streams that are created.
@@ -131,6 +141,13 @@ pub async fn ensure(
                 if let Err(found) = validate(&policy, &info.config) {
                     mismatches.extend(found);
                 }
+                if info.config.compression == Compression::S2
+                    && !may_compress(info.config.num_replicas.into())
+                {
+                    tracing::warn!(
+                        "{COMPRESSION_RISK}: run `cloudlysis stream update {stream} --no-compress`"
+                    );
+                }
                 break;
             }
 
@@ -158,7 +175,10 @@ pub async fn ensure(
 }
 
 /// `None` if the stream does not exist.
-pub(crate) async fn describe(
+///
+/// # Errors
+/// If the broker refuses or does not respond.
+pub async fn describe(
     broker: &JetStreamClient,
     stream: PlatformStream,
 ) -> Result<Option<StreamInfo>, StreamsError> {
@@ -179,6 +199,9 @@ async fn create(
 ) -> Result<bool, StreamsError> {
     config.metadata.insert(INCARNATION_METADATA.into(), uuid::Uuid::now_v7().to_string());
     config.metadata.insert(APPLICATION_METADATA.into(), application.to_string());
+    if !may_compress(config.num_replicas.into()) {
+        config.compression = Compression::None;
+    }
 
     match broker.api::<StreamInfo>(&format!("STREAM.CREATE.{stream}"), &config).await {
         ApiAnswer::Ok(_) => {

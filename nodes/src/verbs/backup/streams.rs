@@ -11,6 +11,7 @@ use super::folder::{STREAMS, SavedStream};
 use super::{BackupError, report, stream_error};
 use crate::verbs::progress;
 use cloudlysis_core::ns_of_rfc3339;
+use cloudlysis_core::wire::jetstream::Compression;
 use cloudlysis_core::wire::stream::{
     INCARNATION_METADATA, PlatformStream, RESTORED_METADATA, RESTORING_METADATA,
 };
@@ -18,6 +19,8 @@ use cloudlysis_io_nats::archive::{self, ArchiveError, Description};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::replicas;
+use cloudlysis_io_nats::streams::may_compress;
+use serde_json::json;
 use std::fs::File;
 use std::time::{Duration, Instant};
 
@@ -127,6 +130,10 @@ async fn create(
     if let (Some(count), Some(config)) = (replica_count, description.config.as_object_mut()) {
         config.insert("num_replicas".to_owned(), count.into());
     }
+    if !may_compress(description.config["num_replicas"].as_u64().unwrap_or(1)) {
+        description.config["compression"] = json!(Compression::None);
+    }
+
     // Clients keep positions only in this stream.
     if name == PlatformStream::AggregateEvents.name() {
         description.record_restore();

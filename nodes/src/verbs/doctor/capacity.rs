@@ -4,6 +4,7 @@ use super::facts::{Facts, Node, Stream, StreamState};
 use super::{Finding, Severity};
 use crate::verbs::output::{days, size};
 use cloudlysis_core::wire::jetstream::Compression;
+use cloudlysis_io_nats::streams::{COMPRESSION_RISK, may_compress};
 use cloudlysis_process::growth::days_until_stream_is_full;
 use cloudlysis_process::telemetry::exposition;
 use serde::Serialize;
@@ -65,7 +66,7 @@ fn of_stream(Stream { kind, state }: &Stream) -> Option<Capacity> {
     })
 }
 
-/// Warns about what is full soon, and about streams without compression.
+/// Warns about what is full soon, and about streams whose compression should be changed.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let warning = |check, subject, problem, advice| Finding {
         severity: Severity::Warning,
@@ -84,11 +85,16 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     }
 
     for Stream { kind, state } in streams(facts) {
-        if matches!(state, StreamState::Found(info, _) if info.config.compression != Compression::S2) {
-            let problem = "it is not compressed, and needs about five times the disk space".to_owned();
-            let advice = format!("Run `cloudlysis stream update {kind} --compress`.");
-            findings.push(warning("compression", format!("stream {kind}"), problem, advice));
-        }
+        let StreamState::Found(info, _) = state else { continue };
+        let (problem, flag) = match (info.config.compression, may_compress(info.config.num_replicas.into())) {
+            (Compression::None, true) => {
+                ("it is not compressed, and needs about five times the disk space", "--compress")
+            }
+            (Compression::S2, false) => (COMPRESSION_RISK, "--no-compress"),
+            (Compression::None, false) | (Compression::S2, true) => continue,
+        };
+        let advice = format!("Run `cloudlysis stream update {kind} {flag}`.");
+        findings.push(warning("compression", format!("stream {kind}"), problem.to_owned(), advice));
     }
     findings
 }
