@@ -6,6 +6,10 @@ tests:
     input_series:
       - { series: 'up{job="cloudlysis"}', values: 1x60 }
       - { series: 'cloudlysis_partition_halted{node="runner"}', values: 0x60 }
+      - { series: 'cloudlysis_journal_owner{instance="a"}', values: 1x60 }
+      - { series: 'cloudlysis_journal_owner{instance="b"}', values: 0x60 }
+      - { series: 'cloudlysis_journal_standbys', values: 1x55 0x4 }
+      - { series: 'cloudlysis_journal_takeovers_total', values: 0x55 2x4 }
       - { series: 'cloudlysis_nats_connected', values: 1x60 }
       - { series: 'cloudlysis_nats_reconnects_total', values: 3x60 }
       - { series: 'cloudlysis_gateway_requests_total{status="503"}', values: 0+1x60 }
@@ -42,6 +46,15 @@ tests:
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="CloudlysisNodeDown", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertname="CloudlysisNoRunner", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_journal_owner', values: 0x60 }
+      - { series: 'cloudlysis_journal_standbys', values: 0x60 }
+      - { series: 'cloudlysis_journal_takeovers_total', values: 0+1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisNoOwner", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertname="CloudlysisNoStandby", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertname="CloudlysisOwnerFlaps", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
   - interval: 1m
     input_series:
       - { series: 'cloudlysis_partition_halted', values: 1x60 }

@@ -23,6 +23,26 @@ groups:
         annotations:
           summary: "The {{ $labels.node }} on {{ $labels.instance }} has halted. /health contains the reason. See docs/operations/recovery.md."
           dashboard: /d/cloudlysis?viewPanel=2
+      - alert: CloudlysisNoOwner
+        expr: max by (journal) (cloudlysis_journal_owner) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No runner is the owner of {{ $labels.journal }}. /ready of its runners says why. See docs/operations/failover.md."
+          dashboard: /d/cloudlysis?viewPanel=1
+      - alert: CloudlysisNoStandby
+        expr: max by (journal) (cloudlysis_journal_standbys) == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "No standby can take over {{ $labels.journal }}. Run `cloudlysis partition ls`."
+          dashboard: /d/cloudlysis?viewPanel=1
+      - alert: CloudlysisOwnerFlaps
+        expr: sum by (journal) (increase(cloudlysis_journal_takeovers_total[15m])) > 5
+        labels: { severity: warning }
+        annotations:
+          summary: "The owner of {{ $labels.journal }} changes often. Check the network, the disks and the load of its runners."
+          dashboard: /d/cloudlysis?viewPanel=1
       - alert: CloudlysisBrokerAway
         expr: cloudlysis_nats_connected == 0
         for: 1m

@@ -33,6 +33,7 @@
 //! | [`fairness`] | time slices: one tenant cannot delay the messages of the others |
 //! | [`erasure`] | how a tenant is erased, and which messages may be missing afterwards |
 //! | [`runner`] | connects sagas, outbox, effects and schedules of one partition; retention |
+//! | [`journal`] | the turns of a partition in a replicated stream: owner, standbys, takeover |
 //! | [`access`] | roles and grants: who may do what, for which tenant |
 //! | [`operator`] | the reasons that operators give, and the refusals that they get |
 //! | [`manifest`], [`program`], [`source`] | the manifests of an application, and how its programs run |
@@ -64,6 +65,7 @@ pub mod registry;
 pub use cloudlysis_aggregate::aggregate;
 pub use cloudlysis_consumer::{consumer, dead_letters, fairness, placement};
 pub use cloudlysis_delivery::{effect, outbox, retention};
+pub use cloudlysis_journal as journal;
 pub use cloudlysis_machine::{
     Broken, Checks, Cx, Driver, Fence, Halt, InjectedFault, InjectedFaults, Invariant, Machine, Mark,
     MarkCounts, Mono, Now, Outcome, ReadTxn, Released, STACK_BYTES, Store, StoreError, Table, Tick, Token,

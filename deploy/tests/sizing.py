@@ -25,7 +25,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from project import ROOT, eventually, require, run
+from project import ROOT, Failed, eventually, require, run
 
 CLIENTS, PRODUCTS = 16, 1_000
 EVENTS_PER_AGGREGATE, EVENT_BYTES = 4, 400
@@ -72,19 +72,26 @@ class Process:
 
 
 def request(connection: http.client.HTTPConnection, path: str, body: dict[str, Any] | None = None) -> Any:
-    """Repeats the request after 503 and 504, as every client must."""
+    """Repeats the request after 503, 504 and a closed connection, as every client must."""
     headers = {"x-tenant-id": "acme", "idempotency-key": str(uuid.uuid4())}
     for _ in range(ATTEMPTS_MAX):
-        connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
-        answer = connection.getresponse()
-        text = answer.read()
-        if answer.status not in (503, 504):
-            break
-        print(f"{path} is repeated: {json.loads(text)['detail']}", file=sys.stderr)
+        try:
+            connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
+            response = connection.getresponse()
+            text = response.read()
+        except ConnectionError as error:
+            connection.close()
+            reason = str(error)
+        else:
+            if response.status not in (503, 504):
+                require(response.status < 300, text)
+                return json.loads(text)
+            reason = json.loads(text)["detail"]
+
+        print(f"{path} is repeated: {reason}", file=sys.stderr)
         time.sleep(1)
 
-    require(answer.status < 300, text)
-    return json.loads(text)
+    raise Failed(f"{path} has failed {ATTEMPTS_MAX} times")
 
 
 def send_all(gateway, commands, per_second):

@@ -20,9 +20,13 @@ use tokio::sync::watch;
 
 const RECONNECT_MS: u64 = 50;
 const RECONNECT_MS_MAX: u64 = 5_000;
-/// Two pings without an answer close the connection, so a dead server is noticed after about 20 s.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Three intervals without any message close the connection, so a node notices a silent server within 2 s.
+const PING_INTERVAL: Duration = Duration::from_millis(600);
+/// A frozen server still accepts connections, and a node must soon try the next one.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for a command. It may use a slow link, on which a ping waits behind the chunks of a backup.
+const PATIENT_PING_INTERVAL: Duration = Duration::from_secs(10);
+const PATIENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The advice when the server refuses a connection without credentials.
 const LOGIN_ADVICE: &str = "put credentials into the address, nats://user:password@host or \
@@ -46,7 +50,7 @@ pub struct Options {
     pub access: Access,
     /// The name of the connection in the monitoring of the server.
     pub name: String,
-    /// Return an error if the first connect fails, instead of retrying for ever.
+    /// Return an error if the first connect fails, instead of retrying for ever. Commands set it, and nodes do not.
     pub fail_fast: bool,
     /// The seed of the reconnect jitter.
     pub seed: u64,
@@ -143,8 +147,8 @@ impl Connection {
 
         connect = connect
             .name(&name)
-            .connection_timeout(CONNECT_TIMEOUT)
-            .ping_interval(PING_INTERVAL)
+            .connection_timeout(if fail_fast { PATIENT_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT })
+            .ping_interval(if fail_fast { PATIENT_PING_INTERVAL } else { PING_INTERVAL })
             .max_reconnects(None)
             .reconnect_delay_callback(move |attempt| {
                 let attempt = u32::try_from(attempt).unwrap_or(u32::MAX);

@@ -9,7 +9,9 @@
 //! subscription for each generation keeps the order of arrival across pulls. A status names its pull by the subject on
 //! which it arrives. A delivery keeps the subject on which it was published, and names no pull.
 
-use crate::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage, core_headers};
+use crate::client::{
+    ApiAnswer, JetStreamClient, MessageSelector, REQUEST_TIMEOUT, StoredMessage, core_headers,
+};
 use crate::erasure;
 use async_nats::StatusCode;
 use bytes::Bytes;
@@ -26,8 +28,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+/// The attempts to create a consumer on a cluster whose requests wait only for [`QUICK_TIMEOUT`].
+const QUICK_ATTEMPTS: usize = 6;
+const QUICK_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// What an adapter reports to its consumer.
 #[derive(Debug)]
@@ -182,15 +190,36 @@ pub async fn inspect(
 }
 
 /// Replaces the durable consumer.
+///
+/// A cluster picks the first leader of a consumer at random, also a server that has just failed. Then it responds only after an
+/// election of 4 to 9 seconds. A new attempt is faster, so the first attempts wait only briefly.
 async fn create(
     client: &JetStreamClient,
     stream: PlatformStream,
     config: ConsumerConfig,
 ) -> Outcome<u64, PositionRefused> {
+    let is_cluster = client.connection().client().server_info().cluster.is_some();
+    for _ in 0..if is_cluster { QUICK_ATTEMPTS } else { 0 } {
+        match create_once(client, stream, config.clone(), QUICK_TIMEOUT).await {
+            Outcome::Unknown => {}
+            outcome @ (Outcome::Done(_) | Outcome::Refused(_)) => return outcome,
+        }
+    }
+    create_once(client, stream, config, REQUEST_TIMEOUT).await
+}
+
+/// `patience` is the timeout of each request.
+async fn create_once(
+    client: &JetStreamClient,
+    stream: PlatformStream,
+    config: ConsumerConfig,
+    patience: Duration,
+) -> Outcome<u64, PositionRefused> {
     let consumer = config.durable_name.clone();
     let (mut creation, mut request) = Creation::begin(stream, Box::new(config));
     loop {
-        match creation.on_reply(send(client, request).await) {
+        let reply = timeout(patience, send(client, request)).await.unwrap_or(Reply::NoReply);
+        match creation.on_reply(reply) {
             Next::Send(next) => request = next,
             Next::Done(outcome) => {
                 if let Outcome::Refused(refused) = &outcome {

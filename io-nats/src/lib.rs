@@ -12,6 +12,7 @@
 //! | [`replicas`] | waits until all replicas have a restored stream |
 //! | [`restored`] | keeps a runner with an empty store away from streams on which another runner has worked |
 //! | [`consumer`] | the requests of a consumer: inspecting, positioning, pulling, acknowledging |
+//! | [`journal`] | the stream with the journal of a partition, and the presence of its replicas |
 //! | [`store`] | LMDB through heed: one environment per partition, durable commits |
 //! | [`clock`] | the wall clock and a monotonic clock |
 //! | [`worker`] | a thread with a runtime of its own, for a partition or the broker |
@@ -34,6 +35,7 @@ mod connect_error;
 pub mod consumer;
 pub mod erasure;
 pub mod http;
+pub mod journal;
 pub mod links;
 pub mod placement;
 pub mod replicas;

@@ -15,6 +15,7 @@ mod event;
 mod graph;
 mod installation;
 mod new;
+mod partition;
 mod query;
 pub mod reference;
 mod schedule;
@@ -32,7 +33,7 @@ pub use access::{AccessVerb, CheckArguments, KeyVerb};
 pub use aggregate::{Aggregate, EraseAggregate};
 pub use application::ApplicationArguments;
 pub use audit::Audit;
-pub use bench::{Bench, BenchBrokerArguments, BenchEffects, BenchSagaArguments, Durability};
+pub use bench::{Bench, BenchBrokerArguments, BenchEffects, BenchJournal, BenchSagaArguments, Durability};
 pub use broker::BrokerAccess;
 pub use command::CommandArguments;
 pub use completions::{CompletionsArguments, Shell};
@@ -43,6 +44,7 @@ pub use event::{Event, EventsArguments};
 pub use graph::{GraphArguments, GraphFormat};
 pub use installation::{BackupArguments, DoctorArguments, HealthArguments, NodeList, RestoreArguments};
 pub use new::{NewArguments, SchemaArguments, SchemaKind, Template};
+pub use partition::{Partition, StoppedReplica};
 pub use query::QueryArguments;
 pub use schedule::Schedule;
 pub use serve::{
@@ -50,7 +52,7 @@ pub use serve::{
     RunnerFlags, Serve,
 };
 pub use simulate::{FaultProfile, SimulateArguments};
-pub use storage::{Store, StoreArguments, Stream};
+pub use storage::{Store, StoreArguments, Stream, StreamName};
 pub use tenant::{Erase, PlacementBroker, Tenant};
 pub use test::TestArguments;
 pub use validate::ValidateArguments;
@@ -155,6 +157,9 @@ pub enum Verb {
     /// List running nodes, drain one, or reload its manifests.
     #[command(subcommand)]
     Node(NodeVerb),
+    /// List the owners and standbys of the runners, or give up a journal in a stream.
+    #[command(subcommand)]
+    Partition(Partition),
     /// List the streams, or raise their limits.
     #[command(subcommand)]
     Stream(Stream),

@@ -24,6 +24,7 @@
 //! | [`crashes`] | counts at which points processes crashed, and with which result |
 //! | [`report`] | the text output for `sim` and for the tests |
 //! | [`app`] | the applications that worlds run: the example shop, the club and the hotel |
+//! | [`failover`] | worlds of their own for the journal in a stream: its owner, standbys and takeovers |
 //! | [`club`] | the members, outages and troubles of a world with the club |
 //! | [`hotel`] | the guests of a world with the hotel, and when they are erased |
 //!
@@ -45,6 +46,7 @@ pub mod club;
 pub mod crashes;
 pub mod disaster;
 pub mod exemptions;
+pub mod failover;
 pub mod fault_kinds;
 pub mod grid;
 pub mod hotel;

@@ -15,6 +15,7 @@ pub mod invariants {
     pub use cloudlysis_consumer::fairness::registry::invariants::*;
     pub use cloudlysis_delivery::effect::registry::invariants::*;
     pub use cloudlysis_delivery::outbox::registry::invariants::*;
+    pub use cloudlysis_journal::registry::invariants::*;
     pub use cloudlysis_machine::drain::registry::invariants::*;
     pub use cloudlysis_machine::driver::registry::invariants::*;
     pub use cloudlysis_machine::wire::registry::invariants::*;
@@ -42,6 +43,7 @@ pub mod invariants {
         cloudlysis_aggregate::aggregate::registry::invariants::ALL,
         cloudlysis_projection::projection::registry::invariants::ALL,
         cloudlysis_machine::drain::registry::invariants::ALL,
+        cloudlysis_journal::registry::invariants::ALL,
         cloudlysis_consumer::erasure::registry::invariants::ALL,
         super::system::invariants::ALL,
     ];
@@ -97,6 +99,7 @@ pub mod faults {
     pub use cloudlysis_consumer::fairness::registry::faults::*;
     pub use cloudlysis_delivery::effect::registry::faults::*;
     pub use cloudlysis_delivery::outbox::registry::faults::*;
+    pub use cloudlysis_journal::registry::faults::*;
     pub use cloudlysis_machine::drain::registry::faults::*;
     pub use cloudlysis_machine::driver::registry::faults::*;
     pub use cloudlysis_machine::wire::registry::faults::*;
@@ -122,6 +125,7 @@ pub mod faults {
         cloudlysis_aggregate::aggregate::registry::faults::ALL,
         cloudlysis_projection::projection::registry::faults::ALL,
         cloudlysis_machine::drain::registry::faults::ALL,
+        cloudlysis_journal::registry::faults::ALL,
     ];
 
     pub fn all() -> impl Iterator<Item = InjectedFault> {

@@ -30,6 +30,14 @@ pub enum BenchEffects {
     Http,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum BenchJournal {
+    /// In its data directory.
+    Local,
+    /// In a stream on the broker.
+    Stream,
+}
+
 /// What acknowledged messages survive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Durability {
@@ -62,6 +70,12 @@ pub struct BenchSagaArguments {
     pub durability: Durability,
     #[command(flatten)]
     pub dispatch: DispatchArgument,
+    /// Where the runner keeps its journal.
+    #[arg(long, value_enum, default_value = "local")]
+    pub journal: BenchJournal,
+    /// Number of NATS servers that store each stream.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5))]
+    pub replicas: u8,
     /// Retention of finished sagas and effects, in milliseconds.
     ///
     /// With a short retention, the benchmark includes the cost of removing them.

@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 63] = [
+const JSON: [(&str, &str); 65] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     (
@@ -87,6 +87,11 @@ const JSON: [(&str, &str); 63] = [
         "on each line `name`, `ready`, `reasons`, `warnings`, `catching_up`, `uptime_s`, `info`, `gauges`",
     ),
     ("node reload", "`changed`, `elsewhere` (each with `kind`, `name`, `change`), `in_flight`"),
+    ("partition detach, reseed", "`journal`, `store`"),
+    (
+        "partition ls",
+        "on each line `journal`, `owner`, `replicas` (each with `name`, `role`, `seq`, `lag`), `takeovers`, `last_seq`, `bytes`",
+    ),
     (
         "query",
         "on each line `id`, `row`, `seq`; for one row also `version` of its aggregate; with `--count` only `count`, `count_exact`",

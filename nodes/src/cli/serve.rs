@@ -154,6 +154,12 @@ pub struct RunnerFlags {
     /// Earlier name of --dispatch.
     #[arg(long, value_name = "DISPATCH", conflicts_with = "dispatch")]
     pub hand_over: Option<String>,
+    /// Where the journal is kept: `local`, or `stream`, so that a standby can take over.
+    #[arg(long, value_name = "PLACE")]
+    pub journal: Option<String>,
+    /// Size limit in GiB with which the stream of the journal is created.
+    #[arg(long, value_name = "GIB")]
+    pub journal_gib: Option<String>,
     /// Directory with one file for each secret.
     ///
     /// A secret without a file is read from the variable CLOUDLYSIS_SECRETS__NAME.
@@ -304,6 +310,8 @@ impl Flags for RunnerFlags {
             text(Key::GatewayKeyFile, self.gateway_key_file.as_ref()),
             text(Key::Mode, self.mode.as_ref()),
             text(Key::Dispatch, self.dispatch.as_ref().or(self.hand_over.as_ref())),
+            text(Key::Journal, self.journal.as_ref()),
+            text(Key::JournalGib, self.journal_gib.as_ref()),
             text(Key::SecretsDir, self.secrets_dir.as_ref()),
             switch(Key::AllowUnauthenticated, self.allow_unauthenticated),
         ];

@@ -1,8 +1,8 @@
 //! The arguments of `cloudlysis stream` and `cloudlysis store`.
 
 use super::PlacementBroker;
-use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
+use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::wire::stream::PlatformStream;
 use std::path::PathBuf;
 
@@ -13,29 +13,40 @@ pub enum Stream {
         #[command(flatten)]
         at: PlacementBroker,
     },
-    /// Raise the size limit of a stream, or turn its compression on.
+    /// Raise the size limit of a stream, or turn its compression on or off.
     ///
     /// The nodes keep running.
     #[command(group = ArgGroup::new("change").required(true).multiple(true))]
     Update {
         #[command(flatten)]
         at: PlacementBroker,
-        /// Name of the stream.
-        #[arg(value_parser = stream_parser())]
-        stream: PlatformStream,
+        /// Name of the stream, as `stream ls` prints it.
+        #[arg(value_parser = parse_stream)]
+        stream: StreamName,
         /// New size limit in GiB, before compression. The NATS server reserves this space.
         #[arg(long, group = "change", value_name = "GIB", value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
         max_gib: Option<u64>,
-        /// Compress the messages that are stored from now on.
+        /// Compress new messages; only for a stream with one replica. `nats-server` begins at its next start.
         #[arg(long, group = "change")]
         compress: bool,
+        /// Do not compress new messages.
+        #[arg(long, group = "change", conflicts_with = "compress")]
+        no_compress: bool,
     },
 }
 
-fn stream_parser() -> impl TypedValueParser<Value = PlatformStream> {
-    let named =
-        |name: String| PlatformStream::ALL.into_iter().find(|stream| stream.name() == name).ok_or("unknown");
-    PossibleValuesParser::new(PlatformStream::ALL.map(PlatformStream::name)).try_map(named)
+#[derive(Clone, Copy, Debug)]
+pub enum StreamName {
+    Platform(PlatformStream),
+    Journal(JournalName),
+}
+
+fn parse_stream(name: &str) -> Result<StreamName, String> {
+    let platform = PlatformStream::ALL.into_iter().find(|stream| stream.name() == name);
+    let stream =
+        platform.map(StreamName::Platform).or_else(|| JournalName::parse(name).map(StreamName::Journal));
+    let names = || PlatformStream::ALL.map(PlatformStream::name).join(", ");
+    stream.ok_or_else(|| format!("use one of {}, or a journal such as PARTITION_0", names()))
 }
 
 #[derive(Debug, Subcommand)]

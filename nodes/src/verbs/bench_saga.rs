@@ -2,7 +2,7 @@
 
 use super::gateway::GatewayListener;
 use super::{VerbError, embedded, print};
-use crate::cli::{BenchEffects, BenchSagaArguments, Durability};
+use crate::cli::{BenchEffects, BenchJournal, BenchSagaArguments, Durability};
 use cloudlysis_backends::runner::Watcher;
 use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_bench::child::Server;
@@ -11,6 +11,8 @@ use cloudlysis_bench::saga::{self, Conditions, Entry, Load, Meters, SagaBenchErr
 use cloudlysis_core::Outcome;
 use cloudlysis_core::consumer::requests::Inspect;
 use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::journal::Limits;
+use cloudlysis_core::journal::stream::{JournalName, Part};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
 use cloudlysis_gateway::gateway::{Gateway, Upstreams};
@@ -19,14 +21,18 @@ use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
 use cloudlysis_io_nats::consumer::inspect;
+use cloudlysis_io_nats::journal::{Journal, id_of};
 use cloudlysis_io_nats::secrets::Secrets;
-use cloudlysis_io_nats::store;
+use cloudlysis_io_nats::store::{self, Commits, HeedStore};
 use cloudlysis_io_nats::streams::{self, Application, IfMissing};
 use cloudlysis_nats_server::server::Running;
 use cloudlysis_nats_server::server::options::SyncPolicy;
+use cloudlysis_process::partition;
 use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::probes::{self, Probes};
+use cloudlysis_process::replica::{Claimed, Replica, Start};
 use cloudlysis_process::settings::{Key, NodeKind, SettingSources, Settings};
+use cloudlysis_process::status::Status;
 use cloudlysis_process::token::Guard;
 use cloudlysis_serve::node::{self, Common, Node};
 use cloudlysis_serve::node_store;
@@ -53,7 +59,7 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
         BenchEffects::Http => Some(Server::of(&["bench", "service"]).await?),
     };
     let app = Arc::new(saga::application(service.as_ref().map(Server::url)));
-    create_empty_streams(&broker, &app).await?;
+    create_empty_streams(&broker, &app, arguments.replicas).await?;
 
     let runner_settings = runner_settings(&arguments)?;
     let common = Common {
@@ -76,7 +82,8 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
     let watcher = Watcher::new(move |finished| notified.finished(&finished));
     let upstream = Upstream::of_commands(commands.clone());
     let of_runner = common.with_settings(runner_settings);
-    let runner = node::runner_watched(&of_runner, runner_store, upstream.clone(), watcher)?;
+    let (runner_store, journal) = open_journal(&arguments, &common.broker, runner_store).await?;
+    let runner = node::runner_with(&of_runner, runner_store, journal, upstream.clone(), watcher)?;
     wait_until_ready(&aggregate).await?;
     wait_until_ready(&runner).await?;
 
@@ -138,8 +145,8 @@ async fn start_broker(
 }
 
 /// Creates the missing streams. Fails if the broker has events already.
-async fn create_empty_streams(broker: &JetStreamClient, app: &App) -> Result<(), VerbError> {
-    let capacity = StreamCapacity::DEVELOPMENT;
+async fn create_empty_streams(broker: &JetStreamClient, app: &App, replicas: u8) -> Result<(), VerbError> {
+    let capacity = StreamCapacity { replicas, ..StreamCapacity::DEVELOPMENT };
     // `|_| false`: no store has state from a stream yet, so a missing stream is new and not lost.
     streams::ensure(broker, Application::of(app), capacity, IfMissing::Create, |_| false).await?;
 
@@ -149,6 +156,29 @@ async fn create_empty_streams(broker: &JetStreamClient, app: &App) -> Result<(),
         return Err(SagaBenchError::NotEmpty { messages: stream.messages }.into());
     }
     Ok(())
+}
+
+/// Begins a journal in a stream, if the arguments ask for one.
+async fn open_journal(
+    arguments: &BenchSagaArguments,
+    broker: &JetStreamClient,
+    store: HeedStore,
+) -> Result<(HeedStore, partition::Journal), VerbError> {
+    if arguments.journal == BenchJournal::Local {
+        return Ok((store, partition::Journal::Local(Commits::Journaled)));
+    }
+
+    let journal = Journal::new(broker.clone(), JournalName { partition: 0, part: Part::Whole });
+    journal.create(StreamCapacity::DEVELOPMENT.events_bytes_max, arguments.replicas).await?;
+    let info = journal.describe().await?.filter(|info| info.state.last_seq == 0);
+    let info =
+        info.ok_or_else(|| VerbError::Conflict(format!("the broker has a used journal {}", journal.name())))?;
+
+    let start = Start::Begin { journal: id_of(&info).to_owned(), has_work: false };
+    let replica = Replica::start(journal, "bench".to_owned(), Limits::DEFAULT);
+    let (status, _watched) = watch::channel(Status::starting());
+    let Claimed { store, ownership, .. } = super::partition::follow(&replica, store, start, status).await?;
+    Ok((store, partition::Journal::Stream(Box::new(ownership))))
 }
 
 fn runner_settings(arguments: &BenchSagaArguments) -> Result<Settings, VerbError> {

@@ -16,7 +16,7 @@ use cloudlysis_process::telemetry;
 use cloudlysis_process::tls::{self, ServerTls};
 use cloudlysis_process::token::{Guard, Token};
 use cloudlysis_process::watched::Watched;
-use cloudlysis_serve::starting::{Endpoint, Starting};
+use cloudlysis_serve::starting::{Endpoint, Socket, Starting};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +68,9 @@ impl GatewayListener {
     pub(super) fn answer_while_starting(self, settings: &Settings) -> Result<(Starting, Self), VerbError> {
         let routes = console::router(settings);
         let endpoint = Endpoint { address: self.address, access: &self.access, tls: self.tls.clone() };
-        let (starting, listener) = Starting::serve(self.listener, endpoint, routes, "the node is starting")?;
+        let socket = Socket::new(self.listener)?;
+        let starting = Starting::serve(&socket, endpoint, routes, "the node is starting")?;
+        let listener = socket.listener()?;
         Ok((starting, Self { listener, ..self }))
     }
 

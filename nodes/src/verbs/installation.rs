@@ -19,6 +19,8 @@ use std::collections::BTreeMap;
 #[serde(default)]
 pub(super) struct NodeInfo {
     pub(super) starting: bool,
+    /// The journal that the process follows, if it is a runner that is not the owner.
+    pub(super) standby_of: Option<String>,
     pub(super) version: String,
     pub(super) commit: Option<String>,
     pub(super) application: String,
@@ -42,6 +44,10 @@ pub(super) struct StoreInfo {
 impl NodeInfo {
     pub(super) async fn of(node: &NodeArguments) -> Result<Self, RequestError> {
         request::get(node, &["info"], &()).await?.read()
+    }
+
+    pub(super) fn has_journal_in_stream(&self) -> bool {
+        self.setting("journal") == "stream"
     }
 
     /// `null` if the node has no such setting.

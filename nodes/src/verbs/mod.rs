@@ -25,6 +25,7 @@ mod new;
 mod node_verbs;
 mod openapi;
 mod output;
+mod partition;
 mod query;
 mod redrive;
 mod request;
@@ -51,6 +52,7 @@ use cloudlysis_core::wire::id::{IdError, TenantId};
 use cloudlysis_io_nats::connect::ConnectError;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::http::SetupError;
+use cloudlysis_io_nats::journal::JournalError;
 use cloudlysis_io_nats::placement::BucketError;
 use cloudlysis_io_nats::store::OpenError;
 use cloudlysis_io_nats::streams::StreamsError;
@@ -108,6 +110,11 @@ pub enum VerbError {
     Connect(#[from] ConnectError),
     #[error("{0}")]
     Streams(#[from] StreamsError),
+    #[error("{0}")]
+    Journal(#[from] JournalError),
+    /// A data directory or a journal is not in the state that the verb needs.
+    #[error("{0}")]
+    Conflict(String),
     /// The embedded broker cannot start.
     #[error("{0}")]
     Broker(#[from] StartError),
@@ -261,6 +268,7 @@ impl VerbError {
             | Self::Broker(StartError::Tls(_)) => exit::INVALID,
             Self::Store(_)
             | Self::AnotherMode { .. }
+            | Self::Conflict(_)
             | Self::Listen(ListenError::Bind { .. })
             | Self::Broker(StartError::Bind { .. } | StartError::Store(_)) => exit::CONFLICT,
             Self::Connect(error) => match error {
@@ -299,6 +307,11 @@ impl VerbError {
                 BucketError::Elsewhere { .. } | BucketError::Placement(_) => exit::CONFLICT,
                 BucketError::NoAnswer => exit::UNAVAILABLE,
                 BucketError::Refused(_) | BucketError::Full => exit::FAILED,
+            },
+            Self::Journal(error) => match error {
+                JournalError::NoAnswer => exit::UNAVAILABLE,
+                JournalError::Missing(_) => exit::NOT_FOUND,
+                JournalError::Refused(_) | JournalError::Mismatch(_) => exit::CONFLICT,
             },
             Self::Streams(error) => match error {
                 StreamsError::NoAnswer(_) => exit::UNAVAILABLE,
@@ -361,6 +374,7 @@ async fn dispatch(verb: Verb) -> Result<(), VerbError> {
         Verb::Tenant(verb) => boxed(|| tenant::run(verb)).await,
         Verb::Dlq(verb) => boxed(|| dlq::run(verb)).await,
         Verb::Node(verb) => boxed(|| node_verbs::run(verb)).await,
+        Verb::Partition(verb) => boxed(|| partition::run(verb)).await,
         Verb::Stream(verb) => boxed(|| stream::run(verb)).await,
         Verb::Store(verb) => store::run(&verb),
         Verb::Audit(verb) => boxed(|| audit::run(verb)).await,
@@ -415,6 +429,7 @@ fn service_name(verb: &Verb) -> Option<String> {
         | Verb::Tenant(_)
         | Verb::Dlq(_)
         | Verb::Node(_)
+        | Verb::Partition(_)
         | Verb::Stream(_)
         | Verb::Store(_)
         | Verb::Audit(_)

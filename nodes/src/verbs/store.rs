@@ -21,7 +21,7 @@ pub(super) fn run(verb: &Store) -> Result<(), VerbError> {
 }
 
 /// The folder itself if it is a store, or else the stores in it.
-fn stores_in(folder: &Path) -> Result<Vec<PathBuf>, VerbError> {
+pub(super) fn stores_in(folder: &Path) -> Result<Vec<PathBuf>, VerbError> {
     let is_store = |folder: &Path| folder.join("data.mdb").is_file();
     if is_store(folder) {
         return Ok(vec![folder.to_owned()]);
@@ -55,10 +55,13 @@ fn compact(store: &Path, is_json: bool) -> Result<(), VerbError> {
 }
 
 fn downgrade(store: &Path, is_json: bool) -> Result<(), VerbError> {
-    let opened = HeedStore::open(store, MapSize::default())?;
+    let mut opened = HeedStore::open(store, MapSize::default())?;
     let store = store.display().to_string();
     let failed = |problem: &dyn std::fmt::Display| VerbError::Halted(format!("{store}: {problem}"));
 
+    if super::serve::read_position(&mut opened)?.is_some() {
+        return Err(failed(&"its journal is in a stream: run `cloudlysis partition detach` first"));
+    }
     if let Some(instance) = opened.snapshots().read(long_pause).flatten().map_err(|error| failed(&error))? {
         return Err(failed(&format!(
             "{instance} holds more messages than an earlier release can: resume it first"

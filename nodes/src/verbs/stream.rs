@@ -2,12 +2,14 @@
 
 use super::output::{Table, days, size};
 use super::{VerbError, installation, print};
-use crate::cli::Stream;
+use crate::cli::{Stream, StreamName};
+use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::wire::jetstream::{Compression, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
-use cloudlysis_io_nats::streams::StreamsError;
-use cloudlysis_process::growth::days_until_stream_is_full;
+use cloudlysis_io_nats::journal::{self, Journal};
+use cloudlysis_io_nats::streams::{COMPRESSION_RISK, StreamsError, may_compress};
+use cloudlysis_process::growth::{DAYS_MAX, days_until_stream_is_full};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -18,12 +20,15 @@ pub(super) async fn run(verb: Stream) -> Result<(), VerbError> {
     let mut descriptions = Vec::new();
     match verb {
         Stream::Ls { .. } => {
-            for stream in PlatformStream::ALL {
+            let journals = journal::names(&broker).await?.into_iter().map(StreamName::Journal);
+            for stream in PlatformStream::ALL.map(StreamName::Platform).into_iter().chain(journals) {
                 descriptions.push(call(&broker, "INFO", stream, &Value::Null).await?);
             }
         }
-        Stream::Update { stream, max_gib, compress, .. } => {
-            descriptions.push(update(&broker, stream, max_gib, compress).await?);
+        Stream::Update { stream, max_gib, compress, no_compress, .. } => {
+            let compression =
+                compress.then_some(Compression::S2).or(no_compress.then_some(Compression::None));
+            descriptions.push(update(&broker, stream, max_gib, compression).await?);
         }
     }
 
@@ -36,6 +41,18 @@ pub(super) async fn run(verb: Stream) -> Result<(), VerbError> {
 }
 
 async fn call(
+    broker: &JetStreamClient,
+    verb: &str,
+    stream: StreamName,
+    body: &Value,
+) -> Result<Value, VerbError> {
+    Ok(match stream {
+        StreamName::Platform(stream) => call_platform(broker, verb, stream, body).await?,
+        StreamName::Journal(name) => Journal::new(broker.clone(), name).call(verb, body).await?,
+    })
+}
+
+async fn call_platform(
     broker: &JetStreamClient,
     verb: &str,
     stream: PlatformStream,
@@ -54,9 +71,9 @@ async fn call(
 /// Returns the new description of the stream.
 async fn update(
     broker: &JetStreamClient,
-    stream: PlatformStream,
+    stream: StreamName,
     max_gib: Option<u64>,
-    compress: bool,
+    compression: Option<Compression>,
 ) -> Result<Value, VerbError> {
     // The configuration stays untyped JSON, so that fields which this release does not know are preserved.
     let mut config = call(broker, "INFO", stream, &Value::Null).await?["config"].take();
@@ -68,15 +85,28 @@ async fn update(
             let current =
                 current.map_or_else(|| "no limit".to_owned(), |bytes| format!("a limit of {}", size(bytes)));
             return Err(VerbError::Argument(format!(
-                "--max-gib: {stream} has {current}, and a lower one could delete messages"
+                "--max-gib: {} has {current}, and a lower one could delete messages",
+                config["name"].as_str().unwrap_or_default()
             )));
         }
         config["max_bytes"] = max_bytes.into();
     }
-    if compress {
-        config["compression"] = json!(Compression::S2);
+
+    if let Some(compression) = compression {
+        let replicas = config["num_replicas"].as_u64().unwrap_or(1);
+        if compression == Compression::S2 && !may_compress(replicas) {
+            return Err(VerbError::Argument(format!(
+                "--compress: {COMPRESSION_RISK}, and this one has {replicas}"
+            )));
+        }
+        config["compression"] = json!(compression);
     }
-    Ok(call(broker, "UPDATE", stream, &config).await?)
+    call(broker, "UPDATE", stream, &config).await
+}
+
+/// A journal shrinks after each copy, so its growth says nothing.
+fn days_until_full(info: &StreamInfo) -> f64 {
+    if JournalName::parse(&info.config.name).is_some() { DAYS_MAX } else { days_until_stream_is_full(info) }
 }
 
 fn limit_of(info: &StreamInfo) -> Option<u64> {
@@ -90,7 +120,7 @@ fn json_of(info: &StreamInfo) -> Value {
         "bytes": info.state.bytes,
         "max_bytes": limit_of(info),
         "compressed": info.config.compression == Compression::S2,
-        "days_until_full": days_until_stream_is_full(info),
+        "days_until_full": days_until_full(info),
     })
 }
 
@@ -101,7 +131,7 @@ fn text_of(info: &StreamInfo) -> String {
         &size(info.state.bytes),
         &limit_of(info).map_or_else(|| "-".to_owned(), size),
         if info.config.compression == Compression::S2 { "yes" } else { "no" },
-        &days(days_until_stream_is_full(info)),
+        &days(days_until_full(info)),
     ])
 }
 

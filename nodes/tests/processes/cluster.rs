@@ -1,11 +1,14 @@
 //! A cluster of three NATS servers fails in several ways while orders are placed.
 //!
 //! ```text
-//! leaders step down ─► each server is killed ─► two of three are stopped ─► the leader is frozen ─► all are killed at once
+//! leaders step down ─► each server is killed ─► two of three are stopped ─► the leader is frozen
+//!     ─► all are stopped ─► all are killed at once ─► all are stopped
 //! ```
 //!
-//! Each order is charged once, and no node halts.
+//! Each order is charged once, and no node halts. With compressed streams this fails, because the servers damage them when they
+//! start after a crash. The last step makes them read the streams from their disks.
 
+use crate::backup::run;
 use crate::world::cluster::{Cluster, SERVERS};
 use crate::world::{Fleet, World};
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -32,17 +35,20 @@ enum Failure {
     Kill(usize),
     NoMajority,
     Freeze,
+    StopAll,
     KillAll,
 }
 
-const FAILURES: [Failure; 4 + SERVERS] = [
+const FAILURES: [Failure; 6 + SERVERS] = [
     Failure::StepDown,
     Failure::Kill(0),
     Failure::Kill(1),
     Failure::Kill(2),
     Failure::NoMajority,
     Failure::Freeze,
+    Failure::StopAll,
     Failure::KillAll,
+    Failure::StopAll,
 ];
 
 impl Failure {
@@ -74,6 +80,14 @@ impl Failure {
                 tokio::time::sleep(FROZEN).await;
                 cluster.signal(leader, Signal::CONT);
             }
+            Self::StopAll => {
+                for at in 0..SERVERS {
+                    cluster.stop(at).await;
+                }
+                for at in 0..SERVERS {
+                    cluster.restart(at).await;
+                }
+            }
             Self::KillAll => {
                 (0..SERVERS).for_each(|at| cluster.kill(at));
                 for at in 0..SERVERS {
@@ -85,11 +99,14 @@ impl Failure {
     }
 }
 
-pub(crate) async fn each_order_is_charged_once_despite_server_failures(mut world: World) {
+pub(crate) async fn each_order_is_charged_once_despite_server_failures(
+    mut world: World,
+    runner_flags: &[&str],
+) {
     let mut rng = seeded_rng();
     let workload = Workload::random(ORDERS_PER_FAILURE * FAILURES.len(), &mut rng);
     let fleet = Fleet::start(&world).await;
-    let runner = fleet.runner(&world, &[]).await;
+    let runner = fleet.runner(&world, runner_flags).await;
     let (shop, broker) = (fleet.gateway.shop(), world.broker().await);
     workload.add_stock_for_all(&shop).await;
     for (failure, orders) in FAILURES.into_iter().zip(workload.orders.chunks(ORDERS_PER_FAILURE)) {
@@ -121,4 +138,8 @@ pub(crate) async fn each_order_is_charged_once_despite_server_failures(mut world
         let (status, ready) = node.shop().get("/ready").await.expect("a response");
         assert_eq!(status, 200, "{ready}");
     }
+
+    let compress = ["stream", "update", "AGGREGATE_EVENTS", "--compress", "--broker", &world.broker_url()];
+    let (code, output) = run(&world, &compress).await;
+    assert!(code == 2 && output.contains("can lose messages"), "{output}");
 }

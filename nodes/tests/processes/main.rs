@@ -7,6 +7,7 @@
 //! | [`crashes`] | SIGKILL at the most dangerous moments, which the test creates on purpose |
 //! | [`broker_outage`] | SIGKILL of the broker |
 //! | [`cluster`] | a cluster of three NATS servers that fail in several ways |
+//! | [`failover`] | runners with their journal in a stream, and their standbys |
 //! | [`drain`] | SIGTERM, and a drain on request |
 //! | [`rolling`] | a rolling restart under load, and SIGKILL after a drain |
 //! | [`dead_letters`] | commands without an answer: dead letters are replayed or discarded |
@@ -79,6 +80,7 @@ mod documentation;
 mod drain;
 mod erased_aggregates;
 mod erasing;
+mod failover;
 mod foreign_data;
 mod ids;
 mod kill;

@@ -5,8 +5,13 @@ use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Metrics that only schedules and separate nodes have.
-const NOT_IN_THIS_TEST: [&str; 5] = [
+/// Metrics that only schedules, separate nodes and journals in streams have.
+const NOT_IN_THIS_TEST: [&str; 10] = [
+    "cloudlysis_journal_append_duration_seconds",
+    "cloudlysis_journal_lag_messages",
+    "cloudlysis_journal_owner",
+    "cloudlysis_journal_standbys",
+    "cloudlysis_journal_takeovers_total",
     "cloudlysis_schedule_lag_seconds",
     "cloudlysis_schedule_occurrences_total",
     "cloudlysis_upstream_circuits_open",

@@ -1,12 +1,22 @@
 //! The tests that take half a minute or more. CI selects them by the name of this module.
 
 use crate::world::World;
-use crate::{access, backup, cluster, openapi};
+use crate::{access, backup, cluster, failover, openapi};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: servers are away for half a minute; needs nats-server"]
 async fn each_order_is_charged_once_on_a_cluster_that_fails() {
-    cluster::each_order_is_charged_once_despite_server_failures(World::on_cluster().await).await;
+    cluster::each_order_is_charged_once_despite_server_failures(World::on_cluster().await, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: servers are away for half a minute; needs nats-server"]
+async fn each_order_is_charged_once_with_the_journal_on_a_cluster_that_fails() {
+    cluster::each_order_is_charged_once_despite_server_failures(
+        World::on_cluster().await,
+        &failover::IN_STREAM,
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

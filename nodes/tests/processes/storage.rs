@@ -80,7 +80,11 @@ pub(crate) async fn the_limit_of_a_stream_is_raised_while_nodes_run(world: World
         (&json!(1 << 30), &json!(true))
     );
 
+    let (_, updated) = stream(&["update", "AGGREGATE_EVENTS", "--no-compress"]).await;
+    assert_eq!(first(&updated)["compressed"], false);
+
     let (code, updated) = stream(&["update", "AGGREGATE_EVENTS", "--max-gib", "2", "--compress"]).await;
+    assert_eq!(first(&updated)["compressed"], true);
     assert_eq!((code, &first(&updated)["max_bytes"]), (0, &json!(2_u64 << 30)), "{updated}");
     let (code, refused) = stream(&["update", "AGGREGATE_EVENTS", "--max-gib", "1"]).await;
     assert!(code == 2 && refused.contains("could delete messages"), "{refused}");

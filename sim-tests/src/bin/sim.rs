@@ -11,6 +11,8 @@
 //! sim script FILE...                    scenarios from text files; each must hold, and catch the fault that it names
 //! sim shrink [--app NAME] --scenario NAME --seed S [--fault FAULT] [--emit FILE]
 //!                                       reduces a failing run to a small script
+//! sim failover [--seeds N] [--seed S] [--fault FAULT]
+//!                                       worlds with the replicas of a journal in a stream
 //! sim mutants [--only FAULT]            every injected fault; fails if its oracle does not catch it within its budget
 //! ```
 
@@ -99,6 +101,14 @@ enum Command {
         /// The file for the script; by default it is printed.
         #[arg(long)]
         emit: Option<PathBuf>,
+    },
+    /// Runs worlds in which the replicas of a partition take over from each other.
+    Failover {
+        #[command(flatten)]
+        seeds: Seeds,
+        /// A fault to inject.
+        #[arg(long, value_parser = fault)]
+        fault: Option<InjectedFault>,
     },
     /// Injects every fault and reports which oracle catches it.
     Mutants {
@@ -221,6 +231,9 @@ fn main() -> io::Result<ExitCode> {
                 None => write!(out, "{}", shrunk.script)?,
             }
             true
+        }
+        Command::Failover { seeds: Seeds { seed, seeds }, fault } => {
+            sim_tests::failover::report(&mut out, seed, seeds, fault)?.is_some()
         }
         Command::Mutants { seed, only } => report::mutants(&mut out, seed, only.as_deref())?.is_empty(),
     };

@@ -2,6 +2,7 @@
 
 mod chance;
 mod determinism;
+mod failover;
 mod isolation;
 mod marks;
 mod mutants;

@@ -2,7 +2,7 @@
 
 use sim_tests::exemptions::{EXEMPT_FAULTS, EXEMPT_INVARIANTS, Exemption};
 use sim_tests::mutants::MUTANTS;
-use sim_tests::report;
+use sim_tests::{failover, report};
 use std::path::Path;
 use std::{fs, io};
 
@@ -16,6 +16,7 @@ fn every_injected_fault_is_caught_by_its_oracle() {
 fn every_injected_fault_is_listed_once() {
     for fault in cloudlysis_core::registry::faults::all() {
         let rows = MUTANTS.iter().filter(|mutant| mutant.fault == fault).count();
+        let rows = rows + failover::MUTANTS.iter().filter(|(other, _)| *other == fault).count();
         assert_eq!(rows + usize::from(EXEMPT_FAULTS.contains(&fault)), 1, "{fault:?}");
     }
 }
@@ -24,7 +25,8 @@ fn every_injected_fault_is_listed_once() {
 fn every_invariant_has_either_a_fault_of_its_own_or_an_exemption() {
     for invariant in sim_tests::invariants() {
         // A fault that another oracle may catch instead proves nothing about this one.
-        let has_fault = MUTANTS.iter().any(|mutant| mutant.killed_by == [invariant]);
+        let has_fault = MUTANTS.iter().any(|mutant| mutant.killed_by == [invariant])
+            || failover::MUTANTS.iter().any(|(_, other)| *other == invariant);
         let exemptions = EXEMPT_INVARIANTS.iter().filter(|other| other.invariant == invariant).count();
         assert_eq!(usize::from(has_fault) + exemptions, 1, "{}", invariant.id());
     }

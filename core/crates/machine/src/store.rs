@@ -6,6 +6,7 @@
 //!
 //! Two adapters implement them: `io-nats` with LMDB, `io-sim` with a store that can crash.
 
+pub mod encoding;
 pub mod memory;
 
 pub use crate::table::Table;
@@ -151,6 +152,14 @@ impl WriteBatch {
     pub fn delete(&mut self, table: Table, key: &[u8]) {
         let key = self.push_bytes(key);
         self.ops.push(Op { table, key, value: None });
+    }
+
+    /// Stages either.
+    pub fn push(&mut self, write: Write<'_>) {
+        match write {
+            Write::Put { table, key, value } => self.put(table, key, value),
+            Write::Delete { table, key } => self.delete(table, key),
+        }
     }
 
     /// The writes in the order they were staged.

@@ -35,6 +35,9 @@ use tonic::metadata::MetadataValue;
 /// The metadata key in the responses of [`not_processed`].
 const NOT_TAKEN: &str = "cloudlysis-not-taken";
 
+/// The metadata key in the responses of [`not_owner`].
+const STANDBY_OF: &str = "cloudlysis-standby-of";
+
 /// The deadline and the metadata of a call.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
@@ -192,6 +195,24 @@ pub fn not_processed(detail: &str) -> Status {
     let mut status = Status::unavailable(detail);
     status.metadata_mut().insert(NOT_TAKEN, MetadataValue::from_static("true"));
     status
+}
+
+/// The response of a runner that is not the owner of its partition. `store` is the name of the partition's store.
+#[must_use]
+pub fn not_owner(store: &str) -> Status {
+    let mut status = not_processed(
+        "this runner is not the owner of its partition: `cloudlysis partition ls` names the owner",
+    );
+    if let Ok(store) = store.parse() {
+        status.metadata_mut().insert(STANDBY_OF, store);
+    }
+    status
+}
+
+/// The name of the store, if this is a response of [`not_owner`].
+#[must_use]
+pub fn standby_of(status: &Status) -> Option<&str> {
+    status.metadata().get(STANDBY_OF)?.to_str().ok()
 }
 
 /// Whether it is certain that a call was not processed. It can be repeated, also on another node.

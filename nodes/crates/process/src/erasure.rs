@@ -10,6 +10,8 @@
 use crate::partition::Reload;
 use cloudlysis_core::erasure::sweep::{Finished, count};
 use cloudlysis_core::erasure::{Erased, ErasureId};
+use cloudlysis_core::journal::position::Position;
+use cloudlysis_core::{Halt, InjectedFaults, ReadTxn};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::{Bucket, ErasureError, ErasureRequests, Report};
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
@@ -95,6 +97,13 @@ impl Erasures {
     }
 }
 
+/// The record of an erasure, when neither the store nor a journal in a stream has rows of the tenant.
+fn finished_everywhere(erasure: &ErasureId, txn: &dyn ReadTxn) -> Result<Option<Finished>, Halt> {
+    let is_in_journal =
+        Position::read(txn)?.is_some_and(|position| position.has_erased_tenant(InjectedFaults::NONE));
+    if is_in_journal { Ok(None) } else { Finished::read(erasure, txn) }
+}
+
 struct ErasureTask {
     erasures: Erasures,
     follower: ErasureParts,
@@ -166,7 +175,7 @@ impl ErasureTask {
     /// Tells the bucket that this node knows the erasure, and later that it has removed the rows.
     async fn report_removal(&mut self, erasure: &ErasureId) -> Result<(), ErasureError> {
         let id = erasure.clone();
-        let finished = self.with_store(move |txn| Finished::read(&id, txn)).await.flatten();
+        let finished = self.with_store(move |txn| finished_everywhere(&id, txn)).await.flatten();
         let removed = finished.map(|finished| finished.removed);
         let is_finished = removed.is_some();
 
@@ -199,7 +208,7 @@ impl ErasureTask {
     /// Reads the store on a thread for blocking work. `None` after any error.
     async fn with_store<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&dyn cloudlysis_core::ReadTxn) -> Result<T, cloudlysis_core::Halt> + Send + 'static,
+        read: impl FnOnce(&dyn ReadTxn) -> Result<T, Halt> + Send + 'static,
     ) -> Option<T> {
         let snapshots = self.erasures.snapshots.clone();
         let snapshot_result = tokio::task::spawn_blocking(move || snapshots.read(read)).await.ok()?;

@@ -3,7 +3,8 @@
 //! | module | contents |
 //! |---|---|
 //! | [`settings`], [`application`], [`time_zones`] | the configuration of a node, and its manifests |
-//! | [`partition`], [`status`] | the loop that runs a machine: one thread, one store, one driver |
+//! | [`partition`], [`status`], `repair` | the loop that runs a machine: one thread, one store, one driver |
+//! | [`replica`] | a partition with its journal in a stream: standby and owner |
 //! | [`placement`], [`erasure`] | follow the tenants of a partition |
 //! | [`operator`], [`admin_error`] | requests of operators to a machine, and the errors of the admin API |
 //! | [`server`], [`body`], [`problem`] | the listener of a node, request bodies, and error responses |
@@ -31,6 +32,8 @@ pub mod placement;
 pub mod probes;
 pub mod problem;
 pub mod random;
+mod repair;
+pub mod replica;
 pub mod server;
 pub mod settings;
 pub mod shutdown;

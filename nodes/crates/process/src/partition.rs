@@ -13,11 +13,14 @@
 //! Between turns the store's [`Writer`] can be ahead of what readers see. A checkpoint makes the new rows visible: when a
 //! reader waits, when the partition is idle, and when the machine stops.
 //!
+//! A partition whose journal is in a stream also ends when it is no longer the owner. Then it hands its store back.
+//!
 //! A panic on the thread is a bug in our code or in a native program, and would probably happen again after a restart. So
 //! the partition stays halted and reports the reason, as for any other error that needs manual action.
 
 mod adapter;
 mod backlog;
+mod commits;
 mod held;
 mod metered;
 mod orders;
@@ -26,20 +29,20 @@ mod sweeping;
 mod tests;
 
 use crate::growth::StoreGrowth;
+use crate::replica::Ownership;
 use crate::status::Status;
 use crate::telemetry::{self, attention};
 pub use adapter::Adapter;
 use backlog::Backlog;
 use cloudlysis_core::drain::{Remaining, Report};
-use cloudlysis_core::driver::RECOVER_PAUSE_MS;
 use cloudlysis_core::erasure::Erased;
-use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Machine, MarkCounts, Mono, Now, StoreError};
+use cloudlysis_core::journal::owner::Lost;
+use cloudlysis_core::{Checks, Driver, Halt, Machine, MarkCounts, Mono, Now, StoreError};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::store::{Commits, HeedStore, Statistics, Writer};
 use cloudlysis_io_nats::worker::Worker;
 use futures_util::FutureExt;
 use held::HeldRequests;
-use metered::Metered;
 pub use orders::{Reload, Stop};
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -56,8 +59,6 @@ const IDLE_OBSERVE_INTERVAL: Duration = OBSERVE_INTERVAL.saturating_mul(4);
 /// A partition runs a checkpoint if it has committed nothing for this time. A checkpoint writes many pages, and readers
 /// request one when they need it. Only in the network simulation they cannot wait for it.
 const IDLE_MAX: Duration = Duration::from_millis(if cfg!(network_simulation) { 5 } else { 1_000 });
-/// Pause before the machine is recovered, so that a store that fails repeatedly is not overloaded.
-const RECOVER_PAUSE: Duration = Duration::from_millis(RECOVER_PAUSE_MS);
 /// The error of a store is reported for this time after the recovery, if nothing is stored in the meantime.
 const STORE_ERROR_SHOWN: Duration = Duration::from_secs(10);
 
@@ -89,11 +90,20 @@ pub struct Parts<C> {
     /// The name of the node in logs, metrics and the name of the thread.
     pub name: &'static str,
     pub store: HeedStore,
-    pub commits: Commits,
+    pub journal: Journal,
     /// Creates the configuration of the machine at every recovery.
     pub config: C,
     /// Tenants whose rows are removed. A reload can add more.
     pub erased: watch::Receiver<Erased>,
+}
+
+/// Where the turns of a partition become durable.
+#[derive(Debug)]
+pub enum Journal {
+    /// In the data directory.
+    Local(Commits),
+    /// In a stream that this process has claimed.
+    Stream(Box<Ownership>),
 }
 
 /// Starts a partition. The caller creates the channel, because the adapter needs its sender.
@@ -115,7 +125,11 @@ where
     let stop = Stop::default();
     let stop_receiver = stop.0.subscribe();
     let (reloads, reload_receiver) = mpsc::channel(1);
-    let Parts { name, mut store, commits, config, erased } = parts;
+    let Parts { name, mut store, journal, config, erased } = parts;
+    let (commits, ownership) = match journal {
+        Journal::Local(commits) => (commits, None),
+        Journal::Stream(ownership) => (Commits::Deferred, Some(*ownership)),
+    };
     telemetry::partition(name);
 
     let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -123,6 +137,7 @@ where
         let mut runner = PartitionRunner::<M, E, _> {
             name,
             commits,
+            ownership,
             config,
             erased,
             sweeping: Sweeping::default(),
@@ -141,17 +156,9 @@ where
 
         // After a panic the machine may be inconsistent. It is not used again; only the adapter is told that it has stopped.
         let result = AssertUnwindSafe(runner.run(&mut store)).catch_unwind().await;
-        let why = match result {
-            Ok(None) => return,
-            Ok(Some(halt)) => halt.to_string(),
-            Err(panic) => format!("the partition's thread panicked: {}", panic_message(&*panic)),
-        };
-        runner.halt(&why);
-
-        // Readers can still use the store of a halted partition, so they get the last committed rows.
-        if store.is_open() {
-            runner.checkpoint(&mut store.writer(commits));
-        }
+        let panicked = |panic: Box<_>| format!("the partition's thread panicked: {}", panic_message(&*panic));
+        let exit = result.unwrap_or_else(|panic| Exit::Halted(panicked(panic)));
+        runner.exit(exit, store);
     })?;
 
     Ok(Partition { inputs: sender, stop, reloads, status: status_receiver, thread })
@@ -166,6 +173,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
 struct PartitionRunner<M: Machine, E, C> {
     name: &'static str,
     commits: Commits,
+    ownership: Option<Ownership>,
     config: C,
     erased: watch::Receiver<Erased>,
     /// Removes the remaining rows of erased tenants between the turns.
@@ -195,56 +203,121 @@ enum Ended {
     Reloaded,
     /// The machine must be recovered, or stays halted.
     Halted(Halt),
+    /// The owner of a journal in a stream has drained, and must release it.
+    Drained(Report),
+    /// The journal is no longer ours.
+    Deposed(Lost),
+}
+
+impl<E: Into<Halt>> From<E> for Ended {
+    fn from(error: E) -> Self {
+        Self::Halted(error.into())
+    }
+}
+
+/// Why the thread ends.
+enum Exit {
+    /// The process ends, or will.
+    Closed,
+    /// The store can follow the journal again.
+    NotOwner,
+    Halted(String),
 }
 
 impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
-    /// Recovers the machine and runs its turns, and recovers it again after an error. Returns an error that recovery cannot
-    /// solve, or `None` when all senders of inputs are dropped.
-    async fn run(&mut self, store: &mut HeedStore) -> Option<Halt> {
+    /// Recovers the machine and runs its turns, and recovers it again after a reload or an error.
+    async fn run(&mut self, store: &mut HeedStore) -> Exit {
         loop {
-            let checks = if cfg!(debug_assertions) { Checks::ChangedRows } else { Checks::InHandlersOnly };
-            let statistics = store.statistics();
-            let mut writer = store.writer(self.commits);
-            let ended = match self.recover(&mut writer, checks) {
-                Ok(driver) => {
-                    self.notify_previous_callers();
-                    self.run_machine(driver, &mut writer, &statistics).await
-                }
-                Err(halt) => Ended::Halted(halt),
-            };
-            self.checkpoint(&mut writer);
-            drop(writer);
+            let ended = self.run_once(store).await;
 
             // A machine that halted did not drain. The dropped reload tells its caller that the old definitions stay in use.
             self.reload = None;
             match ended {
-                Ended::Closed => return None,
-                Ended::Reloaded => {
-                    tracing::info!(partition = self.name, "recovering with other definitions")
-                }
+                Ended::Closed => return Exit::Closed,
+                Ended::Reloaded => tracing::info!(partition = self.name, "recovering with other definitions"),
                 Ended::Halted(halt) if halt.is_recoverable() => {
                     tracing::warn!(partition = self.name, %halt, "recovering from the store");
                     telemetry::partition_recovered(self.name);
                     self.report_store_error(halt.to_string());
+
+                    self.release().await;
                     if !self.repair_until_usable(store, &halt).await {
-                        return None;
+                        return Exit::Closed;
+                    }
+                    if self.ownership.is_some() {
+                        return Exit::NotOwner;
                     }
                 }
-                Ended::Halted(halt) => return Some(halt),
+                Ended::Halted(halt) => return Exit::Halted(halt.to_string()),
+                Ended::Drained(report) => {
+                    self.status.send_modify(|status| status.drained = Some(report));
+                    return Exit::Closed;
+                }
+                Ended::Deposed(lost) => {
+                    tracing::warn!(partition = self.name, "this runner is no longer the owner: {lost}");
+                    return Exit::NotOwner;
+                }
             }
         }
     }
 
-    /// Repairs the store, with a pause after each attempt. Returns `false` if all senders of inputs are dropped meanwhile.
-    async fn repair_until_usable(&mut self, store: &mut HeedStore, halt: &Halt) -> bool {
-        loop {
-            let is_usable = self.repair(store, halt);
-            tokio::time::sleep(RECOVER_PAUSE).await;
-            if self.inputs.is_closed() {
-                return false;
+    /// Runs one machine, and ends with a checkpoint.
+    async fn run_once(&mut self, store: &mut HeedStore) -> Ended {
+        let checks = if cfg!(debug_assertions) { Checks::ChangedRows } else { Checks::InHandlersOnly };
+        let statistics = store.statistics();
+        let mut writer = store.writer(self.commits);
+
+        let mut ended = match self.recover(&mut writer, checks).await {
+            Ok(driver) => {
+                self.notify_previous_callers();
+                self.run_machine(driver, &mut writer, &statistics).await
             }
-            if is_usable {
-                return true;
+            Err(ended) => ended,
+        };
+        match ended {
+            Ended::Drained(_) => self.release().await,
+            // An owner that has a successor can halt for reasons that are past.
+            Ended::Halted(_) => ended = self.confirm().await.err().unwrap_or(ended),
+            Ended::Closed | Ended::Reloaded | Ended::Deposed(_) => {}
+        }
+
+        if let Err(error) = self.checkpoint(&mut writer) {
+            tracing::warn!(partition = self.name, fault = %error, "the checkpoint failed; committed rows stay in the journal");
+
+            // The next machine would lack the turns that only a stream has.
+            if self.ownership.is_some() && matches!(ended, Ended::Reloaded) {
+                return error.into();
+            }
+        }
+        ended
+    }
+
+    /// Ends the thread. Later inputs are refused.
+    fn exit(mut self, exit: Exit, mut store: HeedStore) {
+        self.inputs.close();
+        while self.inputs.try_recv().is_ok() {}
+        if let Exit::Halted(why) = &exit {
+            self.publish_halt(why);
+        }
+
+        // Callers that wait for an answer or for a reload get none.
+        self.adapter.recovered(false);
+        self.reload = None;
+        self.replaced = None;
+
+        let ownership = self.ownership.take();
+        match exit {
+            Exit::Closed => {}
+            Exit::NotOwner => ownership.expect("only an owner is deposed").hand_back(store),
+            Exit::Halted(_) => {
+                ownership.into_iter().for_each(Ownership::keep);
+
+                // Readers can still use the store of a halted partition, so they get the last committed rows.
+                if store.is_open()
+                    && let Err(error) = self.checkpoint(&mut store.writer(self.commits))
+                {
+                    tracing::warn!(partition = self.name, fault = %error, "the checkpoint of the halted partition failed");
+                }
             }
         }
     }
@@ -276,84 +349,13 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         !is_stopping && (self.reload.is_some() || is_starting)
     }
 
-    /// Recovers the machine, without the rows of erased tenants.
-    fn recover(&mut self, writer: &mut Writer<'_>, checks: Checks) -> Result<Driver<M>, Halt> {
-        let erased = self.erased.borrow().clone();
-        let now = self.now().wall;
-        self.sweeping = Sweeping::begin(&erased, now, &mut self.metered(writer))?;
-        let driver =
-            Driver::recover((self.config)(), &mut self.metered(writer), checks, InjectedFaults::NONE)?;
-        Ok(driver.measured_by(metered::elapsed_ns))
-    }
-
-    /// Removes more rows of erased tenants.
-    fn sweep(&mut self, writer: &mut Writer<'_>) -> Result<(), Halt> {
-        let now = self.now().wall;
-
-        // It is taken out of `self` for the call, which borrows `self` too.
-        let mut sweeping = std::mem::take(&mut self.sweeping);
-        let is_finished = sweeping.continue_sweep(now, &mut self.metered(writer))?;
-        self.sweeping = sweeping;
-
-        if is_finished {
-            writer.remove_copies()?;
-            tracing::info!(partition = self.name, "all rows of erased tenants were removed");
-        }
-        Ok(())
-    }
-
-    /// Publishes that the store cannot be written.
-    fn report_store_error(&mut self, error: String) {
-        self.store_error = Some(error);
-        self.status.send_modify(|status| status.store_error.clone_from(&self.store_error));
-    }
-
-    /// Tries to make the store usable again after an error. Returns `false` if it is not usable yet.
-    fn repair(&mut self, store: &mut HeedStore, halt: &Halt) -> bool {
-        match halt {
-            Halt::Store(StoreError::Full) => match store.grow() {
-                Ok(true) => {}
-                Ok(false) => {
-                    tracing::error!(partition = self.name, "the store is full and at its maximum size")
-                }
-                Err(error) => tracing::error!(partition = self.name, %error, "the store cannot grow"),
-            },
-            Halt::Store(StoreError::Io | StoreError::CommitUnknown) => {
-                if let Err(error) = store.reopen() {
-                    tracing::error!(partition = self.name, %error, "cannot reopen the store; will retry");
-                    self.report_store_error(error.to_string());
-                }
-            }
-
-            // A full disk needs no repair here: the next recovery tries again. The other errors are not recoverable.
-            Halt::Store(StoreError::DiskFull) | Halt::Corrupt { .. } | Halt::Broken(_) | Halt::Fenced(_) => {}
-        }
-        store.is_open()
-    }
-
-    /// Runs a checkpoint, so that the committed rows are visible to readers, and to an earlier release that opens the
-    /// directory.
-    fn checkpoint(&self, writer: &mut Writer<'_>) {
-        if let Err(error) = metered::checkpoint(self.name, writer) {
-            tracing::warn!(partition = self.name, fault = %error, "the checkpoint failed; committed rows stay in the journal");
-        }
-    }
-
-    /// Stops permanently and publishes the reason. Later inputs are refused, and the callers of earlier ones no longer wait.
-    fn halt(&mut self, why: &str) {
-        self.inputs.close();
-        while self.inputs.try_recv().is_ok() {}
+    /// Publishes why the partition has stopped permanently.
+    fn publish_halt(&self, why: &str) {
         tracing::error!(partition = self.name, why, "stopped");
-
         self.status.send_modify(|status| {
             status.halted = Some(why.to_owned());
             status.not_ready = vec![format!("halted: {why}")];
         });
-
-        // Callers that wait for an answer or for a reload get none.
-        self.adapter.recovered(false);
-        self.reload = None;
-        self.replaced = None;
     }
 
     /// Runs turns until the machine ends, and then reports its last coverage marks.
@@ -409,6 +411,10 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
                 self.replaced = Some((reload.done, report));
                 return Ended::Reloaded;
             }
+            if let Some(report) = drained.filter(|_| self.ownership.is_some()) {
+                self.publish_status(driver, None);
+                return Ended::Drained(report);
+            }
 
             // A recovery does not prove that the store works: it writes only one row, which may fit although the failed
             // write does not, or may fit only into the journal.
@@ -442,8 +448,8 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
                 backlog.push_front(E::stopped(u64::try_from(remaining_ms).unwrap_or(u64::MAX)));
             }
 
-            if let Err(halt) = self.turn(driver, store, &mut backlog, started) {
-                return Ended::Halted(halt);
+            if let Err(ended) = self.turn(driver, store, &mut backlog, started).await {
+                return ended;
             }
         }
     }
@@ -475,9 +481,8 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         inputs: &mut Vec<M::Input>,
         backlog: &mut Backlog<M::Input>,
     ) -> Result<(), Ended> {
-        let halted = |error: StoreError| Ended::Halted(error.into());
         if store.has_waiting_reader() {
-            self.checkpoint_between_turns(driver, store).map_err(halted)?;
+            self.checkpoint_between_turns(driver, store)?;
         }
 
         if backlog.len() > 0 {
@@ -489,19 +494,19 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         backlog.extend(inputs);
 
         if backlog.len() == 0 && store.journaled_at().is_some_and(|at| at.elapsed() >= IDLE_MAX) {
-            self.checkpoint_between_turns(driver, store).map_err(halted)?;
+            self.checkpoint_between_turns(driver, store)?;
         }
         Ok(())
     }
 
     /// Makes the journaled turns visible to readers, and tells the machine how long that has blocked its inputs.
     fn checkpoint_between_turns(
-        &self,
+        &mut self,
         driver: &mut Driver<M>,
         store: &mut Writer<'_>,
     ) -> Result<(), StoreError> {
         let started = Instant::now();
-        metered::checkpoint(self.name, store)?;
+        self.checkpoint(store)?;
         Self::report_blocked(driver, started);
         Ok(())
     }
@@ -522,28 +527,25 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
     }
 
     /// Runs one turn with inputs of the backlog, and performs its outputs. Then removes more rows of erased tenants.
-    fn turn(
+    async fn turn(
         &mut self,
         driver: &mut Driver<M>,
         store: &mut Writer<'_>,
         backlog: &mut Backlog<M::Input>,
         started: Instant,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), Ended> {
         let now = self.now();
         let waiting = backlog.len();
-        let released = driver.turn(&mut self.metered(store), now, backlog.turn(started))?;
+        let released = self.commit(store, |store| driver.turn(store, now, backlog.turn(started))).await?;
         telemetry::turn(self.name, waiting - backlog.len(), started.elapsed());
         self.adapter.committed(driver.machine(), released.into_outputs());
 
         if self.sweeping.is_unfinished() {
-            self.sweep(store)?;
+            self.sweep(store).await?;
         }
+        self.maintain_journal(store).await?;
         Self::report_blocked(driver, started);
         Ok(())
-    }
-
-    fn metered<'m, S>(&self, store: &'m mut S) -> Metered<'m, S> {
-        Metered { node: self.name, store }
     }
 
     fn now(&self) -> Now {
@@ -561,6 +563,9 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
     ) -> bool {
         let deadline = driver.deadline().map_or(Mono::from_ns(u64::MAX), |(at, _)| at);
         let mut wake = self.clock.instant_of(deadline).min(observed_at + IDLE_OBSERVE_INTERVAL);
+        if let Some(ownership) = &self.ownership {
+            wake = wake.min(ownership.deadline());
+        }
         if self.sweeping.is_unfinished() {
             // Rows of erased tenants are removed after turns, so the next turn must not wait.
             wake = Instant::now();

@@ -17,11 +17,12 @@
 //!
 //! The health does not depend on the broker. `/livez`, `/readyz` and `/healthz` are aliases.
 
+use crate::replica::Replica;
 use crate::shutdown::stopped;
 use crate::status::Status;
 use crate::stream_usage::{self, StreamUsage};
 use crate::telemetry::samples::{self, Sample, Samples};
-use crate::telemetry::{self, exposition};
+use crate::telemetry::{self, catalogue, exposition};
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -44,10 +45,12 @@ pub struct Probes {
     inner: Arc<Inner>,
     findings: Option<Arc<dyn Fn() -> Findings + Send + Sync>>,
     name: Arc<str>,
+    /// Whether the gauges of a machine are left out.
+    is_standby: bool,
     samples: Arc<Mutex<Samples>>,
 }
 
-/// What a gateway adds to `/ready`.
+/// What a gateway or a replica adds to `/ready`.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
     pub not_ready: Vec<String>,
@@ -130,6 +133,7 @@ impl Probes {
             inner: Arc::new(Inner { started, broker, partitions, streams, draining, metrics, info }),
             findings: None,
             name: Arc::default(),
+            is_standby: false,
             samples: Arc::default(),
         }
     }
@@ -167,10 +171,22 @@ impl Probes {
         self.samples.lock().unwrap_or_else(PoisonError::into_inner).kept.iter().cloned().collect()
     }
 
-    /// Adds what a gateway finds to `/ready`.
+    /// Adds what a gateway or a replica finds to `/ready`.
     #[must_use]
     pub fn with_findings(self, findings: impl Fn() -> Findings + Send + Sync + 'static) -> Self {
         Self { findings: Some(Arc::new(findings)), ..self }
+    }
+
+    /// Adds what the replica of a partition finds to `/ready`.
+    #[must_use]
+    pub fn with_replica(self, replica: Replica) -> Self {
+        self.with_findings(move || Findings { not_ready: replica.not_ready(), warnings: replica.warnings() })
+    }
+
+    /// Leaves out the gauges of a machine. If this process was the owner before, they would keep their last values.
+    #[must_use]
+    pub fn of_standby(self) -> Self {
+        Self { is_standby: true, ..self }
     }
 
     fn findings(&self) -> Findings {
@@ -230,7 +246,12 @@ impl Probes {
         for (name, status) in &inner.partitions {
             telemetry::partition_status(name, &status.borrow(), *inner.draining.borrow());
         }
-        inner.metrics.render()
+
+        let text = inner.metrics.render();
+        if !self.is_standby {
+            return text;
+        }
+        text.split_inclusive('\n').filter(|line| !catalogue::is_gauge_of_machine(line)).collect()
     }
 
     pub fn info(&self) -> Value {

@@ -76,7 +76,7 @@ async fn read_usage(broker: &JetStreamClient) -> StreamUsage {
         if let ApiAnswer::Ok(info) = broker.api::<StreamInfo>(&endpoint, &Value::Null).await {
             let days = growth::days_until_stream_is_full(&info);
             telemetry::stream(stream.name(), info.state.bytes, info.config.max_bytes, days);
-            usage.add(stream, info.state.bytes, &info.config);
+            usage.add(stream.name(), info.state.bytes, &info.config);
         }
     }
     usage
@@ -98,7 +98,7 @@ async fn report_lags(broker: &JetStreamClient) {
 
 impl StreamUsage {
     /// Lists the stream if it is full or nearly full. `used` is in bytes.
-    fn add(&mut self, stream: PlatformStream, used: u64, config: &StreamConfig) {
+    pub(crate) fn add(&mut self, stream: &str, used: u64, config: &StreamConfig) {
         // A stream without a limit is limited only by the disk of the broker.
         let Some(max) = u64::try_from(config.max_bytes).ok().filter(|max| *max > 0) else { return };
         let largest_message = u64::try_from(config.max_msg_size).unwrap_or_default();
@@ -127,7 +127,7 @@ mod tests {
         let mut config = stream.policy(StreamCapacity::DEVELOPMENT);
         config.max_bytes = max;
         let mut usage = StreamUsage::default();
-        usage.add(stream, used, &config);
+        usage.add(stream.name(), used, &config);
         (usage.full.len(), usage.warnings.len())
     }
 

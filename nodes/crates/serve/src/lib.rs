@@ -5,11 +5,13 @@
 //! | [`node`] | builds a node: its partition, and its services |
 //! | [`node_store`] | opens the store of a node |
 //! | [`starting`] | answers requests while a node waits for its broker |
+//! | [`standby`] | answers requests while a runner is not the owner of its partition |
 //! | [`stopped`] | the result of stopping the nodes |
 
 mod error;
 pub mod node;
 pub mod node_store;
+pub mod standby;
 pub mod starting;
 pub mod stopped;
 

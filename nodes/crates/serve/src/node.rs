@@ -27,7 +27,7 @@ use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::{Commits, HeedStore};
 use cloudlysis_process::erasure::{ErasureParts, Erasures};
-use cloudlysis_process::partition::{self, INPUTS_MAX, Partition, Parts, Reload};
+use cloudlysis_process::partition::{self, INPUTS_MAX, Journal, Partition, Parts, Reload};
 use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::probes::{Info, Probes};
 use cloudlysis_process::settings::{Key, Settings};
@@ -124,7 +124,12 @@ pub fn admin_router(
         sagas: runner.is_some_and(|runner| runner.sagas.is_some()),
         effects: runner.is_some_and(|runner| runner.effects.is_some()),
     };
-    let forwarded = Forwarded { description, tenants: common.placed.tenants(), routes: routes.clone() };
+    let forwarded = Forwarded {
+        description,
+        tenants: common.placed.tenants(),
+        routes: routes.clone(),
+        is_standby: false,
+    };
     let grpc = runner.map(|runner| grpc::router(runner.clone(), process)).unwrap_or_default();
     with_caller(routes.merge(forwarded.router()).merge(grpc))
 }
@@ -133,6 +138,11 @@ impl Node {
     /// Reloads the manifests of the process. Only a runner has it.
     pub fn reloader(&self) -> Option<Reloader> {
         self.admin.runner.as_ref()?.reloads.clone()
+    }
+
+    /// Waits for the end of a partition that does not run any more.
+    pub async fn join(self) {
+        self.join.await;
     }
 
     /// Drains the partition, and waits for its end.
@@ -282,8 +292,13 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
         }
     };
 
-    let parts =
-        Parts { name: "aggregate", store, commits: Commits::Journaled, config, erased: erasures.erased() };
+    let parts = Parts {
+        name: "aggregate",
+        store,
+        journal: Journal::Local(Commits::Journaled),
+        config,
+        erased: erasures.erased(),
+    };
     let partition = partition::start::<aggregate::Aggregate, _>(parts, (sender, receiver), adapter)
         .map_err(thread_error)?;
     erasures.follow(erasure_parts(common, "aggregate", None, &partition.reloads));
@@ -323,7 +338,13 @@ pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node
     let config = projection_config(common, &store, app, erasures.erased());
     // In the network simulation a query cannot wait for a checkpoint.
     let commits = if cfg!(network_simulation) { Commits::Each } else { Commits::Journaled };
-    let parts = Parts { name: "projection", store, commits, config, erased: erasures.erased() };
+    let parts = Parts {
+        name: "projection",
+        store,
+        journal: Journal::Local(commits),
+        config,
+        erased: erasures.erased(),
+    };
     let running = partition::start::<projection::Projection, _>(parts, (sender, receiver), adapter)
         .map_err(thread_error)?;
     erasures.follow(erasure_parts(common, "projection", Some(common.placed.partition()), &running.reloads));
@@ -404,13 +425,14 @@ pub fn check_secrets(app: &App, secrets: &Secrets) -> Result<(), ServeError> {
 }
 
 pub fn runner(common: &Common, store: HeedStore, commands: Upstream) -> Result<Node, ServeError> {
-    runner_watched(common, store, commands, Watcher::default())
+    runner_with(common, store, Journal::Local(Commits::Journaled), commands, Watcher::default())
 }
 
-/// A runner that notifies `watcher` of every finished saga.
-pub fn runner_watched(
+/// A runner with this journal, which notifies `watcher` of every finished saga.
+pub fn runner_with(
     common: &Common,
     store: HeedStore,
+    journal: Journal,
     commands: Upstream,
     watcher: Watcher,
 ) -> Result<Node, ServeError> {
@@ -436,8 +458,7 @@ pub fn runner_watched(
 
     let erasures = Erasures::of(&store, &common.erased);
     let config = runner_parts::config(common, &store, application, erasures.erased());
-    let parts =
-        Parts { name: "runner", store, commits: Commits::Journaled, config, erased: erasures.erased() };
+    let parts = Parts { name: "runner", store, journal, config, erased: erasures.erased() };
     let running =
         partition::start::<runner::Runner, _>(parts, (sender, receiver), adapter).map_err(thread_error)?;
     erasures.follow(erasure_parts(common, "runner", Some(common.placed.partition()), &running.reloads));

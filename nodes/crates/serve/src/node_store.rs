@@ -11,6 +11,8 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::{fs, io};
 
+/// The end of the name of a store's folder, if its journal is in a stream.
+pub const STREAM_SUFFIX: &str = "-stream";
 /// This file contains the name of the application that the store belongs to.
 const APPLICATION_FILE: &str = "application";
 
@@ -28,24 +30,39 @@ pub fn open(data: &Path, name: &str, app: &App, settings: &Settings) -> Result<H
     let max_bytes = usize::try_from(settings.number(Key::StoreGib) << 30).unwrap_or(usize::MAX);
     let store = HeedStore::open(&directory, MapSize { max_bytes, ..MapSize::default() })?;
 
-    let file = directory.join(APPLICATION_FILE);
-    let system_error =
-        |source| ServeError::System { what: "the file `application` in the data directory", source };
-    let owner = match fs::read_to_string(&file) {
-        Ok(text) => text.trim().to_owned(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-        Err(error) => return Err(system_error(error)),
-    };
-
+    let owner = owner_of(&directory)?;
     let is_renamed = app.renamed_from.as_ref().is_some_and(|before| owner == before.as_str());
 
     // A store without an owner is claimed.
     if owner.is_empty() || is_renamed {
-        write_owner(&directory, app.name.as_str()).map_err(system_error)?;
+        write_owner(&directory, app.name.as_str()).map_err(application_file_error)?;
     } else if owner != app.name.as_str() {
         return Err(ServeError::AnotherApplication { owner, app: app.name.clone() });
     }
     Ok(store)
+}
+
+fn application_file_error(source: io::Error) -> ServeError {
+    ServeError::System { what: "the file `application` in the data directory", source }
+}
+
+/// The name of the application that a store belongs to. It is empty if there is none.
+pub fn owner_of(directory: &Path) -> Result<String, ServeError> {
+    match fs::read_to_string(directory.join(APPLICATION_FILE)) {
+        Ok(text) => Ok(text.trim().to_owned()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(application_file_error(error)),
+    }
+}
+
+/// Closes a store, and gives its folder another name.
+pub fn rename(store: HeedStore, target: &Path) -> Result<(), ServeError> {
+    let source = store.directory().to_owned();
+    let _lock = store.close();
+
+    let renamed =
+        fs::rename(&source, target).and_then(|()| fs::File::open(target.with_file_name("."))?.sync_all());
+    renamed.map_err(|source| ServeError::System { what: "renaming the folder of a store", source })
 }
 
 pub fn write_owner(directory: &Path, application: &str) -> io::Result<()> {

@@ -10,7 +10,7 @@ use crate::ServeError;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::upstream::not_processed;
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_process::probes::{self, Probes};
@@ -24,6 +24,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+
+/// The network simulation has no sockets of the operating system.
+#[cfg(network_simulation)]
+type StdListener = TcpListener;
+#[cfg(not(network_simulation))]
+type StdListener = std::net::TcpListener;
 
 /// The recommended delay before a retry. A broker is usually back within seconds, or much later.
 const RETRY_AFTER_MS: u64 = 1_000;
@@ -44,18 +50,47 @@ fn listener_error(source: std::io::Error) -> ServeError {
     ServeError::System { what: "a copy of the listener", source }
 }
 
+/// A listening socket that several servers use, one after the other. No connection is refused in between.
+#[derive(Debug)]
+pub struct Socket(StdListener);
+
+impl Socket {
+    /// # Errors
+    /// If the listener cannot be taken from its runtime.
+    pub fn new(listener: TcpListener) -> Result<Self, ServeError> {
+        listener.into_std().map(Self).map_err(listener_error)
+    }
+
+    /// # Errors
+    /// If the socket cannot be duplicated.
+    pub fn listener(&self) -> Result<TcpListener, ServeError> {
+        self.0.try_clone().and_then(TcpListener::from_std).map_err(listener_error)
+    }
+}
+
+/// The response to a request that was not processed, and can be repeated. `code` is for HTTP, and `status` for gRPC.
+pub(crate) fn unavailable(request: &Request, code: &'static str, status: tonic::Status) -> Response {
+    let content_type = request.headers().get(header::CONTENT_TYPE);
+    if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
+        return status.into_http();
+    }
+
+    let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, code, status.message());
+    problem.retryable(RETRY_AFTER_MS).into_response()
+}
+
 impl Starting {
-    /// Starts to answer requests on this listener, and returns the listener for the node.
+    /// Starts to answer requests on this socket.
     ///
     /// # Errors
     /// If the listener cannot be duplicated.
     pub fn answer(
         name: &'static str,
-        listener: TcpListener,
+        socket: &Socket,
         endpoint: Endpoint<'_>,
         broker: &Connection,
         metrics: &PrometheusHandle,
-    ) -> Result<(Self, TcpListener), ServeError> {
+    ) -> Result<Self, ServeError> {
         let probes = Probes::new(probes::Parts {
             broker: Some(broker.clone()),
             // These two never change, so their senders are dropped.
@@ -65,38 +100,22 @@ impl Starting {
             info: Arc::new(move || json!({ "node": name, "starting": true })),
         });
         tracing::info!(address = %endpoint.address, "listening: waiting for the broker");
-        Self::serve(
-            listener,
-            endpoint,
-            probes.router(),
-            "the node is starting: /ready shows what it waits for",
-        )
+        Self::serve(socket, endpoint, probes.router(), "the node is starting: /ready shows what it waits for")
     }
 
     /// Like [`answer`](Self::answer), with any routes. `detail` is the answer to all other requests.
     pub fn serve(
-        listener: TcpListener,
+        socket: &Socket,
         endpoint: Endpoint<'_>,
         routes: Router,
         detail: &'static str,
-    ) -> Result<(Self, TcpListener), ServeError> {
-        // Both listeners use the same socket, so no connection is refused when the node takes over.
-        let listener = listener.into_std().map_err(listener_error)?;
-        let copy = listener.try_clone().and_then(TcpListener::from_std).map_err(listener_error)?;
-
-        let refuse = async move |request: Request| {
-            let content_type = request.headers().get(header::CONTENT_TYPE);
-            if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
-                return not_processed(detail).into_http();
-            }
-            let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "starting", detail);
-            problem.retryable(RETRY_AFTER_MS).into_response()
-        };
+    ) -> Result<Self, ServeError> {
+        let refuse = async move |request: Request| unavailable(&request, "starting", not_processed(detail));
         let router = endpoint.access.check_origin(endpoint.address, routes.fallback(refuse));
 
         // The server ends when `_stop` is dropped.
         let (stop, stopping) = watch::channel(false);
-        drop(server::serve(copy, endpoint.tls, router, stopping));
-        Ok((Self { _stop: stop }, TcpListener::from_std(listener).map_err(listener_error)?))
+        drop(server::serve(socket.listener()?, endpoint.tls, router, stopping));
+        Ok(Self { _stop: stop })
     }
 }

@@ -131,11 +131,17 @@ struct Source {
     folder: String,
     store_id: String,
     version: String,
+    has_journal_in_stream: bool,
 }
 
-/// Asks a node for its store, and checks that it can be saved with the streams of `application`.
-async fn inspect_node(node: NodeArguments, application: &str) -> Result<Source, BackupError> {
+/// Asks a node for its store, and checks that it can be saved with the streams of `application`. A standby is left out.
+async fn inspect_node(node: NodeArguments, application: &str) -> Result<Option<Source>, BackupError> {
     let info = NodeInfo::of(&node).await.map_err(node_error(&node))?;
+    if info.standby_of.is_some() {
+        return Ok(None);
+    }
+    let has_journal_in_stream = info.has_journal_in_stream();
+
     let unsuitable =
         |detail: &str| BackupError::Unsuitable { node: node.node.to_string(), detail: detail.to_owned() };
     if info.starting {
@@ -156,7 +162,14 @@ async fn inspect_node(node: NodeArguments, application: &str) -> Result<Source, 
         )));
     }
     let folder = part.folder.ok_or_else(|| unsuitable("its release cannot make backups"))?;
-    Ok(Source { node, kind, folder, store_id: part.store, version: info.version })
+    Ok(Some(Source {
+        node,
+        kind,
+        folder,
+        store_id: part.store,
+        version: info.version,
+        has_journal_in_stream,
+    }))
 }
 
 /// Checks that the backup has every runner that owns a consumer, unless it is partial. Projection nodes are optional.
@@ -214,19 +227,38 @@ async fn application_of_streams(broker: &JetStreamClient) -> Result<String, Back
     Ok(events.config["metadata"][APPLICATION_METADATA].as_str().unwrap_or_default().to_owned())
 }
 
+/// The stores of the named nodes. Beside the owner of a journal in a stream, a node may be silent: it is probably a lost standby.
+async fn inspect_nodes(arguments: &BackupArguments, application: &str) -> Result<Vec<Source>, BackupError> {
+    let mut sources: Vec<Source> = Vec::new();
+    let mut silent = Vec::new();
+    for node in &arguments.nodes.nodes {
+        match inspect_node(arguments.nodes.at(node), application).await {
+            Ok(Some(source)) if sources.iter().any(|other| other.folder == source.folder) => {
+                let detail = format!("another address names a store `{}` too", source.folder);
+                return Err(BackupError::Unsuitable { node: node.to_string(), detail });
+            }
+            Ok(source) => sources.extend(source),
+            Err(error @ BackupError::Node { source: RequestError::NoAnswer { .. }, .. }) => {
+                silent.push(error)
+            }
+            Err(error) => return Err(error),
+        }
+    }
+
+    for error in silent {
+        if !sources.iter().any(|source| source.has_journal_in_stream) {
+            return Err(error);
+        }
+        progress(&format!("warning: this node is left out: {error}"));
+    }
+    Ok(sources)
+}
+
 pub(super) async fn run(arguments: BackupArguments) -> Result<(), VerbError> {
     let (broker, _) = tenant::open(&arguments.broker).await?;
     let application = application_of_streams(&broker).await?;
 
-    let mut sources: Vec<Source> = Vec::new();
-    for node in &arguments.nodes.nodes {
-        let source = inspect_node(arguments.nodes.at(node), &application).await?;
-        if sources.iter().any(|other| other.folder == source.folder) {
-            let detail = format!("another address names a store `{}` too", source.folder);
-            return Err(BackupError::Unsuitable { node: node.to_string(), detail }.into());
-        }
-        sources.push(source);
-    }
+    let sources = inspect_nodes(&arguments, &application).await?;
     check_runners(&broker, &sources, arguments.partial).await?;
 
     let folder = Folder::create(&arguments.to)?;

@@ -8,12 +8,13 @@ use super::{BackupError, report};
 use crate::cli::RestoreArguments;
 use crate::verbs::{VerbError, installation, progress};
 use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::journal::position::is_local_row;
 use cloudlysis_core::runner::restore::convert_row;
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_serve::node_store;
 use std::fs::{self, File};
 use std::io::BufReader;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The stores with these names, or all stores if there are no names.
 fn selected<'c>(contents: &'c Contents, names: &[String]) -> Result<Vec<&'c SavedStore>, BackupError> {
@@ -24,11 +25,14 @@ fn selected<'c>(contents: &'c Contents, names: &[String]) -> Result<Vec<&'c Save
     Ok(contents.stores.iter().filter(|store| names.is_empty() || names.contains(&store.file.name)).collect())
 }
 
-/// Builds a store under a temporary name, and renames it when it is complete.
-fn restore_store(saved: &SavedStore, copy: File, data: &Path, application: &str) -> Result<(), VerbError> {
-    let name = &saved.file.name;
-    let partial = data.join(format!("{name}.restoring"));
-    let target = data.join(name);
+/// Builds the store for the folder `target` under a temporary name, and returns that.
+pub(in crate::verbs) fn fill_store(
+    target: &Path,
+    copy: File,
+    is_runner: bool,
+    application: &str,
+) -> Result<PathBuf, VerbError> {
+    let partial = target.with_added_extension("restoring");
     if partial.exists() {
         // An interrupted restore has left this folder. If that restore still runs, it has the lock, and this one fails.
         let _lock = cloudlysis_io_nats::store::lock(&partial)?;
@@ -37,20 +41,28 @@ fn restore_store(saved: &SavedStore, copy: File, data: &Path, application: &str)
 
     let filled =
         HeedStore::open(&partial, MapSize::default())?.fill_from(BufReader::new(copy), |row, out| {
-            // A runner may have called services since the backup, so its rows are converted.
-            if saved.node == "runner" {
-                return convert_row(row, InjectedFaults::NONE, out);
-            }
             let (table, key, value) = row;
-            out.put(table, key, value);
+            match is_runner {
+                // It is no replica of the journal that the saved store had.
+                true if is_local_row(table, key) => {}
+                // A runner may have called services since the backup, so its rows are converted.
+                true => convert_row(row, InjectedFaults::NONE, out)?,
+                false => out.put(table, key, value),
+            }
             Ok(())
         });
-    filled.map_err(|source| BackupError::Store { store: name.clone(), source })?;
+    let store = target.file_name().unwrap_or_default().display().to_string();
+    filled.map_err(|source| BackupError::Store { store, source })?;
 
     node_store::write_owner(&partial, application).map_err(folder::file_error(&partial))?;
     folder::sync(&partial)?;
-    fs::rename(&partial, &target).map_err(folder::file_error(&target))?;
-    Ok(folder::sync(data)?)
+    Ok(partial)
+}
+
+/// Gives a complete store its name.
+pub(in crate::verbs) fn finish_store(partial: &Path, target: &Path) -> Result<(), VerbError> {
+    fs::rename(partial, target).map_err(folder::file_error(target))?;
+    Ok(folder::sync(&target.with_file_name("."))?)
 }
 
 pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), VerbError> {
@@ -122,7 +134,8 @@ fn restore_stores(
     json: bool,
 ) -> Result<(), VerbError> {
     for (store, copy) in stores.iter().zip(copies) {
-        restore_store(store, copy, data, application)?;
+        let target = data.join(&store.file.name);
+        finish_store(&fill_store(&target, copy, store.node == "runner", application)?, &target)?;
         report(json, "restored", STORES, &store.file);
         progress(&format!("start its node with --data {}", data.display()));
     }

@@ -103,6 +103,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
         check(facts, &mut findings);
     }
     findings.all.extend(super::capacity::findings(facts));
+    findings.all.extend(super::failover::findings(facts));
     findings.all.sort_by_key(|finding| finding.severity);
     findings.all
 }
@@ -128,7 +129,11 @@ fn copies(facts: &Facts, out: &mut Findings) {
     let mut owners = BTreeMap::new();
     // Only nodes that identify their process: two addresses can lead to the same one.
     for node in facts.nodes.iter().filter(|node| node.info.host.is_some()) {
-        let Some(runner) = node.info.nodes.get("runner") else { continue };
+        // The replicas of a journal in a stream have one store id, and the journal lets only one of them work.
+        let Some(runner) = node.info.nodes.get("runner").filter(|_| !node.info.has_journal_in_stream())
+        else {
+            continue;
+        };
         if let Some(other) = owners.insert(&runner.store, &node.name) {
             let problem =
                 format!("it has a copy of the data directory of {other}, so both call the services");
@@ -205,7 +210,7 @@ fn streams(facts: &Facts, out: &mut Findings) {
             Warning,
             "streams",
             problem,
-            "Run three NATS servers, then `nats stream edit STREAM --replicas 3`.",
+            "Run three NATS servers, then `nats stream edit STREAM --replicas 3 --compression none`.",
         );
     }
 }
@@ -368,8 +373,9 @@ fn placement(facts: &Facts, out: &mut Findings) {
     }
 
     // If we do not know all nodes, one that seems to be missing may only be unknown to us.
-    let knows_all_nodes =
-        facts.has_gateway && facts.silent.is_empty() && facts.nodes.iter().all(|node| !node.info.starting);
+    // A host name of several runners may have led to a standby, and not to its owner.
+    let says_all = |node: &Node| !node.info.starting && node.info.standby_of.is_none();
+    let knows_all_nodes = facts.has_gateway && facts.silent.is_empty() && facts.nodes.iter().all(says_all);
     if !knows_all_nodes {
         return;
     }

@@ -130,6 +130,7 @@ async fn examine_node(at: &NodeArguments) -> Result<Node, RequestError> {
 
     let role = match &Vec::from_iter(&info.nodes)[..] {
         [] if info.starting => "node",
+        [] if info.standby_of.is_some() => "standby",
         [] => "gateway",
         [(kind, store)] => store.folder.as_ref().unwrap_or(kind),
         _ => "dev",

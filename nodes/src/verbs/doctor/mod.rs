@@ -10,6 +10,7 @@
 mod capacity;
 mod checks;
 mod facts;
+mod failover;
 mod stores;
 #[cfg(test)]
 mod tests;

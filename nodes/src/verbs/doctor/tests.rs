@@ -1,8 +1,10 @@
 //! The checks, with facts that are hard to bring about in real processes.
 
-use super::checks;
-use super::facts::{Broker, ClockOffset, Facts, Node};
+use super::facts::{Broker, ClockOffset, Cluster, Facts, Node, Stream, StreamState};
+use super::{capacity, checks};
 use cloudlysis_core::Wall;
+use cloudlysis_core::wire::jetstream::StreamInfo;
+use cloudlysis_core::wire::stream::PlatformStream;
 use serde_json::{Value, json};
 
 fn node(name: &str, nodes: &Value, placement: Option<&str>) -> Node {
@@ -113,4 +115,42 @@ fn a_store_that_is_full_within_a_month_is_a_warning() {
         with_days(12),
         ["Warning runner store of runner: at its growth so far, it is full in 12 days"]
     );
+}
+
+#[test]
+fn only_a_stream_with_one_replica_should_be_compressed() {
+    let advice = |replicas: u8, compression: &str| {
+        let config =
+            json!({ "name": "AGGREGATE_EVENTS", "num_replicas": replicas, "compression": compression });
+        let config = serde_json::from_value(config).expect("a configuration");
+        let info = Box::new(StreamInfo {
+            config,
+            created: String::new(),
+            state: Default::default(),
+            mirror: None,
+            sources: Vec::new(),
+            ts: String::new(),
+        });
+        let state = StreamState::Found(info, Cluster::default());
+        let streams = vec![Stream { kind: PlatformStream::AggregateEvents, state }];
+        let broker = Ok(Broker { streams, ..Broker::default() });
+        let facts =
+            Facts { now: Wall::from_ms(0), nodes: Vec::new(), silent: Vec::new(), has_gateway: true, broker };
+        capacity::findings(&facts).into_iter().map(|finding| finding.advice).collect::<String>()
+    };
+
+    assert_eq!([advice(1, "s2"), advice(3, "none")], ["", ""]);
+    assert_eq!(advice(1, "none"), "Run `cloudlysis stream update AGGREGATE_EVENTS --compress`.");
+    assert_eq!(advice(3, "s2"), "Run `cloudlysis stream update AGGREGATE_EVENTS --no-compress`.");
+}
+
+#[test]
+fn a_former_owner_is_no_copy_of_its_successor() {
+    let found = findings(|nodes| {
+        nodes.push(runner("drained", "acme=0"));
+        for node in &mut nodes[2..] {
+            node.info.settings["journal"] = json!("stream");
+        }
+    });
+    assert_eq!(found, [""; 0]);
 }

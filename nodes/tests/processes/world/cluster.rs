@@ -44,7 +44,7 @@ impl Cluster {
             std::fs::create_dir_all(&dir).expect("created");
             let store = dir.display();
             let configuration = format!(
-                "server_name: \"{at}\"\nlisten: \"{client}\"\njetstream {{ store_dir: \"{store}\" }}\n\
+                "server_name: \"{at}\"\nlisten: \"{client}\"\njetstream {{ store_dir: \"{store}\", sync_interval: always }}\n\
                  cluster {{ name: shop, listen: \"{route}\", routes: [{all}] }}\n"
             );
             std::fs::write(dir.join("nats-server.conf"), configuration).expect("written");
@@ -78,6 +78,12 @@ impl Cluster {
     /// Sends SIGKILL to a server.
     pub(crate) fn kill(&mut self, at: usize) {
         self.servers[at].process.kill();
+    }
+
+    /// Stops a server with SIGTERM.
+    pub(crate) async fn stop(&mut self, at: usize) {
+        self.signal(at, Signal::TERM);
+        self.servers[at].process.exit().await;
     }
 
     /// Starts a server again with the same store and address, and waits until it is ready.

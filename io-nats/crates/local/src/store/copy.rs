@@ -3,13 +3,13 @@
 //!
 //! ```text
 //! copy     magic 8 │ block │ block │ …
-//! block    bytes 4 │ op │ op │ …            the ops of the journal
+//! block    bytes 4 │ write │ write │ …       as in the journal
 //! ```
 //!
 //! A copy has no checksum: the backup that contains it has one. Limit: a block has [`BLOCK_BYTES`] and one more row.
 
-use super::{Commits, HeedStore, Snapshots, commit, journal, store_error};
-use cloudlysis_machine::store::{VALUE_BYTES_MAX, try_scan};
+use super::{Commits, HeedStore, Snapshots, commit, store_error};
+use cloudlysis_machine::store::{VALUE_BYTES_MAX, encoding, try_scan};
 use cloudlysis_machine::{Halt, ReadTxn, Store, StoreError, Table, Txn, Write, WriteBatch};
 use std::io::{self, BufRead};
 use std::ops::ControlFlow;
@@ -71,7 +71,7 @@ impl Snapshots {
             for table in Table::ALL.iter().copied() {
                 let mut written = Ok(());
                 txn.scan(table, b"", &mut |key, value| {
-                    journal::push(&mut block, Write::Put { table, key, value });
+                    encoding::push(&mut block, Write::Put { table, key, value });
                     if block.len() >= BLOCK_BYTES {
                         written = write_block(&mut block, out);
                     }
@@ -154,10 +154,9 @@ impl HeedStore {
         while !copy.fill_buf()?.is_empty() {
             read_block(&mut copy, &mut block)?;
 
-            let mut ops = block.as_slice();
             let mut batch = WriteBatch::default();
-            while let Some(write) = journal::next_op(&mut ops).map_err(|_| CopyError::Format)? {
-                match write {
+            for write in encoding::decode(&block) {
+                match write.map_err(|_| CopyError::Format)? {
                     Write::Put { table, key, value } if !key.is_empty() => {
                         convert((table, key, value), &mut batch)?
                     }
@@ -211,7 +210,7 @@ mod tests {
         #[test]
         fn a_changed_byte_causes_no_panic(at in 0..30_usize, byte: u8) {
             let (mut block, mut copy) = (Vec::new(), MAGIC.to_vec());
-            journal::push(&mut block, Write::Put { table: Table::Saga, key: b"key", value: b"value" });
+            encoding::push(&mut block, Write::Put { table: Table::Saga, key: b"key", value: b"value" });
             write_block(&mut block, &mut copy).expect("written");
             copy[at] = byte;
             drop(fill(tempfile::tempdir().expect("a directory").path(), &copy));

@@ -1,9 +1,10 @@
 //! The journal of a [`Writer`](super::Writer): the turns that are committed, but not yet in LMDB.
 //!
 //! ```text
-//! record   bytes 4 │ crc 4 │ epoch 8 │ number 8 │ op │ op │ …
-//! op       kind 1 │ name bytes 1 │ table │ key bytes 2 │ key │ value bytes 4 │ value     (the last two of a put only)
+//! record   bytes 4 │ crc 4 │ epoch 8 │ number 8 │ write │ write │ …
 //! ```
+//!
+//! See [`encoding`] for the writes.
 //!
 //! - The records of an epoch are numbered from one, and follow each other from the beginning of the file. A commit of LMDB
 //!   that contains them starts the next epoch, whose records overwrite them. The file is never truncated.
@@ -16,22 +17,20 @@
 //!
 //! Not here: when LMDB is committed.
 
-use cloudlysis_machine::{Table, Write};
+use cloudlysis_machine::Write;
+use cloudlysis_machine::store::encoding;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The size of the file, in bytes: enough for a thousand sagas with two effects each. Applying a full journal takes some
+/// The size of the file, in bytes: enough for two thousand sagas with two effects each. Applying a full journal takes some
 /// tens of milliseconds.
-pub(super) const BYTES_MAX: usize = 4 << 20;
-/// Size of the part before the ops of a record, in bytes.
+pub(super) const BYTES_MAX: usize = 8 << 20;
+/// Size of the part before the writes of a record, in bytes.
 pub(super) const HEADER_BYTES: usize = 24;
 
 pub(super) const PAGE_BYTES: usize = 4096;
-
-const PUT: u8 = 1;
-const DELETE: u8 = 2;
 
 /// The file. It is created at the first write.
 #[derive(Debug)]
@@ -80,25 +79,6 @@ pub(super) fn begin(record: &mut Vec<u8>) {
     record.clear();
     record.shrink_to(BYTES_MAX);
     record.resize(HEADER_BYTES, 0);
-}
-
-/// Appends a write to a record, as an op.
-pub(super) fn push(record: &mut Vec<u8>, write: Write<'_>) {
-    let (kind, table, key, value) = match write {
-        Write::Put { table, key, value } => (PUT, table, key, Some(value)),
-        Write::Delete { table, key } => (DELETE, table, key, None),
-    };
-
-    let name = table.name().as_bytes();
-    record.push(kind);
-    record.push(u8::try_from(name.len()).expect("names of tables are short"));
-    record.extend_from_slice(name);
-    record.extend_from_slice(&u16::try_from(key.len()).expect("keys are bounded").to_be_bytes());
-    record.extend_from_slice(key);
-    if let Some(value) = value {
-        record.extend_from_slice(&u32::try_from(value.len()).expect("values are bounded").to_be_bytes());
-        record.extend_from_slice(value);
-    }
 }
 
 /// Fills in the header of a record, the checksum last.
@@ -167,7 +147,7 @@ impl Journal {
         file.sync_data()
     }
 
-    /// Calls `each` for every op of an epoch, in order. Returns the position of the next record.
+    /// Calls `each` for every write of an epoch, in order. Returns the position of the next record.
     pub(super) fn replay<E: From<io::Error>>(
         &mut self,
         epoch: u64,
@@ -182,9 +162,11 @@ impl Journal {
         io::Read::read_to_end(&mut File::open(&self.path)?, &mut bytes)?;
         let read = |at: Position| record_at(&bytes, at).map(|record| (at, record));
         while let Some((found_at, record)) = read(position).or_else(|| read(position.at_next_page())) {
-            let mut ops = &record[HEADER_BYTES..];
-            while let Some(write) = next_op(&mut ops)? {
-                each(write)?;
+            for write in encoding::decode(&record[HEADER_BYTES..]) {
+                // The checksum was correct, so an error means that a later release wrote it.
+                let unreadable =
+                    |error| io::Error::new(io::ErrorKind::InvalidData, format!("the journal {error}"));
+                each(write.map_err(unreadable)?)?;
             }
             position = found_at.after(record.len());
         }
@@ -204,39 +186,4 @@ fn record_at(bytes: &[u8], position: Position) -> Option<&[u8]> {
     let record_number = number(16);
     let is_expected = crc == crc_of(record) && epoch == position.epoch && record_number == position.number;
     is_expected.then_some(record)
-}
-
-/// The next op of a record. It is an error if the op is unknown: the checksum was correct, so a later release wrote it.
-pub(super) fn next_op<'r>(ops: &mut &'r [u8]) -> io::Result<Option<Write<'r>>> {
-    let Some((kind, rest)) = ops.split_first() else { return Ok(None) };
-    *ops = rest;
-
-    let name_bytes = usize::from(take(ops, 1)?[0]);
-    let name = take(ops, name_bytes)?;
-    let table = Table::ALL.iter().copied().find(|table| table.name().as_bytes() == name);
-    let table =
-        table.ok_or_else(|| unreadable("contains an unknown table: it was written by a later release"))?;
-
-    let key_bytes = u16::from_be_bytes(take(ops, 2)?.try_into().expect("two bytes"));
-    let key = take(ops, usize::from(key_bytes))?;
-    match *kind {
-        PUT => {
-            let value_bytes = u32::from_be_bytes(take(ops, 4)?.try_into().expect("four bytes"));
-            let value = take(ops, usize::try_from(value_bytes).unwrap_or(usize::MAX))?;
-            Ok(Some(Write::Put { table, key, value }))
-        }
-        DELETE => Ok(Some(Write::Delete { table, key })),
-        _ => Err(unreadable("contains an unknown operation: it was written by a later release")),
-    }
-}
-
-fn take<'r>(bytes: &mut &'r [u8], count: usize) -> io::Result<&'r [u8]> {
-    let (taken, rest) =
-        bytes.split_at_checked(count).ok_or_else(|| unreadable("contains an incomplete operation"))?;
-    *bytes = rest;
-    Ok(taken)
-}
-
-fn unreadable(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the journal {what}"))
 }

@@ -266,7 +266,8 @@ impl HeedStore {
     }
 
     /// Closes the environment, and returns the lock of the directory. There must be no readers.
-    fn close(self) -> File {
+    #[must_use]
+    pub fn close(self) -> File {
         let Self { _lock: lock, shared, current, .. } = self;
         let closed = shared.map(|shared| shared.env.clone().prepare_for_closing());
         drop(current);
@@ -322,6 +323,32 @@ impl HeedStore {
                 }
             }
         }
+    }
+
+    /// Removes all rows, also the id of the store. The file is rewritten at the next start.
+    ///
+    /// # Errors
+    /// If the store fails. Then it has all its rows, or none.
+    pub fn clear(&mut self) -> Result<(), StoreError> {
+        // Without its row, the epoch begins again, so the journal must not keep old records.
+        self.writer(Commits::Each).remove_copies()?;
+
+        let shared = self.opened();
+        let (mut rows, _growing) = shared.write()?;
+        for table in shared.tables {
+            table.clear(&mut rows.txn).map_err(|error| store_error(&error))?;
+        }
+        commit(shared, rows)
+    }
+
+    /// Reads the id of the store again, after the rows of another store were copied into it.
+    ///
+    /// # Errors
+    /// If the store cannot be read.
+    pub fn read_store_id(&mut self) -> Result<(), StoreError> {
+        let id = self.begin()?.get(Table::Meta, STORE_ID)?.map(|id| String::from_utf8_lossy(id).into_owned());
+        self.store_id = id.ok_or(StoreError::Io)?;
+        Ok(())
     }
 
     /// The id that this directory got when it was created.

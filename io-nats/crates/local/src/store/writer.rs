@@ -22,7 +22,7 @@
 
 use super::journal::{self, BYTES_MAX, Position};
 use super::{HeedStore, RowsTxn, Shared, commit, get, rewrite, scan, store_error};
-use cloudlysis_machine::store::Visit;
+use cloudlysis_machine::store::{Visit, encoding};
 use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, Write, WriteBatch};
 use std::io;
 use std::sync::RwLockReadGuard;
@@ -38,6 +38,9 @@ pub enum Commits {
     Each,
     /// Each turn is a record of the journal, unless a [query](super::Snapshots::read_for_query) came before it.
     Journaled,
+    /// Turns stay in the open transaction until the caller requests a checkpoint. The caller has a journal of its own.
+    /// If such turns are dropped, the writer refuses all further work.
+    Deferred,
 }
 
 /// The LMDB transaction that several turns share.
@@ -59,6 +62,8 @@ pub struct Writer<'s> {
     begins_at: Option<Position>,
     /// Whether the last record may or may not be durable.
     is_uncertain: bool,
+    /// Whether there are turns that only the open transaction has.
+    has_deferred_turns: bool,
     /// When the last record was appended, or the writer was created.
     appended_at: Instant,
 }
@@ -77,6 +82,7 @@ impl HeedStore {
             record,
             begins_at: None,
             is_uncertain: false,
+            has_deferred_turns: false,
             appended_at,
         }
     }
@@ -86,7 +92,7 @@ impl<'s> Writer<'s> {
     /// Whether the journal has turns that are not in LMDB.
     #[must_use]
     pub fn has_journaled_turns(&self) -> bool {
-        self.open.as_ref().is_some_and(|open| open.position.number > 1)
+        self.has_deferred_turns || self.open.as_ref().is_some_and(|open| open.position.number > 1)
     }
 
     /// The time of the last turn, if the journal has turns that are not in LMDB.
@@ -133,6 +139,10 @@ impl<'s> Writer<'s> {
     /// Opens a transaction if there is none. It contains everything that is in LMDB and in the journal.
     fn ensure_open(&mut self) -> Result<(), StoreError> {
         if self.open.is_none() {
+            if self.has_deferred_turns {
+                return Err(StoreError::CommitUnknown);
+            }
+
             self.open = Some(self.reopen()?);
             if self.is_uncertain {
                 // After a write error the journal is not trusted: what could be read from it is committed to LMDB.
@@ -176,6 +186,7 @@ impl<'s> Writer<'s> {
         commit(self.shared, rows)?;
         self.begins_at = Some(Position::first(epoch));
         self.is_uncertain = false;
+        self.has_deferred_turns = false;
         self.shared.totals.visible.committed();
         Ok(())
     }
@@ -222,7 +233,7 @@ impl Txn for WriterTxn<'_, '_> {
         for write in batch.iter() {
             // A record that is larger than the journal is committed to LMDB instead.
             if *commits == Commits::Journaled && record.len() <= BYTES_MAX {
-                journal::push(record, write);
+                encoding::push(record, write);
             }
             open.rows.apply(write)?;
         }
@@ -233,6 +244,13 @@ impl Txn for WriterTxn<'_, '_> {
         self.is_dirty = false;
         let writer = &mut *self.writer;
         writer.shared.totals.commits.fetch_add(1, Ordering::Relaxed);
+        if writer.commits == Commits::Deferred {
+            writer.shared.totals.visible.journaled();
+            writer.has_deferred_turns = true;
+            writer.appended_at = Instant::now();
+            return Ok(());
+        }
+
         let is_journaled =
             writer.commits == Commits::Journaled && !writer.shared.totals.visible.take_queried();
         // Otherwise readers would wait for a commit that is not durable yet, or that has failed.

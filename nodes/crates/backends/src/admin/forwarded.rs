@@ -3,6 +3,8 @@
 //! The gateway has checked the rights of the caller. The node checks only the gateway ([`cloudlysis_process::token`]).
 
 use super::fields;
+use super::verbs::Operation;
+use crate::upstream::not_owner;
 use axum::Router;
 use axum::body::Body;
 use axum::http::Method;
@@ -43,6 +45,8 @@ pub struct Forwarded {
     pub tenants: watch::Receiver<Tenants>,
     /// The routes under `/admin`.
     pub routes: Router,
+    /// A standby only reports about its process. It refuses all other calls, so that the gateway asks the owner.
+    pub is_standby: bool,
 }
 
 impl Forwarded {
@@ -57,6 +61,10 @@ impl NodeAdmin for Forwarded {
         &self,
         request: Request<DescribeRequest>,
     ) -> Result<Response<DescribeResponse>, Status> {
+        if self.is_standby {
+            return Err(not_owner(&self.description.name));
+        }
+
         let tenant = request.get_ref().tenant_id.as_deref().map(fields::tenant).transpose()?;
         let has_tenant = tenant.is_none_or(|tenant| self.tenants.borrow().has(&tenant));
         Ok(Response::new(DescribeResponse { has_tenant, ..self.description.clone() }))
@@ -64,6 +72,10 @@ impl NodeAdmin for Forwarded {
 
     /// Passes the HTTP request in this call to the routes under `/admin`, and returns their response.
     async fn operate(&self, request: Request<OperateRequest>) -> Result<Response<OperateResponse>, Status> {
+        if self.is_standby && !request.get_ref().target.starts_with(Operation::NodeList.route()) {
+            return Err(not_owner(&self.description.name));
+        }
+
         let request = http_request(request)?;
         let Ok(response) = self.routes.clone().oneshot(request).await;
 

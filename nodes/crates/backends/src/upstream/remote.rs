@@ -6,7 +6,7 @@
 use super::circuit::{Circuit, RetryBudget};
 use super::exchange::{self, Failure, Reply};
 use super::pool::{Pool, Target};
-use super::{Call, Retry, not_processed, timed_out, was_not_sent};
+use super::{Call, Retry, not_processed, standby_of, timed_out, was_not_sent};
 use axum::http::uri::PathAndQuery;
 use axum::http::{Uri, header};
 use bytes::Bytes;
@@ -103,7 +103,7 @@ impl Remote {
     }
 
     /// Makes a call, with up to [`ATTEMPTS_MAX`] attempts. One that was not processed is always repeated; one whose answer was
-    /// lost only if `retry` and the budget allow it.
+    /// lost only if `retry` and the budget allow it. Each address gets an attempt, because only one runner of several is the owner.
     pub(super) async fn call(
         &self,
         path: &'static str,
@@ -115,8 +115,10 @@ impl Remote {
         let mut turn = self.calls.fetch_add(1, Ordering::Relaxed);
         let mut after_lost_attempt = false;
         let mut cause = "the node is not available";
+        let mut of_standby = None;
 
-        for attempt in 1..=ATTEMPTS_MAX {
+        let addresses = u32::try_from(lock(&self.endpoints).len()).unwrap_or(u32::MAX);
+        for attempt in 1..=ATTEMPTS_MAX.max(addresses) {
             let started = Instant::now();
             // No attempt begins after the deadline. "Not sent" tells the client more than a timeout would.
             if started >= call.deadline {
@@ -135,6 +137,7 @@ impl Remote {
             // `Ok` is a reply of the node, which can be an error. `Err` means that there is no reply.
             match result {
                 Ok(Ok(body)) => return Ok(Answer { body, after_lost_attempt }),
+                Ok(Err(status)) if standby_of(&status).is_some() => of_standby = Some(status),
                 Ok(Err(status)) if was_not_sent(&status) => {}
                 // This is about our credentials. A client must not think that its own are wrong.
                 Ok(Err(status))
@@ -149,7 +152,7 @@ impl Remote {
                 Err(Failure::TimedOut) => return Err(timed_out()),
                 Err(Failure::Lost(_)) => {
                     after_lost_attempt = true;
-                    if retry == Retry::IfNotSent || attempt == ATTEMPTS_MAX || !self.budget.take_retry() {
+                    if retry == Retry::IfNotSent || attempt >= ATTEMPTS_MAX || !self.budget.take_retry() {
                         break;
                     }
                     metrics::retried(&self.name);
@@ -163,7 +166,7 @@ impl Remote {
         if after_lost_attempt {
             Err(Status::unavailable("the connection to the node was lost"))
         } else {
-            Err(not_processed(cause))
+            Err(of_standby.unwrap_or_else(|| not_processed(cause)))
         }
     }
 

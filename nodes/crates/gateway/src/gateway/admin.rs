@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::Response;
 use cloudlysis_backends::admin::http::BODY_BYTES_MAX;
 use cloudlysis_backends::admin::verbs::NodeKind;
-use cloudlysis_backends::upstream::{Call, Retry, Upstream, was_not_sent};
+use cloudlysis_backends::upstream::{Call, Retry, Upstream, standby_of, was_not_sent};
 use cloudlysis_core::access::{Action, AdminVerb};
 use cloudlysis_core::dead_letters::operate::EDITED_BYTES_MAX;
 use cloudlysis_core::wire::id::TenantId;
@@ -72,15 +72,21 @@ pub(super) async fn locate(
     let mut answers = stream::iter(candidates).map(describe).buffer_unordered(FAN_OUT_MAX);
 
     let mut search = Search::default();
+    let mut answered = Vec::new();
+    let mut standbys = Vec::new();
     while let Some((answer, node)) = answers.next().await {
         let description: DescribeResponse = match answer {
             Ok(description) => description,
             Err(status) => {
-                search.silent.extend(node.name().map(str::to_owned));
-                search.failure = Some(unavailable(node.name().unwrap_or("a node"), &status));
+                match standby_of(&status) {
+                    Some(store) => standbys.push((store.to_owned(), node, status.clone())),
+                    None => search.add_silent(&node, &status),
+                }
                 continue;
             }
         };
+
+        answered.push(description.name.clone());
         let can_serve = serves(&description, kind) && description.has_tenant;
         if !can_serve {
             continue;
@@ -93,6 +99,11 @@ pub(super) async fn locate(
             None if tenant.is_some() && is_alone_in_partition(&description, kind) => return Ok(node),
             None => search.found.push((description.name, node)),
         }
+    }
+
+    // A standby matters only if the owner of its partition has not answered.
+    for (_, node, status) in standbys.iter().filter(|(store, ..)| !answered.contains(store)) {
+        search.add_silent(node, status);
     }
 
     // A node that did not answer may be the right one, so its error is returned instead of a guess.
@@ -158,6 +169,11 @@ struct Search {
 }
 
 impl Search {
+    fn add_silent(&mut self, node: &Upstream, status: &tonic::Status) {
+        self.silent.extend(node.name().map(str::to_owned));
+        self.failure = Some(unavailable(node.name().unwrap_or("a node"), status));
+    }
+
     /// Whether a node that did not answer could change the result.
     fn is_incomplete(&self, kind: NodeKind, has_tenant: bool) -> bool {
         // If the node is no replica, one that does not answer is taken to be of another partition.

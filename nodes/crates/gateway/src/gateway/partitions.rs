@@ -2,21 +2,25 @@
 //!
 //! ```text
 //! request ─► the node that had the tenant last ─► answer
-//!                └─ the tenant is not there, or no node is known ─► all other nodes at the same time
+//!                └─ the tenant is not there, it is silent, or no node is known ─► all other nodes at the same time
 //! ```
 //!
 //! A node refuses requests for tenants that it does not have, so the gateway does not need to know the placement. If a node
-//! does not answer, only requests of its own tenants fail.
+//! does not answer, only requests of its own tenants fail. While a node is silent, the standbys are asked again and again,
+//! because one of them may take over. Only one runner accepts a request, and a successor knows the ids that it has stored.
 //!
 //! Limit: the gateway remembers the nodes of [`KNOWN_MAX`] tenants. Then it forgets all of them and starts again.
 
 use axum::http::StatusCode;
-use cloudlysis_backends::upstream::{Upstream, was_not_sent};
+use cloudlysis_backends::upstream::{Upstream, standby_of, was_not_sent};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_process::problem::{CODE_METADATA, Problem};
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
 /// Maximum number of tenants whose node is remembered.
@@ -25,10 +29,13 @@ pub(super) const KNOWN_MAX: usize = 10_000;
 /// Nodes that one request asks at the same time.
 pub(super) const FAN_OUT_MAX: usize = 32;
 
+/// After this time without a response, the other nodes are asked.
+const SILENCE_MAX: Duration = Duration::from_millis(500);
+
 /// The nodes of one kind, of all partitions.
 #[derive(Debug)]
-pub(super) struct PartitionNodes {
-    pub(super) nodes: Vec<Upstream>,
+pub(super) struct PartitionNodes<N = Upstream> {
+    pub(super) nodes: Vec<N>,
     known: Mutex<HashMap<TenantId, usize>>,
 }
 
@@ -57,8 +64,8 @@ impl PartitionError {
     }
 }
 
-impl PartitionNodes {
-    pub(super) fn new(nodes: Vec<Upstream>) -> Self {
+impl<N> PartitionNodes<N> {
+    pub(super) fn new(nodes: Vec<N>) -> Self {
         Self { nodes, known: Mutex::default() }
     }
 
@@ -66,7 +73,7 @@ impl PartitionNodes {
     pub(super) async fn send<'n, A, F>(
         &'n self,
         tenant: &TenantId,
-        call: impl Fn(&'n Upstream) -> F,
+        call: impl Fn(&'n N) -> F,
     ) -> Result<A, PartitionError>
     where
         F: Future<Output = Result<A, Status>>,
@@ -87,34 +94,48 @@ impl PartitionNodes {
             async move { (index, answer.await) }
         };
         let known = self.locked().get(tenant).copied();
-        let others = (0..self.nodes.len()).filter(|index| Some(*index) != known);
+        let mut to_ask = Vec::from_iter((0..self.nodes.len()).rev().filter(|index| Some(*index) != known));
+        let mut requests = FuturesUnordered::from_iter(known.map(send_to));
 
+        let mut standbys = Vec::new();
         let mut no_answer = None;
         let mut not_served = None;
+        let mut asks_all = known.is_none();
 
-        // First the node that had the tenant last, then all others.
-        for round in [known.into_iter().collect::<Vec<usize>>(), others.collect()] {
-            let mut requests = stream::iter(round).map(send_to).buffer_unordered(FAN_OUT_MAX);
-            while let Some((index, answer)) = requests.next().await {
-                match answer {
-                    Ok(answer) => {
-                        if known != Some(index) {
-                            self.remember(tenant, index);
-                        }
-                        return Ok(answer);
+        loop {
+            while asks_all
+                && requests.len() < FAN_OUT_MAX
+                && let Some(index) = to_ask.pop()
+            {
+                requests.push(send_to(index));
+            }
+            asks_all = true;
+
+            let Ok(next) = timeout(SILENCE_MAX, requests.next()).await else {
+                to_ask.append(&mut standbys);
+                continue;
+            };
+            let Some((index, answer)) = next else { break };
+
+            match answer {
+                Ok(answer) => {
+                    if known != Some(index) {
+                        self.remember(tenant, index);
                     }
-                    Err(status) if is_elsewhere(&status) => {}
-                    // A runner that only executes effects has no signals.
-                    Err(status) if status.code() == Code::Unimplemented => not_served = Some(status),
-                    // The tenant may be on this node. But another node may have it and answer.
-                    Err(status) if is_no_answer(&status) => {
-                        // If one node may have processed the request, the outcome is unknown.
-                        if no_answer.as_ref().is_none_or(was_not_sent) {
-                            no_answer = Some(status);
-                        }
-                    }
-                    Err(status) => return Err(PartitionError::Failed(status)),
+                    return Ok(answer);
                 }
+                Err(status) if is_elsewhere(&status) => {}
+                // A runner that only executes effects has no signals.
+                Err(status) if status.code() == Code::Unimplemented => not_served = Some(status),
+                // The tenant may be on this node. But another node may have it and answer.
+                Err(status) if is_no_answer(&status) => {
+                    standbys.extend(standby_of(&status).map(|_| index));
+                    // If one node may have processed the request, the outcome is unknown.
+                    if no_answer.as_ref().is_none_or(was_not_sent) {
+                        no_answer = Some(status);
+                    }
+                }
+                Err(status) => return Err(PartitionError::Failed(status)),
             }
         }
 
@@ -153,4 +174,30 @@ pub(super) fn is_elsewhere(status: &Status) -> bool {
 pub(super) fn is_no_answer(status: &Status) -> bool {
     let has_code = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled);
     has_code && problem_code(status).is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cloudlysis_backends::upstream::not_owner;
+    use std::cell::Cell;
+
+    #[tokio::test]
+    async fn a_request_reaches_the_standby_that_takes_over_from_a_frozen_owner() {
+        let runners = PartitionNodes::new(vec!["frozen", "standby"]);
+        let tenant = TenantId::default_tenant();
+        runners.remember(&tenant, 0);
+
+        let asked = Cell::new(0);
+        let call = async |node: &&str| {
+            if *node == "frozen" {
+                std::future::pending::<()>().await;
+            }
+            asked.set(asked.get() + 1);
+            if asked.get() == 1 { Err(not_owner("runner")) } else { Ok("stored") }
+        };
+
+        assert_eq!(runners.send(&tenant, &call).await.expect("a response"), "stored");
+        assert_eq!(runners.locked()[&tenant], 1);
+    }
 }

@@ -21,8 +21,7 @@ impl Sweeping {
         let Some(mut sweep) = sweep else { return Ok(Self::default()) };
 
         // The first stage runs to its end here. The second one runs between the turns of the machine.
-        let is_last_stage = false;
-        while step(&mut sweep, is_last_stage, now, store)? {}
+        while step(&mut sweep, None, now, store)? {}
         Ok(Self(Some(sweep.beside())))
     }
 
@@ -31,11 +30,15 @@ impl Sweeping {
         self.0.is_some()
     }
 
-    /// Removes more rows. Returns `true` if these were the last ones.
-    pub(super) fn continue_sweep<S: Store>(&mut self, now: Wall, store: &mut S) -> Result<bool, Halt> {
+    /// Removes more rows. Returns `true` if these were the last ones. `last_writes` are committed with those.
+    pub(super) fn continue_sweep<S: Store>(
+        &mut self,
+        now: Wall,
+        store: &mut S,
+        last_writes: &WriteBatch,
+    ) -> Result<bool, Halt> {
         let Some(sweep) = &mut self.0 else { return Ok(false) };
-        let is_last_stage = true;
-        let has_more = step(sweep, is_last_stage, now, store)?;
+        let has_more = step(sweep, Some(last_writes), now, store)?;
         if !has_more {
             self.0 = None;
         }
@@ -43,13 +46,19 @@ impl Sweeping {
     }
 }
 
-/// Runs one step in one commit. Returns `true` if there are more.
-fn step<S: Store>(sweep: &mut Sweep, is_last_stage: bool, now: Wall, store: &mut S) -> Result<bool, Halt> {
+/// Runs one step in one commit. Returns `true` if there are more. Only the last stage has `last_writes`.
+fn step<S: Store>(
+    sweep: &mut Sweep,
+    last_writes: Option<&WriteBatch>,
+    now: Wall,
+    store: &mut S,
+) -> Result<bool, Halt> {
     let mut txn = store.begin()?;
     let mut batch = WriteBatch::default();
     let has_more = sweep.step(now, &txn, &mut batch)?;
-    if !has_more && is_last_stage {
+    if let Some(last_writes) = last_writes.filter(|_| !has_more) {
         sweep.finish(&mut batch);
+        last_writes.iter().for_each(|write| batch.push(write));
     }
 
     if !batch.is_empty() {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::settings::{NodeKind, SettingSources, Settings};
 use crate::telemetry::attention::tests::lines;
+use cloudlysis_core::InjectedFaults;
 use cloudlysis_core::aggregate::{Aggregate, Config, Input, Output};
 use cloudlysis_core::registry::marks;
 use cloudlysis_core::{Cx, ReadTxn, Table, Tick};
@@ -104,7 +105,7 @@ fn start_machine(
 ) -> (Partition<Command>, std::sync::mpsc::Receiver<AdapterCall>) {
     let (adapter_calls, calls) = std::sync::mpsc::channel();
     let erased = watch::channel(Erased::default()).1;
-    let parts = Parts { name: "test", store, commits, config: || (), erased };
+    let parts = Parts { name: "test", store, journal: Journal::Local(commits), config: || (), erased };
     (
         start::<TestMachine, _>(parts, mpsc::channel(INPUTS_MAX), TestAdapter(adapter_calls))
             .expect("a thread"),
@@ -266,7 +267,8 @@ async fn a_partition_that_is_not_recovered_yet_is_not_ready() {
         }
     };
     let erased = watch::channel(Erased::default()).1;
-    let parts = Parts { name: "aggregate", store, commits: Commits::Journaled, config, erased };
+    let parts =
+        Parts { name: "aggregate", store, journal: Journal::Local(Commits::Journaled), config, erased };
     let mut partition = start::<Aggregate, _>(parts, mpsc::channel(INPUTS_MAX), NoEffects).expect("a thread");
     assert_eq!(partition.status.borrow().not_ready, ["starting"]);
     start_recovery.send(()).expect("the partition is starting");

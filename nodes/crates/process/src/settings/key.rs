@@ -192,6 +192,8 @@ keys! {
     Runner = "runner", GATEWAY, Kind::Nodes, "http://127.0.0.1:8083", "The address of the runner, which receives signals and operator verbs. With several partitions, the addresses of all of them, separated by commas.";
     Mode = "mode", RUNNER, Kind::Choice(MODES), "combined", "What the runner does: sagas and effects, or one of the two. In the second case another runner does the rest.";
     Dispatch = "dispatch", RUNNER, Kind::Choice(DISPATCHES), "commit", "How the effects of a saga are dispatched: `commit`, inside the runner's commit, which needs `mode = combined`; or `broker`, as messages.";
+    Journal = "journal", RUNNER, Kind::Choice(&["local", "stream"]), "local", "Where the runner keeps its journal: `local`, in its data directory; or `stream`, on the NATS servers, so that a standby can take over.";
+    JournalGib = "journal_gib", RUNNER, number((1, 1 << 20)), "16", "The size limit in GiB with which that stream is created. It needs three times the size of the runner's store. The NATS server reserves this space.";
     // Docker Swarm and Docker Compose store secrets there.
     SecretsDir = "secrets_dir", RUNNER, Kind::Text, "/run/secrets", "The directory with one file for each secret. A secret without a file is read from the variable `CLOUDLYSIS_SECRETS__NAME`.";
     // Longer than all attempts of an aggregate node together, so that the caller gets its answer and not a timeout.
@@ -311,6 +313,8 @@ impl Key {
                 | Self::Runner
                 | Self::Mode
                 | Self::Dispatch
+                | Self::Journal
+                | Self::JournalGib
                 | Self::SecretsDir
                 | Self::ShutdownDelayMs
         )

@@ -1,6 +1,7 @@
 //! Converts settings to the limits and options of the machines.
 
 use super::{Key, NodeKind, PlacementFrom, Settings, key};
+use cloudlysis_core::journal::stream::{JournalName, Part};
 use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::stream::StreamCapacity;
@@ -13,6 +14,15 @@ const GIB: u64 = 1 << 30;
 const COMBINED: &str = "runner";
 const SAGAS: &str = "runner-saga";
 const EFFECTS: &str = "runner-effect";
+
+/// The journal in a stream that belongs to the store of a runner with this name.
+#[must_use]
+pub fn journal_of_store(name: &str) -> Option<JournalName> {
+    let (mode, partition) = name.rsplit_once("-p").unwrap_or((name, "0"));
+    let parts = [(COMBINED, Part::Whole), (SAGAS, Part::Sagas), (EFFECTS, Part::Effects)];
+    let (_, part) = parts.into_iter().find(|(known, _)| *known == mode)?;
+    Some(JournalName { partition: partition.parse().ok()?, part })
+}
 
 impl Settings {
     /// The value of a setting, as a number of things in memory.
@@ -49,6 +59,12 @@ impl Settings {
                 Mode::Combined(dispatch.expect("checked when the settings were loaded"))
             }
         }
+    }
+
+    /// The journal of a runner, if it is in a stream.
+    #[must_use]
+    pub fn journal_in_stream(&self) -> Option<JournalName> {
+        (self.text(Key::Journal) == "stream").then(|| journal_of_store(&self.store_name())).flatten()
     }
 
     /// The name of the folder with the store. Each partition has its own store, and also each mode of a runner, so that one

@@ -140,6 +140,36 @@ pub const CATALOGUE: &[Metric] = &[
         "Requests at the gateway, by HTTP status.",
     ),
     metric(
+        "cloudlysis_journal_append_duration_seconds",
+        Kind::Histogram,
+        &["journal"],
+        "The time until a journal in a stream has confirmed a turn.",
+    ),
+    metric(
+        "cloudlysis_journal_lag_messages",
+        Kind::Gauge,
+        &["journal"],
+        "Messages of a journal that another runner has, and this one has not read yet.",
+    ),
+    metric(
+        "cloudlysis_journal_owner",
+        Kind::Gauge,
+        &["journal"],
+        "1 while this runner is the owner of the journal.",
+    ),
+    metric(
+        "cloudlysis_journal_standbys",
+        Kind::Gauge,
+        &["journal"],
+        "The runners that can take over, as far as this runner hears them. A standby counts itself.",
+    ),
+    metric(
+        "cloudlysis_journal_takeovers_total",
+        Kind::Counter,
+        &["journal"],
+        "How often this runner has become the owner of an existing journal.",
+    ),
+    metric(
         "cloudlysis_marks_total",
         Kind::Counter,
         &["node", "mark"],
@@ -338,6 +368,16 @@ pub(super) fn describe() {
             Kind::Histogram => describe_histogram!(*name, *meaning),
         }
     }
+}
+
+/// Whether a line of `/metrics` is the value of a gauge that only a running machine updates.
+pub(crate) fn is_gauge_of_machine(line: &str) -> bool {
+    const OF_PROCESS: [&str; 7] =
+        ["build_", "drain_", "journal_", "nats_", "partition_", "storage_", "stream_"];
+
+    let name = line.split(['{', ' ']).next().unwrap_or_default();
+    let is_gauge = CATALOGUE.iter().any(|metric| metric.name == name && metric.kind == Kind::Gauge);
+    is_gauge && !OF_PROCESS.iter().any(|group| name.trim_start_matches("cloudlysis_").starts_with(group))
 }
 
 /// The catalogue as a table for the documentation.

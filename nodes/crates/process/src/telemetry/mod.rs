@@ -8,6 +8,7 @@ pub mod attention;
 pub mod catalogue;
 pub mod exposition;
 pub mod gateway;
+pub mod journal;
 mod lines;
 mod log_filter;
 pub mod message_spans;
@@ -232,10 +233,11 @@ pub fn consumer(node: &'static str, consumer: &str, pending: u64, checkpoint: u6
 }
 
 /// If a stream has no limit, `max_bytes` is not positive.
-pub(crate) fn stream(stream: &'static str, bytes: u64, max_bytes: i64, days_until_full: f64) {
-    gauge!("cloudlysis_stream_bytes", "stream" => stream).set(bytes as f64);
-    gauge!("cloudlysis_stream_max_bytes", "stream" => stream).set(max_bytes.max(0) as f64);
-    gauge!("cloudlysis_stream_days_until_full", "stream" => stream).set(days_until_full);
+pub(crate) fn stream(stream: &str, bytes: u64, max_bytes: i64, days_until_full: f64) {
+    let labels = [("stream", stream.to_owned())];
+    gauge!("cloudlysis_stream_bytes", &labels).set(bytes as f64);
+    gauge!("cloudlysis_stream_max_bytes", &labels).set(max_bytes.max(0) as f64);
+    gauge!("cloudlysis_stream_days_until_full", &labels).set(days_until_full);
 }
 
 pub(crate) fn storage(node: &'static str, usage: cloudlysis_io_nats::store::Usage, days_until_full: f64) {

@@ -1,39 +1,39 @@
 //! `cloudlysis serve`: runs one node.
 
-use super::validate::contents;
+mod attach;
+mod process;
+mod replica;
+
+pub(super) use attach::read_position;
+
 use super::{VerbError, embedded, gateway, print};
 use crate::cli::{ApplicationArguments, Flags, NodeFlags, Serve};
-use axum::Router;
-use cloudlysis_backends::admin;
 use cloudlysis_backends::admin::reload::Read;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_io_nats::journal::Journal;
 use cloudlysis_io_nats::links;
 use cloudlysis_io_nats::restored::{self, EmptyRunner};
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::streams::{self, Application, IfMissing, StreamsError};
-use cloudlysis_process::host::Host;
 use cloudlysis_process::placement::PartitionTenants;
-use cloudlysis_process::probes::{self, Probes};
 use cloudlysis_process::server::{self, ListenerAccess};
+use cloudlysis_process::settings::limits::journal_of_store;
 use cloudlysis_process::settings::{Key, NodeKind, Settings};
-use cloudlysis_process::shutdown::Signals;
-use cloudlysis_process::token::Guard;
-use cloudlysis_process::{application, erasure, introspection, telemetry, tls};
+use cloudlysis_process::{application, erasure};
 use cloudlysis_serve::ServeError;
 use cloudlysis_serve::node::{self, Common, Node};
-use cloudlysis_serve::node_store;
-use cloudlysis_serve::starting::{Endpoint, Starting};
+use cloudlysis_serve::node_store::{self, STREAM_SUFFIX};
+use process::Process;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 
 /// Pause between attempts to check the streams.
 const STREAMS_PAUSE: Duration = Duration::from_secs(1);
@@ -58,6 +58,10 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
             Some(settings) => {
                 node::check_secrets(&*load_application(flags.node())?, &secrets(&settings))?;
                 let gateway = gateway::of_runner(&settings)?;
+                if let Some(journal) = settings.journal_in_stream() {
+                    return replica::serve(settings, flags.node(), journal, gateway).await;
+                }
+
                 let start = |common: &Common, store| node::runner(common, store, gateway);
                 serve_partition(settings, flags.node(), start).await
             }
@@ -95,88 +99,50 @@ async fn serve_partition(
     flags: &NodeFlags,
     start: impl FnOnce(&Common, HeedStore) -> Result<Node, ServeError>,
 ) -> Result<(), VerbError> {
-    let name = settings.node().name();
     let app = &load_application(flags)?;
-    warn_if_adopting(&settings);
-    let metrics = telemetry::metrics(crate::cli::COMMIT)?;
-    let store = open_store(&settings, app)?;
-
-    let guard = Guard::new(settings.admin_token()?.as_ref()).with_clients(settings.list(Key::TlsClientNames));
-
-    // Without the flag, other machines need credentials; `ListenerAccess` has `None` for that.
-    let unauthenticated = settings.is_on(Key::AllowUnauthenticated).then_some(true);
-    let access = ListenerAccess { unauthenticated, admin: Some(guard.clone()) };
-    let tls = tls::server(&settings)?;
-    let (listener, address) = bind(&settings, &access).await?;
-
-    let connection = connect(&settings).await?;
-    let mut signals = Signals::listen().map_err(|source| VerbError::System { what: "signals", source })?;
+    let store = open_local_store(&settings, app)?;
+    let (process, mut signals) = Process::start(settings, flags).await?;
 
     // The wait for the broker can be long. Meanwhile a temporary server answers the probes.
-    let endpoint = Endpoint { address, access: &access, tls: tls.clone() };
-    let (starting, listener) = Starting::answer(name, listener, endpoint, &connection, &metrics)?;
-    let has_checkpoints = node_store::has_checkpoints(&store);
-    // A store that has applied messages without a record of its tenants may have rows of all tenants.
-    let has_every_tenant = has_checkpoints && !node_store::is_placed(&store);
-    let (broker, placed, erased) = tokio::select! {
-        prepared = prepare(&connection, app, &settings, has_checkpoints, has_every_tenant) => prepared?,
+    let starting = process.answer_probes()?;
+    let (placed, erased) = tokio::select! {
+        prepared = prepare(&process.broker, app, &process.settings, &store) => prepared?,
         _ = signals.requested() => return Ok(()),
     };
 
-    let secrets = if settings.node() == NodeKind::Runner { secrets(&settings) } else { Secrets::new(None) };
-    let read = Some(manifest_reader(&flags.application));
-    let common =
-        Common { app: Arc::clone(app), broker, settings, secrets, read, peers: Vec::new(), placed, erased };
-    let directory = Path::new(common.settings.text(Key::Data)).join(common.settings.store_name());
-    let backup = admin::http::backup(store.snapshots(), directory.clone());
-    let node = start(&common, store)?;
+    let running = process.start_node(&process.common(app, placed, erased), store, start, None)?;
     drop(starting);
+    process.announce(app);
 
-    let (stop, stopping) = watch::channel(false);
-    let host = Host::new(&common.settings, Some(&directory));
-    let time_zones = &flags.application.time_zones;
-    let info = super::info::of(app, std::slice::from_ref(&node), time_zones, common.settings.to_json(), host);
-    let partitions = vec![(name, node.status.clone())];
-    let parts =
-        probes::Parts { broker: Some(connection), partitions, draining: stopping.clone(), metrics, info };
-    let probes = Probes::new(parts).start_sampling(&common.settings.store_name());
-
-    let admin = guard.around(node::admin_router(&common, &[&node], &probes, stopping.clone()).merge(backup));
-    let services = services(&common.settings, address, &guard, node.services.clone());
-    let introspection = introspection::router(&probes, node.grpc_services);
-    let router = admin.merge(services).merge(probes.router()).merge(introspection);
-    let url = format!("{}://{address}", tls::scheme(tls.as_ref()));
-    let server = server::serve(listener, tls, access.check_origin(address, router), stopping);
-    print(&format!("cloudlysis {} {name}   {url}   {}", env!("CARGO_PKG_VERSION"), contents(app)));
-
-    // The listener accepts no new requests, the node drains, and then the last answers are sent.
+    // Without another handle of the socket, a node that drains refuses new connections.
+    drop(process);
     signals.requested().await;
-    stop.send_replace(true);
-    let stopped = node.stop().await;
-    server::finish(server).await;
-    Ok(stopped.done()?)
+    running.stop().await
 }
 
-fn warn_if_adopting(settings: &Settings) {
-    let has_consumers = matches!(settings.node(), NodeKind::Projection | NodeKind::Runner);
-    if has_consumers && settings.is_on(Key::Adopt) {
-        tracing::warn!(
-            "`adopt` is set: this node takes over the consumers of other data directories; remove the setting after this \
-             start, so that no consumer is taken over by mistake"
-        );
+/// Opens the store of a node with a local journal, unless the journal of that node is in a stream.
+fn open_local_store(settings: &Settings, app: &App) -> Result<HeedStore, VerbError> {
+    let name = settings.store_name();
+    let of_stream = Path::new(settings.text(Key::Data)).join(format!("{name}{STREAM_SUFFIX}"));
+    if of_stream.exists() {
+        return Err(VerbError::Conflict(format!(
+            "the journal of {} is in a stream: start with --journal stream, or go back with `cloudlysis partition detach`",
+            of_stream.display()
+        )));
     }
+    open_store(settings, app, &name)
 }
 
-/// Opens the store of the node, unless a runner in another mode has a store for the same work.
-fn open_store(settings: &Settings, app: &App) -> Result<HeedStore, VerbError> {
+/// Opens the store in the folder `name`, unless a runner in another mode has a store for the same work.
+fn open_store(settings: &Settings, app: &App, name: &str) -> Result<HeedStore, VerbError> {
     let data = Path::new(settings.text(Key::Data));
-    for name in settings.store_names_of_other_modes() {
-        let store = data.join(name);
-        if store.exists() {
+    for other in settings.store_names_of_other_modes() {
+        let folders = [data.join(&other), data.join(other + STREAM_SUFFIX)];
+        if let Some(store) = folders.into_iter().find(|folder| folder.exists()) {
             return Err(VerbError::AnotherMode { store });
         }
     }
-    Ok(node_store::open(data, &settings.store_name(), app, settings)?)
+    Ok(node_store::open(data, name, app, settings)?)
 }
 
 /// Binds the address in the settings, and returns the listener with its actual address.
@@ -195,22 +161,6 @@ fn secrets(settings: &Settings) -> Secrets {
     Secrets::new(Some(Path::new(settings.text(Key::SecretsDir))))
 }
 
-/// The services of a node for gateways. They need credentials, except for programs on the same machine.
-fn services(settings: &Settings, address: SocketAddr, guard: &Guard, router: Router) -> Router {
-    if settings.is_on(Key::AllowUnauthenticated) {
-        tracing::warn!(
-            "this node accepts calls without credentials: start the gateways with --admin-token-file, then remove \
-             --allow-unauthenticated here (docs/operations/access.md)"
-        );
-        router
-    } else if address.ip().is_loopback() && settings.file(Key::TlsClientCaFile).is_none() {
-        // No credentials are needed here. `check_origin` refuses requests whose headers show that they are not local.
-        ListenerAccess { unauthenticated: Some(false), admin: None }.check_origin(address, router)
-    } else {
-        guard.around(router)
-    }
-}
-
 pub(super) async fn connect(settings: &Settings) -> Result<Connection, VerbError> {
     Ok(Connection::open(&Options {
         url: settings.text(Key::Broker).into(),
@@ -224,28 +174,62 @@ pub(super) async fn connect(settings: &Settings) -> Result<Connection, VerbError
 
 /// Waits until the streams exist, and reads the tenants of the node's partition and the erased tenants.
 async fn prepare(
-    connection: &Connection,
+    broker: &JetStreamClient,
+    app: &App,
+    settings: &Settings,
+    store: &HeedStore,
+) -> Result<(PartitionTenants, Erased), VerbError> {
+    let has_checkpoints = node_store::has_checkpoints(store);
+    check_streams(broker, app, settings, has_checkpoints).await?;
+    refuse_if_journal_exists(broker, settings).await?;
+
+    let (placed, erased) = read_tenants(broker, settings, store).await?;
+    if settings.node() == NodeKind::Runner && !has_checkpoints && !settings.is_on(Key::Adopt) {
+        check_empty_runner(broker, app, settings, &placed).await?;
+    }
+    Ok((placed, erased))
+}
+
+/// A runner with a local journal would take the consumers away from the owner of a journal in a stream.
+async fn refuse_if_journal_exists(broker: &JetStreamClient, settings: &Settings) -> Result<(), VerbError> {
+    let Some(name) = journal_of_store(&settings.store_name()) else { return Ok(()) };
+
+    // The NATS user of a runner with a local journal may have no right to ask, so a missing response is no error.
+    match Journal::new(broker.clone(), name).describe().await {
+        Ok(Some(info)) if info.state.last_seq > 0 => Err(VerbError::Conflict(format!(
+            "the journal of this partition is the stream {name}: start with --journal stream, or see \
+             docs/operations/failover.md to go back"
+        ))),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Waits until the streams exist, and checks that no other installation receives their messages.
+async fn check_streams(
+    broker: &JetStreamClient,
     app: &App,
     settings: &Settings,
     has_checkpoints: bool,
-    has_every_tenant: bool,
-) -> Result<(JetStreamClient, PartitionTenants, Erased), VerbError> {
-    let broker = JetStreamClient::new(connection.clone());
-    ensure_streams(connection, &broker, app, settings, has_checkpoints).await?;
-    links::check(&broker, streams_written_by(settings.node())).await?;
+) -> Result<(), VerbError> {
+    ensure_streams(broker.connection(), broker, app, settings, has_checkpoints).await?;
+    Ok(links::check(broker, streams_written_by(settings.node())).await?)
+}
 
+/// Reads the tenants of the node's partition, and the erased tenants.
+async fn read_tenants(
+    broker: &JetStreamClient,
+    settings: &Settings,
+    store: &HeedStore,
+) -> Result<(PartitionTenants, Erased), VerbError> {
+    // A store that has applied messages without a record of its tenants may have rows of all tenants.
+    let has_every_tenant = node_store::has_checkpoints(store) && !node_store::is_placed(store);
     let placed = match settings.node() {
         NodeKind::Projection | NodeKind::Runner => {
-            PartitionTenants::find(settings, &broker, has_every_tenant).await?
+            PartitionTenants::find(settings, broker, has_every_tenant).await?
         }
         NodeKind::Aggregate | NodeKind::Gateway => PartitionTenants::all(),
     };
-    if settings.node() == NodeKind::Runner && !has_checkpoints && !settings.is_on(Key::Adopt) {
-        check_empty_runner(&broker, app, settings, &placed).await?;
-    }
-
-    let erased = erasure::find(&broker).await;
-    Ok((broker, placed, erased))
+    Ok((placed, erasure::find(broker).await))
 }
 
 /// The streams to which a node may publish.

@@ -1,0 +1,40 @@
+//! The arguments of `cloudlysis partition`.
+
+use super::PlacementBroker;
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+#[derive(Debug, Subcommand)]
+pub enum Partition {
+    /// List the journals in streams, with their owners and standbys.
+    ///
+    /// It listens to the runners for a second. The exit code is 1 if a journal has no owner.
+    Ls {
+        #[command(flatten)]
+        at: PlacementBroker,
+    },
+    /// Go back to a local journal: bring one data directory up to date, and delete the stream.
+    ///
+    /// Stop all runners of the partition first. The command can be interrupted and repeated.
+    Detach(StoppedReplica),
+    /// Replace a damaged journal: convert one data directory as a restore does, and delete the stream.
+    ///
+    /// Stop all runners of the partition first. Without --yes, it only prints how far the directory has got: use the one that is
+    /// furthest ahead. Its runner then begins a new journal. Effects that may have been called since wait for your decision.
+    Reseed {
+        #[command(flatten)]
+        replica: StoppedReplica,
+        /// Convert the directory, and delete the journal.
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct StoppedReplica {
+    /// Data directory of the runner, or the folder of its store.
+    #[arg(long, value_name = "FOLDER", default_value = ".cloudlysis")]
+    pub data: PathBuf,
+    #[command(flatten)]
+    pub at: PlacementBroker,
+}

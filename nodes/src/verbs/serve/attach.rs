@@ -1,0 +1,191 @@
+//! Decides how the store of a runner joins its journal in a stream.
+//!
+//! | the journal | the store | result |
+//! |---|---|---|
+//! | has messages | has read a journal, or is empty | it follows |
+//! | has messages | has work of a local journal or of a restore | error: that work would be discarded |
+//! | is missing or empty | has read a journal | it follows, and reports the loss |
+//! | is missing or empty | has work | it begins the journal, if no consumer names another store |
+//! | is missing or empty | is empty | it begins the journal with `--bootstrap`, if no runner has worked before. Otherwise it waits |
+//!
+//! The store moves to a folder of its own, so that no runner with a local journal starts on it.
+
+use super::{STREAMS_PAUSE, check_empty_runner};
+use crate::verbs::{VerbError, installation};
+use cloudlysis_core::Store;
+use cloudlysis_core::journal::position::Position;
+use cloudlysis_core::journal::stream::{JournalName, Part};
+use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, OWNER_METADATA};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::erasure::ErasureError;
+use cloudlysis_io_nats::journal::{Journal, JournalError, id_of};
+use cloudlysis_io_nats::store::HeedStore;
+use cloudlysis_io_nats::streams::StreamsError;
+use cloudlysis_process::placement::PartitionTenants;
+use cloudlysis_process::replica::Start;
+use cloudlysis_process::settings::{Key, Settings};
+use cloudlysis_process::status::Status;
+use cloudlysis_serve::node_store::{self, STREAM_SUFFIX};
+use std::path::Path;
+use tokio::sync::watch;
+
+pub(super) struct Attachment<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) app: &'a App,
+    pub(super) broker: &'a JetStreamClient,
+    pub(super) journal: &'a Journal,
+    /// Gets the reason for which the runner waits.
+    pub(super) status: &'a watch::Sender<Status>,
+}
+
+enum Decision {
+    Start(Start),
+    Wait(String),
+}
+
+/// Opens the store of a replica. That is the store of a local journal until it is attached.
+pub(super) fn open_store(settings: &Settings, app: &App) -> Result<HeedStore, VerbError> {
+    let data = Path::new(settings.text(Key::Data));
+    let local = settings.store_name();
+    let of_stream = format!("{local}{STREAM_SUFFIX}");
+
+    match (data.join(&local).exists(), data.join(&of_stream).exists()) {
+        (true, true) => Err(VerbError::Conflict(format!(
+            "{} has both `{local}` and `{of_stream}`: move `{of_stream}` away if you have restored a backup, or else `{local}`",
+            data.display()
+        ))),
+        (true, false) => super::open_store(settings, app, &local),
+        (false, _) => super::open_store(settings, app, &of_stream),
+    }
+}
+
+impl Attachment<'_> {
+    /// Waits until the store can follow or begin the journal.
+    pub(super) async fn attach(&self, mut store: HeedStore) -> Result<(HeedStore, Start), VerbError> {
+        loop {
+            let reason = match self.decide(&mut store).await {
+                Ok(Decision::Start(start)) => return Ok((self.move_store(store)?, start)),
+                Ok(Decision::Wait(reason)) => reason,
+                Err(
+                    VerbError::Journal(JournalError::NoAnswer) | VerbError::Erasure(ErasureError::NoAnswer),
+                ) => JournalError::NoAnswer.to_string(),
+                Err(error) => return Err(error),
+            };
+
+            let not_ready = vec![format!("starting: {reason}")];
+            if self.status.borrow().not_ready != not_ready {
+                tracing::warn!("waiting: {reason}");
+                self.status.send_modify(|status| status.not_ready = not_ready);
+            }
+            tokio::time::sleep(STREAMS_PAUSE).await;
+        }
+    }
+
+    async fn decide(&self, store: &mut HeedStore) -> Result<Decision, VerbError> {
+        let name = self.journal.name();
+        let position = read_position(store)?;
+        let has_work = node_store::has_checkpoints(store);
+        let follow =
+            |journal: &str| Decision::Start(Start::Follow { journal: journal.to_owned(), confirmed: None });
+
+        let info = self.journal.describe().await?;
+        info.iter().try_for_each(|info| self.journal.check(info))?;
+        match (&info, position) {
+            (Some(info), Some(position)) if info.state.last_seq > 0 && position.journal == id_of(info) => {
+                return Ok(follow(id_of(info)));
+            }
+            (_, Some(position)) if position.last.seq > 0 => {
+                return Ok(follow(info.as_ref().map_or(&position.journal, id_of)));
+            }
+            (Some(info), _) if info.state.last_seq > 0 && has_work => {
+                return Err(VerbError::Conflict(format!(
+                    "journal {name} exists, and {} has the work of another runner or of a backup: move this folder away to \
+                     follow the journal, or see docs/operations/failover.md to begin a new journal from it",
+                    store.directory().display()
+                )));
+            }
+            (Some(info), _) if info.state.last_seq > 0 => return Ok(follow(id_of(info))),
+            (Some(_) | None, _) => {}
+        }
+
+        if let Some(reason) = self.why_not_begin(store.store_id(), has_work).await? {
+            return Ok(Decision::Wait(format!("journal {name} has not begun, and {reason}")));
+        }
+        if info.is_none() {
+            let replicas = self.replicas().await?;
+            self.journal.create(self.settings.number(Key::JournalGib) << 30, replicas).await?;
+        }
+
+        let info = self.journal.describe().await?.ok_or(JournalError::NoAnswer)?;
+        Ok(Decision::Start(Start::Begin { journal: id_of(&info).to_owned(), has_work }))
+    }
+
+    /// A lost journal is never begun again from a store that lacks the work of the partition.
+    async fn why_not_begin(&self, store_id: &str, has_work: bool) -> Result<Option<String>, VerbError> {
+        if self.settings.is_on(Key::Adopt) {
+            return Ok(None);
+        }
+
+        let consumers = installation::consumers(self.broker).await?;
+        let mut own = consumers.iter().filter(|consumer| is_of(self.journal.name(), &consumer.name));
+        if own.any(|consumer| {
+            consumer.config.metadata.get(OWNER_METADATA).is_some_and(|owner| owner != store_id)
+        }) {
+            let reason = "another data directory has the work of this partition: start its runner with --journal stream; if \
+                          it is lost, see docs/operations/recovery.md";
+            return Ok(Some(reason.to_owned()));
+        }
+        if has_work {
+            return Ok(None);
+        }
+        if !self.settings.is_on(Key::Bootstrap) {
+            return Ok(Some(
+                "this data directory is empty: in a new partition, start a runner with --bootstrap"
+                    .to_owned(),
+            ));
+        }
+
+        let placed = PartitionTenants::find(self.settings, self.broker, false).await?;
+        match check_empty_runner(self.broker, self.app, self.settings, &placed).await {
+            Err(error @ (StreamsError::RunnerLost(_) | StreamsError::RunnerNotRestored(_))) => {
+                Ok(Some(error.to_string()))
+            }
+            result => Ok(result.map(|()| None)?),
+        }
+    }
+
+    /// A journal has as many replicas as the events.
+    async fn replicas(&self) -> Result<u8, VerbError> {
+        let events =
+            cloudlysis_io_nats::streams::describe(self.broker, ConsumerRole::SagaEvents.stream()).await;
+        Ok(events.ok().flatten().ok_or(JournalError::NoAnswer)?.config.num_replicas)
+    }
+
+    fn move_store(&self, store: HeedStore) -> Result<HeedStore, VerbError> {
+        let name = format!("{}{STREAM_SUFFIX}", self.settings.store_name());
+        let target = store.directory().with_file_name(&name);
+        if store.directory() == target {
+            return Ok(store);
+        }
+
+        node_store::rename(store, &target)?;
+        tracing::info!(directory = %target.display(), "the store has moved");
+        super::open_store(self.settings, self.app, &name)
+    }
+}
+
+pub(in crate::verbs) fn read_position(store: &mut HeedStore) -> Result<Option<Position>, VerbError> {
+    let position = store.begin().map_err(Into::into).and_then(|txn| Position::read(&txn));
+    position.map_err(|halt| VerbError::Halted(halt.to_string()))
+}
+
+/// Whether a consumer belongs to the runner with this journal.
+fn is_of(journal: JournalName, consumer: &str) -> bool {
+    let roles: &[ConsumerRole] = match journal.part {
+        Part::Whole => &[ConsumerRole::SagaEvents, ConsumerRole::SagaResults, ConsumerRole::EffectCommands],
+        Part::Sagas => &[ConsumerRole::SagaEvents, ConsumerRole::SagaResults],
+        Part::Effects => &[ConsumerRole::EffectCommands],
+    };
+    roles.iter().any(|role| ConsumerName::new(*role, None, journal.partition).as_str() == consumer)
+}

@@ -1,0 +1,198 @@
+//! The parts of a process with a store that outlive its node: its socket, its connection to the broker, and its metrics.
+
+use super::{bind, connect, manifest_reader, secrets};
+use crate::cli::NodeFlags;
+use crate::verbs::validate::contents;
+use crate::verbs::{VerbError, info, print};
+use axum::Router;
+use cloudlysis_backends::admin;
+use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::manifest::App;
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::secrets::Secrets;
+use cloudlysis_io_nats::store::HeedStore;
+use cloudlysis_process::host::Host;
+use cloudlysis_process::placement::PartitionTenants;
+use cloudlysis_process::probes::{self, Probes};
+use cloudlysis_process::replica::Replica;
+use cloudlysis_process::server::{self, ListenerAccess};
+use cloudlysis_process::settings::{Key, NodeKind, Settings};
+use cloudlysis_process::shutdown::Signals;
+use cloudlysis_process::tls::{self, ServerTls};
+use cloudlysis_process::token::Guard;
+use cloudlysis_process::{introspection, telemetry};
+use cloudlysis_serve::node::{self, Common, Node};
+use cloudlysis_serve::starting::{Endpoint, Socket, Starting};
+use cloudlysis_serve::{ServeError, standby};
+use metrics_exporter_prometheus::PrometheusHandle;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+pub(super) struct Process<'f> {
+    pub(super) settings: Settings,
+    pub(super) flags: &'f NodeFlags,
+    pub(super) metrics: PrometheusHandle,
+    pub(super) broker: JetStreamClient,
+    pub(super) guard: Guard,
+    pub(super) address: SocketAddr,
+    access: ListenerAccess,
+    tls: Option<ServerTls>,
+    socket: Socket,
+}
+
+/// A node that serves requests.
+pub(super) struct Running {
+    node: Node,
+    stop: watch::Sender<bool>,
+    server: JoinHandle<()>,
+}
+
+impl<'f> Process<'f> {
+    /// Binds the socket, begins to connect, and listens for signals.
+    pub(super) async fn start(
+        settings: Settings,
+        flags: &'f NodeFlags,
+    ) -> Result<(Self, Signals), VerbError> {
+        warn_if_adopting(&settings);
+        let metrics = telemetry::metrics(crate::cli::COMMIT)?;
+        let guard =
+            Guard::new(settings.admin_token()?.as_ref()).with_clients(settings.list(Key::TlsClientNames));
+
+        // Without the flag, other machines need credentials; `ListenerAccess` has `None` for that.
+        let unauthenticated = settings.is_on(Key::AllowUnauthenticated).then_some(true);
+        let access = ListenerAccess { unauthenticated, admin: Some(guard.clone()) };
+        let tls = tls::server(&settings)?;
+        let (listener, address) = bind(&settings, &access).await?;
+        let socket = Socket::new(listener)?;
+
+        let broker = JetStreamClient::new(connect(&settings).await?);
+        let signals = Signals::listen().map_err(|source| VerbError::System { what: "signals", source })?;
+        Ok((Self { settings, flags, metrics, broker, guard, address, access, tls, socket }, signals))
+    }
+
+    /// Answers the probes while the node waits for the broker.
+    pub(super) fn answer_probes(&self) -> Result<Starting, VerbError> {
+        let endpoint = Endpoint { address: self.address, access: &self.access, tls: self.tls.clone() };
+        let name = self.settings.node().name();
+        Ok(Starting::answer(name, &self.socket, endpoint, self.broker.connection(), &self.metrics)?)
+    }
+
+    /// Serves these routes until `stopping`.
+    pub(super) fn serve(
+        &self,
+        routes: Router,
+        stopping: watch::Receiver<bool>,
+    ) -> Result<JoinHandle<()>, VerbError> {
+        let routes = self.access.check_origin(self.address, routes);
+        Ok(server::serve(self.socket.listener()?, self.tls.clone(), routes, stopping))
+    }
+
+    pub(super) fn announce(&self, app: &App) {
+        let url = format!("{}://{}", tls::scheme(self.tls.as_ref()), self.address);
+        let name = self.settings.node().name();
+        print(&format!("cloudlysis {} {name}   {url}   {}", env!("CARGO_PKG_VERSION"), contents(app)));
+    }
+
+    pub(super) fn host(&self, directory: &Path) -> Host {
+        Host::new(&self.settings, Some(directory))
+    }
+
+    pub(super) fn common(&self, app: &Arc<App>, placed: PartitionTenants, erased: Erased) -> Common {
+        let is_runner = self.settings.node() == NodeKind::Runner;
+        Common {
+            app: Arc::clone(app),
+            broker: self.broker.clone(),
+            settings: self.settings.clone(),
+            secrets: if is_runner { secrets(&self.settings) } else { Secrets::new(None) },
+            read: Some(manifest_reader(&self.flags.application)),
+            peers: Vec::new(),
+            placed,
+            erased,
+        }
+    }
+
+    /// Starts a node with `start`, and serves it. The node of a replica serves only while it is the owner.
+    pub(super) fn start_node(
+        &self,
+        common: &Common,
+        store: HeedStore,
+        start: impl FnOnce(&Common, HeedStore) -> Result<Node, ServeError>,
+        replica: Option<&Replica>,
+    ) -> Result<Running, VerbError> {
+        let host = self.host(store.directory());
+        let backup = admin::http::backup(store.snapshots(), store.directory().to_owned());
+        let node = start(common, store)?;
+
+        let (stop, stopping) = watch::channel(false);
+        let time_zones = &self.flags.application.time_zones;
+        let parts = probes::Parts {
+            broker: Some(self.broker.connection().clone()),
+            partitions: vec![(node.name, node.status.clone())],
+            draining: stopping.clone(),
+            metrics: self.metrics.clone(),
+            info: info::of(
+                &common.app,
+                std::slice::from_ref(&node),
+                time_zones,
+                self.settings.to_json(),
+                host,
+            ),
+        };
+        let probes = replica.cloned().into_iter().fold(Probes::new(parts), Probes::with_replica);
+        let probes = probes.start_sampling(&self.settings.store_name());
+
+        let admin = node::admin_router(common, &[&node], &probes, stopping.clone()).merge(backup);
+        let mut routes = self.guard.around(admin).merge(self.protect(node.services.clone()));
+        if let Some(replica) = replica {
+            routes = standby::only_as_owner(routes, replica.clone(), self.settings.store_name());
+        }
+
+        let routes = routes.merge(probes.router()).merge(introspection::router(&probes, node.grpc_services));
+        Ok(Running { node, stop, server: self.serve(routes, stopping)? })
+    }
+
+    /// The services of a node for gateways need credentials, except for programs on the same machine.
+    fn protect(&self, services: Router) -> Router {
+        if self.settings.is_on(Key::AllowUnauthenticated) {
+            tracing::warn!(
+                "this node accepts calls without credentials: start the gateways with --admin-token-file, then remove \
+                 --allow-unauthenticated here (docs/operations/access.md)"
+            );
+            services
+        } else if self.address.ip().is_loopback() && self.settings.file(Key::TlsClientCaFile).is_none() {
+            // No credentials are needed here. `check_origin` refuses requests whose headers show that they are not local.
+            ListenerAccess { unauthenticated: Some(false), admin: None }.check_origin(self.address, services)
+        } else {
+            self.guard.around(services)
+        }
+    }
+}
+
+impl Running {
+    /// The listener accepts no new requests, the node drains, and then the last answers are sent.
+    pub(super) async fn stop(self) -> Result<(), VerbError> {
+        self.stop.send_replace(true);
+        let stopped = self.node.stop().await;
+        server::finish(self.server).await;
+        Ok(stopped.done()?)
+    }
+
+    /// Ends a node whose partition has ended by itself. Its server finishes its requests in the background.
+    pub(super) async fn abandon(self) {
+        self.stop.send_replace(true);
+        self.node.join().await;
+    }
+}
+
+fn warn_if_adopting(settings: &Settings) {
+    let has_consumers = matches!(settings.node(), NodeKind::Projection | NodeKind::Runner);
+    if has_consumers && settings.is_on(Key::Adopt) {
+        tracing::warn!(
+            "`adopt` is set: this node takes over the consumers of other data directories; remove the setting after this \
+             start, so that no consumer is taken over by mistake"
+        );
+    }
+}

@@ -1,0 +1,22 @@
+//! Tests that the worlds of the journal hold, and that they catch each of its injected faults.
+
+use sim_tests::failover::{self, Counts, MUTANTS};
+use std::io;
+
+const SEEDS_MAX: u64 = 400;
+
+#[test]
+fn worlds_with_takeovers_hold() {
+    let counts = failover::report(&mut io::stdout(), 1, 100, None).expect("standard output");
+    let Counts { turns, takeovers, fenced, purges, cleared, halted } = counts.expect("all worlds hold");
+    assert!([turns, takeovers, fenced, purges, cleared, halted].iter().all(|count| *count > 0), "{counts:?}");
+}
+
+#[test]
+fn every_injected_fault_of_the_journal_is_caught_by_its_oracle() {
+    for &(fault, invariant) in MUTANTS {
+        let mut violations =
+            (1..=SEEDS_MAX).filter_map(|seed| failover::run(seed, Some(fault), &mut Counts::default()).err());
+        assert!(violations.any(|violation| violation.invariant == invariant), "{fault:?}");
+    }
+}
