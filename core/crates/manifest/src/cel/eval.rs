@@ -240,7 +240,7 @@ impl<'a> Evaluator<'a> {
             Ok(_) => {}
             Err(Fault::OutOfGas) => return Err(Fault::OutOfGas),
             Err(Fault::Type(message) | Fault::Value(message)) => {
-                self.meter.charge(HIDDEN_FAULT_GAS + message.len() / 32)?
+                self.meter.charge(HIDDEN_FAULT_GAS + message.len() / 8)?
             }
         }
         Ok(outcome)
