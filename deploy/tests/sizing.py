@@ -33,6 +33,8 @@ STORED = ["aggregate", "projection", "runner"]
 STREAMS = ["AGGREGATE_EVENTS", "WORKFLOW_COMMANDS", "WORKFLOW_EVENTS"]
 # `growth` compares with a shop of this many orders. No figure may grow by more than the factor.
 SAMPLE, GROWTH_MAX = 10_000, 1.5
+# Open orders need memory, so two shops can be compared only if they have the same backlog.
+OPEN_MAX = 2_000
 PAGE_BYTES = 4096
 ATTEMPTS_MAX = 120
 
@@ -150,8 +152,8 @@ class Shop:
 
     def place(self, count: int, per_second: int) -> None:
         """Places orders, and waits until they are shipped."""
-        for first in range(0, count, SAMPLE):
-            numbers = range(self.placed, self.placed + min(SAMPLE, count - first))
+        for first in range(0, count, OPEN_MAX):
+            numbers = range(self.placed, self.placed + min(OPEN_MAX, count - first))
             payloads = {n: {"sku": f"s-{n % PRODUCTS}", "qty": 1, "cents": 900} for n in numbers}
             commands = [
                 (f"/v1/commands/order/o-{n}", {"command": "place", "payload": payload}) for n, payload in payloads.items()

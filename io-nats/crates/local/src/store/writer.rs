@@ -16,7 +16,8 @@
 //! - Dropping a turn also drops the open transaction. The next turn starts from LMDB and the journal, as after a crash. The
 //!   same happens if it is unknown whether a record is durable. In that case the next turn first commits LMDB, because the
 //!   journal is not trusted after a write error.
-//! - The journal has at most [`BYTES_MAX`] bytes. A turn that does not fit is committed as a checkpoint.
+//! - The journal has at most [`BYTES_MAX`] bytes. A turn that does not fit is committed as a checkpoint. So is one that
+//!   exceeds [`EVICTED_MAX`].
 //!
 //! Not here: when other checkpoints happen. The caller that runs the turns decides.
 
@@ -30,6 +31,9 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 const EPOCH: &[u8] = b"journal_epoch";
+/// The deleted rows of aggregates between two checkpoints. Each takes few bytes of the journal, but can change another page.
+/// LMDB keeps changed pages in memory until the commit, and never returns that memory.
+pub(super) const EVICTED_MAX: usize = 1_024;
 
 /// How turns become durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +52,8 @@ pub(super) struct Open<'s> {
     rows: RowsTxn<'s>,
     _growing: RwLockReadGuard<'s, ()>,
     pub(super) position: Position,
+    /// See [`EVICTED_MAX`].
+    evicted: usize,
 }
 
 /// The only writer of a store. See the module documentation.
@@ -160,14 +166,14 @@ impl<'s> Writer<'s> {
 
         // Directly after a commit of LMDB, the journal has nothing to replay.
         if let Some(position) = self.begins_at.take() {
-            return Ok(Open { rows, _growing: growing, position });
+            return Ok(Open { rows, _growing: growing, position, evicted: 0 });
         }
 
         let epoch = get(&self.shared.tables, &rows.txn, Table::Meta, EPOCH)?;
         let epoch = epoch.and_then(|row| row.try_into().ok()).map_or(0, u64::from_be_bytes);
         let position = self.journal.replay(epoch, |write| rows.apply(write).map_err(ReplayError));
         let position = position.map_err(|ReplayError(error)| error)?;
-        Ok(Open { rows, _growing: growing, position })
+        Ok(Open { rows, _growing: growing, position, evicted: 0 })
     }
 
     /// Commits the open transaction, which contains the records of the journal.
@@ -190,6 +196,10 @@ impl<'s> Writer<'s> {
         self.shared.totals.visible.committed();
         Ok(())
     }
+}
+
+const fn is_eviction(write: Write<'_>) -> bool {
+    matches!(write, Write::Delete { table: Table::Aggregate | Table::Command | Table::Refusal, .. })
 }
 
 /// The error that stops a replay.
@@ -235,6 +245,7 @@ impl Txn for WriterTxn<'_, '_> {
             if *commits == Commits::Journaled && record.len() <= BYTES_MAX {
                 encoding::push(record, write);
             }
+            open.evicted += usize::from(is_eviction(write));
             open.rows.apply(write)?;
         }
         Ok(())
@@ -258,9 +269,10 @@ impl Txn for WriterTxn<'_, '_> {
             writer.shared.totals.visible.journaled();
         }
 
-        let position = match writer.open.as_ref().map(|open| open.position.for_record(writer.record.len())) {
+        let open = writer.open.as_ref().filter(|open| open.evicted <= EVICTED_MAX);
+        let position = match open.map(|open| open.position.for_record(writer.record.len())) {
             Some(position) if is_journaled && position.fits(writer.record.len()) => position,
-            // No journal is used, or the record does not fit into it.
+            // No journal is used, the record does not fit into it, or too many pages have changed.
             Some(_) | None => return writer.commit_open(),
         };
 

@@ -2,6 +2,7 @@
 //! journal.
 
 use super::super::journal::{BYTES_MAX, HEADER_BYTES, PAGE_BYTES, Position};
+use super::super::writer::EVICTED_MAX;
 use super::super::{Commits, HeedStore, MapSize, Writer};
 use super::{SMALL, batch};
 use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn};
@@ -56,6 +57,25 @@ fn position(writer: &Writer<'_>) -> Position {
 fn damage(path: &Path, offset: usize, bytes: &[u8]) {
     let file = File::options().write(true).open(path.join("journal")).expect("a journal");
     file.write_all_at(bytes, offset as u64).expect("written");
+}
+
+#[test]
+fn many_evicted_rows_cause_a_checkpoint() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = open(dir.path());
+    let mut writer = store.writer(Commits::Journaled);
+
+    let mut is_journaled_after = |deletions: usize| {
+        let mut txn = writer.begin().expect("begun");
+        for number in 0..deletions {
+            txn.apply(&batch(|batch| batch.delete(Table::Command, &number.to_be_bytes()))).expect("applied");
+        }
+        txn.commit().expect("committed");
+        writer.has_journaled_turns()
+    };
+    assert!(is_journaled_after(EVICTED_MAX));
+    assert!(!is_journaled_after(1));
+    assert!(is_journaled_after(1), "the count begins again");
 }
 
 #[test]
