@@ -1,6 +1,6 @@
-# The example shop on Docker Swarm: three NATS servers and two partitions. See README.md.
+# The example shop on Docker Swarm: three NATS servers, and two replicas of each node. See README.md.
 #
-# A volume stays on its machine. So each service with data that must be kept is bound to a label of one machine.
+# A volume stays on its machine. So each NATS server is bound to a label of one machine. The volumes of the nodes are caches.
 version: "3.13"
 
 x-hardened: &hardened
@@ -19,8 +19,6 @@ x-node: &node
     AGGREGATE_DRAIN_DEADLINE_MS: 15000
     PROJECTION_DRAIN_DEADLINE_MS: 15000
     RUNNER_DRAIN_DEADLINE_MS: 15000
-    PROJECTION_PLACEMENT: &placement ${PLACEMENT:?the partition of each tenant}
-    RUNNER_PLACEMENT: *placement
     AGGREGATE_ADMIN__TOKEN_FILE: &token /run/secrets/admin-token
     PROJECTION_ADMIN__TOKEN_FILE: *token
     RUNNER_ADMIN__TOKEN_FILE: *token
@@ -77,42 +75,34 @@ services:
     command: serve aggregate --config /run/secrets/aggregate.toml --bootstrap --replicas 3 --events-gib 64 --workflow-gib 16
     volumes: ["aggregate:/data"]
     secrets: [aggregate.toml, admin-token]
-    # Its data is a cache, so it can run anywhere. Two tasks on one machine would share the volume.
-    deploy: { <<: *owner, replicas: 2, placement: { max_replicas_per_node: 1 } }
+    # Two tasks on one machine would share the volume.
+    deploy: &replicas
+      <<: *owner
+      replicas: 2
+      placement: { max_replicas_per_node: 1 }
+      # The health check does not wait until a new task has caught up.
+      update_config: { order: stop-first, delay: 1m, failure_action: pause }
 
-  projection-0:
+  projection:
     <<: *node
-    command: serve projection --config /run/secrets/projection.toml --partition 0
-    volumes: ["projection-0:/data"]
+    command: serve projection --config /run/secrets/projection.toml --auto-replica
+    volumes: ["projection:/data"]
     secrets: [projection.toml, admin-token]
-    deploy: &partition-0 { <<: *owner, placement: { constraints: [node.labels.cloudlysis.partition-0 == true] } }
-  runner-0:
-    <<: *node
-    command: serve runner --config /run/secrets/runner.toml --partition 0
-    volumes: ["runner-0:/data"]
-    secrets: [runner.toml, admin-token, runner.key]
-    deploy: *partition-0
+    deploy: *replicas
 
-  projection-1:
+  runner:
     <<: *node
-    command: serve projection --config /run/secrets/projection.toml --partition 1
-    volumes: ["projection-1:/data"]
-    secrets: [projection.toml, admin-token]
-    deploy: &partition-1 { <<: *owner, placement: { constraints: [node.labels.cloudlysis.partition-1 == true] } }
-  runner-1:
-    <<: *node
-    command: serve runner --config /run/secrets/runner.toml --partition 1
-    volumes: ["runner-1:/data"]
+    command: serve runner --config /run/secrets/runner.toml --journal stream --journal-gib 8 --bootstrap --partitions 2
+    volumes: ["runner:/data"]
     secrets: [runner.toml, admin-token, runner.key]
-    deploy: *partition-1
+    deploy: *replicas
 
   gateway:
     <<: *node
     command: >-
       serve gateway --config /run/secrets/gateway.toml --access /run/secrets/grants.yaml --set audit.stream=true --set replicas=3
       --aggregate http://tasks.aggregate:8080
-      --projection http://projection-0:8080,http://projection-1:8080
-      --runner http://runner-0:8080,http://runner-1:8080
+      --projection http://tasks.projection:8080 --runner http://tasks.runner:8080
     # Put a proxy with TLS in front of this port, or set `tls.cert_file`.
     ports: ["8080:8080"]
     secrets: [gateway.toml, admin-token, grants.yaml]
@@ -127,19 +117,18 @@ services:
     image: ${SERVICES_IMAGE:?the image of the services of the shop}
     init: true
     volumes: ["services:/data"]
-    deploy: *partition-0
+    deploy: { <<: *owner, placement: { constraints: [node.labels.cloudlysis.nats-1 == true] } }
 
 networks:
   # `docker run --network cloudlysis_nodes` can join it, for `doctor` and `backup`.
   nodes: { driver: overlay, attachable: true, driver_opts: { encrypted: "" } }
 
-volumes:
-  { nats-1: {}, nats-2: {}, nats-3: {}, aggregate: {}, projection-0: {}, runner-0: {}, projection-1: {}, runner-1: {}, services: {} }
+volumes: { nats-1: {}, nats-2: {}, nats-3: {}, aggregate: {}, projection: {}, runner: {}, services: {} }
 
 # Swarm cannot change a config or a secret. After you change its file, raise the number in its name.
 configs:
-  cluster.conf: { name: cloudlysis-cluster-2, file: nats/cluster.conf }
-  users.conf: { name: cloudlysis-users-2, file: nats/users.conf }
+  cluster.conf: { name: cloudlysis-cluster-3, file: nats/cluster.conf }
+  users.conf: { name: cloudlysis-users-3, file: nats/users.conf }
 
 secrets:
   admin-token: { name: cloudlysis-admin-token-1, file: secrets/admin-token }

@@ -60,6 +60,7 @@
 
 pub mod defaults;
 pub mod erasure;
+pub mod partitions;
 pub mod registry;
 
 pub use cloudlysis_aggregate::aggregate;

@@ -3,6 +3,19 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
+  name: shop-runner-0
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: cloudlysis
+      app.kubernetes.io/instance: shop
+      app.kubernetes.io/component: runner-0
+---
+# Source: cloudlysis/templates/nodes.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
   name: shop-aggregate
 spec:
   maxUnavailable: 1
@@ -285,7 +298,7 @@ kind: StatefulSet
 metadata:
   name: shop-runner-0
 spec:
-  replicas: 1
+  replicas: 2
   podManagementPolicy: Parallel
   serviceName: shop-runner-0
   selector:
@@ -305,6 +318,15 @@ spec:
       enableServiceLinks: false
       securityContext:
         { runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: cloudlysis
+              app.kubernetes.io/instance: shop
+              app.kubernetes.io/component: runner-0
       containers:
         - name: runner
           image: "cloudlysis-shop:0.3.0"
@@ -318,6 +340,10 @@ spec:
             - "--placement=all"
             - "--gateway=http://shop-gateways:8080"
             - "--gateway-key-file=/etc/cloudlysis/runner.key"
+            - "--journal=stream"
+            - "--journal-gib=4"
+            - "--partitions=2"
+            - "--bootstrap"
             - "--var=services=http://services:7070"
             - "--var=services_host=services:7070"
           ports: [{ name: http, containerPort: 8080 }]

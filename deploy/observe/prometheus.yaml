@@ -4,7 +4,10 @@ rule_files: [alerts.yaml]
 scrape_configs:
   - job_name: cloudlysis
     static_configs:
-      - targets: ["aggregate:8080", "projection:8080", "runner:8080"]
+      - targets: ["aggregate:8080", "projection:8080"]
+    # There can be several runners.
+    dns_sd_configs:
+      - { names: [runner], type: A, port: 8080 }
   - job_name: cloudlysis-gateway
     authorization: { credentials_file: /run/secrets/prometheus.key }
     static_configs:

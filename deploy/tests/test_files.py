@@ -12,7 +12,7 @@ import yaml
 
 from project import DEPLOY, ROOT, Failed, require, run
 
-VARIABLES = {"APP_IMAGE": "shop", "SERVICES_IMAGE": "shop-services", "PLACEMENT": "acme=0"}
+VARIABLES = {"APP_IMAGE": "shop", "SERVICES_IMAGE": "shop-services"}
 # `docker stack deploy` accepts these keys, but does nothing with them.
 IGNORED_BY_SWARM = {"build", "container_name", "depends_on", "devices", "links", "network_mode", "restart", "security_opt"}
 
@@ -28,6 +28,7 @@ def scripts(deploy):
 
 def compose(deploy):
     run("docker-compose", "--file", deploy / "compose.yaml", "--profile", "*", "config", "--quiet")
+    run("docker-compose", "--file", deploy / "compose.yaml", "--file", deploy / "compose.failover.yaml", "config", "--quiet")
     for service in yaml.safe_load((deploy / "compose.yaml").read_text())["services"].values():
         for volume in service.get("volumes", []):
             require(not volume.startswith(".") or (deploy / volume.split(":")[0]).exists(), f"{volume} does not exist")
@@ -42,7 +43,7 @@ def stack(deploy):
 
 
 def pinned(deploy):
-    text = "".join((deploy / name).read_text() for name in ["Dockerfile", "compose.yaml", "stack.yaml"])
+    text = "".join((deploy / name).read_text() for name in ["Dockerfile", "compose.yaml", "compose.failover.yaml", "stack.yaml"])
     for image in re.findall(r"(?:image:|FROM) ([a-z/]+:\S+)", text):
         require("@sha256:" in image, f"{image} has no digest")
     version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
@@ -120,7 +121,8 @@ CHECKS = {
         ("kubernetes/chart/templates/_node.tpl", "storageClassName", "storageClass"),
         ("kubernetes/chart/values.yaml", "partitions: 1", "partition: 1"),
         ("kubernetes/shop-values.yaml", "7070", "7071"),
-        ("kubernetes/shop-values.yaml", "extraObjects:", "runner: { settings: { consumer: { batch: 1 } } }\nextraObjects:"),
+        ("kubernetes/shop-values.yaml", "journal: stream", "journal: local"),
+        ("kubernetes/shop-values.yaml", "extraObjects:", "aggregate: { settings: { consumer: { batch: 1 } } }\nextraObjects:"),
     ],
     alerts: [("alerts.yaml", "halted == 1", "halted == 2"), ("alerts.yaml", "keys > 0", "keys >= 0")],
     dashboards: [

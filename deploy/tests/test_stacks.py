@@ -1,9 +1,11 @@
-"""Runs the compose file, the Swarm stack and the Kubernetes manifests with the built image, and ships orders."""
+"""Runs the compose file, the Swarm stack and the Kubernetes manifests with the built image, and the drill."""
 
+import dataclasses
 import functools
 import json
 import shlex
 import shutil
+import sys
 import tempfile
 import unittest
 from pathlib import Path
@@ -11,10 +13,9 @@ from pathlib import Path
 import yaml
 
 from containers import Container, Network
-from project import DEPLOY, Failed, eventually, require, run, ship_an_order
+from project import DEPLOY, Failed, eventually, programs, require, run, ship_an_order
 
 CLIENT = ["--token-file", "/run/secrets/client.key", "--tenant"]
-STACK = {"PLACEMENT": "acme=0,globex=1"}
 NODES = ["gateway", "runner", "projection", "aggregate"]
 
 
@@ -22,9 +23,22 @@ def stage_of(image):
     return "nats" if image.startswith("nats:") else "shop-services" if "services" in image.lower() else "shop"
 
 
-def containers_of(file):
+def with_replicas(container, count):
+    """The first container keeps the name. All have its host names."""
+    aliases = [container.name, *container.aliases]
+    others = [dataclasses.replace(container, name=f"{container.name}.{nth}", aliases=aliases) for nth in range(1, count)]
+    return {replica.name: replica for replica in [container, *others]}
+
+
+def containers_of(file, addition=None):
     """The services of a compose or stack file, without Prometheus and Grafana."""
     whole, containers = yaml.safe_load(file.read_text()), {}
+    if addition:
+        added = yaml.safe_load(addition.read_text())
+        whole["secrets"] |= added["secrets"]
+        for name, service in added["services"].items():
+            whole["services"].setdefault(name, {}).update(service)
+
     for name, service in whole["services"].items():
         if service.get("profiles") == ["observe"]:
             continue
@@ -36,15 +50,14 @@ def containers_of(file):
                     (entry, f"/run/secrets/{entry}") if isinstance(entry, str) else (entry["source"], entry["target"])
                 )
                 files[target] = file.parent / whole[kind][source]["file"]
-        environment = {
-            key: run("sh", "-c", f'printf %s "{value}"', env=STACK) for key, value in service.get("environment", {}).items()
-        }
+        environment = service.get("environment", {}).copy()
         for path in service.get("env_file", []):
             environment |= dict(line.split("=", 1) for line in (file.parent / path).read_text().split())
         command = service.get("command", [])
         arguments = shlex.split(command) if isinstance(command, str) else command
         grace = int(service.get("stop_grace_period", "10s")[:-1])
-        containers[name] = Container(name, stage_of(service["image"]), arguments, environment, files, [f"tasks.{name}"], grace)
+        container = Container(name, stage_of(service["image"]), arguments, environment, files, [f"tasks.{name}"], grace)
+        containers |= with_replicas(container, service.get("deploy", {}).get("replicas", 1))
     return containers
 
 
@@ -61,7 +74,8 @@ def pods_of(text, secrets):
         ]
         # Only Services have host names.
         name, aliases = "pod-" + entry["metadata"]["name"], [service["metadata"]["name"] for service in services]
-        containers[name] = Container(name, stage_of(container["image"]), container.get("args", []), {}, files, aliases)
+        first = Container(name, stage_of(container["image"]), container.get("args", []), {}, files, aliases)
+        containers |= with_replicas(first, entry["spec"].get("replicas", 1))
     return containers
 
 
@@ -119,15 +133,33 @@ class Stacks(unittest.TestCase):
             self.assertIn("completed", tools("saga", "why", "checkout", "o-1", "--tenant", "acme"))
             self.assert_no_violations(network)
 
+    def test_compose_with_failover_ships_orders_without_one_runner_and_is_saved(self):
+        self.prepare("nats:4222,nats-2:4222,nats-3:4222")
+        with self.network(containers_of(self.deploy / "compose.yaml", self.deploy / "compose.failover.yaml")) as network:
+            tools = self.start(network)
+            ship_an_order(tools, "o-1", *CLIENT, "acme")
+            self.assert_findings(tools, [], "nats,nats-2,nats-3")
+            saved = tools("backup", "--to=/backup/1", "--node=http://runner:8080", "--token-file=/run/secrets/admin-token")
+            self.assertIn("runner-p1", saved)
+
+            network.kill("runner")
+            for tenant in ["acme", "globex"]:
+                ship_an_order(tools, "o-2", *CLIENT, tenant)
+                self.assertIn("checkout", tools("saga", "ls", "--tenant", tenant))
+            self.assert_no_violations(network)
+
+    def test_machines_fail_while_guests_book_rooms(self):
+        run(sys.executable, Path(__file__).with_name("drill.py"), programs(), programs(), 4, 40)
+
     def test_the_swarm_stack_ships_orders_in_both_partitions_without_one_nats_server(self):
         tools = self.prepare("nats-1:4222,nats-2:4222,nats-3:4222")["tools"]
         with self.network({**containers_of(self.deploy / "stack.yaml"), "tools": tools}) as network:
             tools = self.start(network)
             ship_an_order(tools, "o-1", *CLIENT, "acme")
-            self.assert_findings(tools, [])
+            self.assert_findings(tools, [], "nats-1,nats-2,nats-3")
             network.kill("nats-2")
             ship_an_order(tools, "o-1", *CLIENT, "globex")
-            self.assert_findings(tools, ["streams"] * 3)
+            self.assert_findings(tools, ["streams"] * 3, "nats-1,nats-3")
             self.assert_no_violations(network)
 
     def test_the_kubernetes_manifests_ship_an_order(self):
@@ -138,14 +170,16 @@ class Stacks(unittest.TestCase):
         with self.network({**cluster, **pods, "tools": compose["tools"]}) as network:
             tools = self.start(network)
             ship_an_order(tools, "o-1", *CLIENT, "acme")
-            self.assert_findings(tools, [])
+            self.assert_findings(tools, [], "nats-1,nats-2,nats-3")
 
     def network(self, containers):
         return Network(self.folder, containers.values())
 
-    def assert_findings(self, tools, checks):
+    def assert_findings(self, tools, checks, servers="nats"):
+        monitors = [f"--monitor=http://{server}:8222" for server in servers.split(",")]
+
         def compare():
-            findings = json.loads(tools("doctor", "--json"))["findings"]
+            findings = json.loads(tools("doctor", "--json", *monitors))["findings"]
             # The disk is that of the machine which runs the tests.
             require([finding["check"] for finding in findings if finding["check"] != "disk"] == checks, findings)
 

@@ -4,11 +4,13 @@
 use crate::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use async_nats::{StatusCode, Subscriber};
 use bytes::Bytes;
+use cloudlysis_core::journal::members::Member;
 use cloudlysis_core::journal::peers::Presence;
 use cloudlysis_core::journal::request::{
     READ_BYTES_MAX, READ_MESSAGES_MAX, Request, Response, Stored, TIMEOUT_MS,
 };
-use cloudlysis_core::journal::stream::{JournalName, SUBJECTS};
+use cloudlysis_core::journal::stream::{JournalName, Part, SUBJECTS};
+use cloudlysis_core::partitions::{self, Layout, Origin, Partition};
 use cloudlysis_core::wire::answer::{PublishRefused, publish_outcome};
 use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_LAST_SEQUENCE};
 use cloudlysis_core::wire::jetstream::{ApiError, StreamInfo, err_code};
@@ -18,6 +20,7 @@ use futures_util::{Stream, StreamExt};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::time::timeout;
@@ -54,6 +57,29 @@ pub struct Journal {
 #[must_use]
 pub fn id_of(info: &StreamInfo) -> &str {
     info.config.metadata.get(INCARNATION_METADATA).unwrap_or(&info.created)
+}
+
+#[must_use]
+pub fn partition_of(info: &StreamInfo) -> Partition {
+    Partition {
+        journal: id_of(info).to_owned(),
+        origin: Origin::of(&info.config.metadata),
+        is_purged: info.state.first_seq > 1,
+    }
+}
+
+/// The partitions of each kind of runner that has journals.
+///
+/// # Errors
+/// If the broker does not list or describe them.
+pub async fn layouts(broker: &JetStreamClient) -> Result<BTreeMap<Part, Layout>, JournalError> {
+    let mut layouts = BTreeMap::<Part, Layout>::new();
+    for name in names(broker).await? {
+        if let Some(info) = Journal::new(broker.clone(), name).describe().await? {
+            layouts.entry(name.part).or_default().0.insert(name.partition, partition_of(&info));
+        }
+    }
+    Ok(layouts)
 }
 
 /// The names of all journals, in order.
@@ -104,6 +130,17 @@ impl Journal {
         self.name
     }
 
+    #[must_use]
+    pub const fn broker(&self) -> &JetStreamClient {
+        &self.broker
+    }
+
+    /// The journal that the same runners have for another partition.
+    #[must_use]
+    pub fn of_partition(&self, partition: u32) -> Self {
+        Self::new(self.broker.clone(), JournalName { partition, ..self.name })
+    }
+
     /// Sends a request for this stream to the API, such as `INFO`.
     ///
     /// # Errors
@@ -147,20 +184,37 @@ impl Journal {
             .map_or(Ok(()), |mismatch| Err(JournalError::Mismatch(Box::new(mismatch))))
     }
 
-    /// Creates it, unless it exists.
+    /// Creates it. Returns `false` if it exists.
     ///
     /// # Errors
     /// If the broker refuses or does not respond.
-    pub async fn create(&self, bytes_max: u64, replicas: u8) -> Result<(), JournalError> {
+    pub async fn create(&self, bytes_max: u64, replicas: u8, origin: &Origin) -> Result<bool, JournalError> {
         let mut config = self.name.policy(bytes_max, replicas);
         config.metadata.insert(INCARNATION_METADATA.into(), uuid::Uuid::now_v7().to_string());
+        config.metadata.extend(origin.metadata());
 
         match self.call::<Value>("CREATE", &json!(config)).await {
             Ok(_) => tracing::info!(stream = %self.name, "stream created"),
-            Err(JournalError::Refused(error)) if error.err_code == err_code::STREAM_NAME_EXISTS => {}
+            Err(JournalError::Refused(error)) if error.err_code == err_code::STREAM_NAME_EXISTS => {
+                return Ok(false);
+            }
             Err(error) => return Err(error),
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// Creates the journal of a child, by default as large as this one. Returns `false` if its number is taken.
+    ///
+    /// # Errors
+    /// If the broker refuses or does not respond.
+    pub async fn request_split(
+        &self,
+        request: &partitions::Request,
+        bytes_max: Option<u64>,
+    ) -> Result<bool, JournalError> {
+        let config = self.describe().await?.ok_or(JournalError::Missing(self.name))?.config;
+        let bytes_max = bytes_max.unwrap_or(u64::try_from(config.max_bytes).unwrap_or(u64::MAX));
+        self.of_partition(request.child).create(bytes_max, config.num_replicas, &request.origin()).await
     }
 
     /// Deletes it, if it exists.
@@ -250,8 +304,23 @@ impl Journal {
 
     /// What all replicas say about themselves from now on. `None` if the connection is closed.
     pub async fn listen(&self) -> Option<impl Stream<Item = Presence> + Send + use<>> {
-        let messages =
-            self.broker.connection().client().subscribe(self.name.presence_subject()).await.ok()?;
+        self.subscribe(self.name.presence_subject()).await
+    }
+
+    /// Like [`announce`](Self::announce), for the runners of all partitions.
+    pub async fn announce_member(&self, member: &Member) {
+        self.broker.send(self.name.part.members_subject(), json!(member).to_string().into()).await;
+    }
+
+    pub async fn listen_to_members(&self) -> Option<impl Stream<Item = Member> + Send + use<>> {
+        self.subscribe(self.name.part.members_subject()).await
+    }
+
+    async fn subscribe<T: DeserializeOwned + Send>(
+        &self,
+        subject: String,
+    ) -> Option<impl Stream<Item = T> + Send + use<T>> {
+        let messages = self.broker.connection().client().subscribe(subject).await.ok()?;
         Some(messages.filter_map(|message| std::future::ready(serde_json::from_slice(&message.payload).ok())))
     }
 }

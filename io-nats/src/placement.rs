@@ -1,11 +1,11 @@
 //! The key-value bucket `TENANT_PLACEMENT`: the partition of each tenant.
 //!
 //! ```text
-//! $KV.TENANT_PLACEMENT.<tenant>    {"partition": 1}
+//! $KV.TENANT_PLACEMENT.<tenant>    {"partition": 1}, and after its views have moved: {"partition": 1, "views": [2]}
 //! ```
 //!
-//! The bucket is read as a log, one revision after the other, so an outdated answer changes nothing. A key is written only
-//! once: a second write returns the existing value.
+//! The bucket is read as a log, one revision after the other, so an outdated answer changes nothing. The partition of a
+//! tenant is written only once: a second write returns the existing value.
 //!
 //! Not here: how a node reacts to a changed placement.
 
@@ -50,6 +50,10 @@ pub enum BucketError {
          data"
     )]
     Elsewhere { tenant: String, partition: u32 },
+    #[error(
+        "another command has changed the placement of tenant `{tenant}` meanwhile: see `cloudlysis tenant ls`"
+    )]
+    Changed { tenant: String },
     /// Too many tenants are placed.
     #[error(transparent)]
     Placement(#[from] PlacementError),
@@ -94,6 +98,8 @@ pub async fn tenants_with_events(broker: &JetStreamClient) -> Result<BTreeSet<Te
 #[derive(Serialize, Deserialize)]
 struct Entry {
     partition: u32,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    views: BTreeSet<u32>,
 }
 
 /// A reader of the bucket, with everything it has read so far.
@@ -104,12 +110,13 @@ pub struct Bucket {
     created: Option<String>,
     next_revision: u64,
     placed: BTreeMap<TenantId, u32>,
+    moved: BTreeMap<TenantId, BTreeSet<u32>>,
 }
 
 impl Bucket {
     #[must_use]
     pub const fn new(broker: JetStreamClient) -> Self {
-        Self { broker, created: None, next_revision: 1, placed: BTreeMap::new() }
+        Self { broker, created: None, next_revision: 1, placed: BTreeMap::new(), moved: BTreeMap::new() }
     }
 
     /// Reads the new revisions. An entry that cannot be read is logged, and its tenant stays where it was.
@@ -136,7 +143,7 @@ impl Bucket {
             let Some(message) = result_of(answer)? else { break };
             self.apply(&message);
         }
-        Ok(Placement::of(self.placed.clone())?)
+        Ok(Placement::of(self.placed.clone())?.with_moved_views(self.moved.clone()))
     }
 
     /// Applies one revision of the bucket to `placed`. An invalid revision is logged and skipped.
@@ -151,13 +158,15 @@ impl Bucket {
         // Only the markers of deleted and purged keys have this header.
         if message.headers.get("KV-Operation").is_some() {
             self.placed.remove(&tenant);
+            self.moved.remove(&tenant);
             return;
         }
         match serde_json::from_slice::<Entry>(&message.payload) {
-            Ok(Entry { partition }) if partition <= PARTITION_MAX => {
+            Ok(Entry { partition, views }) if partition <= PARTITION_MAX => {
+                self.moved.extend((!views.is_empty()).then(|| (tenant.clone(), views)));
                 self.placed.insert(tenant, partition);
             }
-            Ok(Entry { partition }) => {
+            Ok(Entry { partition, .. }) => {
                 tracing::error!(key, partition, "the number of the partition is invalid")
             }
             Err(error) => tracing::error!(key, %error, "an entry of {BUCKET} cannot be read"),
@@ -212,25 +221,49 @@ impl Bucket {
         let last = result_of(self.broker.message(STREAM, MessageSelector::LastOn(&subject)).await)?;
         let marker = last.filter(|last| last.headers.get("KV-Operation").is_some());
 
+        let entry = Entry { partition, views: BTreeSet::new() };
+        if self.write(subject, marker.map_or(0, |marker| marker.seq), &entry).await? {
+            return Ok(true);
+        }
+
+        // The tenant is already placed: by another process, or by an earlier request of ours whose answer was lost.
+        self.read().await?;
+        match self.placed.get(tenant) {
+            Some(placed) if *placed == partition => Ok(false),
+            Some(placed) => Err(BucketError::Elsewhere { tenant: tenant.token(), partition: *placed }),
+            None => Err(BucketError::NoAnswer),
+        }
+    }
+
+    /// Sets the partitions that have the views of a placed tenant.
+    ///
+    /// # Errors
+    /// If its entry has changed since the last read, or if the broker does not answer.
+    pub async fn set_views(&mut self, tenant: &TenantId, views: BTreeSet<u32>) -> Result<(), BucketError> {
+        let subject = format!("{PREFIX}{}", tenant.token());
+        let last = result_of(self.broker.message(STREAM, MessageSelector::LastOn(&subject)).await)?;
+        let known = last.filter(|last| last.seq < self.next_revision).zip(self.placed.get(tenant));
+
+        match known {
+            Some((last, &partition))
+                if self.write(subject, last.seq, &Entry { partition, views }).await? =>
+            {
+                self.read().await.map(drop)
+            }
+            Some(_) | None => Err(BucketError::Changed { tenant: tenant.token() }),
+        }
+    }
+
+    /// Returns `false` if the key has another revision than `last`.
+    async fn write(&self, subject: String, last: u64, entry: &Entry) -> Result<bool, BucketError> {
         let mut headers = Headers::default();
-        let expected = marker.map_or(0, |marker| marker.seq).to_string();
-        headers.append("Nats-Expected-Last-Subject-Sequence", &expected);
-        let entry = serde_json::to_vec(&Entry { partition }).expect("an entry serialises");
+        headers.append("Nats-Expected-Last-Subject-Sequence", &last.to_string());
+        let entry = serde_json::to_vec(entry).expect("an entry serialises");
         let answer = self.broker.publish(subject, &headers, Bytes::from(entry)).await;
 
         match publish_outcome(answer, InjectedFaults::NONE) {
             Outcome::Done(_) => Ok(true),
-            // The tenant is already placed: by another process, or by an earlier request of ours whose answer was lost.
-            Outcome::Refused(PublishRefused::Conflict) => {
-                self.read().await?;
-                match self.placed.get(tenant) {
-                    Some(placed) if *placed == partition => Ok(false),
-                    Some(placed) => {
-                        Err(BucketError::Elsewhere { tenant: tenant.token(), partition: *placed })
-                    }
-                    None => Err(BucketError::NoAnswer),
-                }
-            }
+            Outcome::Refused(PublishRefused::Conflict) => Ok(false),
             Outcome::Refused(PublishRefused::Misconfigured { err_code, description }) => {
                 Err(BucketError::Refused(ApiError { code: 400, err_code, description }))
             }

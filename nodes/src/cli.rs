@@ -44,7 +44,7 @@ pub use event::{Event, EventsArguments};
 pub use graph::{GraphArguments, GraphFormat};
 pub use installation::{BackupArguments, DoctorArguments, HealthArguments, NodeList, RestoreArguments};
 pub use new::{NewArguments, SchemaArguments, SchemaKind, Template};
-pub use partition::{Partition, StoppedReplica};
+pub use partition::{NewPartition, Partition, StoppedReplica};
 pub use query::QueryArguments;
 pub use schedule::Schedule;
 pub use serve::{
@@ -148,7 +148,7 @@ pub enum Verb {
     /// Show the state of an aggregate, or accept that events are missing.
     #[command(subcommand)]
     Aggregate(Aggregate),
-    /// Place tenants in partitions, or erase them.
+    /// Place tenants in partitions, move them, or erase them.
     #[command(subcommand)]
     Tenant(Tenant),
     /// Inspect, replay and discard dead letters.
@@ -157,7 +157,7 @@ pub enum Verb {
     /// List running nodes, drain one, or reload its manifests.
     #[command(subcommand)]
     Node(NodeVerb),
-    /// List the owners and standbys of the runners, or give up a journal in a stream.
+    /// List the owners and standbys of the runners, split a partition, or give up a journal in a stream.
     #[command(subcommand)]
     Partition(Partition),
     /// List the streams, or raise their limits.

@@ -9,7 +9,7 @@ effectSecrets: ""
 # The variables of app.yaml.
 vars: {}
 
-# Each partition has one runner, and `projection.replicas` projection nodes.
+# Partitions with placed tenants. Each has `runner.replicas` runners, and `projection.replicas` projection nodes.
 partitions: 1
 # With several partitions: `bucket`, or a list such as `acme=0,globex=1`. Set it in a file, because `--set` splits at commas.
 placement: all
@@ -35,6 +35,11 @@ projection:
   settings: {}
   resources: { requests: { cpu: 250m, memory: 256Mi }, limits: { memory: 2Gi } }
 runner:
+  # With `stream`, the replicas take over from each other, and share `runner.partitions`: see docs/operations/failover.md.
+  journal: local
+  replicas: 1
+  partitions: 1
+  journalGib: 4
   storage: 20Gi
   settings: {}
   resources: { requests: { cpu: 500m, memory: 256Mi }, limits: { memory: 2Gi } }

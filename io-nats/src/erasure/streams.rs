@@ -103,7 +103,10 @@ pub async fn forget_consumers(
     for stream in PlatformStream::ALL {
         for ConsumerInfo { name, config, .. } in consumers(broker, stream).await? {
             let metadata = |key: &str| config.metadata.get(key).map(String::as_str).unwrap_or_default();
-            let names_tenant = metadata(TENANTS_METADATA).split_whitespace().any(|listed| listed == token);
+            // A range of hashes names the tenants that it does not have, and keeps them.
+            let tenants = metadata(TENANTS_METADATA);
+            let names_tenant =
+                !tenants.starts_with('#') && tenants.split_whitespace().any(|listed| listed == token);
             if !names_tenant || !has_erased(metadata(OWNER_METADATA)) {
                 continue;
             }

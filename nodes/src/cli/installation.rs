@@ -77,6 +77,9 @@ pub struct DoctorArguments {
     /// Address of the NATS server; by default, the one that the nodes use, if it needs no password.
     #[arg(long, value_name = "URL", env = "CLOUDLYSIS_BROKER", hide_env_values = true)]
     pub broker: Option<Address>,
+    /// Monitoring addresses of the NATS servers, with their `http_port`, to check that they sync every message.
+    #[arg(long = "monitor", value_name = "URL", value_delimiter = ',')]
+    pub monitors: Vec<Address>,
     /// Also check the rows in the stores of runners and projection nodes. It can take minutes.
     #[arg(long)]
     pub stores: bool,

@@ -13,6 +13,15 @@ pub enum Partition {
         #[command(flatten)]
         at: PlacementBroker,
     },
+    /// Give half of the tenants of a partition to a new one, while the runners work.
+    ///
+    /// The partition pauses for one drain. This cannot be undone.
+    Split {
+        /// Number of the partition.
+        partition: u32,
+        #[command(flatten)]
+        new: NewPartition,
+    },
     /// Go back to a local journal: bring one data directory up to date, and delete the stream.
     ///
     /// Stop all runners of the partition first. The command can be interrupted and repeated.
@@ -28,6 +37,18 @@ pub enum Partition {
         #[arg(long)]
         yes: bool,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct NewPartition {
+    #[command(flatten)]
+    pub at: PlacementBroker,
+    /// Size limit in GiB of the new journal; by default that of the old one.
+    #[arg(long, value_name = "GIB", value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
+    pub journal_gib: Option<u64>,
+    /// Time to wait for the nodes, in seconds. They go on afterwards.
+    #[arg(long, value_name = "SECONDS", default_value_t = 3_600, value_parser = clap::value_parser!(u64).range(..=604_800))]
+    pub wait: u64,
 }
 
 #[derive(Debug, Args)]

@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 65] = [
+const JSON: [(&str, &str); 67] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     (
@@ -92,6 +92,7 @@ const JSON: [(&str, &str); 65] = [
         "partition ls",
         "on each line `journal`, `owner`, `replicas` (each with `name`, `role`, `seq`, `lag`), `takeovers`, `last_seq`, `bytes`",
     ),
+    ("partition split", "`partition`, `journal`, `tenants`, `changed`"),
     (
         "query",
         "on each line `id`, `row`, `seq`; for one row also `version` of its aggregate; with `--count` only `count`, `count_exact`",
@@ -146,6 +147,10 @@ const JSON: [(&str, &str); 65] = [
         "`tenant_id`, `erasure`, `reason`, `began_at`, `finished`, `nodes`, `purged`, `was_placed`, `still_holds`, `copies`; with `--dry-run` `tenant_id`, `dry_run`, `nodes`, `streams`",
     ),
     ("tenant ls", "`tenants` (tenant → partition)"),
+    (
+        "tenant move",
+        "`partition`, `journal`, `tenants`, `changed`; with `--views-to` `tenant_id`, `views`, `changed`",
+    ),
     ("tenant place", "on each line `tenant_id`, `partition`, `changed`"),
     (
         "test",

@@ -109,6 +109,9 @@ pub struct ProjectionFlags {
     /// Name of this node, if its partition has several projection nodes.
     #[arg(long, value_name = "NAME")]
     pub replica: Option<String>,
+    /// Choose a name for this node, and keep it in the data directory. Then all replicas can have the same flags.
+    #[arg(long, conflicts_with = "replica")]
+    pub auto_replica: bool,
     #[command(flatten)]
     pub reader: ReaderFlags,
     /// Accept commands and queries without credentials, also from other machines.
@@ -160,6 +163,9 @@ pub struct RunnerFlags {
     /// Size limit in GiB with which the stream of the journal is created.
     #[arg(long, value_name = "GIB")]
     pub journal_gib: Option<String>,
+    /// With --journal stream: split the tenants by hash, until there are this many partitions.
+    #[arg(long, value_name = "NUMBER")]
+    pub partitions: Option<String>,
     /// Directory with one file for each secret.
     ///
     /// A secret without a file is read from the variable CLOUDLYSIS_SECRETS__NAME.
@@ -294,7 +300,11 @@ impl Flags for ProjectionFlags {
         self.reader
             .pairs()
             .into_iter()
-            .chain([allow_unauthenticated, text(Key::Replica, self.replica.as_ref())])
+            .chain([
+                allow_unauthenticated,
+                text(Key::Replica, self.replica.as_ref()),
+                switch(Key::AutoReplica, self.auto_replica),
+            ])
             .collect()
     }
 }
@@ -312,6 +322,7 @@ impl Flags for RunnerFlags {
             text(Key::Dispatch, self.dispatch.as_ref().or(self.hand_over.as_ref())),
             text(Key::Journal, self.journal.as_ref()),
             text(Key::JournalGib, self.journal_gib.as_ref()),
+            text(Key::Partitions, self.partitions.as_ref()),
             text(Key::SecretsDir, self.secrets_dir.as_ref()),
             switch(Key::AllowUnauthenticated, self.allow_unauthenticated),
         ];

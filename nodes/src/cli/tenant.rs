@@ -14,7 +14,7 @@ pub enum Tenant {
     },
     /// Place tenants in a partition.
     ///
-    /// The running nodes of the partition start to serve them. A tenant cannot be moved to another partition later.
+    /// The running nodes of the partition start to serve them. Only its views can move to another partition later.
     Place {
         #[command(flatten)]
         at: PlacementBroker,
@@ -32,6 +32,18 @@ pub enum Tenant {
         /// Number of replicas of the bucket TENANT_PLACEMENT, if the command creates it.
         #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=5))]
         replicas: u32,
+    },
+    /// Give the sagas and effects of a tenant a partition of their own, while the runners work.
+    ///
+    /// The runners need --journal stream, and no placement. Its old partition pauses for one drain. This cannot be undone.
+    Move {
+        /// Id of the tenant; `_` is the default tenant.
+        tenant: String,
+        /// Move its views instead, to the projection nodes of this partition. They need --placement bucket.
+        #[arg(long, value_name = "NUMBER", conflicts_with = "journal_gib", value_parser = clap::value_parser!(u32).range(..=i64::from(PARTITION_MAX)))]
+        views_to: Option<u32>,
+        #[command(flatten)]
+        new: super::NewPartition,
     },
     /// Erase all data of a tenant from all nodes and streams.
     ///

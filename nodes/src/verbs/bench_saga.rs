@@ -3,6 +3,7 @@
 use super::gateway::GatewayListener;
 use super::{VerbError, embedded, print};
 use crate::cli::{BenchEffects, BenchJournal, BenchSagaArguments, Durability};
+use cloudlysis_backends::admin::reload::Reloaders;
 use cloudlysis_backends::runner::Watcher;
 use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_bench::child::Server;
@@ -14,6 +15,7 @@ use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::journal::Limits;
 use cloudlysis_core::journal::stream::{JournalName, Part};
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::partitions::Origin;
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
 use cloudlysis_gateway::gateway::{Gateway, Upstreams};
 use cloudlysis_io_nats::access::Access;
@@ -69,6 +71,7 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
         secrets: Secrets::new(None),
         read: None,
         peers: Vec::new(),
+        reloaders: Reloaders::default(),
         placed: PartitionTenants::all(),
         erased: Erased::default(),
     };
@@ -169,7 +172,9 @@ async fn open_journal(
     }
 
     let journal = Journal::new(broker.clone(), JournalName { partition: 0, part: Part::Whole });
-    journal.create(StreamCapacity::DEVELOPMENT.events_bytes_max, arguments.replicas).await?;
+    journal
+        .create(StreamCapacity::DEVELOPMENT.events_bytes_max, arguments.replicas, &Origin::default())
+        .await?;
     let info = journal.describe().await?.filter(|info| info.state.last_seq == 0);
     let info =
         info.ok_or_else(|| VerbError::Conflict(format!("the broker has a used journal {}", journal.name())))?;

@@ -8,6 +8,7 @@ use super::services::Services;
 use super::validate::contents;
 use super::{VerbError, print};
 use crate::cli::DevArguments;
+use cloudlysis_backends::admin::reload::Reloaders;
 use cloudlysis_core::manifest::App;
 use cloudlysis_gateway::authentication::read_grants;
 use cloudlysis_gateway::gateway::{Gateway, console};
@@ -66,6 +67,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
         secrets,
         read: Some(read),
         peers: Vec::new(),
+        reloaders: Reloaders::default(),
         placed: PartitionTenants::all(),
         erased: erasure::find(&broker.client).await,
     };

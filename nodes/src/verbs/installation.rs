@@ -3,13 +3,17 @@
 use super::VerbError;
 use super::request::{self, RequestError};
 use crate::cli::{BrokerAccess, NodeArguments};
+use cloudlysis_backends::upstream::addresses;
+use cloudlysis_core::journal::stream::{JournalName, Part};
+use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::jetstream::ConsumerInfo;
-use cloudlysis_core::wire::stream::{ConsumerRole, PlatformStream};
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream, TENANTS_METADATA};
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{ConnectError, Connection, Options};
 use cloudlysis_io_nats::erasure;
 use cloudlysis_process::host::HostReport;
+use reqwest::Url;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -26,6 +30,8 @@ pub(super) struct NodeInfo {
     pub(super) application: String,
     /// By kind of node. A gateway has none, and `dev` has three.
     pub(super) nodes: BTreeMap<String, StoreInfo>,
+    /// Those of which a runner with a journal in a stream has a store. Only the ones that it owns have an id.
+    partitions: Vec<StoreInfo>,
     pub(super) host: Option<HostReport>,
     pub(super) time_zones: Value,
     pub(super) settings: Value,
@@ -44,6 +50,18 @@ pub(super) struct StoreInfo {
 impl NodeInfo {
     pub(super) async fn of(node: &NodeArguments) -> Result<Self, RequestError> {
         request::get(node, &["info"], &()).await?.read()
+    }
+
+    /// The stores in which its nodes work, with the kind of the node.
+    pub(super) fn stores(&self) -> Vec<(&str, &StoreInfo)> {
+        if self.partitions.is_empty() {
+            return self.nodes.iter().map(|(kind, store)| (kind.as_str(), store)).collect();
+        }
+        self.partitions
+            .iter()
+            .filter(|store| !store.store.is_empty())
+            .map(|store| ("runner", store))
+            .collect()
     }
 
     pub(super) fn has_journal_in_stream(&self) -> bool {
@@ -81,4 +99,31 @@ pub(super) async fn consumers(broker: &JetStreamClient) -> Result<Vec<ConsumerIn
     }
     all.retain(|consumer| ConsumerRole::ALL.iter().any(|role| role.is_of(&consumer.name)));
     Ok(all)
+}
+
+/// Whether a consumer belongs to the runner with this journal.
+pub(super) fn is_of(journal: JournalName, consumer: &str) -> bool {
+    let roles: &[ConsumerRole] = match journal.part {
+        Part::Whole => &[ConsumerRole::SagaEvents, ConsumerRole::SagaResults, ConsumerRole::EffectCommands],
+        Part::Sagas => &[ConsumerRole::SagaEvents, ConsumerRole::SagaResults],
+        Part::Effects => &[ConsumerRole::EffectCommands],
+    };
+    roles.iter().any(|role| ConsumerName::new(*role, None, journal.partition).as_str() == consumer)
+}
+
+/// The tenants that the consumers of the runner with this journal record.
+pub(super) fn tenants_of(consumers: &[ConsumerInfo], journal: JournalName) -> Option<Tenants> {
+    let consumer = consumers.iter().find(|consumer| is_of(journal, &consumer.name))?;
+    Tenants::decode(consumer.config.metadata.get(TENANTS_METADATA)?)
+}
+
+/// One address for each node behind a host name. With TLS the name stays, because the certificates are made for it.
+pub(super) async fn each_address(node: &Address) -> Vec<Address> {
+    let resolve = async || {
+        let url = Url::parse(node.as_str()).ok().filter(|url| url.scheme() == "http")?;
+        let resolved = tokio::net::lookup_host((url.domain()?, url.port_or_known_default()?)).await.ok()?;
+        let each = addresses(&Vec::from_iter(resolved)).into_iter();
+        each.map(|address| Some(Address::from(format!("http://{}", address?)))).collect::<Option<Vec<_>>>()
+    };
+    resolve().await.unwrap_or_else(|| vec![node.clone()])
 }

@@ -21,6 +21,7 @@ mod graph;
 mod health;
 mod info;
 mod installation;
+mod move_views;
 mod new;
 mod node_verbs;
 mod openapi;
@@ -47,7 +48,9 @@ use crate::cli::{AccessVerb, Cli, Serve, Verb};
 use cloudlysis_backends::upstream::UpstreamError;
 use cloudlysis_bench::broker::BenchError;
 use cloudlysis_bench::saga::SagaBenchError;
+use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::operator::ReasonError;
+use cloudlysis_core::partitions::SplitError;
 use cloudlysis_core::wire::id::{IdError, TenantId};
 use cloudlysis_io_nats::connect::ConnectError;
 use cloudlysis_io_nats::erasure::ErasureError;
@@ -112,6 +115,16 @@ pub enum VerbError {
     Streams(#[from] StreamsError),
     #[error("{0}")]
     Journal(#[from] JournalError),
+    #[error(transparent)]
+    Split(#[from] SplitError),
+    #[error(
+        "the runners have not finished {0} yet, and go on: `cloudlysis partition ls` shows how far they are"
+    )]
+    StillSplitting(JournalName),
+    #[error(
+        "the projection nodes of partition {partition} have not built the views yet: check that they run, and repeat the command"
+    )]
+    StillBuilding { partition: u32 },
     /// A data directory or a journal is not in the state that the verb needs.
     #[error("{0}")]
     Conflict(String),
@@ -294,7 +307,10 @@ impl VerbError {
             Self::UnknownTenant { .. } => exit::NOT_FOUND,
             Self::InvalidTenant { .. } | Self::Reason(_) | Self::PayloadFile { .. } => exit::INVALID,
             Self::TenantErased { .. } | Self::Refused { .. } | Self::ErasureBlocked => exit::CONFLICT,
-            Self::Unfinished { .. } | Self::StillErasing => exit::UNAVAILABLE,
+            Self::Unfinished { .. }
+            | Self::StillErasing
+            | Self::StillSplitting(_)
+            | Self::StillBuilding { .. } => exit::UNAVAILABLE,
             Self::Erasure(error) => match error {
                 ErasureError::NoAnswer => exit::UNAVAILABLE,
                 ErasureError::StillPublished(_) | ErasureError::TooMany => exit::CONFLICT,
@@ -304,10 +320,19 @@ impl VerbError {
             },
             Self::Placement(error) => match error {
                 BucketError::Missing => exit::NOT_FOUND,
-                BucketError::Elsewhere { .. } | BucketError::Placement(_) => exit::CONFLICT,
+                BucketError::Elsewhere { .. } | BucketError::Changed { .. } | BucketError::Placement(_) => {
+                    exit::CONFLICT
+                }
                 BucketError::NoAnswer => exit::UNAVAILABLE,
                 BucketError::Refused(_) | BucketError::Full => exit::FAILED,
             },
+            Self::Split(SplitError::Unknown(_)) => exit::NOT_FOUND,
+            Self::Split(
+                SplitError::OneTenant(_)
+                | SplitError::TooManyRanges
+                | SplitError::TooMany
+                | SplitError::Unfinished(_),
+            ) => exit::CONFLICT,
             Self::Journal(error) => match error {
                 JournalError::NoAnswer => exit::UNAVAILABLE,
                 JournalError::Missing(_) => exit::NOT_FOUND,

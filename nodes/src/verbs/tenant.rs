@@ -1,10 +1,12 @@
 //! `cloudlysis tenant`: lists and places tenants, in the bucket that the nodes watch.
 
 use super::output::Table;
-use super::{VerbError, erase, print};
+use super::partition::split::{self, Wanted};
+use super::{VerbError, erase, move_views, print};
 use crate::cli::{PlacementBroker, Tenant};
 use cloudlysis_core::placement::{Placement, read_tenant};
 use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure;
 use cloudlysis_io_nats::placement::{Bucket, BucketError, tenants_with_events};
@@ -31,6 +33,22 @@ pub(super) async fn run(command: Tenant) -> Result<(), VerbError> {
             }
             Ok(())
         }
+        Tenant::Move { tenant, views_to, new } => {
+            let (broker, _) = open(&new.at).await?;
+            let tenant = tenants_to_place(broker.clone(), vec![tenant], false).await?.remove(0);
+            if let Some(partition) = views_to {
+                return move_views::run(&tenant, partition, &new).await;
+            }
+
+            // A partition cannot be removed again, so a mistyped id must not get one.
+            if erasure::messages_of(&broker, PlatformStream::AggregateEvents, &tenant).await?.messages == 0 {
+                return Err(VerbError::Argument(format!(
+                    "tenant {} has no events: check its id",
+                    tenant.token()
+                )));
+            }
+            split::run(&Wanted::Tenant(tenant), &new).await
+        }
         Tenant::Erase(arguments) => erase::run(arguments).await,
     }
 }
@@ -46,11 +64,21 @@ async fn list(at: &PlacementBroker) -> Result<(), VerbError> {
     if at.json {
         let tenants: serde_json::Map<_, _> =
             placement.iter().map(|(tenant, partition)| (tenant.token(), json!(partition))).collect();
-        print(&json!({ "tenants": tenants }).to_string());
+        let mut listed = json!({ "tenants": tenants });
+        for tenant in placement.moved() {
+            listed["views"][tenant.token()] = json!(placement.views_of(tenant));
+        }
+        print(&listed.to_string());
     } else {
         let mut table = Table::new(format!("{:<24} PARTITION", "TENANT"));
         for (tenant, partition) in placement.iter() {
-            table.row(&format!("{:<24} {partition}", tenant.token()));
+            let views = Vec::from_iter(placement.views_of(tenant).iter().map(u32::to_string)).join(" and ");
+            let moved = if views == partition.to_string() {
+                String::new()
+            } else {
+                format!(", its views in {views}")
+            };
+            table.row(&format!("{:<24} {partition}{moved}", tenant.token()));
         }
     }
     Ok(())

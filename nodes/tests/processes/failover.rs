@@ -29,7 +29,7 @@ enum Failure {
 }
 
 /// Starts a runner with the data directory `data`. It may not be ready yet.
-async fn runner(world: &World, fleet: &Fleet, data: &str, flags: &[&str]) -> Node {
+pub(crate) async fn runner(world: &World, fleet: &Fleet, data: &str, flags: &[&str]) -> Node {
     let gateway = fleet.gateway.url();
     let flags = [&["--gateway", &gateway][..], &STREAM_SIZES, flags].concat();
     let mut runner = world.serve("runner", data, &flags).await;
@@ -64,13 +64,13 @@ async fn not_ready_because(runner: &Node, reason: &str) {
     .await;
 }
 
-async fn stop(runner: &mut Node) {
+pub(crate) async fn stop(runner: &mut Node) {
     runner.terminate();
     let status = runner.exit().await;
     assert!(status.success(), "{status}\n{}", runner.log());
 }
 
-async fn partition(world: &World, arguments: &[&str]) -> (i32, String) {
+pub(crate) async fn partition(world: &World, arguments: &[&str]) -> (i32, String) {
     run(world, &[&["partition"], arguments, &["--broker", &world.broker_url()]].concat()).await
 }
 

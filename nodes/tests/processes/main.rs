@@ -8,6 +8,7 @@
 //! | [`broker_outage`] | SIGKILL of the broker |
 //! | [`cluster`] | a cluster of three NATS servers that fail in several ways |
 //! | [`failover`] | runners with their journal in a stream, and their standbys |
+//! | [`sharing`] | several partitions for identical runners; splits; views that move |
 //! | [`drain`] | SIGTERM, and a drain on request |
 //! | [`rolling`] | a rolling restart under load, and SIGKILL after a drain |
 //! | [`dead_letters`] | commands without an answer: dead letters are replayed or discarded |
@@ -104,6 +105,7 @@ mod schedules;
 mod schemas;
 mod secrets;
 mod separate_nodes;
+mod sharing;
 mod signals;
 mod simulate;
 mod slow;

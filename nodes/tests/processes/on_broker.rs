@@ -46,6 +46,8 @@ tests_with_broker!(
     failover::a_runner_moves_its_journal_to_a_stream_and_back,
     failover::a_lost_journal_halts_its_runners_until_it_is_reseeded,
     failover::an_erased_tenant_is_gone_from_the_journal,
+    sharing::runners_share_partitions_that_are_split_under_load,
+    sharing::the_views_of_a_tenant_move_to_replicas_without_names_and_back,
     rolling::a_rolling_restart_under_load_loses_nothing,
     drain::a_terminated_process_drains_and_the_next_one_continues,
     drain::a_drain_waits_for_a_call_in_flight,

@@ -8,13 +8,16 @@
 //! worlds show that a runner survives `kill -9`, and these show that a takeover leaves the same rows.
 //!
 //! Requests are carried out late, without a response, or never. Reads are outdated. One world in ten has a disaster: the stream
-//! loses its end. Then no replica may ignore that, and the partition need not work again.
+//! loses its end. Then no replica may ignore that, and the partition need not work again. In half of the others the
+//! partition is split, and the child has three replicas with the same faults.
 
 mod oracle;
 mod replica;
+mod split;
 
 use crate::oracles::Violation;
 use cloudlysis_core::journal::Limits;
+use cloudlysis_core::journal::message::Kind;
 use cloudlysis_core::journal::request::{Request, Response, TIMEOUT_MS};
 use cloudlysis_core::journal::testkit::MemoryStream;
 use cloudlysis_core::registry::{faults, invariants};
@@ -22,6 +25,7 @@ use cloudlysis_core::{InjectedFault, InjectedFaults, Invariant, Mono};
 use cloudlysis_io_sim::rng::Rng;
 use oracle::Oracle;
 use replica::Replica;
+use split::{CHILD, PARENT};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
@@ -44,6 +48,8 @@ pub const MUTANTS: &[(InjectedFault, Invariant)] = &[
     (faults::OWNER_CLAIMS_INCOMPLETE, invariants::OWN_1),
     (faults::OWNER_TRUSTS_OLD_APPEND, invariants::OWN_2),
     (faults::OWNER_IGNORES_PRESENCE, invariants::OWN_3),
+    (faults::SPLIT_READS_ON, invariants::SPLIT_1),
+    (faults::SPLIT_PURGES_EARLY, invariants::SPLIT_2),
 ];
 
 /// What has happened in worlds.
@@ -53,6 +59,7 @@ pub struct Counts {
     pub takeovers: u64,
     pub fenced: u64,
     pub purges: u64,
+    pub splits: u64,
     /// Stores that were emptied because they were behind the journal.
     pub cleared: u64,
     /// Disasters after which a replica has halted.
@@ -66,10 +73,16 @@ enum Event {
     /// The stream carries out a request. The replica may no longer wait for the response.
     Perform {
         replica: usize,
+        journal: usize,
         ticket: u64,
         request: Request,
     },
     Fault,
+}
+
+struct Journal {
+    stream: MemoryStream,
+    oracle: Oracle,
 }
 
 /// Everything but the replicas.
@@ -81,11 +94,11 @@ struct Environment<'c> {
     events: BTreeMap<(Mono, u64), Event>,
     /// Numbers the events, requests, processes and turns.
     numbers: u64,
-    stream: MemoryStream,
-    /// Until then the stream has no leader, and no space.
+    journals: [Journal; 2],
+    split_at: Option<Mono>,
+    /// Until then the streams have no leader, and no space.
     election_until: Mono,
     full_until: Mono,
-    oracle: Oracle,
     counts: &'c mut Counts,
 }
 
@@ -112,30 +125,34 @@ impl Environment<'_> {
         self.now.plus_ms(self.rng.within(1, ms_max))
     }
 
-    fn send(&mut self, replica: usize, ticket: u64, request: Request) {
+    fn send(&mut self, replica: usize, journal: usize, ticket: u64, request: Request) {
         if self.is_unlucky(60) {
             return;
         }
 
         let at = if self.is_unlucky(40) { self.later(8 * TIMEOUT_MS) } else { self.later(20) };
-        self.schedule(at.max(self.election_until), Event::Perform { replica, ticket, request });
+        self.schedule(at.max(self.election_until), Event::Perform { replica, journal, ticket, request });
     }
 
     /// Returns the response, unless it is lost.
-    fn perform(&mut self, request: Request) -> Result<Option<Response>, Violation> {
+    fn perform(&mut self, journal: usize, request: Request) -> Result<Option<Response>, Violation> {
         if matches!(request, Request::Append { .. }) && self.now < self.full_until {
             return Ok(Some(Response::Full));
         }
 
         let lag = if self.is_unlucky(6) { self.rng.within(1, 5) } else { 0 };
-        let response = self.stream.perform(request.clone(), lag);
+        let Journal { stream, oracle } = &mut self.journals[journal];
+        let response = stream.perform(request.clone(), lag);
         match request {
             Request::Append { message, .. } if response == Response::Done => {
-                self.oracle.on_stored(self.now, &message)?
+                if oracle.on_stored(self.now, &message)? {
+                    self.on_split();
+                }
             }
             Request::Purge { .. } => {
                 self.counts.purges += 1;
-                self.oracle.on_purged(&self.stream)?;
+                oracle.on_purged(stream)?;
+                self.check_child_can_be_rebuilt()?;
             }
             Request::Append { .. } | Request::Get { .. } | Request::Read { .. } => {}
         }
@@ -163,6 +180,9 @@ impl<'c> World<'c> {
         };
         let disaster_at = rng.one_in(10).then(|| Mono::ZERO.plus_ms(rng.within(FAULTS_MS / 2, FAULTS_MS)));
 
+        let split_at =
+            (disaster_at.is_none() && rng.one_in(2)).then(|| Mono::ZERO.plus_ms(rng.below(FAULTS_MS)));
+
         let first_rows = replica::first_rows(&mut rng);
         let mut environment = Environment {
             now: Mono::ZERO,
@@ -171,16 +191,19 @@ impl<'c> World<'c> {
             faults,
             events: BTreeMap::new(),
             numbers: 0,
-            stream: MemoryStream::default(),
+            journals: [first_rows.clone(), [].into()]
+                .map(|rows| Journal { stream: MemoryStream::default(), oracle: Oracle::new(rows) }),
+            split_at,
             election_until: Mono::ZERO,
             full_until: Mono::ZERO,
-            oracle: Oracle::new(first_rows.clone()),
             counts,
         };
 
         let mut disks = [first_rows].into_iter();
-        let replicas =
-            (0..REPLICAS).map(|index| Replica::new(index, disks.next(), &mut environment)).collect();
+        let partitions = 1 + usize::from(split_at.is_some());
+        let replicas = (0..partitions * REPLICAS)
+            .map(|index| Replica::new(index, disks.next(), &mut environment))
+            .collect();
         environment.schedule(Mono::ZERO.plus_ms(300), Event::Fault);
         Self { environment, replicas, disaster_at }
     }
@@ -194,13 +217,19 @@ impl<'c> World<'c> {
             self.handle(event)?;
         }
 
-        if self.environment.oracle.has_lost_messages() {
+        if self.environment.journals[PARENT].oracle.has_lost_messages() {
             self.environment.counts.halted +=
                 u64::from(self.replicas.iter().any(|replica| replica.has_halted(end)));
             return Ok(());
         }
-        self.environment.oracle.check_end(Mono::ZERO.plus_ms(FAULTS_MS + CALM_MS - SETTLED_MS))?;
-        replica::check_empty_disk(&mut self.environment)
+
+        for partition in 0..self.replicas.len() / REPLICAS {
+            self.environment.journals[partition]
+                .oracle
+                .check_end(Mono::ZERO.plus_ms(FAULTS_MS + CALM_MS - SETTLED_MS))?;
+            replica::check_empty_disk(partition, &mut self.environment)?;
+        }
+        Ok(())
     }
 
     fn handle(&mut self, event: Event) -> Result<(), Violation> {
@@ -209,11 +238,13 @@ impl<'c> World<'c> {
             Event::Wake(index) => self.replicas[index].wake(environment)?,
             Event::Announce(index) => {
                 if let Some(presence) = self.replicas[index].announce(environment) {
-                    self.replicas.iter_mut().for_each(|replica| replica.hear(&presence, environment));
+                    self.replicas[index / REPLICAS * REPLICAS..][..REPLICAS]
+                        .iter_mut()
+                        .for_each(|replica| replica.hear(&presence, environment));
                 }
             }
-            Event::Perform { replica, ticket, request } => {
-                if let Some(response) = environment.perform(request)? {
+            Event::Perform { replica, journal, ticket, request } => {
+                if let Some(response) = environment.perform(journal, request)? {
                     self.replicas[replica].receive(ticket, response, environment);
                 }
             }
@@ -234,11 +265,15 @@ impl<'c> World<'c> {
         let environment = &mut self.environment;
         let until = environment.later(7_000);
 
+        let partition =
+            if environment.split_at.is_some() && environment.rng.one_in(2) { CHILD } else { PARENT };
+        let replicas = &mut self.replicas[partition * REPLICAS..][..REPLICAS];
+
         // The first store is the only complete one until it is copied.
-        let may_wipe = environment.oracle.has_copy();
-        let owner = self.replicas.iter().position(Replica::is_owner).filter(|_| environment.rng.one_in(2));
+        let may_wipe = environment.journals[PARENT].oracle.has(Kind::CopyEnd);
+        let owner = replicas.iter().position(Replica::is_owner).filter(|_| environment.rng.one_in(2));
         let index = owner.unwrap_or(*environment.rng.pick(&[0, 1, 2]));
-        let replica = &mut self.replicas[index];
+        let replica = &mut replicas[index];
 
         match environment.rng.below(11) {
             0 | 1 => replica.crash(until, false, environment),
@@ -249,7 +284,7 @@ impl<'c> World<'c> {
             7 => replica.give_up(),
             8 => environment.election_until = until,
             9 => environment.full_until = environment.later(2_000),
-            _ => self.replicas.iter_mut().for_each(|replica| replica.crash(until, may_wipe, environment)),
+            _ => replicas.iter_mut().for_each(|replica| replica.crash(until, may_wipe, environment)),
         }
     }
 
@@ -258,8 +293,8 @@ impl<'c> World<'c> {
         let environment = &mut self.environment;
         let last = self.replicas.iter().map(Replica::saved_seq).filter(|seq| *seq > 0).min().unwrap_or(0);
         environment.events.retain(|_, event| !matches!(event, Event::Perform { .. }));
-        environment.stream.truncate(last);
-        environment.oracle.on_truncated(last);
+        environment.journals[PARENT].stream.truncate(last);
+        environment.journals[PARENT].oracle.on_truncated(last);
 
         for replica in &mut self.replicas {
             let pause_ms = if replica.saved_seq() == last { 1 } else { 8_000 };

@@ -76,8 +76,18 @@ impl Oracle {
         self.messages.iter().rfind(|truth| truth.kind == Kind::Claim)
     }
 
-    pub(super) fn has_copy(&self) -> bool {
-        self.messages.iter().any(|truth| truth.kind == Kind::CopyEnd)
+    /// Whether such a message was ever stored.
+    pub(super) fn has(&self, kind: Kind) -> bool {
+        self.messages.iter().any(|truth| truth.kind == kind)
+    }
+
+    /// The kinds of the messages that the stream still has.
+    pub(super) fn kinds(&self, stream: &MemoryStream) -> impl Iterator<Item = Kind> {
+        stream.messages.keys().filter_map(|seq| Some(self.at(*seq)?.kind))
+    }
+
+    pub(super) fn last_rows(&self) -> &Rows {
+        self.messages.last().map_or(&self.first_rows, |truth| &truth.rows)
     }
 
     pub(super) const fn has_lost_messages(&self) -> bool {
@@ -89,7 +99,8 @@ impl Oracle {
         self.has_lost_messages = true;
     }
 
-    pub(super) fn on_stored(&mut self, now: Mono, bytes: &[u8]) -> Result<(), Violation> {
+    /// Returns whether the message completes a split.
+    pub(super) fn on_stored(&mut self, now: Mono, bytes: &[u8]) -> Result<bool, Violation> {
         let (Message { kind, is_first, is_last, writer, piece, .. }, hash) =
             Message::decode(bytes).expect("a message");
         let seq = self.messages.len() as u64 + 1;
@@ -111,7 +122,7 @@ impl Oracle {
             }
 
             match write {
-                _ if kind != Kind::Turn => {}
+                _ if kind == Kind::CopyRows => {}
                 Write::Put { value, .. } => {
                     drop(Rc::make_mut(&mut rows).insert((table, key.to_vec()), value.to_vec()))
                 }
@@ -120,13 +131,16 @@ impl Oracle {
         }
 
         self.turns.extend(meta(&rows, LAST_ROW));
+
+        // The other pieces of a split decide nothing.
+        let kind = if kind == Kind::Split && !is_last { Kind::Turn } else { kind };
         self.messages.push(Truth { kind, writer, hash, stored_at: now, rows });
-        Ok(())
+        Ok(kind == Kind::Split)
     }
 
     pub(super) fn on_purged(&self, stream: &MemoryStream) -> Result<(), Violation> {
-        let kinds = stream.messages.keys().filter_map(|seq| Some(self.at(*seq)?.kind));
-        let has_copy = kinds.skip_while(|kind| *kind != Kind::CopyBegin).any(|kind| kind == Kind::CopyEnd);
+        let has_copy =
+            self.kinds(stream).skip_while(|kind| *kind != Kind::CopyBegin).any(|kind| kind == Kind::CopyEnd);
         require(has_copy || self.has_lost_messages, invariants::JRN_5, || {
             "a purge has left no whole copy".to_owned()
         })
@@ -179,6 +193,12 @@ impl Oracle {
         })
     }
 
+    pub(super) fn on_child_began(&self, position: &Position, store: &MemoryStore) -> Result<(), Violation> {
+        require(self.equals_journal(position, store), invariants::SPLIT_1, || {
+            "a child begins with other rows".to_owned()
+        })
+    }
+
     /// A store was committed. It had the position `before`.
     pub(super) fn on_saved(&self, before: Option<&Position>, store: &MemoryStore) -> Result<(), Violation> {
         let Some(position) = Position::read(store).expect("readable").filter(|position| position.is_complete)
@@ -188,7 +208,9 @@ impl Oracle {
         let seq = position.last.seq;
 
         let is_lost = |known: &&Position| {
-            known.last.seq > 0 && self.at(known.last.seq).is_none_or(|truth| truth.hash != known.last.hash)
+            known.journal == position.journal
+                && known.last.seq > 0
+                && self.at(known.last.seq).is_none_or(|truth| truth.hash != known.last.hash)
         };
         if let Some(before) = before.filter(is_lost) {
             let detail = || format!("a store has gone on from the lost message {} to {seq}", before.last.seq);

@@ -1,9 +1,9 @@
 //! A simulated replica: does what the threads of a real one do, with a disk that keeps only what was saved.
 
 use super::oracle::{FIRST_ROW, LAST_ROW, TENANT_ROW, tenant_of};
-use super::{Environment, Event};
+use super::split::{CHILD, IDS, PARENT};
+use super::{Environment, Event, Journal, REPLICAS};
 use crate::oracles::Violation;
-use cloudlysis_core::journal::Config;
 use cloudlysis_core::journal::follower::{self, Follower, Saved};
 use cloudlysis_core::journal::message::{FORMAT, ProcessId};
 use cloudlysis_core::journal::owner::{self, Confirmation, Lost, Owner};
@@ -16,7 +16,8 @@ use cloudlysis_core::store::memory::{MemoryStore, Rows};
 use cloudlysis_core::{Mono, Store, StoreError, Table, Txn, Wall, WriteBatch};
 use cloudlysis_io_sim::rng::Rng;
 
-const JOURNAL: &str = "journal";
+/// The interval at which a follower that cannot take over checks which journal it needs.
+const LOOK_MS: u64 = 2_000;
 const TABLES: [Table; 3] = [Table::Saga, Table::Outbox, Table::Effect];
 
 pub(super) struct Replica {
@@ -35,6 +36,10 @@ pub(super) struct Replica {
 
 struct Process {
     id: ProcessId,
+    partition: usize,
+    /// The partition whose journal it reads.
+    source: usize,
+    look_at: Mono,
     peers: Peers,
     state: State,
     /// The ticket of the request in flight, and its response when that has come.
@@ -47,6 +52,7 @@ enum State {
 }
 
 struct Owning {
+    partition: usize,
     owner: Owner,
     /// The open transaction.
     store: MemoryStore,
@@ -61,6 +67,8 @@ enum Next {
     Send(Request),
     WaitUntil(Mono),
     Become(State),
+    /// The store has become that of the child.
+    FollowChild,
 }
 
 /// The rows of the store from which the journal begins.
@@ -77,10 +85,6 @@ fn apply(store: &mut impl Store, batch: &WriteBatch) -> Result<(), StoreError> {
 
 fn position(store: &MemoryStore) -> Option<Position> {
     Position::read(store).expect("a position can be read")
-}
-
-fn config(process: ProcessId, environment: &Environment<'_>) -> Config {
-    Config { process, journal: JOURNAL.to_owned(), limits: environment.limits, faults: environment.faults }
 }
 
 /// The writes of the turn with this number. Now and then it erases the tenant whose rows the earlier turns have written.
@@ -182,13 +186,13 @@ impl Replica {
 
     fn start(&self, environment: &mut Environment<'_>) -> Process {
         let id = ProcessId(environment.next_number());
-        let state = match position(&self.disk) {
-            None if self.is_first => {
-                State::Following(Follower::begin(environment.now, config(id, environment), true).into())
-            }
-            _ => follow(id, &self.disk, None, environment),
-        };
-        Process { id, peers: Peers::new(id), state, request: None }
+        let mut process = Process::new(id, self.index / REPLICAS, &self.disk, environment);
+        if self.is_first && position(&self.disk).is_none() {
+            process.state = State::Following(
+                Follower::begin(environment.now, environment.config(id, PARENT, PARENT), true).into(),
+            );
+        }
+        process
     }
 
     pub(super) fn wake(&mut self, environment: &mut Environment<'_>) -> Result<(), Violation> {
@@ -210,12 +214,13 @@ impl Replica {
             match process.step(&mut self.disk, environment)? {
                 Next::Continue => {}
                 Next::Become(state) => process.state = state,
+                Next::FollowChild => process.follow(CHILD, &self.disk, None, environment),
                 Next::WaitUntil(at) => break at,
                 Next::Send(request) => {
                     let ticket = environment.next_number();
                     process.request = Some((ticket, None));
                     if now >= self.cut_until {
-                        environment.send(self.index, ticket, request);
+                        environment.send(self.index, process.source, ticket, request);
                     }
                     break now.plus_ms(TIMEOUT_MS);
                 }
@@ -228,18 +233,51 @@ impl Replica {
     }
 }
 
-fn follow(
-    id: ProcessId,
-    disk: &MemoryStore,
-    confirmed: Option<Link>,
-    environment: &Environment<'_>,
-) -> State {
-    State::Following(
-        Follower::new(environment.now, config(id, environment), position(disk), confirmed).into(),
-    )
-}
-
 impl Process {
+    fn new(id: ProcessId, partition: usize, disk: &MemoryStore, environment: &mut Environment<'_>) -> Self {
+        let position = position(disk);
+        let source = environment.source(partition, position.as_ref());
+        let follower =
+            Follower::new(environment.now, environment.config(id, partition, source), position, None);
+        let look_at = environment.now.plus_ms(LOOK_MS);
+        Self {
+            id,
+            partition,
+            source,
+            look_at,
+            peers: Peers::new(id),
+            state: State::Following(follower.into()),
+            request: None,
+        }
+    }
+
+    fn follow(
+        &mut self,
+        source: usize,
+        disk: &MemoryStore,
+        confirmed: Option<Link>,
+        environment: &Environment<'_>,
+    ) {
+        let config = environment.config(self.id, self.partition, source);
+        self.state =
+            State::Following(Follower::new(environment.now, config, position(disk), confirmed).into());
+        self.source = source;
+    }
+
+    /// A replica of the child changes between its own journal and that of its parent.
+    fn redirect(&mut self, disk: &MemoryStore, environment: &mut Environment<'_>) {
+        let State::Following(follower) = &self.state else { return };
+        if environment.now < self.look_at || (self.source == self.partition && follower.is_complete()) {
+            return;
+        }
+
+        self.look_at = environment.now.plus_ms(LOOK_MS);
+        let source = environment.source(self.partition, position(disk).as_ref());
+        if source != self.source {
+            self.follow(source, disk, None, environment);
+        }
+    }
+
     fn presence(&self, now: Mono) -> Presence {
         let (role, (seq, term)) = match &self.state {
             State::Following(follower) => (follower.role(now), follower.progress()),
@@ -251,10 +289,11 @@ impl Process {
             process: self.id,
             name: String::new(),
             role,
-            journal: JOURNAL.to_owned(),
+            journal: IDS[self.source].to_owned(),
             seq,
             term,
             format: FORMAT,
+            owned: 0,
         }
     }
 
@@ -276,24 +315,29 @@ impl Process {
         let confirmed = owning.owner.confirmed();
         if lost == Lost::Fenced {
             environment.counts.fenced += 1;
-            environment.oracle.on_fenced(self.id, confirmed.seq + 1)?;
+            environment.journals[self.partition].oracle.on_fenced(self.id, confirmed.seq + 1)?;
         }
 
         // A partition ends with a checkpoint, if the owner allows one.
         owning.save(disk, environment)?;
-        self.state = follow(self.id, disk, Some(confirmed), environment);
+        self.follow(self.partition, disk, Some(confirmed), environment);
         Ok(())
     }
 
     fn step(&mut self, disk: &mut MemoryStore, environment: &mut Environment<'_>) -> Result<Next, Violation> {
+        self.redirect(disk, environment);
         match &mut self.state {
-            State::Following(follower) => step_as_follower(follower, &self.peers, disk, environment),
+            State::Following(follower) => {
+                step_as_follower(follower, self.source, &self.peers, disk, environment)
+            }
             State::Owning(owning) => match owning.owner.next(environment.now) {
                 owner::Step::Send(request) => Ok(Next::Send(request)),
                 owner::Step::WaitUntil(at) => Ok(Next::WaitUntil(at)),
                 owner::Step::Confirmed(_) if owning.owner.has_released() => {
                     owning.save(disk, environment)?;
-                    Ok(Next::Become(follow(self.id, disk, Some(owning.owner.confirmed()), environment)))
+                    let confirmed = owning.owner.confirmed();
+                    self.follow(self.partition, disk, Some(confirmed), environment);
+                    Ok(Next::Continue)
                 }
                 owner::Step::Confirmed(confirmation) => {
                     owning.go_on(confirmation, self.id, &self.peers, disk, environment)
@@ -305,6 +349,7 @@ impl Process {
 
 fn step_as_follower(
     follower: &mut Follower,
+    source: usize,
     peers: &Peers,
     disk: &mut MemoryStore,
     environment: &mut Environment<'_>,
@@ -318,19 +363,33 @@ fn step_as_follower(
         }
         follower::Step::Save => {
             let before = position(disk);
-            if follower.save(disk).expect("the store works") == Saved::Differs {
-                return Err(Violation::new(
-                    invariants::JRN_3,
-                    "a copy differs from the rows of a follower".to_owned(),
-                ));
+            match follower.save(disk).expect("the store works") {
+                Saved::Committed => environment.journals[source].oracle.on_saved(before.as_ref(), disk)?,
+                Saved::Child => {
+                    environment.journals[CHILD]
+                        .oracle
+                        .on_child_began(&position(disk).expect("it was saved"), disk)?;
+                    return Ok(Next::FollowChild);
+                }
+                Saved::Differs => {
+                    return Err(Violation::new(
+                        invariants::JRN_3,
+                        "a copy differs from the rows of a follower".to_owned(),
+                    ));
+                }
             }
-            environment.oracle.on_saved(before.as_ref(), disk)?;
         }
         follower::Step::Claimed(owner) => {
             environment.counts.takeovers += u64::from(owner.position().term > 1);
-            environment.oracle.on_claimed(owner.position(), disk)?;
+            environment.journals[source].oracle.on_claimed(owner.position(), disk)?;
 
-            let owning = Owning { owner: *owner, store: disk.clone(), turn: None, must_release: false };
+            let owning = Owning {
+                partition: source,
+                owner: *owner,
+                store: disk.clone(),
+                turn: None,
+                must_release: false,
+            };
             return Ok(Next::Become(State::Owning(owning.into())));
         }
     }
@@ -350,9 +409,10 @@ impl Owning {
         let now = environment.now;
         if let Some(turn) = self.turn.take() {
             environment.counts.turns += 1;
-            environment.oracle.on_output(now, id, turn.confirm(confirmation))?;
+            let Journal { stream, oracle } = &mut environment.journals[self.partition];
+            oracle.on_output(now, id, turn.confirm(confirmation))?;
             if !self.owner.position().has_erased_tenant(environment.faults) {
-                environment.oracle.on_erased(tenant_of(&self.store.rows), &environment.stream)?;
+                oracle.on_erased(tenant_of(&self.store.rows), stream)?;
             }
             if self.owner.needs_save(now) {
                 self.save(disk, environment)?;
@@ -364,10 +424,15 @@ impl Owning {
             ));
         }
 
+        if environment.split_if_due(&mut self.owner, peers, &mut self.store) {
+            return Ok(Next::Continue);
+        }
+
         // Some turns write nothing. A turn before a release may fail after its writes.
         let number = (!environment.rng.one_in(4)).then(|| environment.next_number());
-        let batch =
+        let mut batch =
             number.map(|number| random_turn(number, &self.store, &mut environment.rng)).unwrap_or_default();
+        environment.end_split(&self.store, &mut batch);
         let result = if self.must_release { Err(StoreError::Io) } else { Ok(number) };
         self.turn = Unconfirmed::run(Some(&mut self.owner), &mut self.store, |store| {
             apply(store, &batch).and(result)
@@ -389,30 +454,30 @@ impl Owning {
         let before = position(disk);
         apply(&mut self.store, &batch).expect("the store works");
         disk.rows.clone_from(&self.store.rows);
-        environment.oracle.on_saved(before.as_ref(), disk)
+        environment.journals[self.partition].oracle.on_saved(before.as_ref(), disk)
     }
 }
 
 /// A follower with an empty disk must get the whole store.
-pub(super) fn check_empty_disk(environment: &mut Environment<'_>) -> Result<(), Violation> {
+pub(super) fn check_empty_disk(partition: usize, environment: &mut Environment<'_>) -> Result<(), Violation> {
     let id = ProcessId(environment.next_number());
     let peers = Peers::new(id);
     let mut disk = MemoryStore::default();
-    let mut follower = Follower::new(environment.now, config(id, environment), None, None);
+    let mut follower =
+        Follower::new(environment.now, environment.config(id, partition, partition), None, None);
 
     let until = environment.now.plus_ms(1_500);
     while environment.now < until {
-        match step_as_follower(&mut follower, &peers, &mut disk, environment)? {
-            Next::Send(request) => {
-                follower.on_response(environment.now, environment.stream.perform(request, 0))
-            }
+        match step_as_follower(&mut follower, partition, &peers, &mut disk, environment)? {
+            Next::Send(request) => follower
+                .on_response(environment.now, environment.journals[partition].stream.perform(request, 0)),
             Next::WaitUntil(at) => environment.now = at,
-            Next::Continue | Next::Become(_) => {}
+            Next::Continue | Next::Become(_) | Next::FollowChild => {}
         }
     }
 
     // The stream can end with a piece of an unfinished turn, which is read but not saved.
-    let has_read_all = follower.progress().0 == environment.stream.last;
+    let has_read_all = follower.progress().0 == environment.journals[partition].stream.last;
     if has_read_all && position(&disk).is_some_and(|position| position.is_complete) {
         return Ok(());
     }

@@ -87,7 +87,7 @@ impl Progress {
     /// comes behind it.
     pub(super) fn common(&self, after: &Self) -> u64 {
         match &after.members.tenants {
-            Tenants::All => self.seq,
+            Tenants::All | Tenants::Hashed(_) => self.seq,
             Tenants::Of(tenants) => {
                 let passed = tenants.iter().map(|tenant| self.members.applied_up_to(tenant, self.seq));
                 passed.chain([self.seq]).min().unwrap_or_default()

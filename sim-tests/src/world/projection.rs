@@ -38,6 +38,8 @@ pub(super) fn node(plan: &Plan) -> SimNode<Projection> {
         tenants: Tenants::All,
         erased: Erased::default(),
         narrows: false,
+        moved: [].into(),
+        consumers_expire: false,
         store_id: "projection-store".to_owned(),
         adopt: false,
         consumer_limits: plan.consumer,

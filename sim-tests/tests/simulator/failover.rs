@@ -6,10 +6,14 @@ use std::io;
 const SEEDS_MAX: u64 = 400;
 
 #[test]
-fn worlds_with_takeovers_hold() {
+fn worlds_with_takeovers_and_splits_hold() {
     let counts = failover::report(&mut io::stdout(), 1, 100, None).expect("standard output");
-    let Counts { turns, takeovers, fenced, purges, cleared, halted } = counts.expect("all worlds hold");
-    assert!([turns, takeovers, fenced, purges, cleared, halted].iter().all(|count| *count > 0), "{counts:?}");
+    let Counts { turns, takeovers, fenced, purges, splits, cleared, halted } =
+        counts.expect("all worlds hold");
+    assert!(
+        [turns, takeovers, fenced, purges, splits, cleared, halted].iter().all(|count| *count > 0),
+        "{counts:?}"
+    );
 }
 
 #[test]

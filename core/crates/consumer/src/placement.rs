@@ -11,7 +11,15 @@
 //! Limit: at most [`TENANTS_MAX`] tenants can be placed, because the filters of the partition's consumers name each
 //! one.
 //!
+//! Runners with a journal in a stream need no placement: they divide the tenants [by hash](HashRange).
+//!
 //! Not here: where a placement is stored, and how a partition gets another tenant ([`consumer`](crate::consumer)).
+
+mod hashed;
+mod share;
+
+pub use hashed::HashRange;
+pub use share::Share;
 
 use crate::erasure::Erased;
 use cloudlysis_machine::halt::{Fence, Halt};
@@ -38,6 +46,8 @@ pub enum Tenants {
     All,
     /// Only these tenants.
     Of(Arc<BTreeSet<TenantId>>),
+    /// What a split has left of all tenants.
+    Hashed(Arc<HashRange>),
 }
 
 impl Tenants {
@@ -45,7 +55,7 @@ impl Tenants {
     #[must_use]
     pub fn without(&self, erased: &Erased) -> Self {
         match self {
-            Self::All => Self::All,
+            Self::All | Self::Hashed(_) => self.clone(),
             Self::Of(names) => names.iter().filter(|name| !erased.has(name)).cloned().collect(),
         }
     }
@@ -56,6 +66,7 @@ impl Tenants {
         match self {
             Self::All => true,
             Self::Of(tenants) => tenants.contains(tenant),
+            Self::Hashed(range) => range.has(tenant),
         }
     }
 
@@ -65,6 +76,7 @@ impl Tenants {
         match self {
             Self::All => "*".to_owned(),
             Self::Of(tenants) => tenants.iter().map(TenantId::token).collect::<Vec<_>>().join(" "),
+            Self::Hashed(range) => range.encode(),
         }
     }
 
@@ -73,6 +85,9 @@ impl Tenants {
     pub fn decode(text: &str) -> Option<Self> {
         if text == "*" {
             return Some(Self::All);
+        }
+        if let Some(range) = text.strip_prefix('#') {
+            return HashRange::decode(range).map(Self::from);
         }
         let tenants: Option<BTreeSet<TenantId>> = text.split_whitespace().map(TenantId::from_token).collect();
         tenants.map(|tenants| Self::Of(Arc::new(tenants)))
@@ -83,9 +98,10 @@ impl Tenants {
     pub fn lacking_in(&self, other: &Self) -> Option<String> {
         match (self, other) {
             (_, Self::All) => None,
-            (Self::All, Self::Of(_)) => Some(self.to_string()),
-            (Self::Of(tenants), Self::Of(other)) => {
-                let lacking: Vec<&TenantId> = tenants.difference(other).collect();
+            (Self::Hashed(range), Self::Hashed(other)) if other.includes(range) => None,
+            (Self::All | Self::Hashed(_), _) => Some(self.to_string()),
+            (Self::Of(tenants), _) => {
+                let lacking: Vec<&TenantId> = tenants.iter().filter(|tenant| !other.has(tenant)).collect();
                 (!lacking.is_empty()).then(|| tenant_list(lacking))
             }
         }
@@ -94,14 +110,16 @@ impl Tenants {
     /// The tenants that both partitions have, as a text; `None` if there are none.
     #[must_use]
     pub fn shared_with(&self, other: &Self) -> Option<String> {
-        let shared = match (self, other) {
-            (Self::All, Self::All) => return Some("all tenants".to_owned()),
-            (Self::All, Self::Of(tenants)) | (Self::Of(tenants), Self::All) => {
-                tenants.iter().collect::<Vec<_>>()
+        match (self, other) {
+            (Self::Of(named), other) | (other, Self::Of(named)) => {
+                let shared: Vec<&TenantId> = named.iter().filter(|tenant| other.has(tenant)).collect();
+                (!shared.is_empty()).then(|| tenant_list(shared))
             }
-            (Self::Of(tenants), Self::Of(other)) => tenants.intersection(other).collect(),
-        };
-        (!shared.is_empty()).then(|| tenant_list(shared))
+            (Self::All, shared) | (shared, Self::All) => Some(shared.to_string()),
+            (Self::Hashed(range), Self::Hashed(other)) => {
+                range.overlap(other).map(|shared| shared.to_string())
+            }
+        }
     }
 }
 
@@ -117,6 +135,7 @@ impl fmt::Display for Tenants {
         match self {
             Self::All => f.write_str("all tenants"),
             Self::Of(tenants) => f.write_str(&tenant_list(tenants.iter())),
+            Self::Hashed(range) => range.fmt(f),
         }
     }
 }
@@ -136,7 +155,11 @@ fn tenant_list<'t>(tenants: impl IntoIterator<Item = &'t TenantId>) -> String {
 
 /// The partition of each tenant. A tenant that is not in it belongs to no partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Placement(BTreeMap<TenantId, u32>);
+pub struct Placement {
+    partitions: BTreeMap<TenantId, u32>,
+    /// The tenants whose views were moved, with the partitions of those. During a move there are two.
+    moved: BTreeMap<TenantId, BTreeSet<u32>>,
+}
 
 /// Why a text is not a valid placement.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -185,7 +208,38 @@ impl Placement {
         if map.len() > TENANTS_MAX {
             return Err(PlacementError::TooMany);
         }
-        Ok(Self(map))
+        Ok(Self { partitions: map, moved: BTreeMap::new() })
+    }
+
+    #[must_use]
+    pub fn with_moved_views(self, moved: BTreeMap<TenantId, BTreeSet<u32>>) -> Self {
+        Self { moved, ..self }
+    }
+
+    /// The number of partitions that have tenants.
+    #[must_use]
+    pub fn partitions(&self) -> usize {
+        BTreeSet::from_iter(self.partitions.values()).len()
+    }
+
+    /// The tenants whose views were moved.
+    pub fn moved(&self) -> impl Iterator<Item = &TenantId> {
+        self.moved.keys()
+    }
+
+    /// The partitions that have the views of a tenant.
+    #[must_use]
+    pub fn views_of(&self, tenant: &TenantId) -> BTreeSet<u32> {
+        self.moved
+            .get(tenant)
+            .cloned()
+            .unwrap_or_else(|| self.partitions.get(tenant).copied().into_iter().collect())
+    }
+
+    /// The tenants whose views a partition has.
+    #[must_use]
+    pub fn views_in(&self, partition: u32) -> Tenants {
+        self.partitions.keys().filter(|tenant| self.views_of(tenant).contains(&partition)).cloned().collect()
     }
 
     /// The tenants of a partition.
@@ -196,7 +250,7 @@ impl Placement {
 
     /// Every tenant with its partition.
     pub fn iter(&self) -> impl Iterator<Item = (&TenantId, u32)> {
-        self.0.iter().map(|(tenant, partition)| (tenant, *partition))
+        self.partitions.iter().map(|(tenant, partition)| (tenant, *partition))
     }
 }
 

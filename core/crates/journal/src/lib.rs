@@ -19,6 +19,8 @@
 //! | [`owner`] | appends turns, copies the store into the journal, and purges what precedes a copy |
 //! | [`unconfirmed`] | keeps the result of a turn back until the journal has it |
 //! | [`peers`] | which replicas are present. That only says when to try a claim |
+//! | [`split`] | a new partition begins with the rows of another one |
+//! | [`members`] | which runner follows and owns which partitions |
 //!
 //! Both roles are used alike: call `next`, do what it returns, and pass the response to a request to `on_response`.
 
@@ -26,12 +28,14 @@
 
 mod append;
 pub mod follower;
+pub mod members;
 pub mod message;
 pub mod owner;
 pub mod peers;
 pub mod position;
 pub mod registry;
 pub mod request;
+pub mod split;
 pub mod stream;
 pub mod testkit;
 #[cfg(test)]
@@ -46,6 +50,8 @@ pub struct Config {
     pub process: ProcessId,
     /// The id of the stream. A stream that is created again has another one.
     pub journal: String,
+    /// The id of a child's journal, if this one is only read up to the [`split`] for that child.
+    pub child: Option<String>,
     pub limits: Limits,
     pub faults: InjectedFaults,
 }

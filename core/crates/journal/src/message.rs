@@ -16,8 +16,8 @@ use std::cell::RefCell;
 use thiserror::Error;
 use zstd::bulk::Compressor;
 
-/// The format that this release writes, and the highest one that it reads.
-pub const FORMAT: u8 = 1;
+/// The highest format that this release reads. A message has the lowest one that knows its kind.
+pub const FORMAT: u8 = 2;
 /// The most bytes of a piece, before compression. NATS servers allow messages of 1 MiB.
 pub const PIECE_BYTES_MAX: usize = 256 << 10;
 
@@ -57,11 +57,21 @@ pub enum Kind {
     /// The next rows of the store, in the order of tables and keys.
     CopyRows = 5,
     CopyEnd = 6,
+    /// The writes of a [split](crate::split), and a release.
+    Split = 7,
 }
 
 impl Kind {
-    const ALL: [Self; 6] =
-        [Self::Claim, Self::Release, Self::Turn, Self::CopyBegin, Self::CopyRows, Self::CopyEnd];
+    const ALL: [Self; 7] =
+        [Self::Claim, Self::Release, Self::Turn, Self::CopyBegin, Self::CopyRows, Self::CopyEnd, Self::Split];
+
+    #[must_use]
+    pub const fn format(self) -> u8 {
+        match self {
+            Self::Claim | Self::Release | Self::Turn | Self::CopyBegin | Self::CopyRows | Self::CopyEnd => 1,
+            Self::Split => 2,
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -91,7 +101,7 @@ impl Message {
     pub fn encode(&self) -> (Bytes, Hash) {
         let flags = (u8::from(self.is_first) * FIRST) | (u8::from(self.is_last) * LAST);
 
-        let mut bytes = vec![FORMAT];
+        let mut bytes = vec![self.kind.format()];
         bytes.extend([0; HASH_BYTES]);
         bytes.extend([self.kind as u8, flags]);
         bytes.extend(self.term.to_be_bytes());
@@ -122,8 +132,9 @@ impl Message {
         }
 
         let [kind, flags] = take(&mut bytes)?;
+        let kind = Kind::ALL.into_iter().find(|known| *known as u8 == kind && known.format() == format);
         let message = Self {
-            kind: Kind::ALL.into_iter().find(|known| *known as u8 == kind).ok_or(DecodeError::Damaged)?,
+            kind: kind.ok_or(DecodeError::Damaged)?,
             is_first: flags & FIRST != 0,
             is_last: flags & LAST != 0,
             term: u64::from_be_bytes(take(&mut bytes)?),
@@ -198,8 +209,8 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_with_a_correct_hash_cause_a_panic(fields in vec(0..8_u8, 0..80)) {
-            drop(Message::decode(&[&[FORMAT][..], &Hash::of(&fields).0, &fields].concat()));
+        fn no_bytes_with_a_correct_hash_cause_a_panic(format in 1..=FORMAT, fields in vec(0..8_u8, 0..80)) {
+            drop(Message::decode(&[&[format][..], &Hash::of(&fields).0, &fields].concat()));
         }
     }
 }

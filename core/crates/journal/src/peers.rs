@@ -61,11 +61,15 @@ pub struct Presence {
     pub term: u64,
     /// The highest format of messages that it reads.
     pub format: u8,
+    /// The number of partitions that its runner owns.
+    #[serde(default)]
+    pub owned: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Peers {
     own: ProcessId,
+    owned: usize,
     others: BTreeMap<ProcessId, (Mono, Presence)>,
     /// Since when, and until when, this replica has heard itself without a gap.
     listening: Option<(Mono, Mono)>,
@@ -74,13 +78,14 @@ pub struct Peers {
 impl Peers {
     #[must_use]
     pub const fn new(own: ProcessId) -> Self {
-        Self { own, others: BTreeMap::new(), listening: None }
+        Self { own, owned: 0, others: BTreeMap::new(), listening: None }
     }
 
     pub fn hear(&mut self, now: Mono, presence: Presence) {
         self.others.retain(|_, (at, _)| now.ms_since(*at) < SILENCE_MS);
 
         if presence.process == self.own {
+            self.owned = presence.owned;
             self.listening = Some((self.listening_since(now).unwrap_or(now), now));
         } else if self.others.len() < PEERS_MAX || self.others.contains_key(&presence.process) {
             self.others.insert(presence.process, (now, presence));
@@ -102,6 +107,13 @@ impl Peers {
     pub fn present<'p>(&'p self, now: Mono, journal: &'p str) -> impl Iterator<Item = &'p Presence> {
         let recent = self.others.values().filter(move |(at, _)| now.ms_since(*at) < SILENCE_MS);
         recent.map(|(_, presence)| presence).filter(move |presence| presence.journal == journal)
+    }
+
+    /// The number of standbys whose runners own fewer partitions than this one.
+    pub(crate) fn less_busy(&self, now: Mono, journal: &str) -> u64 {
+        self.present(now, journal)
+            .filter(|other| other.role == Role::Standby && other.owned < self.owned)
+            .count() as u64
     }
 
     /// Whether this replica has listened for [`SILENCE_MS`] without hearing that owner.

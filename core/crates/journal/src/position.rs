@@ -9,6 +9,7 @@
 use crate::Config;
 use crate::message::{Hash, Kind, ProcessId};
 use crate::registry::faults;
+use crate::split;
 use cloudlysis_machine::store::ERASED_AT;
 use cloudlysis_machine::store::encoding::{self, DecodeError};
 use cloudlysis_machine::{Halt, InjectedFaults, ReadTxn, Table, Wall, Write, WriteBatch, json};
@@ -60,6 +61,12 @@ pub struct Position {
     pub term: u64,
     /// Set by `partition detach` when the store has everything, and the stream may be deleted.
     pub is_detached: bool,
+    /// Whether it is the store of a child that still follows its parent.
+    #[serde(default)]
+    pub is_of_parent: bool,
+    /// Whether a child may still need the messages of this journal.
+    #[serde(default)]
+    pub(crate) has_unfinished_split: bool,
     /// The last message that this directory knows to be stored. It can be ahead of the store.
     pub(crate) confirmed: Link,
     /// Whether the store began the journal with work of its own.
@@ -95,6 +102,16 @@ pub fn record_erased_tenant(now: Wall, batch: &mut WriteBatch) {
     }
 }
 
+/// Whether a replica of the child with this journal must follow the parent, as long as the child has its first message.
+///
+/// A store of any other journal is kept: it may be the last one of a partition whose journal was lost.
+#[must_use]
+pub fn needs_parent(position: Option<&Position>, journal: &str) -> bool {
+    position.is_none_or(|position| {
+        position.is_of_parent || (position.journal == journal && !position.is_complete)
+    })
+}
+
 impl Position {
     /// The position of an empty store before a message that follows `last`.
     pub(crate) fn before(last: Link, config: &Config) -> Self {
@@ -104,6 +121,8 @@ impl Position {
             is_complete: false,
             term: 0,
             is_detached: false,
+            is_of_parent: config.child.is_some(),
+            has_unfinished_split: false,
             confirmed: last,
             had_work: false,
             writer: config.process,
@@ -116,6 +135,18 @@ impl Position {
             tenant_erased: 0,
             first: 0,
         }
+    }
+
+    /// The position of a child's store before its first claim. `split` is the message of its parent.
+    pub(crate) fn of_child(journal: String, split: Hash, config: &Config) -> Self {
+        let before = Self::before(Link { seq: 0, hash: split }, config);
+        Self { journal, is_complete: true, is_of_parent: false, is_released: true, ..before }
+    }
+
+    /// Whether its rows came from a journal. Then it must not begin another one, because they may be outdated.
+    #[must_use]
+    pub const fn has_followed(&self) -> bool {
+        self.last.seq > 0 || self.is_released
     }
 
     /// `None` if the store has never read a journal in a stream.
@@ -147,16 +178,24 @@ impl Position {
         // Nothing changes if the writes cannot be read.
         let mut last_row = None;
         let (mut erases_aggregate, mut erases_tenant) = (false, false);
+        let mut has_unfinished_split = self.has_unfinished_split;
         for write in encoding::decode(&entry.writes) {
-            if let Write::Put { table, key, .. } = write? {
-                last_row = Some((table, key));
-                erases_aggregate |= table == Table::Meta && key == ERASED_AT;
-                erases_tenant |= table == Table::Meta && key == TENANT_ERASED_AT;
+            match write? {
+                Write::Put { table, key, .. } => {
+                    last_row = Some((table, key));
+                    erases_aggregate |= table == Table::Meta && key == ERASED_AT;
+                    erases_tenant |= table == Table::Meta && key == TENANT_ERASED_AT;
+                    has_unfinished_split |= table == Table::Meta && key == split::KEY;
+                }
+                Write::Delete { table, key } => {
+                    has_unfinished_split &= table != Table::Meta || key != split::KEY
+                }
             }
         }
+        self.has_unfinished_split = has_unfinished_split;
 
         match entry.kind {
-            Kind::Claim | Kind::Release => {}
+            Kind::Claim | Kind::Release | Kind::Split => {}
             Kind::Turn => {
                 self.turn_bytes += entry.stored_bytes;
                 self.aggregate_erased = if erases_aggregate { last.seq } else { self.aggregate_erased };
@@ -184,7 +223,7 @@ impl Position {
         self.note_confirmed(last);
         self.term = entry.term;
         self.writer = entry.writer;
-        self.is_released = entry.kind == Kind::Release;
+        self.is_released = matches!(entry.kind, Kind::Release | Kind::Split);
         self.is_detached = false;
         Ok(())
     }

@@ -13,6 +13,8 @@ cloudlysis_machine::register! {
         OWN_1 = "INV-OWN-1", "only a complete store claims a journal";
         OWN_2 = "INV-OWN-2", "an output leaves only after a recent confirmation";
         OWN_3 = "INV-OWN-3", "after the faults stop, the partition gets one owner and keeps it";
+        SPLIT_1 = "INV-SPLIT-1", "a child begins with exactly the rows of its parent at the split";
+        SPLIT_2 = "INV-SPLIT-2", "an empty disk can get the rows of a child at any time";
     }
 
     faults: InjectedFault {
@@ -27,5 +29,7 @@ cloudlysis_machine::register! {
         OWNER_CLAIMS_INCOMPLETE = "OwnerClaimsIncomplete", "a follower claims before it has read a whole copy";
         OWNER_TRUSTS_OLD_APPEND = "OwnerTrustsOldAppend", "outputs leave although the last append is old";
         OWNER_IGNORES_PRESENCE = "OwnerIgnoresPresence", "a follower claims although the owner is present";
+        SPLIT_READS_ON = "SplitReadsOn", "a replica of a child applies turns of the parent after the split";
+        SPLIT_PURGES_EARLY = "SplitPurgesEarly", "a parent purges before its child has a whole copy";
     }
 }

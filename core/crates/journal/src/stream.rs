@@ -30,6 +30,12 @@ impl Part {
             Self::Effects => "_EFFECT",
         }
     }
+
+    /// Where the runners with this part announce their [roles](crate::members).
+    #[must_use]
+    pub fn members_subject(self) -> String {
+        format!("cloudlysis.presence.RUNNERS{}", self.suffix())
+    }
 }
 
 impl JournalName {
@@ -58,7 +64,7 @@ impl JournalName {
     pub fn policy(self, bytes_max: u64, replicas: u8) -> StreamConfig {
         StreamConfig {
             retention: Retention::Limits,
-            max_bytes: i64::try_from(bytes_max).unwrap_or(i64::MAX),
+            max_bytes: i64::try_from(bytes_max).unwrap_or(-1),
             max_msg_size: 1 << 20,
             discard: Discard::New,
             storage: Storage::File,

@@ -27,6 +27,8 @@ pub const COMPRESSED: u8 = 1;
 
 /// The key of the row in `meta` that changes whenever erased data is deleted. Then a store on disk rewrites its files.
 pub const ERASED_AT: &[u8] = b"erased_at";
+/// The key in [`Table::Meta`] of the id of a store.
+pub const STORE_ID: &[u8] = b"store_id";
 
 /// Called with the key and value of each row of a scan; `Break` ends the scan.
 pub type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;

@@ -39,7 +39,7 @@ spec:
   {{- with $values.tolerations }}
   tolerations: {{ toJson . }}
   {{- end }}
-  {{- if not .hasData }}
+  {{- if or (not .hasData) (gt (int .replicas) 1) }}
   topologySpreadConstraints:
     - maxSkew: 1
       topologyKey: kubernetes.io/hostname
@@ -100,6 +100,17 @@ spec:
     {{- end }}
 {{- end }}
 
+{{- define "cloudlysis.budget" -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ .root.Release.Name }}-{{ .name }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "cloudlysis.labels" . | nindent 6 }}
+{{- end }}
+
 {{- define "cloudlysis.deployment" -}}
 apiVersion: apps/v1
 kind: Deployment
@@ -114,14 +125,7 @@ spec:
     matchLabels: {{- include "cloudlysis.labels" . | nindent 6 }}
   template: {{- include "cloudlysis.pod" . | nindent 4 }}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: {{ .root.Release.Name }}-{{ .name }}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {{- include "cloudlysis.labels" . | nindent 6 }}
+{{ include "cloudlysis.budget" . }}
 ---
 {{ include "cloudlysis.headless" . }}
 {{- end }}
@@ -133,7 +137,7 @@ kind: StatefulSet
 metadata:
   name: {{ .root.Release.Name }}-{{ .name }}
 spec:
-  replicas: 1
+  replicas: {{ .replicas | default 1 }}
   podManagementPolicy: Parallel
   serviceName: {{ .root.Release.Name }}-{{ .name }}
   selector:
@@ -147,6 +151,10 @@ spec:
         {{- with .root.Values.storageClass }}
         storageClassName: {{ . }}
         {{- end }}
+{{- if gt (int .replicas) 1 }}
+---
+{{ include "cloudlysis.budget" . }}
+{{- end }}
 ---
 {{ include "cloudlysis.headless" . }}
 {{- end }}

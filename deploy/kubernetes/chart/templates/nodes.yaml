@@ -2,6 +2,17 @@
 {{- if and (gt (int .Values.partitions) 1) (eq .Values.placement "all") }}
 {{- fail "placement: with several partitions, use `bucket` or a list such as `acme=0,globex=1`" }}
 {{- end }}
+{{- $journal := list }}
+{{- with .Values.runner }}
+{{- if eq (.journal | default "local") "stream" }}
+{{- $journal = list "--journal=stream" (printf "--journal-gib=%d" (int .journalGib)) (printf "--partitions=%d" (int .partitions)) }}
+{{- if $.Values.streams.bootstrap }}
+{{- $journal = append $journal "--bootstrap" }}
+{{- end }}
+{{- else if or (gt (int .replicas) 1) (gt (int .partitions) 1) }}
+{{- fail "runner.journal: several replicas or partitions of the runners need `stream`" }}
+{{- end }}
+{{- end }}
 {{- $runners := list }}
 {{- $projections := list }}
 
@@ -11,7 +22,7 @@
 {{- $runners = append $runners (printf "http://%s-%s:8080" $release $name) }}
 {{- $gateway := list (printf "--gateway=http://%s-gateways:8080" $release) "--gateway-key-file=/etc/cloudlysis/runner.key" }}
 ---
-{{ include "cloudlysis.owner" (dict "root" $ "kind" "runner" "name" $name "hasData" true "args" (concat $args $gateway) "files" (list "runner.key")) }}
+{{ include "cloudlysis.owner" (dict "root" $ "kind" "runner" "name" $name "hasData" true "replicas" $.Values.runner.replicas "args" (concat $args $gateway $journal) "files" (list "runner.key")) }}
 
 {{- range $replica := until (int $.Values.projection.replicas) }}
 {{- $name := printf "projection-%d" $partition }}

@@ -19,6 +19,8 @@ function Node({ status }: { status: NodeStatus }) {
   const state = (kind: string) =>
     sum("partition_halted", kind) > 0 ? "halted" : (["active", "draining", "drained"][sum("drain_state", kind)] ?? "");
   const partitions = Object.entries(info?.nodes ?? {});
+  const journals = info?.partitions ?? [];
+  const owned = journals.flatMap(({ partition, role }) => (role === "owner" ? [partition] : []));
   const settings = info?.settings.settings?.filter(({ renamed_to }) => !renamed_to) ?? [];
   return (
     <section class="node" aria-label={name}>
@@ -45,11 +47,26 @@ function Node({ status }: { status: NodeStatus }) {
           empty=""
           columns={[
             ["Kind", ([kind, { mode }]) => (mode && mode !== "combined" ? `${kind} (${mode})` : kind)],
-            ["Partition", ([, { partition }]) => partition ?? "all tenants"],
+            ["Partition", ([, { partition }]) => owned.join(", ") || (partition ?? "all tenants")],
             ["State", ([kind]) => <Status is={state(kind)} />],
             ["Lag in messages", ([kind]) => formatNumber(sum("consumer_lag_messages", kind))],
             ["Blocked keys", ([kind]) => formatNumber(sum("deadletter_keys", kind))],
             ["Stored", ([kind]) => formatBytes(sum("storage_map_used_bytes", kind))],
+          ]}
+        />
+      )}
+      {journals.length > 0 && (
+        <Table
+          label={`Journals of ${name}`}
+          items={journals}
+          identify={({ partition }) => String(partition)}
+          empty=""
+          columns={[
+            ["Journal of partition", ({ partition }) => partition],
+            ["Role", ({ role }) => role],
+            ["Messages behind the owner", ({ lag }) => formatNumber(lag)],
+            ["Takeovers", ({ takeovers }) => formatNumber(takeovers)],
+            ["Tenants", ({ tenants }) => tenants ?? "as placed"],
           ]}
         />
       )}

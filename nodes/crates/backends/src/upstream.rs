@@ -15,17 +15,19 @@ mod remote;
 mod tests;
 
 pub use pool::{Bearer, Pool, PoolOptions};
-pub use remote::UpstreamError;
+pub use remote::{UpstreamError, addresses};
 
 use crate::aggregate::Commands;
 use crate::projection::Queries;
 use axum::Router;
 use cloudlysis_core::wire::context::Context;
+use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_process::context::{NODE_HEADER, TENANT_HEADER};
 use cloudlysis_proto::command::submit_response::Outcome;
 use cloudlysis_proto::command::{SubmitRequest, SubmitResponse, Unknown};
 use cloudlysis_proto::query::{GetRequest, GetResponse};
 use prost::Message;
-use remote::Remote;
+use remote::{Remote, Route};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -37,6 +39,9 @@ const NOT_TAKEN: &str = "cloudlysis-not-taken";
 
 /// The metadata key in the responses of [`not_owner`].
 const STANDBY_OF: &str = "cloudlysis-standby-of";
+
+/// The metadata key in the responses of [`several_stores`].
+const STORES: &str = "cloudlysis-stores";
 
 /// The deadline and the metadata of a call.
 #[derive(Clone, Copy, Debug)]
@@ -90,13 +95,13 @@ pub struct Upstream(Kind);
 #[derive(Clone, Debug)]
 enum Kind {
     Local(Arc<Local>),
-    Remote(Arc<Remote>),
+    Remote(Arc<Remote>, Route),
 }
 
 impl Upstream {
     /// `name` is for logs and metrics.
     pub fn remote(name: String, url: &str, pool: &Arc<Pool>) -> Result<Self, UpstreamError> {
-        Remote::start(name, url, pool).map(Kind::Remote).map(Self)
+        Ok(Self(Kind::Remote(Remote::start(name, url, pool)?, Route::default())))
     }
 
     pub fn local(nodes: Local) -> Self {
@@ -112,8 +117,33 @@ impl Upstream {
     pub fn name(&self) -> Option<&str> {
         match &self.0 {
             Kind::Local(_) => None,
-            Kind::Remote(remote) => Some(&remote.name),
+            Kind::Remote(remote, _) => Some(&remote.name),
         }
+    }
+
+    /// One node for each address of its host name.
+    pub fn each_address(&self) -> Vec<Self> {
+        let Kind::Remote(remote, route) = &self.0 else { return vec![self.clone()] };
+        remote.each_address(route).map(|route| Self(Kind::Remote(Arc::clone(remote), route))).collect()
+    }
+
+    /// The partition of a runner that has this tenant.
+    #[must_use]
+    pub fn of_tenant(self, tenant: &TenantId) -> Self {
+        self.with_header(TENANT_HEADER, tenant.as_str())
+    }
+
+    /// The partition of a runner whose store has this name.
+    #[must_use]
+    pub fn of_store(self, name: &str) -> Self {
+        self.with_header(NODE_HEADER, name)
+    }
+
+    fn with_header(mut self, name: &'static str, value: &str) -> Self {
+        if let Kind::Remote(_, route) = &mut self.0 {
+            route.header = value.parse().ok().map(|value| (name, value));
+        }
+        self
     }
 
     /// Calls the unary method with this path.
@@ -138,26 +168,28 @@ impl Upstream {
         // Boxed, so that the futures of requests stay small.
         Ok(match &self.0 {
             Kind::Local(local) => Box::pin(exchange::in_process(&local.router, path, request, call)).await?,
-            Kind::Remote(remote) => Box::pin(remote.call(path, request, retry, call)).await?.body,
+            Kind::Remote(remote, route) => {
+                Box::pin(remote.call(route, path, request, retry, call)).await?.body
+            }
         })
     }
 
     /// Submits a command. If the answer is lost, it is sent again with the same id.
     pub async fn submit(&self, message: SubmitRequest, call: Call<'_>) -> Result<SubmitResponse, Status> {
-        let remote = match &self.0 {
+        let (remote, route) = match &self.0 {
             Kind::Local(local) => {
                 return timeout_at(call.deadline, local.commands.answer(message))
                     .await
                     .map_err(|_| timed_out());
             }
-            Kind::Remote(remote) => remote,
+            Kind::Remote(remote, route) => (remote, route),
         };
 
         // Only a runner has refusals recorded, and its outbox repeats commands itself.
         let is_from_runner = message.record_refusal;
         let retry = if is_from_runner { Retry::IfNotSent } else { Retry::Idempotent };
         let path = "/aggregate.gateway.v1.CommandService/Submit";
-        let answer = Box::pin(remote.call(path, exchange::encode(&message), retry, call)).await?;
+        let answer = Box::pin(remote.call(route, path, exchange::encode(&message), retry, call)).await?;
         let response: SubmitResponse = exchange::decode(answer.body)?;
 
         // A refusal proves nothing about an earlier attempt, which may still be carried out (INV-ANS-1).
@@ -180,7 +212,7 @@ impl Upstream {
     pub async fn probe(&self, call: Call<'_>) -> Option<bool> {
         match &self.0 {
             Kind::Local(_) => Some(true),
-            Kind::Remote(remote) => remote.probe(call).await,
+            Kind::Remote(remote, _) => remote.probe(call).await,
         }
     }
 }
@@ -213,6 +245,26 @@ pub fn not_owner(store: &str) -> Status {
 #[must_use]
 pub fn standby_of(status: &Status) -> Option<&str> {
     status.metadata().get(STANDBY_OF)?.to_str().ok()
+}
+
+/// The response of a runner to a request that does not say for which of these stores it is.
+#[must_use]
+pub fn several_stores(stores: &[String]) -> Status {
+    let detail = format!(
+        "there are several partitions: name a tenant, or choose with `{NODE_HEADER}` or --target: {}",
+        stores.join(", ")
+    );
+    let mut status = not_processed(&detail);
+    if let Ok(stores) = stores.join(",").parse() {
+        status.metadata_mut().insert(STORES, stores);
+    }
+    status
+}
+
+/// The names of the stores, if this is a response of [`several_stores`].
+#[must_use]
+pub fn stores_of(status: &Status) -> Option<Vec<String>> {
+    Some(status.metadata().get(STORES)?.to_str().ok()?.split(',').map(str::to_owned).collect())
 }
 
 /// Whether it is certain that a call was not processed. It can be repeated, also on another node.

@@ -40,6 +40,8 @@ pub const REQUEST_ID_HEADER: &str = "x-request-id";
 pub const CALLER_HEADER: &str = "cloudlysis-caller";
 /// The header with the tenant.
 pub const TENANT_HEADER: &str = "x-tenant-id";
+/// The header with the name of a node, or of the store of one of its partitions.
+pub const NODE_HEADER: &str = "x-node";
 
 /// The longest request id that a caller can choose.
 const REQUEST_ID_BYTES_MAX: usize = 120;

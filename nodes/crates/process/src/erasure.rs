@@ -45,6 +45,25 @@ pub async fn find(broker: &JetStreamClient) -> Erased {
     Erased::default()
 }
 
+/// Reads the erased tenants every second, until the receiver is dropped. The value is `None` until the first response.
+///
+/// With it, a takeover need not wait for the bucket, which may have lost its leader together with the owner.
+#[must_use]
+pub fn follow_bucket(broker: &JetStreamClient) -> watch::Receiver<Option<Erased>> {
+    let mut bucket = Bucket::new(broker.clone());
+    let (sender, receiver) = watch::channel(None);
+
+    tokio::spawn(async move {
+        while !sender.is_closed() {
+            if let Ok(ErasureRequests { erased, .. }) = bucket.read().await {
+                sender.send_replace(Some(erased));
+            }
+            tokio::time::sleep(READ_EVERY).await;
+        }
+    });
+    receiver
+}
+
 /// The erasures that a node knows.
 #[derive(Clone, Debug)]
 pub struct Erasures {

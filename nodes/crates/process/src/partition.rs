@@ -37,6 +37,7 @@ use backlog::Backlog;
 use cloudlysis_core::drain::{Remaining, Report};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::journal::owner::Lost;
+use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::{Checks, Driver, Halt, Machine, MarkCounts, Mono, Now, StoreError};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::store::{Commits, HeedStore, Statistics, Writer};
@@ -45,6 +46,7 @@ use futures_util::FutureExt;
 use held::HeldRequests;
 pub use orders::{Reload, Stop};
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 use sweeping::Sweeping;
@@ -95,6 +97,8 @@ pub struct Parts<C> {
     pub config: C,
     /// Tenants whose rows are removed. A reload can add more.
     pub erased: watch::Receiver<Erased>,
+    /// The tenants whose views have moved away. Their rows are removed too.
+    pub moved_away: watch::Receiver<BTreeSet<TenantId>>,
 }
 
 /// Where the turns of a partition become durable.
@@ -125,21 +129,23 @@ where
     let stop = Stop::default();
     let stop_receiver = stop.0.subscribe();
     let (reloads, reload_receiver) = mpsc::channel(1);
-    let Parts { name, mut store, journal, config, erased } = parts;
+    let Parts { name, mut store, journal, config, erased, moved_away } = parts;
     let (commits, ownership) = match journal {
         Journal::Local(commits) => (commits, None),
         Journal::Stream(ownership) => (Commits::Deferred, Some(*ownership)),
     };
-    telemetry::partition(name);
+    let number = ownership.as_ref().map_or(0, Ownership::partition);
 
     let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let thread = Worker::spawn(format!("partition-{name}"), runtime.enable_time(), move || async move {
+    let work = move || async move {
+        telemetry::partition(name);
         let mut runner = PartitionRunner::<M, E, _> {
             name,
             commits,
             ownership,
             config,
             erased,
+            moved_away,
             sweeping: Sweeping::default(),
             inputs: receiver,
             status,
@@ -159,7 +165,9 @@ where
         let panicked = |panic: Box<_>| format!("the partition's thread panicked: {}", panic_message(&*panic));
         let exit = result.unwrap_or_else(|panic| Exit::Halted(panicked(panic)));
         runner.exit(exit, store);
-    })?;
+    };
+    let labelled = move || telemetry::partitions::labelled(number, work());
+    let thread = Worker::spawn(format!("partition-{name}"), runtime.enable_time(), labelled)?;
 
     Ok(Partition { inputs: sender, stop, reloads, status: status_receiver, thread })
 }
@@ -176,6 +184,7 @@ struct PartitionRunner<M: Machine, E, C> {
     ownership: Option<Ownership>,
     config: C,
     erased: watch::Receiver<Erased>,
+    moved_away: watch::Receiver<BTreeSet<TenantId>>,
     /// Removes the remaining rows of erased tenants between the turns.
     sweeping: Sweeping,
     inputs: mpsc::Receiver<M::Input>,
@@ -251,10 +260,11 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
                 Ended::Halted(halt) => return Exit::Halted(halt.to_string()),
                 Ended::Drained(report) => {
                     self.status.send_modify(|status| status.drained = Some(report));
-                    return Exit::Closed;
+                    return Exit::NotOwner;
                 }
                 Ended::Deposed(lost) => {
-                    tracing::warn!(partition = self.name, "this runner is no longer the owner: {lost}");
+                    let number = self.ownership.as_ref().map(Ownership::partition);
+                    tracing::warn!(partition = number, "this runner is no longer the owner: {lost}");
                     return Exit::NotOwner;
                 }
             }
@@ -275,7 +285,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
             Err(ended) => ended,
         };
         match ended {
-            Ended::Drained(_) => self.release().await,
+            Ended::Drained(_) => self.split_or_release(&mut writer).await,
             // An owner that has a successor can halt for reasons that are past.
             Ended::Halted(_) => ended = self.confirm().await.err().unwrap_or(ended),
             Ended::Closed | Ended::Reloaded | Ended::Deposed(_) => {}
@@ -308,7 +318,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         let ownership = self.ownership.take();
         match exit {
             Exit::Closed => {}
-            Exit::NotOwner => ownership.expect("only an owner is deposed").hand_back(store),
+            Exit::NotOwner => ownership.expect("only an owner ends like this").hand_back(store),
             Exit::Halted(_) => {
                 ownership.into_iter().for_each(Ownership::keep);
 

@@ -5,13 +5,17 @@
 //!                            └─► a tenant was removed: log an error, change nothing
 //! ```
 //!
-//! A tenant cannot be removed from a partition, because the results of its messages are in the store of the partition.
+//! A tenant cannot be removed from a partition, because the results of its messages are in the store of the partition. Only
+//! its views can move, because the other partition builds them from the events.
 
 use crate::partition::Reload;
-use crate::settings::{PlacementFrom, Settings};
-use cloudlysis_core::placement::Tenants;
+use crate::settings::{NodeKind, PlacementFrom, Settings};
+use cloudlysis_core::erasure::ErasureId;
+use cloudlysis_core::placement::{Placement, Tenants};
+use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::placement::{Bucket, BucketError, tenants_with_events};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -23,6 +27,12 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 pub struct PartitionTenants {
     partition: u32,
     tenants: watch::Sender<Tenants>,
+    /// For a projection node: the tenants whose views were moved, and are here or elsewhere. Both change with `tenants`.
+    moved_here: watch::Sender<BTreeSet<TenantId>>,
+    moved_away: watch::Sender<BTreeSet<TenantId>>,
+    has_views: bool,
+    /// The number of partitions with tenants.
+    count: watch::Sender<u64>,
     /// No tenant of another partition has events.
     has_no_other_events: bool,
     /// The bucket with the placement, if the settings refer to it.
@@ -33,9 +43,19 @@ impl PartitionTenants {
     /// All tenants, in partition 0.
     #[must_use]
     pub fn all() -> Self {
+        Self::of(0, Tenants::All)
+    }
+
+    /// Tenants that do not change.
+    #[must_use]
+    pub fn of(partition: u32, tenants: Tenants) -> Self {
         Self {
-            partition: 0,
-            tenants: watch::Sender::new(Tenants::All),
+            partition,
+            tenants: watch::Sender::new(tenants),
+            moved_here: watch::Sender::default(),
+            moved_away: watch::Sender::default(),
+            count: watch::Sender::new(1),
+            has_views: false,
             has_no_other_events: false,
             bucket: None,
         }
@@ -52,14 +72,18 @@ impl PartitionTenants {
         had_all: bool,
     ) -> Result<Self, BucketError> {
         let partition = settings.partition();
-        let (tenants, bucket) = match settings.placement() {
-            PlacementFrom::All => (Tenants::All, None),
-            PlacementFrom::Map(placement) => (placement.tenants_of(partition), None),
+        let (placement, bucket) = match settings.placement() {
+            PlacementFrom::All => (None, None),
+            PlacementFrom::Map(placement) => (Some(placement), None),
             PlacementFrom::Bucket => {
                 let mut bucket = Bucket::new(broker.clone());
-                (wait_for_tenants(&mut bucket, partition).await?, Some(bucket))
+                (Some(wait_for_placement(&mut bucket).await?), Some(bucket))
             }
         };
+
+        let has_views = settings.node() == NodeKind::Projection;
+        let (tenants, moved) =
+            placement.as_ref().map(|placement| read(placement, partition, has_views)).unwrap_or_default();
 
         // A store that had all tenants can continue with fewer only if no other tenant has events.
         let narrows = if had_all && tenants != Tenants::All {
@@ -69,7 +93,29 @@ impl PartitionTenants {
             false
         };
         tracing::info!(partition, %tenants, narrows, "placement loaded");
-        Ok(Self { partition, tenants: watch::Sender::new(tenants), has_no_other_events: narrows, bucket })
+
+        let placed = Self { has_views, has_no_other_events: narrows, bucket, ..Self::all() };
+        placed.set(tenants, moved);
+        placed.set_count(placement.map_or(1, |placement| placement.partitions()));
+        Ok(Self { partition, ..placed })
+    }
+
+    fn set(&self, tenants: Tenants, moved: BTreeSet<TenantId>) {
+        let (here, away) = moved.into_iter().partition(|tenant| tenants.has(tenant));
+        self.moved_here.send_replace(here);
+        self.moved_away.send_replace(away);
+        self.tenants.send_replace(tenants);
+    }
+
+    /// The number of partitions, and later changes.
+    #[must_use]
+    pub fn count(&self) -> watch::Receiver<u64> {
+        self.count.subscribe()
+    }
+
+    pub fn set_count(&self, partitions: usize) {
+        let new = partitions.max(1) as u64;
+        self.count.send_if_modified(|count| std::mem::replace(count, new) != new);
     }
 
     #[must_use]
@@ -89,6 +135,16 @@ impl PartitionTenants {
         self.tenants.subscribe()
     }
 
+    #[must_use]
+    pub fn moved_here(&self) -> BTreeSet<TenantId> {
+        self.moved_here.borrow().clone()
+    }
+
+    #[must_use]
+    pub fn moved_away(&self) -> watch::Receiver<BTreeSet<TenantId>> {
+        self.moved_away.subscribe()
+    }
+
     /// Starts a task that adds every tenant that the bucket places in this partition. `within` is the deadline for work in
     /// flight when the machine is drained.
     pub fn follow(&self, reloads: mpsc::Sender<Reload>, within: Duration) {
@@ -99,13 +155,22 @@ impl PartitionTenants {
     }
 }
 
-/// Reads the tenants of a partition from the bucket, as soon as the broker answers.
-async fn wait_for_tenants(bucket: &mut Bucket, partition: u32) -> Result<Tenants, BucketError> {
+/// The tenants of a node, and all tenants whose views were moved if it has views.
+fn read(placement: &Placement, partition: u32, has_views: bool) -> (Tenants, BTreeSet<TenantId>) {
+    if has_views {
+        (placement.views_in(partition), placement.moved().cloned().collect())
+    } else {
+        (placement.tenants_of(partition), BTreeSet::new())
+    }
+}
+
+/// Reads the bucket, as soon as the broker answers.
+async fn wait_for_placement(bucket: &mut Bucket) -> Result<Placement, BucketError> {
     loop {
         match bucket.read().await {
-            Ok(placement) => return Ok(placement.tenants_of(partition)),
+            Ok(placement) => return Ok(placement),
             // No tenant is placed yet.
-            Err(BucketError::Missing) => return Ok(Tenants::from_iter([])),
+            Err(BucketError::Missing) => return Ok(Placement::default()),
             Err(BucketError::NoAnswer) => tracing::info!("waiting for the broker"),
             Err(error) => return Err(error),
         }
@@ -132,21 +197,26 @@ impl PlacementTask {
             }
 
             match self.bucket.read().await {
-                Ok(placement) => self.apply(placement.tenants_of(self.placed.partition)).await,
+                Ok(placement) => self.apply(&placement).await,
                 Err(BucketError::Missing | BucketError::NoAnswer) => {}
                 Err(error) => tracing::error!(%error, "cannot read the placement; it stays unchanged"),
             }
         }
     }
 
-    /// Reloads the machine if `wanted` adds tenants. If it lacks a current one, only an error is logged.
-    async fn apply(&mut self, wanted: Tenants) {
+    /// Reloads the machine if its tenants change. If it would lose one that has not moved, only an error is logged.
+    async fn apply(&mut self, placement: &Placement) {
+        self.placed.set_count(placement.partitions());
+
+        let (wanted, moved) = read(placement, self.placed.partition, self.placed.has_views);
         let current = self.placed.tenants.borrow().clone();
         if current == wanted {
             self.refused = None;
             return;
         }
-        if let Some(taken) = current.lacking_in(&wanted) {
+
+        let must_stay = current.without(&moved.iter().map(ErasureId::of).collect());
+        if let Some(taken) = must_stay.lacking_in(&wanted) {
             // The same refused placement is logged only once.
             if self.refused.as_ref() != Some(&wanted) {
                 tracing::error!(%taken, "tenants cannot be removed from a partition: place them here again");
@@ -156,9 +226,9 @@ impl PlacementTask {
         }
 
         let (done, done_receiver) = oneshot::channel();
-        let tenants = self.placed.tenants.clone();
+        let placed = self.placed.clone();
         let new_tenants = wanted.clone();
-        let swap = Box::new(move || drop(tenants.send_replace(new_tenants)));
+        let swap = Box::new(move || placed.set(new_tenants, moved));
         let reload = Reload { deadline: Instant::now() + self.within, swap, done };
         // An error means that another reload is in progress or that the node drains. The next read tries again.
         if self.reloads.send(reload).await.is_ok() && done_receiver.await.is_ok() {

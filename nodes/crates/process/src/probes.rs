@@ -17,12 +17,11 @@
 //!
 //! The health does not depend on the broker. `/livez`, `/readyz` and `/healthz` are aliases.
 
-use crate::replica::Replica;
 use crate::shutdown::stopped;
 use crate::status::Status;
 use crate::stream_usage::{self, StreamUsage};
 use crate::telemetry::samples::{self, Sample, Samples};
-use crate::telemetry::{self, catalogue, exposition};
+use crate::telemetry::{self, exposition};
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -44,11 +43,12 @@ use tokio::sync::watch;
 pub struct Probes {
     inner: Arc<Inner>,
     findings: Option<Arc<dyn Fn() -> Findings + Send + Sync>>,
-    name: Arc<str>,
-    /// Whether the gauges of a machine are left out.
-    is_standby: bool,
+    name: Arc<dyn Fn() -> String + Send + Sync>,
+    metrics_filter: Option<LineFilter>,
     samples: Arc<Mutex<Samples>>,
 }
+
+type LineFilter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// What a gateway or a replica adds to `/ready`.
 #[derive(Clone, Debug, Default)]
@@ -132,14 +132,20 @@ impl Probes {
         Self {
             inner: Arc::new(Inner { started, broker, partitions, streams, draining, metrics, info }),
             findings: None,
-            name: Arc::default(),
-            is_standby: false,
+            name: Arc::new(String::new),
+            metrics_filter: None,
             samples: Arc::default(),
         }
     }
 
     /// Gives the process its name for operators, and samples its metrics until it shuts down.
     pub fn start_sampling(self, name: &str) -> Self {
+        let name = name.to_owned();
+        self.start_sampling_as(move || name.clone())
+    }
+
+    /// The same, for a process whose name changes.
+    pub fn start_sampling_as(self, name: impl Fn() -> String + Send + Sync + 'static) -> Self {
         let probes = self.clone();
         let sample = async move {
             let mut due = tokio::time::Instant::now();
@@ -160,11 +166,11 @@ impl Probes {
         tokio::spawn(async move {
             select(pin!(sample), pin!(stopped(&mut draining))).await;
         });
-        Self { name: name.into(), ..self }
+        Self { name: Arc::new(name), ..self }
     }
 
-    pub fn name(&self) -> &str {
-        &self.name
+    pub fn name(&self) -> String {
+        (self.name)()
     }
 
     pub fn samples(&self) -> Vec<Sample> {
@@ -177,16 +183,10 @@ impl Probes {
         Self { findings: Some(Arc::new(findings)), ..self }
     }
 
-    /// Adds what the replica of a partition finds to `/ready`.
+    /// Shows only these lines in `/metrics`.
     #[must_use]
-    pub fn with_replica(self, replica: Replica) -> Self {
-        self.with_findings(move || Findings { not_ready: replica.not_ready(), warnings: replica.warnings() })
-    }
-
-    /// Leaves out the gauges of a machine. If this process was the owner before, they would keep their last values.
-    #[must_use]
-    pub fn of_standby(self) -> Self {
-        Self { is_standby: true, ..self }
+    pub fn with_metrics_filter(self, is_shown: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self { metrics_filter: Some(Arc::new(is_shown)), ..self }
     }
 
     fn findings(&self) -> Findings {
@@ -248,10 +248,8 @@ impl Probes {
         }
 
         let text = inner.metrics.render();
-        if !self.is_standby {
-            return text;
-        }
-        text.split_inclusive('\n').filter(|line| !catalogue::is_gauge_of_machine(line)).collect()
+        let Some(is_shown) = &self.metrics_filter else { return text };
+        text.split_inclusive('\n').filter(|line| is_shown(line)).collect()
     }
 
     pub fn info(&self) -> Value {

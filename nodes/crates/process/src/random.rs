@@ -1,10 +1,17 @@
-//! Random bytes from the operating system, for keys and tokens that must not be guessed.
+//! Random values from the operating system: keys and tokens that must not be guessed, and ids.
 
 use ring::rand::SystemRandom;
+use std::hash::{BuildHasher, RandomState};
 
 #[must_use]
 pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     ring::rand::SecureRandom::fill(&SystemRandom::new(), &mut bytes).expect("the system has random numbers");
     bytes
+}
+
+/// An id that differs between processes, and is no secret. Unlike [`random`], the network simulation can repeat it.
+#[must_use]
+pub fn unique_id() -> u64 {
+    RandomState::new().hash_one(())
 }

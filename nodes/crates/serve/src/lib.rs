@@ -5,13 +5,14 @@
 //! | [`node`] | builds a node: its partition, and its services |
 //! | [`node_store`] | opens the store of a node |
 //! | [`starting`] | answers requests while a node waits for its broker |
-//! | [`standby`] | answers requests while a runner is not the owner of its partition |
+//! | [`partitions`], [`routing`] | the partitions of a runner with its journals in streams, and which one gets a request |
 //! | [`stopped`] | the result of stopping the nodes |
 
 mod error;
 pub mod node;
 pub mod node_store;
-pub mod standby;
+pub mod partitions;
+pub mod routing;
 pub mod starting;
 pub mod stopped;
 

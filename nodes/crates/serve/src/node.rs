@@ -2,6 +2,8 @@
 
 mod runner_parts;
 
+pub(crate) use runner_parts::service_names as services_of_runner;
+
 use super::node_store::seed;
 use super::stopped::Stopped;
 use crate::ServeError;
@@ -12,7 +14,7 @@ use cloudlysis_backends::admin::drain::{Drainable, Process};
 use cloudlysis_backends::admin::events::Events;
 use cloudlysis_backends::admin::forwarded::{Forwarded, with_caller};
 use cloudlysis_backends::admin::redrive::Redrive;
-use cloudlysis_backends::admin::reload::{Peer, Read, ReloadContext, Reloader};
+use cloudlysis_backends::admin::reload::{Peer, Read, ReloadContext, Reloader, Reloaders};
 use cloudlysis_backends::admin::{self, grpc, http};
 use cloudlysis_backends::aggregate::{Commands, erasure, unknown};
 use cloudlysis_backends::projection::{ProjectionAdapter, Queries, Shared, lag};
@@ -55,6 +57,8 @@ pub struct Common {
     pub read: Option<Read>,
     /// The other nodes of this process, which are reloaded together with the runner.
     pub peers: Vec<Peer>,
+    /// The partitions of this runner, which are reloaded one after the other.
+    pub reloaders: Reloaders,
     /// The tenants of the node's partition.
     pub placed: PartitionTenants,
     /// The tenants that were erased before the process started.
@@ -109,6 +113,17 @@ pub fn admin_router(
 ) -> Router {
     let partitions = nodes.iter().map(|node| node.drainable.clone()).collect();
     let process = Process { partitions, deadline: common.settings.time(Key::DrainDeadlineMs) };
+    admin_router_in(process, common, nodes, probes, stopping)
+}
+
+/// The same for nodes that are only a part of `process`.
+pub fn admin_router_in(
+    process: Process,
+    common: &Common,
+    nodes: &[&Node],
+    probes: &Probes,
+    stopping: watch::Receiver<bool>,
+) -> Router {
     let events = Events::new(common.broker.clone(), stopping);
     let mut routes =
         http::drain(process.clone()).merge(http::events(events)).merge(http::nodes(probes.clone()));
@@ -124,12 +139,7 @@ pub fn admin_router(
         sagas: runner.is_some_and(|runner| runner.sagas.is_some()),
         effects: runner.is_some_and(|runner| runner.effects.is_some()),
     };
-    let forwarded = Forwarded {
-        description,
-        tenants: common.placed.tenants(),
-        routes: routes.clone(),
-        is_standby: false,
-    };
+    let forwarded = Forwarded { description, tenants: common.placed.tenants(), routes: routes.clone() };
     let grpc = runner.map(|runner| grpc::router(runner.clone(), process)).unwrap_or_default();
     with_caller(routes.merge(forwarded.router()).merge(grpc))
 }
@@ -138,6 +148,11 @@ impl Node {
     /// Reloads the manifests of the process. Only a runner has it.
     pub fn reloader(&self) -> Option<Reloader> {
         self.admin.runner.as_ref()?.reloads.clone()
+    }
+
+    /// Begins to drain the partition, unless it drains already.
+    pub fn begin_drain(&self, deadline: Instant) {
+        self.drainable.stop.request(deadline);
     }
 
     /// Waits for the end of a partition that does not run any more.
@@ -298,6 +313,7 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
         journal: Journal::Local(Commits::Journaled),
         config,
         erased: erasures.erased(),
+        moved_away: common.placed.moved_away(),
     };
     let partition = partition::start::<aggregate::Aggregate, _>(parts, (sender, receiver), adapter)
         .map_err(thread_error)?;
@@ -344,6 +360,7 @@ pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node
         journal: Journal::Local(commits),
         config,
         erased: erasures.erased(),
+        moved_away: common.placed.moved_away(),
     };
     let running = partition::start::<projection::Projection, _>(parts, (sender, receiver), adapter)
         .map_err(thread_error)?;
@@ -393,7 +410,7 @@ fn projection_config(
     let store_id = store.store_id().to_owned();
     let partition = common.placed.partition();
     let tenants = common.placed.tenants();
-    let narrows = common.placed.narrows();
+    let placed = common.placed.clone();
 
     move || projection::Config {
         definitions: app.borrow().projections.clone(),
@@ -403,7 +420,9 @@ fn projection_config(
         partition,
         tenants: tenants.borrow().clone(),
         erased: erased.borrow().clone(),
-        narrows,
+        narrows: placed.narrows(),
+        moved: placed.moved_here(),
+        consumers_expire: settings.is_on(Key::AutoReplica),
         store_id: store_id.clone(),
         adopt: settings.is_on(Key::Adopt),
         consumer_limits: settings.consumer_limits(),
@@ -457,12 +476,20 @@ pub fn runner_with(
     let check = http::store_check("runner", snapshots.clone());
 
     let erasures = Erasures::of(&store, &common.erased);
-    let config = runner_parts::config(common, &store, application, erasures.erased());
-    let parts = Parts { name: "runner", store, journal, config, erased: erasures.erased() };
+    let config = runner_parts::config(common, &store, application.clone(), erasures.erased());
+    let parts = Parts {
+        name: "runner",
+        store,
+        journal,
+        config,
+        erased: erasures.erased(),
+        moved_away: common.placed.moved_away(),
+    };
     let running =
         partition::start::<runner::Runner, _>(parts, (sender, receiver), adapter).map_err(thread_error)?;
     erasures.follow(erasure_parts(common, "runner", Some(common.placed.partition()), &running.reloads));
     common.placed.follow(running.reloads.clone(), common.settings.time(Key::DrainDeadlineMs));
+    runner_parts::follow_partitions(common, application, running.reloads.clone());
 
     let reloads = common.read.clone().map(|read| ReloadContext {
         read,
@@ -475,8 +502,9 @@ pub fn runner_with(
         peers: common.peers.clone(),
         deadline: common.settings.time(Key::DrainDeadlineMs),
     });
+    let reloads = reloads.map(|context| common.reloaders.add(common.placed.partition(), context));
     let services = runner_parts::services(common, admin_runner.sagas.clone(), erasures.erased());
-    let admin_runner = admin::Runner { reloads: reloads.map(Reloader::new), ..admin_runner };
+    let admin_runner = admin::Runner { reloads, ..admin_runner };
     let admin = Admin { http: http::runner(admin_runner.clone()).merge(check), runner: Some(admin_runner) };
     Ok(assemble(&common.settings, running, services, admin, info))
 }

@@ -4,6 +4,7 @@ use crate::ServeError;
 use cloudlysis_core::Table;
 use cloudlysis_core::consumer::CheckpointedConsumer;
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::placement::Share;
 use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_process::settings::{Key, Settings};
@@ -81,6 +82,12 @@ pub fn has_checkpoints(store: &HeedStore) -> bool {
 
     // If the store cannot be read, missing streams must not be created.
     found || !matches!(scanned, Ok(Ok(())))
+}
+
+/// The tenants that splits have left to the store of a runner.
+pub fn share(store: &HeedStore) -> Result<Share, ServeError> {
+    let share = store.snapshots().read(|txn| Share::read(txn)).map_err(Into::into).flatten();
+    share.map_err(|halt| ServeError::Halted(halt.to_string()))
 }
 
 /// Whether the store has recorded its tenants. If it cannot be read, the answer is yes, so that no tenant is removed.

@@ -68,10 +68,14 @@ impl Socket {
     }
 }
 
+pub(crate) fn is_grpc(request: &Request) -> bool {
+    let content_type = request.headers().get(header::CONTENT_TYPE);
+    content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+}
+
 /// The response to a request that was not processed, and can be repeated. `code` is for HTTP, and `status` for gRPC.
 pub(crate) fn unavailable(request: &Request, code: &'static str, status: tonic::Status) -> Response {
-    let content_type = request.headers().get(header::CONTENT_TYPE);
-    if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
+    if is_grpc(request) {
         return status.into_http();
     }
 

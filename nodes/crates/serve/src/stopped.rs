@@ -33,12 +33,19 @@ impl Stopped {
         self
     }
 
+    /// Why nodes have no report of their drain.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        (!self.failures.is_empty()).then(|| self.failures.join("; "))
+    }
+
     /// The result of the process. It is an error if a partition had stopped, so that a supervisor notices it.
     pub fn done(self) -> Result<(), ServeError> {
-        let Self { in_flight, failures } = self;
-        if !failures.is_empty() {
-            return Err(ServeError::Halted(failures.join("; ")));
+        if let Some(failure) = self.failure() {
+            return Err(ServeError::Halted(failure));
         }
+
+        let in_flight = self.in_flight;
         if in_flight > 0 {
             return Err(ServeError::Unclean { in_flight });
         }

@@ -8,18 +8,20 @@ mod folder;
 pub(super) mod restore;
 mod streams;
 
-use super::installation::{self, NodeInfo};
+use super::installation::{self, NodeInfo, StoreInfo};
 use super::request::{self, RequestError};
 use super::{VerbError, exit, print, progress, tenant};
 use crate::cli::{BackupArguments, NodeArguments};
+use cloudlysis_core::partitions::SplitError;
 use cloudlysis_core::wire::stream::{APPLICATION_METADATA, ConsumerRole, OWNER_METADATA, PlatformStream};
 use cloudlysis_io_nats::archive::{self, ArchiveError};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::journal;
 use cloudlysis_io_nats::store::CopyError;
 use folder::{Contents, FORMAT, Folder, STORES, STREAMS, SavedFile, SavedStore, SavedStream};
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::PathBuf;
 use thiserror::Error;
@@ -134,11 +136,11 @@ struct Source {
     has_journal_in_stream: bool,
 }
 
-/// Asks a node for its store, and checks that it can be saved with the streams of `application`. A standby is left out.
-async fn inspect_node(node: NodeArguments, application: &str) -> Result<Option<Source>, BackupError> {
+/// Asks a node for its stores, and checks that they can be saved with the streams of `application`. A standby is left out.
+async fn inspect_node(node: NodeArguments, application: &str) -> Result<Vec<Source>, BackupError> {
     let info = NodeInfo::of(&node).await.map_err(node_error(&node))?;
     if info.standby_of.is_some() {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let has_journal_in_stream = info.has_journal_in_stream();
 
@@ -148,11 +150,11 @@ async fn inspect_node(node: NodeArguments, application: &str) -> Result<Option<S
         return Err(unsuitable("the node is starting; try again when it is ready"));
     }
 
-    let (kind, part) = match &Vec::from_iter(info.nodes)[..] {
-        [only] => only.clone(),
-        [] => return Err(unsuitable("a gateway has no store; name the runners and projection nodes")),
+    match info.nodes.len() {
+        1 => {}
+        0 => return Err(unsuitable("a gateway has no store; name the runners and projection nodes")),
         _ => return Err(unsuitable("to back up `cloudlysis dev`, stop it and copy its data directory")),
-    };
+    }
 
     // The name is empty if the streams do not record their application.
     if !application.is_empty() && info.application != application {
@@ -161,15 +163,29 @@ async fn inspect_node(node: NodeArguments, application: &str) -> Result<Option<S
             info.application
         )));
     }
-    let folder = part.folder.ok_or_else(|| unsuitable("its release cannot make backups"))?;
-    Ok(Some(Source {
-        node,
-        kind,
-        folder,
-        store_id: part.store,
-        version: info.version,
-        has_journal_in_stream,
-    }))
+
+    let source = |(kind, store): (&str, &StoreInfo)| {
+        let folder = store.folder.clone().ok_or_else(|| unsuitable("its release cannot make backups"))?;
+        Ok(Source {
+            node: NodeArguments { target: Some(folder.clone()), ..node.clone() },
+            kind: kind.to_owned(),
+            folder,
+            store_id: store.store.clone(),
+            version: info.version.clone(),
+            has_journal_in_stream,
+        })
+    };
+    info.stores().into_iter().map(source).collect()
+}
+
+/// The number of journals in streams. During a split, the stores could miss a tenant or have it twice.
+async fn count_partitions(broker: &JetStreamClient) -> Result<usize, VerbError> {
+    let layouts = journal::layouts(broker).await?;
+    let partitions = Vec::from_iter(layouts.values().flat_map(|layout| &layout.0));
+    match partitions.iter().find(|(_, partition)| partition.splits_from().is_some()) {
+        Some((number, _)) => Err(SplitError::Unfinished(**number).into()),
+        None => Ok(partitions.len()),
+    }
 }
 
 /// Checks that the backup has every runner that owns a consumer, unless it is partial. Projection nodes are optional.
@@ -232,17 +248,23 @@ async fn inspect_nodes(arguments: &BackupArguments, application: &str) -> Result
     let mut sources: Vec<Source> = Vec::new();
     let mut silent = Vec::new();
     for node in &arguments.nodes.nodes {
-        match inspect_node(arguments.nodes.at(node), application).await {
-            Ok(Some(source)) if sources.iter().any(|other| other.folder == source.folder) => {
-                let detail = format!("another address names a store `{}` too", source.folder);
-                return Err(BackupError::Unsuitable { node: node.to_string(), detail });
+        let mut found: BTreeMap<String, Source> = BTreeMap::new();
+        for address in installation::each_address(node).await {
+            match inspect_node(arguments.nodes.at(&address), application).await {
+                // Aggregate nodes behind one host name have equal stores, and one is enough.
+                Ok(stores) => found.extend(stores.into_iter().map(|source| (source.folder.clone(), source))),
+                Err(error @ BackupError::Node { source: RequestError::NoAnswer { .. }, .. }) => {
+                    silent.push(error)
+                }
+                Err(error) => return Err(error),
             }
-            Ok(source) => sources.extend(source),
-            Err(error @ BackupError::Node { source: RequestError::NoAnswer { .. }, .. }) => {
-                silent.push(error)
-            }
-            Err(error) => return Err(error),
         }
+
+        if let Some(twice) = sources.iter().find(|source| found.contains_key(&source.folder)) {
+            let detail = format!("another address names a store `{}` too", twice.folder);
+            return Err(BackupError::Unsuitable { node: node.to_string(), detail });
+        }
+        sources.extend(found.into_values());
     }
 
     for error in silent {
@@ -283,7 +305,10 @@ async fn save(
     folder: &Folder,
     mut contents: Contents,
     is_json: bool,
-) -> Result<(), BackupError> {
+) -> Result<(), VerbError> {
+    let has_journals = sources.iter().any(|source| source.has_journal_in_stream);
+    let partitions = if has_journals { count_partitions(broker).await? } else { 0 };
+
     // Runners come last: the less they do between their copy and the streams, the fewer effects need a decision after a
     // restore.
     sources.sort_by_key(|source| source.kind == "runner");
@@ -291,6 +316,9 @@ async fn save(
         let saved = save_store(folder, source).await?;
         report(is_json, "saved", STORES, &saved.file);
         contents.stores.push(saved);
+    }
+    if has_journals && count_partitions(broker).await? != partitions {
+        return Err(VerbError::Conflict("a partition was split during the backup: try again".to_owned()));
     }
 
     // The largest stream comes last of the three, so that all of them show nearly the same moment.
@@ -308,5 +336,5 @@ async fn save(
         report(is_json, "saved", STREAMS, &file);
         contents.streams.push(SavedStream { file, description });
     }
-    folder.finish(&contents)
+    Ok(folder.finish(&contents)?)
 }

@@ -2,6 +2,7 @@
 
 use super::facts::{Facts, Node, Stream, StreamState};
 use super::{Finding, Severity};
+use crate::verbs::installation::StoreInfo;
 use crate::verbs::output::{days, size};
 use cloudlysis_core::wire::jetstream::Compression;
 use cloudlysis_io_nats::streams::{COMPRESSION_RISK, may_compress};
@@ -39,20 +40,24 @@ fn streams(facts: &Facts) -> impl Iterator<Item = &Stream> {
 /// Nodes of earlier releases have no estimate, and are left out.
 fn of_stores(node: &Node) -> Vec<Capacity> {
     let metrics = exposition::all(&node.metrics);
-    let of_store = |kind: &String| {
+    let of_store = |(kind, store): (&str, &StoreInfo)| {
+        let partition =
+            (node.info.has_journal_in_stream() && store.partition > 0).then(|| store.partition.to_string());
         let gauge = |name: &str| {
-            let mut all = metrics.iter().filter(|series| series.labels.get("node") == Some(kind));
+            let of_kind =
+                metrics.iter().filter(|series| series.labels.get("node").is_some_and(|node| node == kind));
+            let mut all = of_kind.filter(|series| series.labels.get("partition") == partition.as_ref());
             all.find(|series| series.name == name).map(|series| series.value)
         };
         Some(Capacity {
-            subject: format!("{kind} store of {}", node.name),
+            subject: format!("{kind} store of {}", node.subject_of(store)),
             used_bytes: gauge("storage_map_used_bytes")? as u64,
             limit_bytes: gauge("storage_limit_bytes").map(|bytes| bytes as u64),
             days_until_full: gauge("storage_days_until_full")?,
             advice: "Enlarge its disk, or raise `store_gib`. See docs/operations/sizing.md.".to_owned(),
         })
     };
-    node.info.nodes.keys().filter_map(of_store).collect()
+    node.info.stores().into_iter().filter_map(of_store).collect()
 }
 
 fn of_stream(Stream { kind, state }: &Stream) -> Option<Capacity> {

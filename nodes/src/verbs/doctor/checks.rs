@@ -366,15 +366,18 @@ fn nodes(facts: &Facts, out: &mut Findings) {
 
 /// Checks that the nodes agree on the placement, and that each partition with tenants has all its nodes.
 fn placement(facts: &Facts, out: &mut Findings) {
-    let setting = |node: &Node| node.info.setting("placement").as_str().map(str::to_owned);
+    // Runners that share their partitions need no placement, also if the projection nodes have one.
+    let setting = |node: &Node| {
+        let placement = node.info.setting("placement").as_str()?;
+        (placement != "all" || !node.info.has_journal_in_stream()).then(|| placement.to_owned())
+    };
     if let Some(values) = disagreement(facts, setting) {
         let advice = "Give all runners and projection nodes the same --placement.";
         return out.add(Error, "placement", format!("the nodes have different settings: {values}"), advice);
     }
 
     // If we do not know all nodes, one that seems to be missing may only be unknown to us.
-    // A host name of several runners may have led to a standby, and not to its owner.
-    let says_all = |node: &Node| !node.info.starting && node.info.standby_of.is_none();
+    let says_all = |node: &Node| !node.info.starting;
     let knows_all_nodes = facts.has_gateway && facts.silent.is_empty() && facts.nodes.iter().all(says_all);
     if !knows_all_nodes {
         return;
@@ -392,7 +395,9 @@ fn placement(facts: &Facts, out: &mut Findings) {
             let mut stores = facts.nodes.iter().filter_map(|node| node.info.nodes.get(kind));
             let is_served = stores
                 .any(|store| store.partition == partition && store.mode.as_deref() != Some(excluded_mode));
-            if !is_served {
+
+            // Runners with journals in streams change their roles, and the journals show their owners.
+            if !is_served && (kind != "runner" || !facts.has_journals()) {
                 let advice = format!(
                     "Start one with --partition {partition}, and add its address to --{kind} of the gateways."
                 );
@@ -420,7 +425,7 @@ fn partitions_with_tenants(facts: &Facts, setting: Option<&str>) -> BTreeSet<u32
 /// Finds consumers that are paused, that no node reads, or that are far behind.
 fn consumers(facts: &Facts, out: &mut Findings) {
     let stores: BTreeSet<&String> =
-        facts.nodes.iter().flat_map(|node| node.info.nodes.values()).map(|node| &node.store).collect();
+        facts.nodes.iter().flat_map(|node| node.info.stores()).map(|(_, store)| &store.store).collect();
     for consumer in facts.broker.iter().flat_map(|broker| &broker.consumers) {
         let subject = format!("consumer {}", consumer.name);
         let pending = consumer.num_pending;

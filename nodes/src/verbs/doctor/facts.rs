@@ -1,7 +1,8 @@
 //! Asks the nodes and the broker. A missing answer is a fact too.
 
-use crate::cli::{DEFAULT_NODE, DoctorArguments, NodeArguments};
-use crate::verbs::installation::{self, NodeInfo};
+use crate::cli::{Credentials, DEFAULT_NODE, DoctorArguments, NodeArguments};
+use crate::verbs::installation::{self, NodeInfo, StoreInfo};
+use crate::verbs::partition::Listed;
 use crate::verbs::request::{self, RequestError};
 use crate::verbs::{VerbError, exit};
 use cloudlysis_core::Wall;
@@ -34,6 +35,8 @@ pub(super) struct Facts {
     /// Whether a gateway has named all other nodes.
     pub(super) has_gateway: bool,
     pub(super) broker: Result<Broker, BrokerProblem>,
+    /// The monitoring addresses of NATS servers, and whether each syncs every message.
+    pub(super) monitors: Vec<(Address, Result<bool, String>)>,
 }
 
 #[derive(Debug)]
@@ -52,6 +55,18 @@ pub(super) struct Node {
     pub(super) readiness: Readiness,
     pub(super) metrics: String,
     pub(super) clock: Option<ClockOffset>,
+}
+
+impl Node {
+    /// The name of the node, with the partition of one of its stores if it has several.
+    pub(super) fn subject_of(&self, store: &StoreInfo) -> String {
+        let has_several = self.info.has_journal_in_stream() && self.info.stores().len() > 1;
+        if has_several {
+            format!("partition {} of {}", store.partition, self.name)
+        } else {
+            self.name.clone()
+        }
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -74,6 +89,8 @@ pub(super) struct Broker {
     pub(super) streams: Vec<Stream>,
     pub(super) consumers: Vec<ConsumerInfo>,
     pub(super) placement: Option<Placement>,
+    /// They are read only if a runner has its journal in a stream.
+    pub(super) journals: Vec<Listed>,
     /// The result of the probe of each stream.
     pub(super) receivers: Vec<Receivers>,
     pub(super) clock: Option<ClockOffset>,
@@ -157,6 +174,10 @@ async fn examine_node(at: &NodeArguments) -> Result<Node, RequestError> {
 }
 
 impl Facts {
+    pub(super) fn has_journals(&self) -> bool {
+        self.nodes.iter().any(|node| node.info.has_journal_in_stream())
+    }
+
     /// A node that runs and should read this consumer, but has halted or is not ready for another reason.
     pub(super) fn unready_node_for(&self, consumer: &str) -> Option<&Node> {
         let (partition, _) = ConsumerName::node_of(consumer)?;
@@ -185,7 +206,13 @@ impl Facts {
     }
 
     /// Examines these nodes, and adds each one to `nodes` or to `silent`.
-    async fn ask(&mut self, nodes: Vec<NodeArguments>) -> Result<(), RequestError> {
+    async fn ask(&mut self, named: Vec<NodeArguments>) -> Result<(), RequestError> {
+        let mut nodes = Vec::new();
+        for at in named {
+            let addresses = installation::each_address(&at.node).await;
+            nodes.extend(addresses.into_iter().map(|node| NodeArguments { node, ..at.clone() }));
+        }
+
         let ask = async |at: NodeArguments| {
             (tokio::time::timeout(NODE_WITHIN, examine_node(&at)).await, at.node.to_string())
         };
@@ -213,7 +240,7 @@ impl Facts {
 }
 
 /// Asks for each platform stream. If all are found, also reads the consumers and the placement, and probes for links.
-async fn examine_broker(client: &JetStreamClient) -> Broker {
+async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker {
     let mut broker = Broker::default();
     for kind in PlatformStream::ALL {
         let asked_at = now();
@@ -243,7 +270,28 @@ async fn examine_broker(client: &JetStreamClient) -> Broker {
         let probes = PlatformStream::ALL.map(|kind| links::probe(client, kind, LINK_WITHIN));
         broker.receivers = join_all(probes).await;
     }
+    if has_journals {
+        broker.journals = Listed::all(client).await.unwrap_or_default();
+    }
     broker
+}
+
+/// Asks a NATS server for its configuration. The JetStream API does not tell it.
+async fn examine_monitor(address: &Address) -> (Address, Result<bool, String>) {
+    let server = NodeArguments {
+        node: address.clone(),
+        tenant: None,
+        credentials: Credentials::default(),
+        target: None,
+        json: false,
+    };
+    let server = server.without_token();
+    let syncs = match tokio::time::timeout(NODE_WITHIN, request::get::<Value>(&server, &["varz"], &())).await
+    {
+        Ok(answer) => answer.and_then(|answer| answer.read()).map_err(|error| error.to_string()),
+        Err(_) => Err(format!("no response within {} s", NODE_WITHIN.as_secs())),
+    };
+    (address.clone(), syncs.map(|varz| varz["jetstream"]["config"]["sync_always"] == true))
 }
 
 /// The addresses of the nodes to which the gateways among `nodes` forward requests.
@@ -258,7 +306,7 @@ fn addresses_behind_gateways(nodes: &[Node]) -> BTreeSet<&str> {
 fn broker_address(nodes: &[Node]) -> Option<Address> {
     nodes
         .iter()
-        .filter(|node| !node.info.nodes.is_empty())
+        .filter(|node| !node.info.nodes.is_empty() || node.info.standby_of.is_some())
         .filter_map(|node| node.info.setting("broker").as_str())
         .find(|url| !url.contains(Address::HIDDEN))
         .map(Address::from)
@@ -272,6 +320,7 @@ pub(super) async fn collect(arguments: &DoctorArguments) -> Result<Facts, VerbEr
         silent: Vec::new(),
         has_gateway: false,
         broker: Err(BrokerProblem::UnknownAddress),
+        monitors: join_all(arguments.monitors.iter().map(examine_monitor)).await,
     };
     let default = [Address::from(DEFAULT_NODE)];
     let named = if arguments.nodes.nodes.is_empty() { &default[..] } else { &arguments.nodes.nodes };
@@ -289,7 +338,7 @@ pub(super) async fn collect(arguments: &DoctorArguments) -> Result<Facts, VerbEr
 
     if let Some(address) = arguments.broker.clone().or_else(|| broker_address(&facts.nodes)) {
         facts.broker = match installation::connect(&address, &arguments.access).await {
-            Ok(client) => Ok(examine_broker(&client).await),
+            Ok(client) => Ok(examine_broker(&client, facts.has_journals()).await),
             Err(error) => Err(BrokerProblem::Failed(error.to_string())),
         };
     }

@@ -1,23 +1,90 @@
 //! Whether the runners with a journal in a stream can fail over.
 
-use super::facts::{Facts, Node};
+use super::facts::Facts;
 use super::{Finding, Severity};
-use cloudlysis_process::telemetry::exposition;
+use crate::verbs::partition::Listed;
+use cloudlysis_core::journal::peers::Role;
+use cloudlysis_io_nats::journal::partition_of;
+
+const SYNC: &str = "Set `sync_interval: always` in the `jetstream` block of every NATS server.";
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
-    facts.nodes.iter().filter_map(without_standby).collect()
+    let Ok(broker) = &facts.broker else { return Vec::new() };
+    let mut findings = Vec::from_iter(broker.journals.iter().flat_map(of_journal));
+
+    if !broker.journals.is_empty() && facts.monitors.is_empty() {
+        let problem = "the servers may not sync, and then a power loss can take the end of a journal";
+        findings.push(finding(
+            Severity::Warning,
+            "broker",
+            problem,
+            &format!("{SYNC} --monitor checks that."),
+        ));
+    }
+    for (address, syncs) in &facts.monitors {
+        let (severity, problem, advice) = match syncs {
+            Ok(true) => continue,
+            Ok(false) if broker.journals.is_empty() => {
+                (Severity::Warning, "it does not sync every message".to_owned(), SYNC)
+            }
+            Ok(false) => (
+                Severity::Error,
+                "it does not sync, so a power loss can take the end of a journal".to_owned(),
+                SYNC,
+            ),
+            Err(error) => (
+                Severity::Warning,
+                format!("it was not examined: {error}"),
+                "Name its `http_port` in --monitor.",
+            ),
+        };
+        findings.push(finding(severity, &format!("NATS server at {address}"), &problem, advice));
+    }
+    findings
 }
 
-fn without_standby(node: &Node) -> Option<Finding> {
-    let metrics = exposition::all(&node.metrics);
-    let standbys = metrics.iter().find(|series| series.name == "journal_standbys")?;
-
-    (standbys.value == 0.0).then(|| Finding {
-        severity: Severity::Warning,
+fn finding(severity: Severity, subject: &str, problem: &str, advice: &str) -> Finding {
+    Finding {
+        severity,
         check: "failover",
-        subject: node.name.clone(),
-        problem: "no standby can take over from it".to_owned(),
-        advice: "Start another runner with the same flags. `cloudlysis partition ls` shows the replicas."
-            .to_owned(),
-    })
+        subject: subject.to_owned(),
+        problem: problem.to_owned(),
+        advice: advice.to_owned(),
+    }
+}
+
+fn of_journal(journal: &Listed) -> Vec<Finding> {
+    let subject = format!("journal {}", journal.info.config.name);
+    let with_role = |role| journal.replicas.iter().filter(move |replica| replica.role == role);
+    let mut findings = Vec::new();
+    let mut add =
+        |severity, problem: &str, advice| findings.push(finding(severity, &subject, problem, advice));
+
+    for replica in with_role(Role::Halted) {
+        let problem = format!("it contradicts the store of the runner {}", replica.name.escape_debug());
+        add(Severity::Error, &problem, "See /ready of that runner, and docs/operations/failover.md.");
+    }
+
+    let parent = partition_of(&journal.info).splits_from();
+    if let Some(parent) = parent {
+        let problem =
+            format!("its split from partition {parent} is unfinished, so the journal of that one only grows");
+        add(
+            Severity::Warning,
+            &problem,
+            "Wait for it. It needs a ready parent, and runners of this release.",
+        );
+    }
+
+    let has_begun = parent.is_none() || journal.info.state.last_seq > 0;
+    if has_begun && journal.owner().is_none() {
+        add(
+            Severity::Error,
+            "no runner owns it, so its sagas stand still",
+            "Start a runner, or see /ready of those that run.",
+        );
+    } else if has_begun && with_role(Role::Standby).next().is_none() {
+        add(Severity::Warning, "no standby can take over", "Start another runner with the same flags.");
+    }
+    findings
 }

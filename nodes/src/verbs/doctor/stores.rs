@@ -31,10 +31,11 @@ pub(super) async fn check(nodes: &[Node]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for node in nodes {
         let Some(at) = &node.at else { continue };
-        for kind in ["runner", "projection"] {
-            if node.info.nodes.contains_key(kind) {
-                findings.extend(check_store(&node.name, at, kind).await);
-            }
+        for (kind, store) in node.info.stores().into_iter().rev().filter(|(kind, _)| *kind != "aggregate") {
+            let target = store.folder.clone().filter(|_| node.info.has_journal_in_stream());
+            findings.extend(
+                check_store(&node.subject_of(store), &NodeArguments { target, ..at.clone() }, kind).await,
+            );
         }
     }
     findings

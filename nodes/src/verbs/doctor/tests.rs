@@ -25,7 +25,14 @@ fn findings(change: impl FnOnce(&mut Vec<Node>)) -> Vec<String> {
     let mut nodes = vec![node("gateway", &json!({}), None), projection, runner("runner", "acme=0")];
     change(&mut nodes);
     let now = Wall::of_rfc3339("2027-01-01T00:00:00Z").expect("a time");
-    let facts = Facts { now, nodes, silent: Vec::new(), has_gateway: true, broker: Ok(Broker::default()) };
+    let facts = Facts {
+        now,
+        nodes,
+        silent: Vec::new(),
+        has_gateway: true,
+        monitors: Vec::new(),
+        broker: Ok(Broker::default()),
+    };
     checks::all(&facts)
         .iter()
         .map(|found| format!("{:?} {}: {}", found.severity, found.subject, found.problem))
@@ -80,7 +87,14 @@ fn a_consumer_that_nobody_reads_may_belong_to_a_node_that_has_halted() {
     halted.readiness.reasons = vec!["runner: halted: why".to_owned()];
     let nodes = vec![halted];
     let now = Wall::from_ms(0);
-    let facts = Facts { now, nodes, silent: Vec::new(), has_gateway: true, broker: Ok(Broker::default()) };
+    let facts = Facts {
+        now,
+        nodes,
+        silent: Vec::new(),
+        has_gateway: true,
+        monitors: Vec::new(),
+        broker: Ok(Broker::default()),
+    };
 
     let node_for = |consumer: &str| facts.unready_node_for(consumer).map(|node| node.name.as_str());
     assert_eq!(["saga_events-p0", "effect_commands-p0"].map(node_for), [Some("runner"); 2]);
@@ -134,8 +148,14 @@ fn only_a_stream_with_one_replica_should_be_compressed() {
         let state = StreamState::Found(info, Cluster::default());
         let streams = vec![Stream { kind: PlatformStream::AggregateEvents, state }];
         let broker = Ok(Broker { streams, ..Broker::default() });
-        let facts =
-            Facts { now: Wall::from_ms(0), nodes: Vec::new(), silent: Vec::new(), has_gateway: true, broker };
+        let facts = Facts {
+            now: Wall::from_ms(0),
+            nodes: Vec::new(),
+            silent: Vec::new(),
+            has_gateway: true,
+            monitors: Vec::new(),
+            broker,
+        };
         capacity::findings(&facts).into_iter().map(|finding| finding.advice).collect::<String>()
     };
 

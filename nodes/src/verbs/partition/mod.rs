@@ -1,13 +1,17 @@
-//! `cloudlysis partition`: lists the journals in streams with their replicas, and gives a journal up.
+//! `cloudlysis partition`: lists the journals in streams with their replicas, splits a partition, and gives a journal up.
 
+pub(super) mod split;
 mod stopped;
 
 use super::output::{Table, size};
 use super::{VerbError, installation, print, progress};
 use crate::cli::{Partition, PlacementBroker};
 use cloudlysis_core::journal::peers::{PRESENCE_MS, Presence, Role};
+use cloudlysis_core::journal::stream::JournalName;
+use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::jetstream::StreamInfo;
-use cloudlysis_io_nats::journal::{self, Journal, JournalError, id_of};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::journal::{self, Journal, JournalError, id_of, partition_of};
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_process::replica::{Claimed, Replica, Start};
 use cloudlysis_process::status::Status;
@@ -25,6 +29,7 @@ const LISTEN_FOR: Duration = Duration::from_millis(PRESENCE_MS * 5 / 2);
 pub(super) async fn run(verb: Partition) -> Result<(), VerbError> {
     match verb {
         Partition::Ls { at } => list(&at).await,
+        Partition::Split { partition, new } => split::run(&split::Wanted::HalfOf(partition), &new).await,
         Partition::Detach(replica) => stopped::detach(&replica).await,
         Partition::Reseed { replica, yes } => stopped::reseed(&replica, yes).await,
     }
@@ -58,13 +63,28 @@ async fn replicas(journal: &Journal) -> Result<Vec<Presence>, JournalError> {
     Ok(replicas)
 }
 
-struct Listed {
-    info: StreamInfo,
-    replicas: Vec<Presence>,
+#[derive(Debug)]
+pub(super) struct Listed {
+    pub(super) info: StreamInfo,
+    pub(super) replicas: Vec<Presence>,
+    /// After all requested splits. `None` if there were none, or if the tenants are placed.
+    tenants: Option<Tenants>,
 }
 
 impl Listed {
-    async fn of(journal: Journal) -> Result<Self, JournalError> {
+    /// Listens to the replicas of all journals.
+    pub(super) async fn all(broker: &JetStreamClient) -> Result<Vec<Self>, JournalError> {
+        let mut all = Vec::new();
+        for (part, layout) in journal::layouts(broker).await? {
+            for &partition in layout.0.keys() {
+                let tenants = layout.tenants_of(partition).filter(|tenants| *tenants != Tenants::All);
+                all.push(Self::of(Journal::new(broker.clone(), JournalName { partition, part }), tenants));
+            }
+        }
+        try_join_all(all).await
+    }
+
+    async fn of(journal: Journal, tenants: Option<Tenants>) -> Result<Self, JournalError> {
         let mut replicas = replicas(&journal).await?;
         let info = journal.describe().await?.ok_or(JournalError::Missing(journal.name()))?;
 
@@ -72,10 +92,15 @@ impl Listed {
         for replica in replicas.iter_mut().filter(|replica| replica.journal != id_of(&info)) {
             (replica.seq, replica.term) = (0, 0);
         }
-        Ok(Self { info, replicas })
+        Ok(Self { info, replicas, tenants })
     }
 
-    fn owner(&self) -> Option<&Presence> {
+    /// Whether it is the journal of a split that has not happened yet.
+    fn is_requested(&self) -> bool {
+        partition_of(&self.info).splits_from().is_some() && self.info.state.last_seq == 0
+    }
+
+    pub(super) fn owner(&self) -> Option<&Presence> {
         self.replicas.first().filter(|replica| replica.role == Role::Owner)
     }
 
@@ -95,6 +120,8 @@ impl Listed {
             "journal": self.info.config.name,
             "owner": self.owner().map(|owner| &owner.name),
             "replicas": Vec::from_iter(self.replicas.iter().map(replica)),
+            "tenants": self.tenants.as_ref().map(Tenants::to_string),
+            "splits_from": partition_of(&self.info).splits_from(),
             "takeovers": self.takeovers(),
             "last_seq": self.info.state.last_seq,
             "bytes": self.info.state.bytes,
@@ -104,12 +131,21 @@ impl Listed {
     fn print_rows(&self, table: &mut Table) {
         let StreamInfo { config, state, .. } = &self.info;
         let takeovers = self.takeovers().map_or_else(|| "-".to_owned(), |count| count.to_string());
+        let mut tenants = self.tenants.as_ref().map(Tenants::to_string);
         let mut add = |role: &str, lag: &str, name: &str| {
-            table.row(&row([&config.name, &size(state.bytes), &takeovers, role, lag, name]));
+            table.row(&row([
+                &config.name,
+                &size(state.bytes),
+                &takeovers,
+                role,
+                lag,
+                name,
+                &tenants.take().unwrap_or_default(),
+            ]));
         };
 
         if self.owner().is_none() {
-            add("owner", "-", "(none)");
+            add("owner", "-", if self.is_requested() { "(not split yet)" } else { "(none)" });
         }
         for replica in &self.replicas {
             add(
@@ -121,25 +157,25 @@ impl Listed {
     }
 }
 
-fn row([journal, size, takeovers, role, lag, runner]: [&str; 6]) -> String {
-    format!("{journal:<18}  {size:>10}  {takeovers:>9}  {role:<7}  {lag:>7}  {runner}")
+fn row([journal, size, takeovers, role, lag, runner, tenants]: [&str; 7]) -> String {
+    format!("{journal:<18}  {size:>10}  {takeovers:>9}  {role:<7}  {lag:>7}  {runner:<21}  {tenants}")
+        .trim_end()
+        .to_owned()
 }
 
 async fn list(at: &PlacementBroker) -> Result<(), VerbError> {
     let broker = installation::connect(&at.broker, &at.access).await?;
-    let names = journal::names(&broker).await?;
-    if names.is_empty() {
+    let journals = Listed::all(&broker).await?;
+    if journals.is_empty() {
         progress("this NATS account has no journal in a stream: see docs/operations/failover.md");
     }
 
-    let journals =
-        try_join_all(names.into_iter().map(|name| Listed::of(Journal::new(broker.clone(), name)))).await?;
-    let mut table = Table::new(row(["JOURNAL", "SIZE", "TAKEOVERS", "ROLE", "LAG", "RUNNER"]));
+    let mut table = Table::new(row(["JOURNAL", "SIZE", "TAKEOVERS", "ROLE", "LAG", "RUNNER", "TENANTS"]));
     for journal in &journals {
         if at.json { print(&journal.to_json().to_string()) } else { journal.print_rows(&mut table) }
     }
 
-    match journals.iter().find(|journal| journal.owner().is_none()) {
+    match journals.iter().find(|journal| journal.owner().is_none() && !journal.is_requested()) {
         Some(journal) => {
             Err(VerbError::Unhealthy(format!("no owner of {} was heard", journal.info.config.name)))
         }

@@ -10,12 +10,12 @@
 
 use super::{follow, replicas};
 use crate::cli::StoppedReplica;
-use crate::verbs::serve::read_position;
+use crate::verbs::serve::{read_position, write};
 use crate::verbs::{VerbError, backup, installation, print, progress, store};
 use cloudlysis_core::journal::Limits;
 use cloudlysis_core::journal::position::Position;
-use cloudlysis_core::{Store, Txn, WriteBatch};
-use cloudlysis_io_nats::journal::{Journal, id_of};
+use cloudlysis_core::placement::Tenants;
+use cloudlysis_io_nats::journal::{self, Journal, id_of};
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_process::replica::{Claimed, Replica, Start};
 use cloudlysis_process::settings::limits::journal_of_store;
@@ -44,7 +44,7 @@ impl Stopped {
         let (Some((name, local, folder)), None) = (found.next(), found.next()) else {
             let data = data.display();
             return Err(VerbError::Argument(format!(
-                "--data {data}: it must have exactly one folder `runner…{STREAM_SUFFIX}`"
+                "--data {data}: name one folder `runner…{STREAM_SUFFIX}`, or a data directory with only one"
             )));
         };
         if local.exists() {
@@ -66,14 +66,6 @@ impl Stopped {
     }
 }
 
-fn write(store: &mut HeedStore, stage: impl FnOnce(&mut WriteBatch)) -> Result<(), VerbError> {
-    let mut batch = WriteBatch::default();
-    stage(&mut batch);
-
-    let written = store.begin().and_then(|mut txn| txn.apply(&batch).and_then(|()| txn.commit()));
-    written.map_err(|error| VerbError::Halted(error.to_string()))
-}
-
 fn report(is_json: bool, journal: &Journal, store: &Path, next: &str) {
     let (journal, store) = (journal.name().to_string(), store.display().to_string());
     if is_json {
@@ -88,6 +80,15 @@ pub(super) async fn detach(arguments: &StoppedReplica) -> Result<(), VerbError> 
     let Stopped { mut store, position, journal, local } = Stopped::open(arguments).await?;
 
     if let Some(info) = journal.describe().await? {
+        let layouts = journal::layouts(journal.broker()).await?;
+        let tenants =
+            layouts.get(&journal.name().part).and_then(|layout| layout.tenants_of(journal.name().partition));
+        if tenants.is_some_and(|tenants| tenants != Tenants::All) {
+            return Err(VerbError::Conflict(
+                "after a split, the partitions cannot go back to local journals".to_owned(),
+            ));
+        }
+
         let claimed = claim(&journal, store, id_of(&info)).await?;
         let mut position = claimed.ownership.position().clone();
         position.is_detached = true;
@@ -139,7 +140,7 @@ async fn claim(journal: &Journal, store: HeedStore, id: &str) -> Result<Claimed,
 pub(super) async fn reseed(arguments: &StoppedReplica, is_confirmed: bool) -> Result<(), VerbError> {
     let Stopped { store, position, journal, local } = Stopped::open(arguments).await?;
     let folder = store.directory().to_owned();
-    let Some(position) = position.filter(|position| position.is_complete) else {
+    let Some(position) = position.filter(|position| position.is_complete && !position.is_of_parent) else {
         return Err(VerbError::Conflict(format!(
             "{} lacks rows: use the directory of another runner",
             folder.display()

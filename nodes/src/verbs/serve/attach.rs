@@ -2,8 +2,8 @@
 //!
 //! | the journal | the store | result |
 //! |---|---|---|
-//! | has messages | has read a journal, or is empty | it follows |
-//! | has messages | has work of a local journal or of a restore | error: that work would be discarded |
+//! | has messages, or is that of a split | has read a journal, or is empty | it follows |
+//! | the same | has work of a local journal or of a restore | error: that work would be discarded |
 //! | is missing or empty | has read a journal | it follows, and reports the loss |
 //! | is missing or empty | has work | it begins the journal, if no consumer names another store |
 //! | is missing or empty | is empty | it begins the journal with `--bootstrap`, if no runner has worked before. Otherwise it waits |
@@ -12,11 +12,13 @@
 
 use super::{STREAMS_PAUSE, check_empty_runner};
 use crate::verbs::{VerbError, installation};
-use cloudlysis_core::Store;
 use cloudlysis_core::journal::position::Position;
-use cloudlysis_core::journal::stream::{JournalName, Part};
 use cloudlysis_core::manifest::App;
-use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, OWNER_METADATA};
+use cloudlysis_core::partitions::Origin;
+use cloudlysis_core::placement::{PARTITION_MAX, Share, Tenants};
+use cloudlysis_core::wire::jetstream::StreamInfo;
+use cloudlysis_core::wire::stream::{ConsumerRole, OWNER_METADATA};
+use cloudlysis_core::{Store, Txn, WriteBatch};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::journal::{Journal, JournalError, id_of};
@@ -27,6 +29,7 @@ use cloudlysis_process::replica::Start;
 use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_process::status::Status;
 use cloudlysis_serve::node_store::{self, STREAM_SUFFIX};
+use std::collections::BTreeMap;
 use std::path::Path;
 use tokio::sync::watch;
 
@@ -42,6 +45,22 @@ pub(super) struct Attachment<'a> {
 enum Decision {
     Start(Start),
     Wait(String),
+}
+
+/// Opens the stores that the data directory has for the partitions of this runner.
+pub(super) fn open_stores(settings: &Settings, app: &App) -> Result<BTreeMap<u32, HeedStore>, VerbError> {
+    let data = Path::new(settings.text(Key::Data));
+    let is_stored = |number: &u32| {
+        let local = settings.store_name_in(*number);
+        data.join(&local).exists() || data.join(local + STREAM_SUFFIX).exists()
+    };
+
+    let numbers = if settings.shares_partitions() {
+        (0..=PARTITION_MAX).filter(is_stored).collect()
+    } else {
+        vec![settings.partition()]
+    };
+    numbers.into_iter().map(|number| Ok((number, open_store(&settings.in_partition(number), app)?))).collect()
 }
 
 /// Opens the store of a replica. That is the store of a local journal until it is attached.
@@ -91,34 +110,57 @@ impl Attachment<'_> {
 
         let info = self.journal.describe().await?;
         info.iter().try_for_each(|info| self.journal.check(info))?;
+        let has_begun =
+            |info: &StreamInfo| info.state.last_seq > 0 || Origin::of(&info.config.metadata).parent.is_some();
         match (&info, position) {
-            (Some(info), Some(position)) if info.state.last_seq > 0 && position.journal == id_of(info) => {
+            (Some(info), Some(position)) if has_begun(info) && position.journal == id_of(info) => {
                 return Ok(follow(id_of(info)));
             }
-            (_, Some(position)) if position.last.seq > 0 => {
+            (_, Some(position)) if position.has_followed() => {
                 return Ok(follow(info.as_ref().map_or(&position.journal, id_of)));
             }
-            (Some(info), _) if info.state.last_seq > 0 && has_work => {
+            (Some(info), _) if has_begun(info) && has_work => {
                 return Err(VerbError::Conflict(format!(
                     "journal {name} exists, and {} has the work of another runner or of a backup: move this folder away to \
                      follow the journal, or see docs/operations/failover.md to begin a new journal from it",
                     store.directory().display()
                 )));
             }
-            (Some(info), _) if info.state.last_seq > 0 => return Ok(follow(id_of(info))),
+            (Some(info), _) if has_begun(info) => return Ok(follow(id_of(info))),
             (Some(_) | None, _) => {}
         }
 
         if let Some(reason) = self.why_not_begin(store.store_id(), has_work).await? {
             return Ok(Decision::Wait(format!("journal {name} has not begun, and {reason}")));
         }
+        if !has_work
+            && self.settings.shares_partitions()
+            && self.settings.is_on(Key::Adopt)
+            && !self.adopt_tenants(store).await?
+        {
+            return Ok(Decision::Wait(format!(
+                "journal {name} has not begun, and no consumer names its tenants"
+            )));
+        }
         if info.is_none() {
-            let replicas = self.replicas().await?;
-            self.journal.create(self.settings.number(Key::JournalGib) << 30, replicas).await?;
+            let origin = Origin { tenants: node_store::share(store)?.tenants, parent: None };
+            self.journal
+                .create(self.settings.number(Key::JournalGib) << 30, self.replicas().await?, &origin)
+                .await?;
         }
 
         let info = self.journal.describe().await?.ok_or(JournalError::NoAnswer)?;
         Ok(Decision::Start(Start::Begin { journal: id_of(&info).to_owned(), has_work }))
+    }
+
+    /// Gives an empty store the tenants that the lost one had after its splits. Returns `false` if these are unknown.
+    async fn adopt_tenants(&self, store: &mut HeedStore) -> Result<bool, VerbError> {
+        match installation::tenants_of(&installation::consumers(self.broker).await?, self.journal.name()) {
+            None | Some(Tenants::All) => Ok(self.settings.partition() == 0),
+            Some(tenants) => {
+                write(store, |batch| Share { tenants, has_foreign_rows: false }.stage(batch)).map(|()| true)
+            }
+        }
     }
 
     /// A lost journal is never begun again from a store that lacks the work of the partition.
@@ -128,7 +170,8 @@ impl Attachment<'_> {
         }
 
         let consumers = installation::consumers(self.broker).await?;
-        let mut own = consumers.iter().filter(|consumer| is_of(self.journal.name(), &consumer.name));
+        let mut own =
+            consumers.iter().filter(|consumer| installation::is_of(self.journal.name(), &consumer.name));
         if own.any(|consumer| {
             consumer.config.metadata.get(OWNER_METADATA).is_some_and(|owner| owner != store_id)
         }) {
@@ -138,6 +181,11 @@ impl Attachment<'_> {
         }
         if has_work {
             return Ok(None);
+        }
+        if self.settings.shares_partitions() && self.settings.partition() > 0 {
+            return Ok(Some(
+                "only a split or a restore begins this partition: see docs/operations/failover.md".to_owned(),
+            ));
         }
         if !self.settings.is_on(Key::Bootstrap) {
             return Ok(Some(
@@ -180,12 +228,13 @@ pub(in crate::verbs) fn read_position(store: &mut HeedStore) -> Result<Option<Po
     position.map_err(|halt| VerbError::Halted(halt.to_string()))
 }
 
-/// Whether a consumer belongs to the runner with this journal.
-fn is_of(journal: JournalName, consumer: &str) -> bool {
-    let roles: &[ConsumerRole] = match journal.part {
-        Part::Whole => &[ConsumerRole::SagaEvents, ConsumerRole::SagaResults, ConsumerRole::EffectCommands],
-        Part::Sagas => &[ConsumerRole::SagaEvents, ConsumerRole::SagaResults],
-        Part::Effects => &[ConsumerRole::EffectCommands],
-    };
-    roles.iter().any(|role| ConsumerName::new(*role, None, journal.partition).as_str() == consumer)
+pub(in crate::verbs) fn write(
+    store: &mut HeedStore,
+    stage: impl FnOnce(&mut WriteBatch),
+) -> Result<(), VerbError> {
+    let mut batch = WriteBatch::default();
+    stage(&mut batch);
+
+    let written = store.begin().and_then(|mut txn| txn.apply(&batch).and_then(|()| txn.commit()));
+    written.map_err(|error| VerbError::Halted(error.to_string()))
 }

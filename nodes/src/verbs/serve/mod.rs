@@ -3,8 +3,10 @@
 mod attach;
 mod process;
 mod replica;
+mod runners;
+mod splitting;
 
-pub(super) use attach::read_position;
+pub(super) use attach::{read_position, write};
 
 use super::{VerbError, embedded, gateway, print};
 use crate::cli::{ApplicationArguments, Flags, NodeFlags, Serve};
@@ -21,6 +23,7 @@ use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::streams::{self, Application, IfMissing, StreamsError};
 use cloudlysis_process::placement::PartitionTenants;
+use cloudlysis_process::random::random;
 use cloudlysis_process::server::{self, ListenerAccess};
 use cloudlysis_process::settings::limits::journal_of_store;
 use cloudlysis_process::settings::{Key, NodeKind, Settings};
@@ -51,7 +54,9 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
             None => Ok(()),
         },
         Serve::Projection(flags) => match load_settings(NodeKind::Projection, &flags)? {
-            Some(settings) => serve_partition(settings, flags.node(), node::projection).await,
+            Some(settings) => {
+                serve_partition(with_replica_name(settings), flags.node(), node::projection).await
+            }
             None => Ok(()),
         },
         Serve::Runner(flags) => match load_settings(NodeKind::Runner, &flags)? {
@@ -59,7 +64,7 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
                 node::check_secrets(&*load_application(flags.node())?, &secrets(&settings))?;
                 let gateway = gateway::of_runner(&settings)?;
                 if let Some(journal) = settings.journal_in_stream() {
-                    return replica::serve(settings, flags.node(), journal, gateway).await;
+                    return runners::serve(settings, flags.node(), journal, gateway).await;
                 }
 
                 let start = |common: &Common, store| node::runner(common, store, gateway);
@@ -89,6 +94,23 @@ fn load_settings(node: NodeKind, flags: &impl Flags) -> Result<Option<Settings>,
     Ok(None)
 }
 
+/// With `auto_replica`, a projection node has the name of the store that it has created before, or else a random one.
+fn with_replica_name(settings: Settings) -> Settings {
+    const AUTO: &str = "auto_";
+    if !settings.is_on(Key::AutoReplica) || !settings.text(Key::Replica).is_empty() {
+        return settings;
+    }
+
+    let prefix = settings.of_replica(AUTO).store_name();
+    let folders = std::fs::read_dir(settings.text(Key::Data)).into_iter().flatten().flatten();
+    let ids = folders.filter_map(|folder| {
+        let name = folder.file_name();
+        u32::from_str_radix(name.to_str()?.strip_prefix(&prefix)?, 16).ok()
+    });
+    let id = ids.min().unwrap_or_else(|| u32::from_be_bytes(random()));
+    settings.of_replica(&format!("{AUTO}{id:08x}"))
+}
+
 fn load_application(flags: &NodeFlags) -> Result<Arc<App>, VerbError> {
     Ok(Arc::new(application::load(&flags.application.app_dir, &flags.application.overrides())?))
 }
@@ -110,7 +132,7 @@ async fn serve_partition(
         _ = signals.requested() => return Ok(()),
     };
 
-    let running = process.start_node(&process.common(app, placed, erased), store, start, None)?;
+    let running = process.start_node(&process.common(app, placed, erased), store, start)?;
     drop(starting);
     process.announce(app);
 
@@ -183,7 +205,8 @@ async fn prepare(
     check_streams(broker, app, settings, has_checkpoints).await?;
     refuse_if_journal_exists(broker, settings).await?;
 
-    let (placed, erased) = read_tenants(broker, settings, store).await?;
+    let placed = read_tenants(broker, settings, store).await?;
+    let erased = erasure::find(broker).await;
     if settings.node() == NodeKind::Runner && !has_checkpoints && !settings.is_on(Key::Adopt) {
         check_empty_runner(broker, app, settings, &placed).await?;
     }
@@ -215,12 +238,16 @@ async fn check_streams(
     Ok(links::check(broker, streams_written_by(settings.node())).await?)
 }
 
-/// Reads the tenants of the node's partition, and the erased tenants.
+/// Reads the tenants of the node's partition.
 async fn read_tenants(
     broker: &JetStreamClient,
     settings: &Settings,
     store: &HeedStore,
-) -> Result<(PartitionTenants, Erased), VerbError> {
+) -> Result<PartitionTenants, VerbError> {
+    if settings.shares_partitions() {
+        return Ok(PartitionTenants::of(settings.partition(), node_store::share(store)?.tenants));
+    }
+
     // A store that has applied messages without a record of its tenants may have rows of all tenants.
     let has_every_tenant = node_store::has_checkpoints(store) && !node_store::is_placed(store);
     let placed = match settings.node() {
@@ -229,7 +256,7 @@ async fn read_tenants(
         }
         NodeKind::Aggregate | NodeKind::Gateway => PartitionTenants::all(),
     };
-    Ok((placed, erasure::find(broker).await))
+    Ok(placed)
 }
 
 /// The streams to which a node may publish.

@@ -6,6 +6,7 @@ use crate::verbs::validate::contents;
 use crate::verbs::{VerbError, info, print};
 use axum::Router;
 use cloudlysis_backends::admin;
+use cloudlysis_backends::admin::reload::Reloaders;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -14,16 +15,15 @@ use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_process::host::Host;
 use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::probes::{self, Probes};
-use cloudlysis_process::replica::Replica;
 use cloudlysis_process::server::{self, ListenerAccess};
 use cloudlysis_process::settings::{Key, NodeKind, Settings};
 use cloudlysis_process::shutdown::Signals;
 use cloudlysis_process::tls::{self, ServerTls};
 use cloudlysis_process::token::Guard;
 use cloudlysis_process::{introspection, telemetry};
+use cloudlysis_serve::ServeError;
 use cloudlysis_serve::node::{self, Common, Node};
 use cloudlysis_serve::starting::{Endpoint, Socket, Starting};
-use cloudlysis_serve::{ServeError, standby};
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -109,18 +109,18 @@ impl<'f> Process<'f> {
             secrets: if is_runner { secrets(&self.settings) } else { Secrets::new(None) },
             read: Some(manifest_reader(&self.flags.application)),
             peers: Vec::new(),
+            reloaders: Reloaders::default(),
             placed,
             erased,
         }
     }
 
-    /// Starts a node with `start`, and serves it. The node of a replica serves only while it is the owner.
+    /// Starts a node with `start`, and serves it.
     pub(super) fn start_node(
         &self,
         common: &Common,
         store: HeedStore,
         start: impl FnOnce(&Common, HeedStore) -> Result<Node, ServeError>,
-        replica: Option<&Replica>,
     ) -> Result<Running, VerbError> {
         let host = self.host(store.directory());
         let backup = admin::http::backup(store.snapshots(), store.directory().to_owned());
@@ -141,21 +141,16 @@ impl<'f> Process<'f> {
                 host,
             ),
         };
-        let probes = replica.cloned().into_iter().fold(Probes::new(parts), Probes::with_replica);
-        let probes = probes.start_sampling(&self.settings.store_name());
+        let probes = Probes::new(parts).start_sampling(&self.settings.store_name());
 
         let admin = node::admin_router(common, &[&node], &probes, stopping.clone()).merge(backup);
-        let mut routes = self.guard.around(admin).merge(self.protect(node.services.clone()));
-        if let Some(replica) = replica {
-            routes = standby::only_as_owner(routes, replica.clone(), self.settings.store_name());
-        }
-
+        let routes = self.guard.around(admin).merge(self.protect(node.services.clone()));
         let routes = routes.merge(probes.router()).merge(introspection::router(&probes, node.grpc_services));
         Ok(Running { node, stop, server: self.serve(routes, stopping)? })
     }
 
     /// The services of a node for gateways need credentials, except for programs on the same machine.
-    fn protect(&self, services: Router) -> Router {
+    pub(super) fn protect(&self, services: Router) -> Router {
         if self.settings.is_on(Key::AllowUnauthenticated) {
             tracing::warn!(
                 "this node accepts calls without credentials: start the gateways with --admin-token-file, then remove \
@@ -178,12 +173,6 @@ impl Running {
         let stopped = self.node.stop().await;
         server::finish(self.server).await;
         Ok(stopped.done()?)
-    }
-
-    /// Ends a node whose partition has ended by itself. Its server finishes its requests in the background.
-    pub(super) async fn abandon(self) {
-        self.stop.send_replace(true);
-        self.node.join().await;
     }
 }
 

@@ -1,190 +1,206 @@
-//! Runs a runner whose journal is in a stream.
+//! Runs one partition of a runner whose journal is in a stream.
 //!
 //! ```text
 //! attach ─► standby: follow the journal ─► claim ─► owner: the runner node ─► SIGTERM: drain, release, exit
-//!              ▲                                          │
-//!              └─── another replica has taken over, or the store has failed
+//!            │  ▲                                         │
+//!            │  └── a takeover, a handover, a split, or an error of the store
+//!            └─► enough other runners have it: remove the store
 //! ```
 //!
-//! Both phases serve on the same socket. A takeover is like a start: it reads the manifests and the tenants again.
+//! A takeover is like a start: it reads the manifests and the placement again.
 
 use super::attach::{self, Attachment};
-use super::{Process, check_streams, load_application, read_tenants, secrets};
-use crate::cli::NodeFlags;
+use super::runners::Runner;
+use super::splitting::Splitting;
+use super::{load_application, read_tenants, secrets};
 use crate::verbs::VerbError;
+use axum::Router;
+use cloudlysis_backends::admin;
 use cloudlysis_backends::runner::Watcher;
-use cloudlysis_backends::upstream::Upstream;
+use cloudlysis_core::drain::Report;
+use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::journal::Limits;
-use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::manifest::App;
 use cloudlysis_io_nats::journal::Journal;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_process::partition;
-use cloudlysis_process::probes::{self, Probes};
+use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::replica::{Claimed, Handback, Replica, Start};
 use cloudlysis_process::settings::{Key, Settings};
-use cloudlysis_process::shutdown::Signals;
 use cloudlysis_process::status::Status;
-use cloudlysis_serve::{node, node_store, standby};
-use serde_json::json;
-use std::net::SocketAddr;
-use std::path::Path;
+use cloudlysis_serve::node::{self, Common, Node};
+use cloudlysis_serve::partitions::Owned;
+use cloudlysis_serve::stopped::Stopped;
+use std::convert::Infallible;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// A store that is not the owner's.
-enum Waiting {
-    /// The process has just started.
-    Unattached(HeedStore),
-    HandedBack(Handback),
+/// The interval at which an owner checks whether it should give its partition up.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// How a partition has ended in this process.
+#[derive(Default)]
+pub(super) struct Ended {
+    pub(super) stopped: Stopped,
+    pub(super) report: Option<Report>,
 }
 
-struct Runner<'f> {
-    process: Process<'f>,
-    replica: Replica,
-    /// The manifests that were read last.
-    app: Arc<App>,
-    gateway: Upstream,
+enum AfterOwning {
+    Follow(Handback),
+    Ended(Ended),
 }
 
-pub(super) async fn serve(
+pub(super) struct Partition<'r> {
+    runner: &'r Runner<'r>,
     settings: Settings,
-    flags: &NodeFlags,
-    name: JournalName,
-    gateway: Upstream,
-) -> Result<(), VerbError> {
-    let app = load_application(flags)?;
-    let store = attach::open_store(&settings, &app)?;
-    let (process, mut signals) = Process::start(settings, flags).await?;
+    replica: Replica,
+    /// Gets the status until it is claimed.
+    status: watch::Sender<Status>,
+}
 
-    let limits = Limits { confirm_ms: process.settings.number(Key::ConsumerConfirmMs), ..Limits::DEFAULT };
-    let replica =
-        Replica::start(Journal::new(process.broker.clone(), name), replica_name(process.address), limits);
-    let mut runner = Runner { process, replica, app, gateway };
+impl<'r> Partition<'r> {
+    /// Adds a partition to the runner.
+    pub(super) fn new(runner: &'r Runner<'r>, number: u32) -> Self {
+        let settings = runner.process.settings.in_partition(number);
+        let name = settings.journal_in_stream().expect("all partitions have the same kind of journal");
+        let limits = Limits { confirm_ms: settings.number(Key::ConsumerConfirmMs), ..Limits::DEFAULT };
+        let replica =
+            Replica::start(Journal::new(runner.process.broker.clone(), name), runner.name.clone(), limits);
 
-    let mut waiting = Waiting::Unattached(store);
-    loop {
-        let (status, watched) = watch::channel(Status::starting());
-        let standby = runner.serve_as_standby(watched)?;
-        let claimed = tokio::select! {
-            claimed = runner.follow(waiting, status) => claimed?,
-            _ = signals.requested() => return Ok(()),
+        let status = watch::Sender::new(Status::starting());
+        runner.partitions.set(&replica, status.subscribe(), None);
+        Self { runner, settings, replica, status }
+    }
+
+    /// Runs until the process drains, or no longer needs the store. `store` is `None` if it does not exist yet.
+    pub(super) async fn run(self, store: Option<HeedStore>) -> Result<Ended, VerbError> {
+        let stop = &self.runner.stop;
+        let (mut store, mut start) = tokio::select! {
+            attached = self.attach(store) => attached?,
+            _ = stop.requested() => return Ok(Ended::default()),
         };
+        let directory = store.directory().to_owned();
 
-        match runner.own(claimed, standby, &mut signals).await? {
-            Some(handback) => waiting = Waiting::HandedBack(handback),
-            None => return Ok(()),
+        loop {
+            let claimed = tokio::select! {
+                biased;
+                _ = stop.requested() => return Ok(Ended::default()),
+                claimed = self.follow(store, start) => claimed?,
+            };
+            let Some(claimed) = claimed else { return remove_store(directory).await };
+
+            match self.own(claimed).await? {
+                AfterOwning::Ended(ended) => return Ok(ended),
+                AfterOwning::Follow(Handback { store: back, journal, confirmed }) => {
+                    store = back;
+                    start = Start::Follow { journal, confirmed: Some(confirmed) };
+                }
+            }
         }
     }
-}
 
-/// The address of a replica as operators know it.
-fn replica_name(address: SocketAddr) -> String {
-    let host =
-        std::fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| address.ip().is_unspecified());
-    host.map_or_else(|| address.to_string(), |host| format!("{}:{}", host.trim(), address.port()))
-}
-
-/// Stops the server of a standby when it is dropped.
-struct StandbyServer(watch::Sender<bool>);
-
-impl Drop for StandbyServer {
-    fn drop(&mut self) {
-        self.0.send_replace(true);
-    }
-}
-
-impl Runner<'_> {
-    fn serve_as_standby(&self, status: watch::Receiver<Status>) -> Result<StandbyServer, VerbError> {
-        let Process { settings, flags, metrics, broker, guard, .. } = &self.process;
-        let host = self.process.host(Path::new(settings.text(Key::Data)));
-        let of_process =
-            crate::verbs::info::of(&self.app, &[], &flags.application.time_zones, settings.to_json(), host);
-        let journal = self.replica.journal().name().to_string();
-        let info = Arc::new(move || {
-            let mut info = of_process();
-            info["standby_of"] = json!(journal);
-            info
-        });
-
-        let (stop, stopping) = watch::channel(false);
-        let parts = probes::Parts {
-            broker: Some(broker.connection().clone()),
-            partitions: vec![("runner", status)],
-            draining: stopping.clone(),
-            metrics: metrics.clone(),
-            info,
-        };
-        let name = format!("{} standby", settings.store_name());
-        let probes = Probes::new(parts).of_standby().with_replica(self.replica.clone()).start_sampling(&name);
-
-        // The server finishes its requests in the background.
-        drop(self.process.serve(standby::router(&probes, guard, settings.store_name()), stopping)?);
-        Ok(StandbyServer(stop))
+    async fn attach(&self, store: Option<HeedStore>) -> Result<(HeedStore, Start), VerbError> {
+        let Self { runner, settings, replica, status } = self;
+        let app = &runner.app();
+        let store = store.map_or_else(|| attach::open_store(settings, app), Ok)?;
+        Attachment { settings, app, broker: &runner.process.broker, journal: replica.journal(), status }
+            .attach(store)
+            .await
     }
 
-    /// Follows the journal until this runner has claimed it.
-    async fn follow(&self, waiting: Waiting, status: watch::Sender<Status>) -> Result<Claimed, VerbError> {
-        let Process { settings, broker, .. } = &self.process;
-        let (store, start) = match waiting {
-            Waiting::HandedBack(Handback { store, journal, confirmed }) => {
-                (store, Start::Follow { journal, confirmed: Some(confirmed) })
-            }
-            Waiting::Unattached(store) => {
-                self.process.announce(&self.app);
-                check_streams(broker, &self.app, settings, node_store::has_checkpoints(&store)).await?;
-
-                let journal = self.replica.journal();
-                Attachment { settings, app: &self.app, broker, journal, status: &status }
-                    .attach(store)
-                    .await?
-            }
-        };
-
-        crate::verbs::partition::follow(&self.replica, store, start, status).await
+    /// Follows the journal until this runner has claimed it. Returns `None` if the replica is retired first.
+    async fn follow(&self, store: HeedStore, start: Start) -> Result<Option<Claimed>, VerbError> {
+        match crate::verbs::partition::follow(&self.replica, store, start, self.status.clone()).await {
+            Err(_) if self.replica.is_retired() => Ok(None),
+            claimed => claimed.map(Some),
+        }
     }
 
-    /// Runs the node until a signal. Returns its store instead, if it is no longer the owner.
-    async fn own(
-        &mut self,
-        claimed: Claimed,
-        standby: StandbyServer,
-        signals: &mut Signals,
-    ) -> Result<Option<Handback>, VerbError> {
+    /// Runs the node until the process drains, or this runner is no longer the owner.
+    async fn own(&self, claimed: Claimed) -> Result<AfterOwning, VerbError> {
+        let Runner { process, stop, gateway, partitions, reloaders, .. } = self.runner;
         let Claimed { store, ownership, handback } = claimed;
-        self.read_application();
-
         let (placed, erased) = tokio::select! {
-            tenants = read_tenants(&self.process.broker, &self.process.settings, &store) => tenants?,
-            _ = signals.requested() => return Ok(None),
+            tenants = self.read_tenants(&store) => tenants?,
+            _ = stop.requested() => return Ok(AfterOwning::Ended(Ended::default())),
         };
-        let common = self.process.common(&self.app, placed, erased);
-        let journal = partition::Journal::Stream(Box::new(ownership));
-        let start = |common: &_, store| {
-            node::runner_with(common, store, journal, self.gateway.clone(), Watcher::default())
-        };
-        let running = self.process.start_node(&common, store, start, Some(&self.replica))?;
-        drop(standby);
 
-        // A partition that has halted or was drained hands nothing back, and stays until the signal.
-        tokio::select! {
-            Ok(handback) = handback => {
-                running.abandon().await;
-                Ok(Some(handback))
+        placed.set_count(partitions.numbers().len());
+        let common = process.common(&self.read_application(), placed, erased);
+        let common = Common { reloaders: reloaders.clone(), ..common.with_settings(self.settings.clone()) };
+        let splitting =
+            Splitting::new(self.runner, &self.replica, &store, common.placed.tenants().borrow().clone())?;
+        let backup = admin::http::backup(store.snapshots(), store.directory().to_owned());
+        let journal = partition::Journal::Stream(Box::new(ownership));
+        let node = node::runner_with(&common, store, journal, gateway.clone(), Watcher::default())?;
+
+        let routes = self.routes(&common, &node, backup);
+        let owned = Owned { routes, tenants: common.placed.tenants(), info: Arc::clone(&node.info) };
+        partitions.set(&self.replica, node.status.clone(), Some(owned));
+
+        // A partition that has halted hands nothing back, and stays until the process drains.
+        let after = tokio::select! {
+            biased;
+            deadline = stop.requested() => {
+                node.begin_drain(deadline);
+                let status = node.status.clone();
+                let stopped = node.stop().await;
+                AfterOwning::Ended(Ended { stopped, report: status.borrow().drained })
             }
-            _ = signals.requested() => running.stop().await.map(|()| None),
+            Ok(handback) = handback => {
+                self.status.send_replace(Status::starting());
+                partitions.set(&self.replica, self.status.subscribe(), None);
+                node.join().await;
+                AfterOwning::Follow(handback)
+            }
+            never = self.give_up_when_asked(&common, &node, splitting) => match never {},
+        };
+        reloaders.remove(self.settings.partition());
+        Ok(after)
+    }
+
+    async fn read_tenants(&self, store: &HeedStore) -> Result<(PartitionTenants, Erased), VerbError> {
+        let placed = read_tenants(&self.runner.process.broker, &self.settings, store).await?;
+        Ok((placed, self.runner.erased().await))
+    }
+
+    fn routes(&self, common: &Common, node: &Node, backup: Router) -> Router {
+        let Runner { process, probes, drain, .. } = self.runner;
+        let admin = node::admin_router_in(drain.clone(), common, &[node], probes, probes.draining());
+        process.guard.around(admin.merge(backup)).merge(process.protect(node.services.clone()))
+    }
+
+    /// Drains the node for a handover or a split. Then its partition hands the store back.
+    async fn give_up_when_asked(
+        &self,
+        common: &Common,
+        node: &Node,
+        mut splitting: Splitting<'_>,
+    ) -> Infallible {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            common.placed.set_count(self.runner.partitions.numbers().len());
+            splitting.continue_requests().await;
+
+            let is_ready = node.status.borrow().not_ready.is_empty();
+            if is_ready && (self.replica.must_hand_over() || splitting.is_due().await) {
+                node.begin_drain(Instant::now() + self.settings.time(Key::DrainDeadlineMs));
+                return std::future::pending().await;
+            }
         }
     }
 
-    /// The folder may have changed since this process started, and the owner may have reloaded it.
-    fn read_application(&mut self) {
-        let read = load_application(self.process.flags).and_then(|app| {
-            node::check_secrets(&app, &secrets(&self.process.settings))?;
+    /// The folder may have changed since this process started, and the last owner may have reloaded it.
+    fn read_application(&self) -> Arc<App> {
+        let read = load_application(self.runner.process.flags).and_then(|app| {
+            node::check_secrets(&app, &secrets(&self.settings))?;
             Ok(app)
         });
 
         match read {
-            Ok(app) if app.name == self.app.name => self.app = app,
+            Ok(app) if app.name == self.runner.app().name => drop(self.runner.app.replace(app)),
             Ok(app) => {
                 tracing::error!(%app.name, "the manifests are of another application now; using the earlier ones")
             }
@@ -192,5 +208,24 @@ impl Runner<'_> {
                 tracing::error!(%error, "the manifests cannot be read again; using the earlier ones")
             }
         }
+        self.runner.app()
     }
+}
+
+/// The routes of a partition refer to all partitions, so its store stays open until it is removed from them.
+impl Drop for Partition<'_> {
+    fn drop(&mut self) {
+        self.replica.retire();
+        self.runner.partitions.remove(self.settings.partition());
+    }
+}
+
+async fn remove_store(directory: PathBuf) -> Result<Ended, VerbError> {
+    tracing::info!(directory = %directory.display(), "enough other runners have this partition: removing its store");
+    let removed = tokio::task::spawn_blocking(|| std::fs::remove_dir_all(directory))
+        .await
+        .map_err(std::io::Error::other)
+        .flatten();
+    removed.map_err(|source| VerbError::System { what: "removing the store of a standby", source })?;
+    Ok(Ended::default())
 }

@@ -4,7 +4,7 @@
 use super::audit::sequences_of;
 use super::checkpoint::{self, Checkpoint, ObservedMessage};
 use super::registry::{faults, marks};
-use super::{CheckpointedConsumer, NoStream, Output, Phase, PositionRefused, Rival, StreamFacts};
+use super::{CheckpointedConsumer, EXPIRY_MS, NoStream, Output, Phase, PositionRefused, Rival, StreamFacts};
 use cloudlysis_machine::backoff::full_jitter_ms;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::{Fence, Halt};
@@ -92,7 +92,7 @@ impl CheckpointedConsumer {
             stream: self.config.stream,
             consumer: self.config.consumer.clone(),
             look_at,
-            tenants: Some(self.config.tenants.clone()),
+            tenants: Some(self.exclusive_tenants()),
             losses: self.reads_losses || self.doubted_since.is_some(),
         });
     }
@@ -379,9 +379,10 @@ impl CheckpointedConsumer {
             filter_subjects: filters.iter().map(ToString::to_string).collect(),
             replay_policy: ReplayPolicy::Instant,
             max_ack_pending: i64::try_from(limits.in_flight_max).unwrap_or(i64::MAX),
+            inactive_threshold_ns: if self.config.expires { EXPIRY_MS * NS_PER_MS } else { 0 },
             metadata: [
                 (OWNER_METADATA.to_owned(), self.config.store_id.clone()),
-                (TENANTS_METADATA.to_owned(), self.config.tenants.encode()),
+                (TENANTS_METADATA.to_owned(), self.exclusive_tenants().encode()),
                 (LAST_DELIVERED_METADATA.to_owned(), self.seen_so_far().to_string()),
                 (EARLIER_RELEASE_METADATA.to_owned(), self.by_cause().to_string()),
             ]

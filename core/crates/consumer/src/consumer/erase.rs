@@ -1,11 +1,13 @@
-//! Removes erased tenants from the rows that say whose messages each consumer applies.
+//! Removes erased and moved tenants from the rows that say whose messages each consumer applies.
 
 use super::Members;
-use crate::erasure::Erased;
-use crate::placement::Tenants;
+use crate::erasure::{Erased, ErasureId};
+use crate::placement::{Share, Tenants};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, WriteBatch, scan_prefix};
+use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// The prefix of the rows of [`Members`]; the name of the consumer follows.
@@ -19,32 +21,60 @@ const CATCH_UP: &[u8] = b"catch_up:";
 /// # Errors
 /// When a row cannot be decoded.
 pub fn erase_members(erased: &Erased, txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<(), Halt> {
-    let mut rows = Vec::new();
-    scan_prefix(txn, Table::Meta, MEMBERS, &mut |key, row| {
-        rows.push((key.to_vec(), row.to_vec()));
-        ControlFlow::Continue(())
-    })?;
-
-    for (key, row) in rows {
-        let consumer = &key[MEMBERS.len()..];
-        let catch_up_key = [CATCH_UP, consumer].concat();
-        let name = String::from_utf8_lossy(consumer).into_owned();
-        let Some(members) = Members::decode(&name, Some(&row), txn.get(Table::Meta, &catch_up_key)?)? else {
-            continue;
-        };
-
+    for (consumer, members) in all_members(txn)? {
         let remaining = without(erased, &members);
         if remaining == members {
             continue;
         }
 
-        batch.put(Table::Meta, &key, &remaining.encode());
+        let catch_up_key = [CATCH_UP, &consumer].concat();
+        batch.put(Table::Meta, &[MEMBERS, &consumer].concat(), &remaining.encode());
         match &remaining.catch_up {
             Some(catch_up) => batch.put(Table::Meta, &catch_up_key, &keys::position(catch_up.seq)),
             None => batch.delete(Table::Meta, &catch_up_key),
         }
     }
     Ok(())
+}
+
+/// The same for tenants whose views have moved away. It also records that their rows must be removed.
+///
+/// # Errors
+/// When a row cannot be decoded.
+pub fn release_members(
+    gone: &BTreeSet<TenantId>,
+    txn: &dyn ReadTxn,
+    batch: &mut WriteBatch,
+) -> Result<(), Halt> {
+    let mut stored = BTreeSet::new();
+    for (_, members) in all_members(txn)? {
+        if let Tenants::Of(tenants) = members.tenants {
+            stored.extend(tenants.iter().cloned());
+        }
+    }
+    if stored.is_disjoint(gone) {
+        return Ok(());
+    }
+
+    Share { tenants: stored.difference(gone).cloned().collect(), has_foreign_rows: true }.stage(batch);
+    erase_members(&gone.iter().map(ErasureId::of).collect(), txn, batch)
+}
+
+/// The name of each consumer, with its tenants.
+fn all_members(txn: &dyn ReadTxn) -> Result<Vec<(Vec<u8>, Members)>, Halt> {
+    let mut rows = Vec::new();
+    scan_prefix(txn, Table::Meta, MEMBERS, &mut |key, row| {
+        rows.push((key[MEMBERS.len()..].to_vec(), row.to_vec()));
+        ControlFlow::Continue(())
+    })?;
+
+    let mut all = Vec::new();
+    for (consumer, row) in rows {
+        let catch_up = txn.get(Table::Meta, &[CATCH_UP, &consumer].concat())?;
+        let members = Members::decode(&String::from_utf8_lossy(&consumer), Some(&row), catch_up)?;
+        all.extend(members.map(|members| (consumer, members)));
+    }
+    Ok(all)
 }
 
 fn without(erased: &Erased, members: &Members) -> Members {

@@ -2,10 +2,23 @@
 //!
 //! They are part of the stored format, and never change.
 
+use cloudlysis_machine::store::Table;
 use cloudlysis_machine::wire::keys::compose;
 use cloudlysis_machine::wire::stream::ConsumerName;
 
 pub use cloudlysis_machine::wire::keys::{parse_position, position};
+
+/// All rows of a consumer.
+#[must_use]
+pub fn all(consumer: &ConsumerName) -> [(Table, Vec<u8>); 5] {
+    [
+        (Table::Checkpoint, checkpoint(consumer)),
+        (Table::Meta, earlier_release(consumer)),
+        (Table::Meta, previous_owner(consumer)),
+        (Table::Meta, tenants(consumer)),
+        (Table::Meta, catch_up(consumer)),
+    ]
+}
 
 /// The checkpoint of a consumer.
 #[must_use]

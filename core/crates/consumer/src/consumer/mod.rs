@@ -74,16 +74,20 @@ use cloudlysis_machine::outcome::{Outcome, Token, Tokens};
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::headers::Headers;
+use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::jetstream::{ConsumerConfig, PullRequest};
 use cloudlysis_machine::wire::stream::{ConsumerName, PlatformStream};
 use cloudlysis_machine::wire::subject::Filter;
 use pull::Bound;
 pub use pull::PullEnd;
 use registry::{faults, invariants};
+use std::collections::BTreeSet;
 use watermark::Watermark;
 
 /// The default of [`Limits::batch`].
 pub const BATCH_DEFAULT: u64 = 256;
+/// See [`Config::expires`].
+pub const EXPIRY_MS: u64 = 3_600_000;
 
 /// The limits of one consumer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -122,6 +126,10 @@ pub struct Config {
     pub filters: Vec<Filter>,
     /// The tenants whose messages are applied.
     pub tenants: Tenants,
+    /// Tenants that another partition may have too, because their views can move.
+    pub moved: BTreeSet<TenantId>,
+    /// The broker removes the durable consumer when nobody has pulled from it for [`EXPIRY_MS`].
+    pub expires: bool,
     /// Erased tenants: their messages are skipped for good.
     pub erased: Erased,
     /// No other tenant has ever had a message on the stream. So a store that had all tenants may continue with these

@@ -101,13 +101,15 @@ struct SiblingSearch {
 
 impl SiblingSearch {
     fn new(stream: PlatformStream, consumer: String, tenants: Tenants) -> Self {
+        // The journals keep ranges of hashes apart. A search would only make each takeover wait for the elections of all others.
+        let total = matches!(tenants, Tenants::Hashed(_)).then_some(0);
         Self {
             stream,
             consumer,
             tenants,
             names: VecDeque::new(),
             listed: 0,
-            total: None,
+            total,
             found: Siblings::default(),
         }
     }

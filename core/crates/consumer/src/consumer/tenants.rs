@@ -13,7 +13,7 @@
 //! Workflow streams are always read completely, because only a checkpoint that moves with every message shows whether
 //! messages expired unread. Messages of other partitions' tenants are skipped.
 //!
-//! A tenant cannot leave a partition this way. The consequences of its messages are in this store, and would continue
+//! A tenant cannot leave a partition this way, but only in a split, or when its views move. The consequences of its messages are in this store, and would continue
 //! here and in the other partition.
 //!
 //! Persisted: the rows `tenants` and `catch_up`.
@@ -96,7 +96,8 @@ impl Members {
         Ok(Some(Self { tenants, catch_up: Some(CatchUp { seq, from }) }))
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
         let joined = self.catch_up.iter().flat_map(|catch_up| &catch_up.from);
         let joined = joined.map(|(tenant, seq)| (tenant.token(), *seq)).collect();
         serde_json::to_vec(&Row { tenants: self.tenants.encode(), joined }).expect("a row serialises")
@@ -119,7 +120,9 @@ impl Members {
     fn joined_by(&self, tenants: &Tenants, up_to: u64) -> Option<Self> {
         let joining: BTreeSet<&TenantId> = match (&self.tenants, tenants) {
             (Tenants::Of(current), Tenants::Of(wanted)) => wanted.difference(current).collect(),
-            (Tenants::All, _) | (_, Tenants::All) => BTreeSet::new(),
+            (Tenants::All | Tenants::Hashed(_), _) | (_, Tenants::All | Tenants::Hashed(_)) => {
+                BTreeSet::new()
+            }
         };
         if joining.is_empty() {
             return None;
@@ -154,6 +157,14 @@ impl CheckpointedConsumer {
     #[must_use]
     pub const fn tenants(&self) -> &Tenants {
         &self.config.tenants
+    }
+
+    /// The tenants that no other partition may have.
+    pub(super) fn exclusive_tenants(&self) -> Tenants {
+        match &self.config.tenants {
+            Tenants::Of(tenants) => tenants.difference(&self.config.moved).cloned().collect(),
+            all @ (Tenants::All | Tenants::Hashed(_)) => all.clone(),
+        }
     }
 
     /// The tenants that joined and still have to catch up.
@@ -275,7 +286,7 @@ impl CheckpointedConsumer {
             // Workflow streams are read completely, to notice messages that expired unread.
             let filters = match (&self.config.tenants, self.config.stream) {
                 (Tenants::Of(tenants), PlatformStream::AggregateEvents) => self.filters_of(tenants.iter()),
-                (Tenants::Of(_) | Tenants::All, _) => self.filters(),
+                (Tenants::Of(_) | Tenants::All | Tenants::Hashed(_), _) => self.filters(),
             };
             return (filters, self.checkpoint.seq + 1);
         };
@@ -332,7 +343,9 @@ impl CheckpointedConsumer {
 
         match tenant {
             _ if seq <= self.checkpoint.seq => DeliveryClass::Seen,
-            Some(tenant) if !self.config.tenants.has(&tenant) => DeliveryClass::Foreign,
+            Some(tenant) if !self.config.tenants.has(&tenant) || self.config.erased.has(&tenant) => {
+                DeliveryClass::Foreign
+            }
             Some(_) | None => DeliveryClass::Next,
         }
     }

@@ -10,6 +10,7 @@ use crate::message::{DecodeError, Hash, Kind, Message};
 use crate::position::{Entry, Link, Position};
 use crate::registry::faults;
 use crate::request::Stored;
+use crate::split::Split;
 use cloudlysis_machine::store::encoding;
 use cloudlysis_machine::{ReadTxn, Store, StoreError, Txn, Write, WriteBatch};
 use thiserror::Error;
@@ -34,6 +35,8 @@ pub enum Saved {
     Committed,
     /// A copy differs from the rows of the store. So the store is cleared, and reads the journal again.
     Differs,
+    /// The store has reached its split, and is that of the child now. It needs a follower of the child's journal.
+    Child,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -45,6 +48,8 @@ pub(super) struct Applier {
     /// The writes that the store lacks, each with whether it only has to compare them.
     entries: Vec<(Vec<u8>, bool)>,
     entry_bytes: usize,
+    /// The split at which this follower ends, with the hash of its message.
+    split: Option<(Split, Hash)>,
     is_saved: bool,
     must_clear: bool,
 }
@@ -73,7 +78,7 @@ impl Applier {
     }
 
     pub(super) const fn needs_save(&self, is_due: bool, config: &Config) -> bool {
-        !self.is_saved && (is_due || self.entry_bytes >= config.limits.save_bytes)
+        !self.is_saved && (is_due || self.split.is_some() || self.entry_bytes >= config.limits.save_bytes)
     }
 
     /// Fails if the journal ends here, although this directory knows a later message.
@@ -88,6 +93,11 @@ impl Applier {
 
     /// Adds a message, unless it was read before.
     pub(super) fn add(&mut self, stored: &Stored, config: &Config) -> Result<(), Damage> {
+        // Injected fault: the messages after the split are applied too.
+        if self.split.is_some() && !config.faults.has(faults::SPLIT_READS_ON) {
+            return Ok(());
+        }
+
         let seq = stored.seq;
         let (message, hash) =
             Message::decode(&stored.bytes).map_err(|error| Damage::Unreadable { seq, error })?;
@@ -166,6 +176,12 @@ impl Applier {
                 return Err(Damage::Unreadable { seq: link.seq, error: DecodeError::Damaged });
             }
 
+            if entry.kind == Kind::Split && position.is_complete {
+                let own =
+                    Split::find(&entry.writes).filter(|split| Some(&split.journal) == config.child.as_ref());
+                self.split = own.map(|split| (split, link.hash));
+            }
+
             self.entry_bytes += entry.writes.len();
             self.entries.push((entry.writes, is_compared));
             self.is_saved = false;
@@ -201,13 +217,19 @@ impl Applier {
         }
 
         position.saved_by = config.process;
-        position.stage(&mut batch);
+        match &self.split {
+            Some((split, hash)) => {
+                split.stage_child(&mut batch);
+                Position::of_child(split.journal.clone(), *hash, config).stage(&mut batch);
+            }
+            None => position.stage(&mut batch),
+        }
         txn.apply(&batch)?;
         txn.commit()?;
 
         self.entry_bytes = 0;
         self.is_saved = true;
-        Ok(Saved::Committed)
+        Ok(if self.split.is_some() { Saved::Child } else { Saved::Committed })
     }
 }
 

@@ -32,6 +32,8 @@ use cloudlysis_machine::{Mono, Store, StoreError};
 const READ_MS: u64 = 100;
 /// The store is committed at this interval.
 const SAVE_MS: u64 = 1_000;
+/// A follower waits this long for each standby that owns fewer partitions.
+const RANK_MS: u64 = 500;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Follower {
@@ -48,6 +50,8 @@ pub struct Follower {
     is_at_end: bool,
     /// The last read has found few new messages.
     is_near_end: bool,
+    /// Since when it has seen no owner.
+    vacant_since: Option<Mono>,
     /// What the leader contradicts, and since when.
     contradiction: Option<(Damage, Mono)>,
 }
@@ -91,6 +95,7 @@ impl Follower {
             news_at: now,
             is_at_end: false,
             is_near_end: false,
+            vacant_since: None,
             contradiction: None,
         }
     }
@@ -173,9 +178,9 @@ impl Follower {
         Ok(saved)
     }
 
-    fn may_claim(&self, now: Mono, peers: &Peers) -> bool {
-        let Config { process, journal, faults, .. } = &self.config;
-        let Some(position) = self.applier.position() else { return false };
+    fn may_claim(&mut self, now: Mono, peers: &Peers) -> bool {
+        let Config { process, journal, child, faults, .. } = &self.config;
+        let Some(position) = self.applier.position().filter(|_| child.is_none()) else { return false };
 
         // Injected fault: an incomplete store claims too.
         let is_complete = position.is_complete || faults.has(faults::OWNER_CLAIMS_INCOMPLETE);
@@ -188,10 +193,13 @@ impl Follower {
         let is_ours = position.writer == *process || Some(position.writer) == self.predecessor;
         let is_silent =
             now.ms_since(self.news_at) >= SILENCE_MS && peers.misses(now, journal, position.writer);
+        let is_released = position.is_released && (is_ours || peers.knows_all(now));
+        self.vacant_since = (is_silent || is_released).then(|| self.vacant_since.unwrap_or(now));
+
+        let delay_ms = peers.less_busy(now, journal) * RANK_MS;
         // Injected fault: the owner always counts as silent.
-        is_ours
-            || is_silent
-            || (position.is_released && peers.knows_all(now))
+        (is_ours && !position.is_released)
+            || self.vacant_since.is_some_and(|since| now.ms_since(since) >= delay_ms)
             || faults.has(faults::OWNER_IGNORES_PRESENCE)
     }
 
@@ -256,6 +264,7 @@ impl Follower {
             let bytes: usize = messages.iter().skip(1).map(|stored| stored.bytes.len()).sum();
             self.is_near_end = messages.len() < READ_MESSAGES_MAX / 2 && bytes < READ_BYTES_MAX / 2;
             self.news_at = now;
+            self.vacant_since = None;
             self.contradiction = None;
 
             let is_released = self.applier.position().is_some_and(|position| position.is_released);

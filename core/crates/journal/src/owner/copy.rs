@@ -45,7 +45,7 @@ impl Copier {
         self.request.clone()
     }
 
-    pub(super) const fn on_finished(&mut self, now: Mono) {
+    pub(super) const fn look_again(&mut self, now: Mono) {
         self.look_at = now;
     }
 }
@@ -108,8 +108,13 @@ impl Owner {
         Ok(())
     }
 
-    /// The sequence of the first message that the journal needs.
+    /// The sequence of the first message that the journal needs. `None` if it needs all.
     fn first_needed(&self) -> Option<u64> {
+        // Injected fault: the parent does not wait for its child.
+        if self.position.has_unfinished_split && !self.config.faults.has(faults::SPLIT_PURGES_EARLY) {
+            return None;
+        }
+
         // Injected fault: an unfinished copy counts as complete.
         let is_early = self.config.faults.has(faults::JOURNAL_PURGES_EARLY);
         let unfinished = self.position.unfinished_copy.as_ref().filter(|_| is_early);

@@ -17,10 +17,13 @@ mod copy;
 use crate::Config;
 use crate::append::{Append, Decision};
 use crate::message::{Kind, Message};
+use crate::peers::Peers;
 use crate::position::{Entry, Link, Position};
 use crate::registry::faults;
 use crate::request::{Request, Response};
-use cloudlysis_machine::{Mono, WriteBatch};
+use crate::split::{self, Split};
+use cloudlysis_machine::store::encoding;
+use cloudlysis_machine::{Mono, Store, StoreError, Table, Txn, WriteBatch};
 use copy::Copier;
 use std::collections::VecDeque;
 use thiserror::Error;
@@ -142,6 +145,35 @@ impl Owner {
         self.push(Kind::Release, Vec::new());
     }
 
+    /// Whether an empty disk can read this journal up to a split, and all replicas can read past one.
+    #[must_use]
+    pub fn can_split(&self, now: Mono, peers: &Peers) -> bool {
+        let Position { copy, has_unfinished_split, .. } = &self.position;
+        let mut others = peers.present(now, &self.config.journal);
+        copy.is_some() && !has_unfinished_split && others.all(|other| other.format >= Kind::Split.format())
+    }
+
+    /// Writes `of_parent` and the split to the store, and gives the partition up. No turn may follow.
+    ///
+    /// # Errors
+    /// If the store fails. Then the journal gets nothing.
+    pub fn split(
+        &mut self,
+        mut of_parent: WriteBatch,
+        split: &Split,
+        store: &mut impl Store,
+    ) -> Result<(), StoreError> {
+        of_parent.put(Table::Meta, split::KEY, &split.encode());
+        let written = store.begin().and_then(|mut txn| txn.apply(&of_parent).and_then(|()| txn.commit()));
+        self.is_ahead |= written.is_err();
+        written?;
+
+        let mut writes = Vec::new();
+        of_parent.iter().for_each(|write| encoding::push(&mut writes, write));
+        self.push(Kind::Split, writes);
+        Ok(())
+    }
+
     fn push(&mut self, kind: Kind, writes: Vec<u8>) {
         let term = self.position.term;
         self.queue.push_back(Entry { kind, term, writer: self.config.process, writes, stored_bytes: 0 });
@@ -219,12 +251,13 @@ impl Owner {
 
         let Some(entry) = self.queue.pop_front_if(|entry| entry.writes.len() == end) else { return };
         self.offset = 0;
+        let had_split = self.position.has_unfinished_split;
         self.position.add(&entry, append.link).expect("this process has encoded the writes");
 
         // The store must have the copy before the purge. Otherwise a restart would find it behind the journal.
-        if entry.kind == Kind::CopyEnd {
+        if entry.kind == Kind::CopyEnd || had_split != self.position.has_unfinished_split {
             self.save_at = now;
-            self.copier.on_finished(now);
+            self.copier.look_again(now);
         }
     }
 

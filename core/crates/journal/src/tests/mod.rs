@@ -1,6 +1,7 @@
 //! Runs owners and followers on a stream in memory, one step at a time. The simulator does so with random faults.
 
 mod scripts;
+mod splits;
 
 use crate::follower::{self, Follower};
 use crate::message::{FORMAT, ProcessId};
@@ -40,7 +41,16 @@ struct Active {
 }
 
 fn presence(process: ProcessId, role: Role, seq: u64) -> Presence {
-    Presence { process, name: String::new(), role, journal: "j".to_owned(), seq, term: 0, format: FORMAT }
+    Presence {
+        process,
+        name: String::new(),
+        role,
+        journal: "j".to_owned(),
+        seq,
+        term: 0,
+        format: FORMAT,
+        owned: 0,
+    }
 }
 
 fn rows(store: &MemoryStore) -> Rows {
@@ -83,7 +93,13 @@ impl World {
     ) -> Standby {
         self.processes += 1;
         let process = ProcessId(self.processes);
-        let config = Config { process, journal: "j".to_owned(), limits: LIMITS, faults: injected_faults() };
+        let config = Config {
+            process,
+            journal: "j".to_owned(),
+            child: None,
+            limits: LIMITS,
+            faults: injected_faults(),
+        };
         Standby { follower: follower(self.now, config), store, peers: Peers::new(process), process }
     }
 

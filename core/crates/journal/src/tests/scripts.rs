@@ -1,9 +1,10 @@
 //! What each role does in the situations of its diagram.
 
-use super::{MemoryStore, Mono, Response, Role, Table, World, WriteBatch, presence, puts, rows};
+use super::{MemoryStore, Mono, Response, Role, Table, World, WriteBatch, presence, puts, rows, splits};
 use crate::follower::{Damage, Follower};
+use crate::message::ProcessId;
 use crate::owner::{Confirmation, FRESH_MS, Lost};
-use crate::peers::SILENCE_MS;
+use crate::peers::{Presence, SILENCE_MS};
 use crate::position::{Position, record_erased_tenant};
 use crate::registry::faults;
 use crate::request::Request;
@@ -22,6 +23,8 @@ const MUTATION_TESTS: MutationTests = &[
     (faults::OWNER_CLAIMS_INCOMPLETE, nobody_claims_before_the_first_copy),
     (faults::OWNER_TRUSTS_OLD_APPEND, an_owner_that_was_frozen_appends_before_it_acts),
     (faults::OWNER_IGNORES_PRESENCE, a_standby_takes_over_when_the_owner_is_silent),
+    (faults::SPLIT_READS_ON, splits::all_replicas_of_a_child_begin_with_the_rows_at_the_split),
+    (faults::SPLIT_PURGES_EARLY, splits::a_parent_purges_only_after_the_end_of_its_split),
 ];
 
 #[test]
@@ -293,4 +296,19 @@ fn of_two_stores_that_begin_a_journal_the_later_one_follows_unless_it_has_work()
         assert_eq!(later.follower.damage(world.now), damage);
         assert_eq!(rows(&later.store), rows(if has_work { &own } else { &active.store }));
     }
+}
+
+#[test]
+fn a_standby_lets_those_with_fewer_partitions_claim_first() {
+    let mut world = World::default();
+    let mut active = world.owner();
+    let mut standby = world.standby(MemoryStore::default());
+    active.owner.release();
+    world.confirm(&mut active).expect("it is the owner");
+
+    let busy = Presence { owned: 1, ..presence(standby.process, Role::Standby, 0) };
+    world.present =
+        (100..110).map(|other| presence(ProcessId(other), Role::Standby, 0)).chain([busy]).collect();
+    assert!(world.follow(&mut standby, 5_000).is_none());
+    assert!(world.follow(&mut standby, 2_000).is_some());
 }

@@ -6,6 +6,7 @@
 //!   in_flight_max: 4                       # calls in flight
 //!   per_second: 10                         # calls that start per second
 //!   burst: 5                               # calls that may start at the same time; default: 1
+//!   scope: installation                    # all partitions share the limits; default: partition
 //! ```
 //!
 //! At least one of `in_flight_max` and `per_second` is required. A limit protects the service, so tenants with the same key
@@ -34,6 +35,15 @@ pub struct EffectLimits {
     pub(super) key: Option<Expression>,
     /// The limits for each key.
     pub each: CallLimits,
+    pub scope: LimitScope,
+}
+
+/// Whose calls count towards the limits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LimitScope {
+    Partition,
+    /// Each partition has an equal part.
+    Installation,
 }
 
 /// The limits for one key.
@@ -60,6 +70,7 @@ impl EffectLimits {
         let in_flight_max = fields.optional("in_flight_max");
         let per_second = fields.optional("per_second");
         let burst = fields.optional("burst");
+        let scope = fields.optional("scope");
         fields.finish(reader);
 
         if in_flight_max.is_none() && per_second.is_none() {
@@ -74,6 +85,7 @@ impl EffectLimits {
         let in_flight_max = in_flight_max.map(|node| reader.integer(node, 1, IN_FLIGHT_MAX));
         let per_second = per_second.map(|node| reader.integer(node, 1, PER_SECOND_MAX));
         let burst = burst.map_or(Some(1), |node| reader.integer(node, 1, PER_SECOND_MAX));
+        let scope = scope.map_or(Some(LimitScope::Partition), |node| read_scope(node, reader));
 
         // Only now return for an invalid value, so that all errors are reported.
         let rate = match per_second {
@@ -88,7 +100,16 @@ impl EffectLimits {
             Some(key) => Some(key?),
             None => None,
         };
-        Some(Self { key, each: CallLimits { in_flight_max, rate } })
+        Some(Self { key, each: CallLimits { in_flight_max, rate }, scope: scope? })
+    }
+
+    /// Reduces the limits to the part of one of so many partitions. None falls below 1.
+    pub fn divide(&mut self, partitions: u64) {
+        let part = |limit: u64| (limit / partitions.max(1)).max(1);
+        let CallLimits { in_flight_max, rate } = self.each;
+        let rate =
+            rate.map(|Rate { per_second, burst }| Rate { per_second: part(per_second), burst: part(burst) });
+        self.each = CallLimits { in_flight_max: in_flight_max.map(part), rate };
     }
 
     /// The key for a command. It is empty if the manifest has no `key`.
@@ -98,6 +119,17 @@ impl EffectLimits {
     pub fn key(&self, command: &Value, gas: &mut Gas) -> Result<String, ProgramError> {
         let Some(key) = &self.key else { return Ok(String::new()) };
         computed_key(key, command, gas)
+    }
+}
+
+fn read_scope(node: &Node, reader: &mut Reader<'_>) -> Option<LimitScope> {
+    match reader.text(node)?.as_str() {
+        "partition" => Some(LimitScope::Partition),
+        "installation" => Some(LimitScope::Installation),
+        _ => {
+            reader.error(node.span, "expected `partition` or `installation`".into(), None);
+            None
+        }
     }
 }
 

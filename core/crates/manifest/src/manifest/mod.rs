@@ -59,7 +59,7 @@ pub use effect::{
     Delivery, EffectDef, KEY_RETENTION_MS, Meaning, NOT_NOW_STATUSES, Retry, UNAUTHORIZED_STATUSES,
 };
 pub use egress::Egress;
-pub use limits::{CallLimits, EffectLimits, Rate};
+pub use limits::{CallLimits, EffectLimits, LimitScope, Rate};
 pub use native::{Native, SagaProgram};
 pub use occurrence::{FilledTarget, FiredBy};
 pub use projection::{ProjectionDef, ProjectionSource};

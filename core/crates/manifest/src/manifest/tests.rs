@@ -307,7 +307,7 @@ fn errors_in_manifests_are_reported() {
         (
             "effects/e.yaml",
             "effect: e\nbuiltin: {}\nlimits: { per_minute: 1, in_flight_max: 1 }\n",
-            "unknown field `per_minute` in this limits (allowed: key, in_flight_max, per_second, burst)",
+            "unknown field `per_minute` in this limits (allowed: key, in_flight_max, per_second, burst, scope)",
         ),
         (
             "effects/e.yaml",
@@ -406,5 +406,20 @@ fn errors_in_manifests_are_reported() {
     }
     assert!(
         App::load(&[], &BTreeMap::new()).expect_err("empty")[0].message.contains("`app.yaml` is missing")
+    );
+}
+
+#[test]
+fn each_partition_has_a_part_of_the_limits_of_an_installation() {
+    let text = "effect: e\nbuiltin: {}\nlimits: { scope: installation, in_flight_max: 2, per_second: 10, burst: 6 }\n";
+    let app = App::load(&[file("app.yaml", "app: a"), file("effects/e.yaml", text)], &BTreeMap::new())
+        .expect("valid");
+    let mut limits = app.effects.values().find_map(|effect| effect.limits.clone()).expect("limits");
+    assert_eq!(limits.scope, super::LimitScope::Installation);
+
+    limits.divide(3);
+    assert_eq!(
+        limits.each,
+        CallLimits { in_flight_max: Some(1), rate: Some(super::Rate { per_second: 3, burst: 2 }) }
     );
 }

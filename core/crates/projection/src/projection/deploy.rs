@@ -247,6 +247,8 @@ impl Projection {
             stream: PlatformStream::AggregateEvents,
             filters: record.aggregates.iter().map(Filter::aggregates).collect(),
             tenants: config.tenants.clone(),
+            moved: config.moved.clone(),
+            expires: config.consumers_expire,
             erased: config.erased.clone(),
             had_no_other_tenants: config.narrows,
             store_id: config.store_id.clone(),

@@ -84,7 +84,7 @@ use operate::{ViewReply, ViewVerb};
 use promote::Switch;
 use redrive::OperatorReply;
 use remove::Removal;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use version::Version;
 
@@ -105,6 +105,10 @@ pub struct Config {
     pub retention_ms: u64,
     /// The tenants of this partition.
     pub tenants: Tenants,
+    /// Tenants whose views can move, so that another partition may have them too.
+    pub moved: BTreeSet<TenantId>,
+    /// Whether the broker removes its consumers after the node is gone.
+    pub consumers_expire: bool,
     /// Erased tenants.
     pub erased: Erased,
     /// No other tenant has ever had events. So a store that had all tenants may continue with these only.

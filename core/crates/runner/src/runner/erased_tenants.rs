@@ -1,9 +1,12 @@
-//! Operators cannot change anything of an erased tenant: its rows may be removed at the same time.
+//! Operators cannot change anything of a tenant that was erased, or that a split gave away: its rows may be removed at the same time.
 
 use super::Runner;
 use super::operate::Operation;
 use cloudlysis_consumer::erasure::TENANT_ERASED;
+use cloudlysis_consumer::placement::Share;
+use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Refusal;
+use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::id::TenantId;
 
 impl Operation {
@@ -24,6 +27,16 @@ impl Operation {
 impl Runner {
     pub(super) fn is_of_erased_tenant(&self, operation: &Operation) -> bool {
         operation.tenant().is_some_and(|tenant| self.config.erased.has(tenant))
+    }
+
+    /// The requests for other tenants go on otherwise, and find nothing.
+    pub(super) fn is_of_foreign_tenant(
+        &self,
+        operation: &Operation,
+        txn: &dyn ReadTxn,
+    ) -> Result<bool, Halt> {
+        let is_foreign = operation.tenant().is_some_and(|tenant| !self.config.tenants.has(tenant));
+        Ok(is_foreign && Share::read(txn)?.has_foreign_rows)
     }
 }
 

@@ -479,6 +479,8 @@ impl Runner {
                 stream: source.stream(),
                 filters,
                 tenants: config.tenants.clone(),
+                moved: [].into(),
+                expires: false,
                 erased: config.erased.clone(),
                 had_no_other_tenants: config.narrows,
                 store_id: config.store_id.clone(),

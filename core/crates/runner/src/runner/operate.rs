@@ -97,6 +97,9 @@ impl Runner {
         let answer = match &operation {
             _ if self.drain.is_stopping() => Err(Refusal::Draining),
             operation if self.is_of_erased_tenant(operation) => Err(super::erased_tenants::refusal()),
+            operation if self.is_of_foreign_tenant(operation, cx.txn())? => {
+                Err(Refusal::Conflict { detail: "the tenant is in another partition".to_owned() })
+            }
             Operation::Saga(operation) => {
                 self.on_saga_operation(now, operation, cx)?.map(OperationResult::Saga)
             }

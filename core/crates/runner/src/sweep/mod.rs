@@ -1,4 +1,5 @@
-//! Deletes the rows of erased tenants from a store, in steps of limited work.
+//! Deletes the rows of erased tenants from a store, in steps of limited work. After a split it also deletes those of
+//! the tenants that the other side has.
 //!
 //! ```text
 //! machine drained ─► first stage ─► machine recovered ─► second stage, a step between two turns ─► recorded as finished
@@ -21,6 +22,7 @@ use crate::saga::{Instance, types_key};
 use cloudlysis_consumer::consumer::erase::erase_members;
 use cloudlysis_consumer::dead_letters::erase as dead_letters;
 use cloudlysis_consumer::erasure::{Erased, ErasureId};
+use cloudlysis_consumer::placement::{Share, Tenants};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, Write, WriteBatch, scan_prefix, try_scan};
 use cloudlysis_machine::time::Wall;
@@ -68,10 +70,12 @@ pub struct Sweep {
     counts_only: bool,
 }
 
-/// Finds out whether a tenant in a key was erased, and caches the result.
+/// Finds out whether the rows of a tenant in a key are deleted, and caches the result.
 #[derive(Clone, Debug)]
 struct TenantLookup {
     erased: Erased,
+    /// After a split: the only tenants whose rows stay.
+    kept: Option<Tenants>,
     known: BTreeMap<String, bool>,
 }
 
@@ -81,7 +85,9 @@ impl TenantLookup {
         if let Some(known) = self.known.get(token) {
             return *known;
         }
-        let is_erased = TenantId::from_token(token).is_some_and(|tenant| self.erased.has(&tenant));
+        let is_erased = TenantId::from_token(token).is_some_and(|tenant| {
+            self.erased.has(&tenant) || self.kept.as_ref().is_some_and(|kept| !kept.has(&tenant))
+        });
         if self.known.len() == KNOWN_MAX {
             self.known.clear();
         }
@@ -173,7 +179,7 @@ impl Sweep {
     #[must_use]
     pub fn new(stage: Stage, erased: Erased) -> Self {
         Self {
-            tenants: TenantLookup { erased, known: BTreeMap::new() },
+            tenants: TenantLookup { erased, kept: None, known: BTreeMap::new() },
             tables: tables(stage),
             from: Vec::new(),
             dead_letter_cursor: dead_letters::Cursor::default(),
@@ -182,8 +188,7 @@ impl Sweep {
         }
     }
 
-    /// The first stage for all of these erasures that this store has not finished. `None` if it has finished all of
-    /// them.
+    /// The first stage for the erasures and the split that this store has not finished. `None` if there are none.
     ///
     /// # Errors
     /// When the table cannot be read.
@@ -194,14 +199,25 @@ impl Sweep {
                 unfinished.push(erasure.clone());
             }
         }
-        Ok((!unfinished.is_empty())
-            .then(|| Self::new(Stage::MachineStopped, unfinished.into_iter().collect())))
+
+        let Share { tenants, has_foreign_rows } = Share::read(txn)?;
+        if unfinished.is_empty() && !has_foreign_rows {
+            return Ok(None);
+        }
+
+        let mut sweep = Self::new(Stage::MachineStopped, unfinished.into_iter().collect());
+        sweep.tenants.kept = has_foreign_rows.then_some(tenants);
+        Ok(Some(sweep))
     }
 
     /// The second stage. It follows the first one.
     #[must_use]
     pub fn beside(self) -> Self {
-        Self { removed: self.removed, ..Self::new(Stage::MachineRunning, self.tenants.erased) }
+        Self {
+            removed: self.removed,
+            tenants: self.tenants,
+            ..Self::new(Stage::MachineRunning, Erased::default())
+        }
     }
 
     /// Stages the deletion of some rows in an empty batch. Returns whether there may be more. The caller must commit
@@ -260,6 +276,10 @@ impl Sweep {
         let row = Finished { removed: self.removed.clone() };
         let row = serde_json::to_vec(&row).expect("a row serialises");
         self.tenants.erased.iter().for_each(|erasure| batch.put(Table::Meta, &finished(erasure), &row));
+
+        if let Some(tenants) = self.tenants.kept.clone() {
+            Share { tenants, has_foreign_rows: false }.stage(batch);
+        }
     }
 
     /// Deletes rows whose keys contain the tenant after `parts` other parts. Jumps from one tenant to the next. Returns

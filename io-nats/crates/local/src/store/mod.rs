@@ -36,7 +36,7 @@ pub use readers::{Snapshots, Statistics, Usage};
 pub use rewrite::{CompactError, compact};
 pub use writer::{Commits, Writer, WriterTxn};
 
-use cloudlysis_machine::store::Visit;
+use cloudlysis_machine::store::{STORE_ID, Visit};
 use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, WriteBatch};
 use heed::types::Bytes;
 use heed::{CommitOrAbort, Database, Env, EnvOpenOptions, MdbError, WithoutTls};
@@ -191,8 +191,6 @@ pub struct HeedStore {
     store_id: String,
     _lock: File,
 }
-
-const STORE_ID: &[u8] = b"store_id";
 
 fn store_error(error: &heed::Error) -> StoreError {
     match error {

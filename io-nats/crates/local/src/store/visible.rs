@@ -53,6 +53,10 @@ impl Visible {
 
     /// Waits until everything that is durable now is visible.
     pub(super) fn wait(&self) {
+        self.wait_at_most(WAIT_MAX);
+    }
+
+    fn wait_at_most(&self, timeout: Duration) {
         let wanted = self.durable.load(Ordering::Acquire);
         let readable = self.readable.lock().unwrap_or_else(PoisonError::into_inner);
         if *readable >= wanted {
@@ -60,10 +64,46 @@ impl Visible {
         }
         self.requested.store(true, Ordering::Relaxed);
         self.wake.notify_one();
-        // In the simulation the writer shares this thread, so it cannot run while a reader waits.
-        if cfg!(network_simulation) {
-            return;
-        }
-        drop(self.advanced.wait_timeout_while(readable, WAIT_MAX, |readable| *readable < wanted));
+        block(|| drop(self.advanced.wait_timeout_while(readable, timeout, |readable| *readable < wanted)));
+    }
+}
+
+/// Blocks the thread, but not its runtime: a writer whose journal is in a stream needs that to finish its turn.
+#[cfg(not(network_simulation))]
+fn block(wait: impl FnOnce()) {
+    use tokio::runtime::{Handle, RuntimeFlavor};
+
+    if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
+        tokio::task::block_in_place(wait);
+    } else {
+        wait();
+    }
+}
+
+/// In the simulation the writer shares this thread, so it cannot run while a reader waits.
+#[cfg(network_simulation)]
+fn block(_: impl FnOnce()) {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_waiting_reader_does_not_block_the_tasks_that_the_writer_needs() {
+        let visible = Arc::new(Visible::default());
+        visible.journaled();
+
+        let for_writer = Arc::clone(&visible);
+        tokio::spawn(async move {
+            for_writer.requested().await;
+            for_writer.committed();
+        });
+        let reader = tokio::spawn(async move {
+            visible.wait_at_most(Duration::from_secs(60));
+            *visible.readable.lock().expect("no panic")
+        });
+
+        assert_eq!(reader.await.expect("no panic"), 1);
     }
 }

@@ -4,7 +4,6 @@
 
 use super::fields;
 use super::verbs::Operation;
-use crate::upstream::not_owner;
 use axum::Router;
 use axum::body::Body;
 use axum::http::Method;
@@ -45,9 +44,11 @@ pub struct Forwarded {
     pub tenants: watch::Receiver<Tenants>,
     /// The routes under `/admin`.
     pub routes: Router,
-    /// A standby only reports about its process. It refuses all other calls, so that the gateway asks the owner.
-    pub is_standby: bool,
 }
+
+/// The extension of a request that no partition of this runner takes. Only reports about the process are still served.
+#[derive(Clone, Debug)]
+pub struct Refusal(pub Status);
 
 impl Forwarded {
     pub fn router(self) -> Router {
@@ -61,8 +62,8 @@ impl NodeAdmin for Forwarded {
         &self,
         request: Request<DescribeRequest>,
     ) -> Result<Response<DescribeResponse>, Status> {
-        if self.is_standby {
-            return Err(not_owner(&self.description.name));
+        if let Some(Refusal(status)) = request.extensions().get() {
+            return Err(status.clone());
         }
 
         let tenant = request.get_ref().tenant_id.as_deref().map(fields::tenant).transpose()?;
@@ -72,8 +73,10 @@ impl NodeAdmin for Forwarded {
 
     /// Passes the HTTP request in this call to the routes under `/admin`, and returns their response.
     async fn operate(&self, request: Request<OperateRequest>) -> Result<Response<OperateResponse>, Status> {
-        if self.is_standby && !request.get_ref().target.starts_with(Operation::NodeList.route()) {
-            return Err(not_owner(&self.description.name));
+        if let Some(Refusal(status)) = request.extensions().get()
+            && !request.get_ref().target.starts_with(Operation::NodeList.route())
+        {
+            return Err(status.clone());
         }
 
         let request = http_request(request)?;

@@ -54,7 +54,7 @@ impl Report for NodeStatus {
 
     fn of(probes: &Probes) -> Self {
         Self {
-            name: probes.name().to_owned(),
+            name: probes.name(),
             info: probes.info(),
             gauges: exposition::gauges(&probes.metrics_text()),
             ..serde_json::from_value(probes.readiness()).unwrap_or_default()
@@ -70,7 +70,7 @@ impl Report for NodeSamples {
     const OPERATION: Operation = Operation::NodeSamples;
 
     fn of(probes: &Probes) -> Self {
-        Self { name: probes.name().to_owned(), samples: probes.samples(), error: None }
+        Self { name: probes.name(), samples: probes.samples(), error: None }
     }
 
     fn missing(name: String, error: String) -> Self {

@@ -10,8 +10,10 @@
 //!
 //! In `dev`, the process has other nodes beside the runner (`peers`). They change together.
 
+mod partitions;
 mod peers;
 
+pub use partitions::Reloaders;
 pub use peers::Peer;
 
 use super::{fields, rows};
@@ -109,6 +111,8 @@ enum Removable {
 pub struct Reloader {
     reloads: ReloadContext,
     one_at_a_time: Arc<Mutex<()>>,
+    /// All partitions of the runner, and the number of this one.
+    others: Option<(Reloaders, u32)>,
 }
 
 /// How a manifest differs from the previous one.
@@ -271,22 +275,30 @@ fn has_open_instance(txn: &dyn ReadTxn, app: &App, saga: &Name) -> Result<bool, 
 }
 
 impl Reloader {
-    #[must_use]
-    pub fn new(reloads: ReloadContext) -> Self {
-        Self { reloads, one_at_a_time: Arc::new(Mutex::new(())) }
-    }
-
     /// The application that the process uses now.
     #[must_use]
     pub fn app(&self) -> Arc<App> {
         Arc::clone(&self.reloads.current.borrow().app)
     }
 
-    /// Reads the manifests, and uses all of them or none. The deadline is for requests in flight.
+    /// Reads the manifests, and uses all of them or none. The deadline is for requests in flight. Other partitions of the runner
+    /// follow one after the other, and an error leaves the remaining ones unchanged.
     ///
     /// # Errors
     /// When the manifests are not used, or the outcome is unknown.
     pub async fn reload(&self, deadline_ms: Option<u64>) -> Result<ReloadReport, AdminError> {
+        let mut report = self.reload_alone(deadline_ms).await?;
+        for other in self.others.as_ref().map(|(all, own)| all.except(*own)).unwrap_or_default() {
+            let of_other = other.reload_alone(deadline_ms).await?;
+            let in_flight = |report: &ReloadReport| report.drained.map(|drained| drained.in_flight);
+            if in_flight(&of_other) > in_flight(&report) {
+                report = of_other;
+            }
+        }
+        Ok(report)
+    }
+
+    async fn reload_alone(&self, deadline_ms: Option<u64>) -> Result<ReloadReport, AdminError> {
         let timeout = fields::deadline(deadline_ms, self.reloads.deadline, DEADLINE_MS_MAX)?;
         let Ok(guard) = Arc::clone(&self.one_at_a_time).try_lock_owned() else {
             return Err(AdminError::new(Kind::Refused, "reload_under_way", "another reload is in progress"));

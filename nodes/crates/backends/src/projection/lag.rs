@@ -199,7 +199,7 @@ impl Meter<'_> {
     /// Counts the events from a sequence on with a temporary consumer, which the broker removes after a moment.
     async fn count(&self, version: &VersionRecord, tenants: &Tenants, from: u64) -> Option<u64> {
         let filters = version.aggregates.iter().map(Filter::aggregates).flat_map(|filter| match tenants {
-            Tenants::All => vec![filter],
+            Tenants::All | Tenants::Hashed(_) => vec![filter],
             Tenants::Of(tenants) => tenants.iter().map(|tenant| filter.of_tenant(tenant)).collect(),
         });
         let config = ConsumerConfig {

@@ -6,9 +6,9 @@
 use super::circuit::{Circuit, RetryBudget};
 use super::exchange::{self, Failure, Reply};
 use super::pool::{Pool, Target};
-use super::{Call, Retry, not_processed, standby_of, timed_out, was_not_sent};
+use super::{Call, Retry, not_processed, standby_of, stores_of, timed_out, was_not_sent};
 use axum::http::uri::PathAndQuery;
-use axum::http::{Uri, header};
+use axum::http::{HeaderValue, Uri, header};
 use bytes::Bytes;
 use cloudlysis_core::backoff::full_jitter_ms;
 use cloudlysis_io_nats::address::Address;
@@ -59,6 +59,14 @@ pub(super) struct Remote {
     last_logged: Mutex<Option<(String, Instant)>>,
 }
 
+/// Where calls go within a node. By default they go to all its addresses in turn.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Route {
+    endpoint: Option<Arc<Endpoint>>,
+    /// Chooses a partition of a runner.
+    pub(super) header: Option<(&'static str, HeaderValue)>,
+}
+
 pub(super) struct Answer {
     pub(super) body: Bytes,
     /// An earlier attempt may have been processed too.
@@ -102,10 +110,16 @@ impl Remote {
         Ok(remote)
     }
 
+    pub(super) fn each_address(&self, route: &Route) -> impl Iterator<Item = Route> {
+        let endpoints = lock(&self.endpoints).clone();
+        endpoints.into_iter().map(|endpoint| Route { endpoint: Some(endpoint), header: route.header.clone() })
+    }
+
     /// Makes a call, with up to [`ATTEMPTS_MAX`] attempts. One that was not processed is always repeated; one whose answer was
-    /// lost only if `retry` and the budget allow it. Each address gets an attempt, because only one runner of several is the owner.
+    /// lost only if `retry` and the budget allow it.
     pub(super) async fn call(
         &self,
+        route: &Route,
         path: &'static str,
         body: Bytes,
         retry: Retry,
@@ -115,18 +129,16 @@ impl Remote {
         let mut turn = self.calls.fetch_add(1, Ordering::Relaxed);
         let mut after_lost_attempt = false;
         let mut cause = "the node is not available";
-        let mut of_standby = None;
 
-        let addresses = u32::try_from(lock(&self.endpoints).len()).unwrap_or(u32::MAX);
-        for attempt in 1..=ATTEMPTS_MAX.max(addresses) {
+        for attempt in 1..=ATTEMPTS_MAX {
             let started = Instant::now();
             // No attempt begins after the deadline. "Not sent" tells the client more than a timeout would.
             if started >= call.deadline {
                 break;
             }
-            let Some(endpoint) = self.choose(&mut turn, started) else { break };
+            let Some(endpoint) = self.choose(route, &mut turn, started) else { break };
 
-            let result = self.attempt(&endpoint.target, path, body.clone(), call).await;
+            let result = self.attempt(&endpoint.target, route, path, body.clone(), call).await;
             // A short deadline that the client has chosen says nothing about the node.
             let is_timeout_of_client =
                 result.is_err() && call.is_shortened && Instant::now() >= call.deadline;
@@ -137,7 +149,9 @@ impl Remote {
             // `Ok` is a reply of the node, which can be an error. `Err` means that there is no reply.
             match result {
                 Ok(Ok(body)) => return Ok(Answer { body, after_lost_attempt }),
-                Ok(Err(status)) if standby_of(&status).is_some() => of_standby = Some(status),
+                Ok(Err(status)) if !after_lost_attempt && is_for_other_partition(&status) => {
+                    return Err(status);
+                }
                 Ok(Err(status)) if was_not_sent(&status) => {}
                 // This is about our credentials. A client must not think that its own are wrong.
                 Ok(Err(status))
@@ -166,13 +180,14 @@ impl Remote {
         if after_lost_attempt {
             Err(Status::unavailable("the connection to the node was lost"))
         } else {
-            Err(of_standby.unwrap_or_else(|| not_processed(cause)))
+            Err(not_processed(cause))
         }
     }
 
     /// The next address whose circuit admits a call.
-    fn choose(&self, turn: &mut usize, now: Instant) -> Option<Arc<Endpoint>> {
-        let endpoints = lock(&self.endpoints);
+    fn choose(&self, route: &Route, turn: &mut usize, now: Instant) -> Option<Arc<Endpoint>> {
+        let all = lock(&self.endpoints);
+        let endpoints = if route.endpoint.is_some() { route.endpoint.as_slice() } else { &all[..] };
         (0..endpoints.len()).find_map(|_| {
             *turn = turn.wrapping_add(1);
             let endpoint = &endpoints[*turn % endpoints.len()];
@@ -184,6 +199,7 @@ impl Remote {
     async fn attempt(
         &self,
         target: &Target,
+        route: &Route,
         path: &'static str,
         body: Bytes,
         call: Call<'_>,
@@ -197,6 +213,9 @@ impl Remote {
         uri.path_and_query = Some(PathAndQuery::from_static(path));
         let mut head = exchange::head(Uri::from_parts(uri).expect("it has a scheme and a host"), call);
         head.headers_mut().extend(self.pool.authorization().map(|value| (header::AUTHORIZATION, value)));
+        if let Some((name, value)) = &route.header {
+            head.headers_mut().insert(*name, value.clone());
+        }
 
         timeout_at(call.deadline, exchange::over_http2(connection, head, body))
             .await
@@ -249,7 +268,9 @@ impl Remote {
         let endpoints = lock(&self.endpoints).clone();
         let probes = endpoints.into_iter().map(|endpoint| async move {
             let request = exchange::encode(&HealthCheckRequest::default());
-            let reply = self.attempt(&endpoint.target, "/grpc.health.v1.Health/Check", request, call).await;
+            let reply = self
+                .attempt(&endpoint.target, &Route::default(), "/grpc.health.v1.Health/Check", request, call)
+                .await;
             let health =
                 reply.map_err(|failure| self.log(failure.to_string())).ok()?.and_then(exchange::decode);
             Some(health.is_ok_and(|health: HealthCheckResponse| health.status() == ServingStatus::Serving))
@@ -259,8 +280,14 @@ impl Remote {
     }
 }
 
+/// Whether a runner has refused a call, and would do so again.
+fn is_for_other_partition(status: &Status) -> bool {
+    standby_of(status).is_some() || stores_of(status).is_some()
+}
+
 /// The addresses that get a connection each. `None` stands for the name, if it has only one node.
-pub(super) fn addresses(resolved: &[SocketAddr]) -> BTreeSet<Option<SocketAddr>> {
+#[must_use]
+pub fn addresses(resolved: &[SocketAddr]) -> BTreeSet<Option<SocketAddr>> {
     let of_family = |is_v4| -> BTreeSet<_> {
         resolved.iter().filter(|address| address.is_ipv4() == is_v4).copied().map(Some).collect()
     };

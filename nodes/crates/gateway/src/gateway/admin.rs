@@ -13,19 +13,18 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::Response;
 use cloudlysis_backends::admin::http::BODY_BYTES_MAX;
 use cloudlysis_backends::admin::verbs::NodeKind;
-use cloudlysis_backends::upstream::{Call, Retry, Upstream, standby_of, was_not_sent};
+use cloudlysis_backends::upstream::{Call, Retry, Upstream, standby_of, stores_of, was_not_sent};
 use cloudlysis_core::access::{Action, AdminVerb};
 use cloudlysis_core::dead_letters::operate::EDITED_BYTES_MAX;
 use cloudlysis_core::wire::id::TenantId;
-use cloudlysis_process::context::{self, TENANT_HEADER};
+use cloudlysis_process::context::{self, NODE_HEADER, TENANT_HEADER};
 use cloudlysis_process::problem::Problem;
 use cloudlysis_proto::node::{DescribeRequest, DescribeResponse, OperateRequest, OperateResponse};
 use futures_util::{StreamExt, stream};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The header with the name of a node.
-const NODE_HEADER: &str = "x-node";
 const DESCRIBE_WITHIN: Duration = Duration::from_secs(5);
 
 fn unavailable(node: &str, status: &tonic::Status) -> Problem {
@@ -66,15 +65,21 @@ pub(super) async fn locate(
 
     // The deadline of a verb is long, and a silent node must not use it up.
     let call = Call { deadline: permit.call.deadline.min(Instant::now() + DESCRIBE_WITHIN), ..permit.call };
-    let describe = |node: Upstream| async move {
-        (node.call("/node.admin.v1.NodeAdmin/Describe", request, Retry::Idempotent, call).await, node)
+    let addressed = |node: Upstream| match (chosen_name.and_then(|name| name.to_str().ok()), tenant) {
+        (Some(name), _) => node.of_store(name),
+        (None, Some(tenant)) => node.of_tenant(tenant),
+        (None, None) => node,
     };
-    let mut answers = stream::iter(candidates).map(describe).buffer_unordered(FAN_OUT_MAX);
+    let candidates = Vec::from_iter(candidates.into_iter().map(addressed));
+    let answers = stream::iter(candidates).map(|node| describe_stores(node, request, call));
+    let mut answers = answers.buffer_unordered(FAN_OUT_MAX).flat_map(stream::iter);
 
     let mut search = Search::default();
     let mut answered = Vec::new();
     let mut standbys = Vec::new();
-    while let Some((answer, node)) = answers.next().await {
+    let mut all_stores = BTreeSet::new();
+    while let Some(Described { answer, node, store }) = answers.next().await {
+        all_stores.extend(store);
         let description: DescribeResponse = match answer {
             Ok(description) => description,
             Err(status) => {
@@ -86,6 +91,7 @@ pub(super) async fn locate(
             }
         };
 
+        let node = node.of_store(&description.name);
         answered.push(description.name.clone());
         let can_serve = serves(&description, kind) && description.has_tenant;
         if !can_serve {
@@ -99,6 +105,14 @@ pub(super) async fn locate(
             None if tenant.is_some() && is_alone_in_partition(&description, kind) => return Ok(node),
             None => search.found.push((description.name, node)),
         }
+    }
+
+    // Runners that share partitions name all of them. If these have answered, a silent runner is a standby.
+    if kind != NodeKind::Any
+        && !all_stores.is_empty()
+        && all_stores.iter().all(|store| answered.contains(store))
+    {
+        (search.silent, search.failure) = (Vec::new(), None);
     }
 
     // A standby matters only if the owner of its partition has not answered.
@@ -118,6 +132,26 @@ pub(super) async fn locate(
     search.only_node(kind)
 }
 
+struct Described {
+    answer: Result<DescribeResponse, tonic::Status>,
+    node: Upstream,
+    /// The store that was asked for, if the node has named several.
+    store: Option<String>,
+}
+
+/// Asks a node to describe itself. A runner with several partitions is asked again for each.
+async fn describe_stores(node: Upstream, request: &DescribeRequest, call: Call<'_>) -> Vec<Described> {
+    let describe = |node: Upstream, store: Option<String>| async move {
+        let answer = node.call("/node.admin.v1.NodeAdmin/Describe", request, Retry::Idempotent, call).await;
+        Described { answer, node, store }
+    };
+
+    let first = describe(node.clone(), None).await;
+    let Some(stores) = first.answer.as_ref().err().and_then(stores_of) else { return vec![first] };
+    let each = stream::iter(stores).map(|store| describe(node.clone().of_store(&store), Some(store)));
+    each.buffered(FAN_OUT_MAX).collect().await
+}
+
 /// The nodes to ask. `None` if the aggregate node serves the request.
 fn candidates(nodes: &Nodes, kind: NodeKind) -> Option<Vec<Upstream>> {
     // A node without a name is in this process, as in `dev`. Its router serves the operations of all nodes.
@@ -127,9 +161,9 @@ fn candidates(nodes: &Nodes, kind: NodeKind) -> Option<Vec<Upstream>> {
     }
     match kind {
         NodeKind::Aggregate => None,
-        NodeKind::Projection => Some(nodes.projections.nodes.clone()),
-        NodeKind::Runner | NodeKind::Sagas | NodeKind::Effects => Some(nodes.runners.nodes.clone()),
-        NodeKind::Any => Some([&nodes.runners.nodes[..], &nodes.projections.nodes].concat()),
+        NodeKind::Projection => Some(nodes.projections.each_address()),
+        NodeKind::Runner | NodeKind::Sagas | NodeKind::Effects => Some(nodes.runners.each_address()),
+        NodeKind::Any => Some([nodes.runners.each_address(), nodes.projections.each_address()].concat()),
     }
 }
 

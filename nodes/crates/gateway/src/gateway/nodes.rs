@@ -44,8 +44,12 @@ where
     R: Report + Serialize + DeserializeOwned,
 {
     let nodes = permit.nodes();
-    let mut others =
-        [std::slice::from_ref(&nodes.aggregate), &nodes.projections.nodes, &nodes.runners.nodes].concat();
+    let mut others = [
+        std::slice::from_ref(&nodes.aggregate),
+        &nodes.projections.each_address(),
+        &nodes.runners.each_address(),
+    ]
+    .concat();
     // The report of this process includes the nodes in it.
     others.retain(|node| node.name().is_some());
 

@@ -34,8 +34,9 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// The nodes of one kind, of all partitions.
 #[derive(Debug)]
-pub(super) struct PartitionNodes<N = Upstream> {
-    pub(super) nodes: Vec<N>,
+pub(super) struct PartitionNodes {
+    nodes: Vec<Upstream>,
+    /// Indexes into [`Self::each_address`]. One that is outdated only costs a call.
     known: Mutex<HashMap<TenantId, usize>>,
 }
 
@@ -64,14 +65,20 @@ impl PartitionError {
     }
 }
 
-impl<N> PartitionNodes<N> {
-    pub(super) fn new(nodes: Vec<N>) -> Self {
+impl PartitionNodes {
+    pub(super) fn new(nodes: Vec<Upstream>) -> Self {
         Self { nodes, known: Mutex::default() }
     }
 
-    /// Sends a request to the node that has the tenant.
-    pub(super) async fn send<'n, A, F>(
-        &'n self,
+    /// Each address of a host name counts as a node.
+    pub(super) fn each_address(&self) -> Vec<Upstream> {
+        self.nodes.iter().flat_map(Upstream::each_address).collect()
+    }
+
+    /// Sends a request to the one of `nodes` that has the tenant.
+    pub(super) async fn send<'n, N, A, F>(
+        &self,
+        nodes: &'n [N],
         tenant: &TenantId,
         call: impl Fn(&'n N) -> F,
     ) -> Result<A, PartitionError>
@@ -79,7 +86,7 @@ impl<N> PartitionNodes<N> {
         F: Future<Output = Result<A, Status>>,
     {
         // With one node there is nothing to search or to remember.
-        if let [node] = &self.nodes[..] {
+        if let [node] = nodes {
             return call(node).await.map_err(|status| {
                 if is_elsewhere(&status) {
                     PartitionError::NotPlaced(tenant.clone())
@@ -90,11 +97,11 @@ impl<N> PartitionNodes<N> {
         }
 
         let send_to = |index: usize| {
-            let answer = call(&self.nodes[index]);
+            let answer = call(&nodes[index]);
             async move { (index, answer.await) }
         };
-        let known = self.locked().get(tenant).copied();
-        let mut to_ask = Vec::from_iter((0..self.nodes.len()).rev().filter(|index| Some(*index) != known));
+        let known = self.locked().get(tenant).copied().filter(|index| *index < nodes.len());
+        let mut to_ask = Vec::from_iter((0..nodes.len()).rev().filter(|index| Some(*index) != known));
         let mut requests = FuturesUnordered::from_iter(known.map(send_to));
 
         let mut standbys = Vec::new();
@@ -184,7 +191,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_reaches_the_standby_that_takes_over_from_a_frozen_owner() {
-        let runners = PartitionNodes::new(vec!["frozen", "standby"]);
+        let runners = PartitionNodes::new(Vec::new());
         let tenant = TenantId::default_tenant();
         runners.remember(&tenant, 0);
 
@@ -197,7 +204,7 @@ mod tests {
             if asked.get() == 1 { Err(not_owner("runner")) } else { Ok("stored") }
         };
 
-        assert_eq!(runners.send(&tenant, &call).await.expect("a response"), "stored");
+        assert_eq!(runners.send(&["frozen", "standby"], &tenant, &call).await.expect("a response"), "stored");
         assert_eq!(runners.locked()[&tenant], 1);
     }
 }

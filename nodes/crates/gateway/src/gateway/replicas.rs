@@ -33,7 +33,7 @@ const RECHECK_EVERY: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Replicas {
-    pub(super) nodes: Vec<Upstream>,
+    nodes: Vec<Upstream>,
     state: Mutex<State>,
 }
 
@@ -43,7 +43,8 @@ struct State {
     avoided_until: HashMap<usize, Instant>,
 }
 
-/// What the gateway has learnt about one view of one tenant. Nodes are given by their index.
+/// What the gateway has learnt about one view of one tenant. Nodes are given by their index, which is only
+/// a hint: the addresses of a host name can change.
 #[derive(Clone, Debug, Default)]
 struct ViewRouting {
     /// Counts the queries, so that the replicas take turns.
@@ -101,23 +102,29 @@ impl Replicas {
         Self { nodes, state: Mutex::default() }
     }
 
+    /// Each address of a host name counts as a node.
+    pub(super) fn each_address(&self) -> Vec<Upstream> {
+        self.nodes.iter().flat_map(Upstream::each_address).collect()
+    }
+
     fn locked(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a query with `call`, and returns the first answer. `as_of` gives the position of an answer.
-    pub(super) async fn send<'n, A, F: Future<Output = Result<A, Status>>>(
-        &'n self,
+    pub(super) async fn send<A, F: Future<Output = Result<A, Status>>>(
+        &self,
         target: Target<'_>,
         as_of: fn(&A) -> &str,
-        call: impl Fn(&'n Upstream, Option<Routing>) -> F,
+        call: impl Fn(Upstream, Option<Routing>) -> F,
     ) -> Result<A, Problem> {
-        let answer = match &self.nodes[..] {
+        let nodes = self.each_address();
+        let answer = match &nodes[..] {
             // As in `send_to_any`, the error `None` means that no node has the tenant.
-            [node] => call(node, None)
+            [node] => call(node.clone(), None)
                 .await
                 .map_err(|status| if is_elsewhere(&status) { None } else { Some(status) }),
-            _ => Box::pin(self.send_to_any(&target, as_of, call)).await,
+            _ => Box::pin(self.send_to_any(&nodes, &target, as_of, call)).await,
         };
         answer.map_err(|status| {
             let error = match status {
@@ -129,7 +136,7 @@ impl Replicas {
     }
 
     /// The nodes in the order in which they are asked, and whether each may decline.
-    fn attempts(&self, key: &(TenantId, String)) -> (VecDeque<(usize, bool)>, ViewRouting) {
+    fn attempts(&self, key: &(TenantId, String), nodes: usize) -> (VecDeque<(usize, bool)>, ViewRouting) {
         let mut state = self.locked();
         let now = Instant::now();
         let known = state.known.get_mut(key).map_or_else(ViewRouting::default, |known| {
@@ -142,14 +149,14 @@ impl Replicas {
 
         // The first round spreads the queries. A single node has no alternative, so it may not decline.
         let mut first_round: Vec<usize> =
-            (0..self.nodes.len()).filter(|node| !is_elsewhere(node) && !is_avoided(node)).collect();
+            (0..nodes).filter(|node| !is_elsewhere(node) && !is_avoided(node)).collect();
         match first_round.len() {
             0 | 1 => first_round.clear(),
             count => first_round.rotate_left(known.turn % count),
         }
 
         // The second round has all nodes, the most promising first.
-        let mut second_round: Vec<usize> = (0..self.nodes.len()).collect();
+        let mut second_round: Vec<usize> = (0..nodes).collect();
         second_round.sort_by_key(|node| (is_elsewhere(node), is_avoided(node), !is_freshest(node)));
 
         let first_round = first_round.into_iter().map(|node| (node, true));
@@ -158,14 +165,15 @@ impl Replicas {
     }
 
     /// Asks one node after the other, until one answers. The error is `None` if no node has the tenant.
-    async fn send_to_any<'n, A, F: Future<Output = Result<A, Status>>>(
-        &'n self,
+    async fn send_to_any<A, F: Future<Output = Result<A, Status>>>(
+        &self,
+        nodes: &[Upstream],
         target: &Target<'_>,
         as_of: fn(&A) -> &str,
-        call: impl Fn(&'n Upstream, Option<Routing>) -> F,
+        call: impl Fn(Upstream, Option<Routing>) -> F,
     ) -> Result<A, Option<Status>> {
         let key = (target.tenant.clone(), target.view.to_owned());
-        let (mut attempts, ViewRouting { mut elsewhere, seen, .. }) = self.attempts(&key);
+        let (mut attempts, ViewRouting { mut elsewhere, seen, .. }) = self.attempts(&key, nodes.len());
         let seen = seen.map(|(position, _)| position.to_string()).unwrap_or_default();
 
         let mut calls = FuturesUnordered::new();
@@ -177,7 +185,7 @@ impl Replicas {
             // Each pass asks one more node. A node is asked a second time only after it has declined.
             let next_attempt = attempts.iter().position(|(node, _)| !asked.contains(node));
             if let Some((node, has_alternative)) = next_attempt.and_then(|index| attempts.remove(index)) {
-                let answer = call(&self.nodes[node], Some(Routing { seen: seen.clone(), has_alternative }));
+                let answer = call(nodes[node].clone(), Some(Routing { seen: seen.clone(), has_alternative }));
                 calls.push(async move { (node, answer.await) });
                 asked.insert(node);
                 silent.insert(node, Instant::now());
@@ -190,7 +198,7 @@ impl Replicas {
             let status = match answer {
                 Ok(answer) => {
                     elsewhere.remove(&node);
-                    self.remember(key, elsewhere, as_of(&answer).parse().ok().zip(Some(node)));
+                    self.remember(key, nodes.len(), elsewhere, as_of(&answer).parse().ok().zip(Some(node)));
                     // Avoid only the nodes that were asked earlier and have been silent for long. Otherwise a short
                     // `wait_ms` of one client would change where the queries of all go.
                     silent.retain(|_, since| Some(*since) < asked_at && since.elapsed() >= HEDGE_AFTER);
@@ -233,7 +241,13 @@ impl Replicas {
     }
 
     /// Stores what a query has learnt: the nodes without the tenant, and the position and the node of the answer.
-    fn remember(&self, key: (TenantId, String), elsewhere: BTreeSet<usize>, seen: Option<(Position, usize)>) {
+    fn remember(
+        &self,
+        key: (TenantId, String),
+        nodes: usize,
+        elsewhere: BTreeSet<usize>,
+        seen: Option<(Position, usize)>,
+    ) {
         let all = &mut self.locked().known;
         if all.len() >= KNOWN_MAX {
             all.clear();
@@ -243,7 +257,7 @@ impl Replicas {
         // A replica can get a new tenant a moment after the others, so each node is asked again from time to time.
         known.elsewhere = elsewhere;
         if known.turn.is_multiple_of(RECHECK_EVERY) {
-            let rechecked_node = known.turn / RECHECK_EVERY % self.nodes.len();
+            let rechecked_node = known.turn / RECHECK_EVERY % nodes;
             known.elsewhere.remove(&rechecked_node);
         }
 
@@ -279,7 +293,7 @@ mod tests {
             target,
             |()| "",
             async |node, _| {
-                if std::ptr::eq(node, &raw const replicas.nodes[0]) {
+                if node.name() == Some("a") {
                     sleep(wait).await;
                     return Err(BEHIND.status("behind"));
                 }

@@ -90,10 +90,11 @@ pub(super) async fn forward(
     message.tenant_id = permit.one_tenant().to_string();
 
     let path = "/runner.gateway.v1.SignalService/Send";
-    let answer = permit
-        .nodes()
-        .runners
-        .send(permit.one_tenant(), |node| node.call(path, &message, Retry::IfNotSent, permit.call))
+    let runners = &permit.nodes().runners;
+    let nodes =
+        Vec::from_iter(runners.each_address().into_iter().map(|node| node.of_tenant(permit.one_tenant())));
+    let answer = runners
+        .send(&nodes, permit.one_tenant(), |node| node.call(path, &message, Retry::IfNotSent, permit.call))
         .await;
     answer.map_err(|error| {
         error.into_problem(problem).of_signal(&message.signal_id, &incoming.request.context.correlation_id)

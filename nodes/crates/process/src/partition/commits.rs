@@ -5,15 +5,16 @@
 //! follower, which reads what the store has lost.
 
 use super::metered::{self, Metered};
-use super::sweeping::Sweeping;
+use super::sweeping::{Sweeping, remove_moved_views};
 use super::{Adapter, Ended, PartitionRunner};
 use crate::repair::repair_store;
 use crate::replica::NotConfirmed;
 use cloudlysis_core::driver::RECOVER_PAUSE_MS;
 use cloudlysis_core::journal::owner::Confirmation;
 use cloudlysis_core::journal::position::record_erased_tenant;
+use cloudlysis_core::journal::split::Split;
 use cloudlysis_core::journal::unconfirmed::{Recording, Unconfirmed};
-use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Machine, StoreError, WriteBatch};
+use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Machine, Store, StoreError, Txn, WriteBatch};
 use cloudlysis_io_nats::store::{HeedStore, Writer};
 use std::time::Duration;
 
@@ -49,6 +50,10 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
     ) -> Result<Driver<M>, Ended> {
         let erased = self.erased.borrow().clone();
         let now = self.now().wall;
+        if self.ownership.is_none() {
+            let moved_away = self.moved_away.borrow().clone();
+            remove_moved_views(&moved_away, now, writer)?;
+        }
         self.sweeping = self.commit(writer, |store| Sweeping::begin(&erased, now, store)).await?;
 
         let config = (self.config)();
@@ -73,7 +78,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         if is_finished {
             self.checkpoint(writer)?;
             writer.remove_copies()?;
-            tracing::info!(partition = self.name, "all rows of erased tenants were removed");
+            tracing::info!(partition = self.name, "all rows of erased or moved tenants were removed");
         }
         Ok(())
     }
@@ -81,13 +86,41 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
     /// Does what a journal in a stream needs between the turns: copies, purges and checkpoints.
     pub(super) async fn maintain_journal(&mut self, writer: &mut Writer<'_>) -> Result<(), Ended> {
         let Some(ownership) = &mut self.ownership else { return Ok(()) };
+        let has_split_ended = ownership.take_end_of_split();
         ownership.maintain(writer)?;
         self.confirm().await?;
+
+        if has_split_ended {
+            let mut batch = WriteBatch::default();
+            Split::stage_end(&mut batch);
+            self.commit(writer, |store| {
+                let mut txn = store.begin()?;
+                txn.apply(&batch)?;
+                Ok(txn.commit()?)
+            })
+            .await?;
+        }
 
         if self.ownership.as_ref().is_some_and(|ownership| ownership.needs_save()) {
             self.checkpoint(writer)?;
         }
         Ok(())
+    }
+
+    /// Ends a drain. A split that fails is tried again by the next owner.
+    pub(super) async fn split_or_release(&mut self, writer: &mut Writer<'_>) {
+        match self.ownership.as_mut().map_or(Ok(None), |ownership| ownership.split(writer)) {
+            Ok(Some(child)) => {
+                if self.confirm().await.is_ok() {
+                    tracing::info!(child = child.partition, tenants = %child.tenants, "the partition was split");
+                }
+            }
+            Ok(None) => self.release().await,
+            Err(halt) => {
+                tracing::error!(%halt, "the partition cannot be split");
+                self.release().await;
+            }
+        }
     }
 
     /// Gives the journal up, so that a standby takes over at once. Otherwise that happens when this process is silent.

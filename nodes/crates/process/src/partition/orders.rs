@@ -18,6 +18,13 @@ impl Stop {
         });
         self.0.borrow().unwrap_or(deadline)
     }
+
+    /// Waits for a request, and returns its deadline.
+    pub async fn requested(&self) -> Instant {
+        let mut stop = self.0.subscribe();
+        let deadline = stop.wait_for(Option::is_some).await.ok().and_then(|deadline| *deadline);
+        deadline.expect("`self` is a sender")
+    }
 }
 
 /// Requests that a partition drains its machine, and recovers it from the store with another configuration.

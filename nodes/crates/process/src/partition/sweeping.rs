@@ -1,10 +1,13 @@
-//! Removes the rows of erased tenants from a partition's store: some before its machine is recovered, the rest between its
+//! Removes the rows of erased tenants, and of those that a split gave away, from a store: some before its machine is recovered, the rest between its
 //! turns, in separate commits.
 
+use cloudlysis_core::consumer::erase::release_members;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::erasure::sweep::Sweep;
 use cloudlysis_core::store::WriteBatch;
+use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::{Halt, Store, Txn, Wall};
+use std::collections::BTreeSet;
 
 /// The rows that are still to be removed while the machine runs.
 #[derive(Debug, Default)]
@@ -13,10 +16,6 @@ pub(super) struct Sweeping(Option<Sweep>);
 impl Sweeping {
     /// Removes the rows that a machine would load into memory. No machine may run at this time.
     pub(super) fn begin<S: Store>(erased: &Erased, now: Wall, store: &mut S) -> Result<Self, Halt> {
-        if erased.is_empty() {
-            return Ok(Self::default());
-        }
-
         let sweep = Sweep::of(erased, &store.begin()?)?;
         let Some(mut sweep) = sweep else { return Ok(Self::default()) };
 
@@ -44,6 +43,29 @@ impl Sweeping {
         }
         Ok(!has_more)
     }
+}
+
+/// Removes all rows of these tenants before a machine runs, because they may come back at the next recovery.
+pub(super) fn remove_moved_views(
+    gone: &BTreeSet<TenantId>,
+    now: Wall,
+    store: &mut impl Store,
+) -> Result<(), Halt> {
+    let mut batch = WriteBatch::default();
+    let mut txn = store.begin()?;
+    release_members(gone, &txn, &mut batch)?;
+    if batch.is_empty() {
+        drop(txn);
+    } else {
+        txn.apply(&batch)?;
+        txn.commit()?;
+    }
+
+    let mut sweeping = Sweeping::begin(&Erased::default(), now, store)?;
+    while sweeping.is_unfinished() {
+        sweeping.continue_sweep(now, store, &WriteBatch::default())?;
+    }
+    Ok(())
 }
 
 /// Runs one step in one commit. Returns `true` if there are more. Only the last stage has `last_writes`.

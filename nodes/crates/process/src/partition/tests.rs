@@ -105,7 +105,14 @@ fn start_machine(
 ) -> (Partition<Command>, std::sync::mpsc::Receiver<AdapterCall>) {
     let (adapter_calls, calls) = std::sync::mpsc::channel();
     let erased = watch::channel(Erased::default()).1;
-    let parts = Parts { name: "test", store, journal: Journal::Local(commits), config: || (), erased };
+    let parts = Parts {
+        name: "test",
+        store,
+        journal: Journal::Local(commits),
+        config: || (),
+        erased,
+        moved_away: watch::channel([].into()).1,
+    };
     (
         start::<TestMachine, _>(parts, mpsc::channel(INPUTS_MAX), TestAdapter(adapter_calls))
             .expect("a thread"),
@@ -267,8 +274,14 @@ async fn a_partition_that_is_not_recovered_yet_is_not_ready() {
         }
     };
     let erased = watch::channel(Erased::default()).1;
-    let parts =
-        Parts { name: "aggregate", store, journal: Journal::Local(Commits::Journaled), config, erased };
+    let parts = Parts {
+        name: "aggregate",
+        store,
+        journal: Journal::Local(Commits::Journaled),
+        config,
+        erased,
+        moved_away: watch::channel([].into()).1,
+    };
     let mut partition = start::<Aggregate, _>(parts, mpsc::channel(INPUTS_MAX), NoEffects).expect("a thread");
     assert_eq!(partition.status.borrow().not_ready, ["starting"]);
     start_recovery.send(()).expect("the partition is starting");

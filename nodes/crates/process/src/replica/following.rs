@@ -2,6 +2,8 @@
 //!
 //! After an error of the store it begins again from the last commit. If the journal contradicts the store, it reports that it
 //! has halted, and goes on reading: an operator may repair or replace the journal.
+//!
+//! In a [split](cloudlysis_core::journal::split), a replica of the child follows the parent first.
 
 use super::{Handback, Ownership, Replica};
 use crate::growth::DAYS_MAX;
@@ -12,9 +14,10 @@ use cloudlysis_core::journal::follower::{Damage, Follower, Saved, Step};
 use cloudlysis_core::journal::message::DecodeError;
 use cloudlysis_core::journal::owner::Owner;
 use cloudlysis_core::journal::peers::Role;
-use cloudlysis_core::journal::position::{Link, Position};
+use cloudlysis_core::journal::position::{Link, Position, needs_parent};
+use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::{Halt, Mono, Store};
-use cloudlysis_io_nats::journal::id_of;
+use cloudlysis_io_nats::journal::{id_of, partition_of};
 use cloudlysis_io_nats::store::{Commits, HeedStore};
 use cloudlysis_io_nats::worker::Worker;
 use std::io;
@@ -22,7 +25,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(1);
-/// The interval at which a follower that cannot go on looks for a new journal, in milliseconds.
+/// The interval at which a follower that cannot take over checks which journal it needs, in milliseconds.
 const LOOK_MS: u64 = 2_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,7 +47,7 @@ pub struct Claimed {
 
 impl Replica {
     /// Follows the journal on a thread of its own, and reports to `status`. The thread ends without a result when all receivers
-    /// of `status` are dropped.
+    /// of `status` are dropped, or when the replica is retired.
     ///
     /// # Errors
     /// If the thread cannot be started.
@@ -54,9 +57,12 @@ impl Replica {
         start: Start,
         status: watch::Sender<Status>,
     ) -> io::Result<Worker<Option<Claimed>>> {
-        let following = Following { replica: self.clone(), store, start, status };
+        let following = Following { replica: self.clone(), store, start, parent: None, status };
+        let number = self.name().partition;
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        Worker::spawn("follower".to_owned(), runtime.enable_time(), || following.run())
+        Worker::spawn("follower".to_owned(), runtime.enable_time(), move || {
+            telemetry::partitions::labelled(number, following.run())
+        })
     }
 }
 
@@ -64,23 +70,25 @@ struct Following {
     replica: Replica,
     store: HeedStore,
     start: Start,
+    /// The number of the parent and the id of its journal, while that is followed.
+    parent: Option<(u32, String)>,
     status: watch::Sender<Status>,
 }
 
 /// Why a follower has ended.
 enum Ended {
     Claimed(Box<Owner>),
-    /// The journal has another id now.
-    Replaced(String),
+    /// It must follow another journal.
+    Redirected,
     Stopped,
 }
 
 impl Following {
     async fn run(mut self) -> Option<Claimed> {
-        while !self.status.is_closed() {
+        while self.is_needed() {
             match self.follow().await {
                 Ok(Ended::Claimed(owner)) => return Some(self.into_claimed(*owner)),
-                Ok(Ended::Replaced(journal)) => self.start = Start::Follow { journal, confirmed: None },
+                Ok(Ended::Redirected) => {}
                 Ok(Ended::Stopped) => break,
                 Err(halt) => {
                     tracing::error!(%halt, "the store of this standby has failed; will retry");
@@ -93,6 +101,10 @@ impl Following {
             }
         }
         None
+    }
+
+    fn is_needed(&self) -> bool {
+        !self.status.is_closed() && !self.replica.is_retired()
     }
 
     fn into_claimed(self, owner: Owner) -> Claimed {
@@ -112,53 +124,68 @@ impl Following {
 
         let now = self.replica.now();
         let position = Position::read(&self.store.begin()?)?;
-        Ok(match self.start.clone() {
-            Start::Begin { journal, has_work }
+        let own = |journal| self.replica.config(journal, None);
+        Ok(match (self.start.clone(), self.parent.clone()) {
+            (Start::Begin { journal, .. } | Start::Follow { journal, .. }, Some((_, parent))) => {
+                Follower::new(now, self.replica.config(parent, Some(journal)), position, None)
+            }
+            (Start::Begin { journal, has_work }, None)
                 if position.as_ref().is_none_or(|own| own.journal != journal) =>
             {
-                Follower::begin(now, self.replica.config(journal), has_work)
+                Follower::begin(now, own(journal), has_work)
             }
-            Start::Begin { journal, .. } => Follower::new(now, self.replica.config(journal), position, None),
-            Start::Follow { journal, confirmed } => {
-                Follower::new(now, self.replica.config(journal), position, confirmed)
+            (Start::Begin { journal, .. }, None) => Follower::new(now, own(journal), position, None),
+            (Start::Follow { journal, confirmed }, None) => {
+                Follower::new(now, own(journal), position, confirmed)
             }
         })
     }
 
     async fn follow(&mut self) -> Result<Ended, Halt> {
         let mut follower = self.new_follower()?;
+        let own = self.replica.journal();
+        let journal =
+            self.parent.as_ref().map_or_else(|| own.clone(), |(parent, _)| own.of_partition(*parent));
         let mut look_at = Mono::ZERO;
 
-        while !self.status.is_closed() {
+        while self.is_needed() {
             let now = self.replica.now();
-            let step = follower.next(now, &self.replica.state().peers);
+            let may_be_wrong =
+                self.parent.is_some() || !follower.is_complete() || follower.damage(now).is_some();
+            if may_be_wrong && now >= look_at {
+                look_at = now.plus_ms(LOOK_MS);
+                if self.redirect().await? {
+                    return Ok(Ended::Redirected);
+                }
+            }
+
+            let step = follower.next(self.replica.now(), &self.replica.state().peers);
             match step {
                 Step::Send(request) => {
-                    let response = self.replica.journal().send(request).await;
+                    let response = journal.send(request).await;
                     follower.on_response(self.replica.now(), response);
                 }
                 Step::WaitUntil(at) => self.replica.sleep_until(at).await,
                 Step::Clear => self.store.clear()?,
-                Step::Save => self.save(&mut follower)?,
+                Step::Save => {
+                    if self.save(&mut follower)? == Saved::Child {
+                        self.parent = None;
+                        return Ok(Ended::Redirected);
+                    }
+                }
                 Step::Claimed(owner) => {
                     self.store.read_store_id()?;
                     return Ok(Ended::Claimed(owner));
                 }
             }
             self.report(&follower);
-
-            if follower.damage(now).is_some() && now >= look_at {
-                look_at = now.plus_ms(LOOK_MS);
-                if let Some(journal) = self.new_journal().await {
-                    return Ok(Ended::Replaced(journal));
-                }
-            }
         }
         Ok(Ended::Stopped)
     }
 
-    fn save(&mut self, follower: &mut Follower) -> Result<(), Halt> {
-        if follower.save(&mut self.store.writer(Commits::Each))? == Saved::Differs {
+    fn save(&mut self, follower: &mut Follower) -> Result<Saved, Halt> {
+        let saved = follower.save(&mut self.store.writer(Commits::Each))?;
+        if saved == Saved::Differs {
             tracing::error!(
                 "the store of this standby differs from the owner's, so it is loaded again: check both disks"
             );
@@ -167,14 +194,31 @@ impl Following {
         // The store limit and the size of the disk apply to a standby too.
         telemetry::storage("runner", self.store.statistics().usage(), DAYS_MAX);
         self.status.send_if_modified(|status| status.store_error.take().is_some());
-        Ok(())
+        Ok(saved)
     }
 
-    /// The id of the journal, if it is no longer the one that this follower began with.
-    async fn new_journal(&self) -> Option<String> {
+    /// Asks the broker which journal the store needs: its own, a replacement, or that of its parent. Returns whether that is
+    /// another one than before.
+    async fn redirect(&mut self) -> Result<bool, Halt> {
+        let own = self.replica.journal();
+        let Ok(Some(info)) = own.describe().await else { return Ok(false) };
+        let position = Position::read(&self.store.begin()?)?;
+
+        let mut parent = None;
+        if let Some(number) =
+            partition_of(&info).splits_from().filter(|_| needs_parent(position.as_ref(), id_of(&info)))
+        {
+            let Ok(Some(info)) = own.of_partition(number).describe().await else { return Ok(false) };
+            parent = Some((number, id_of(&info).to_owned()));
+        }
+
         let (Start::Begin { journal, .. } | Start::Follow { journal, .. }) = &self.start;
-        let info = self.replica.journal().describe().await.ok()??;
-        (id_of(&info) != journal).then(|| id_of(&info).to_owned())
+        let is_changed = journal != id_of(&info) || parent != self.parent;
+        if is_changed {
+            self.start = Start::Follow { journal: id_of(&info).to_owned(), confirmed: None };
+            self.parent = parent;
+        }
+        Ok(is_changed)
     }
 
     fn report(&self, follower: &Follower) {
@@ -182,7 +226,9 @@ impl Following {
         let role = follower.role(now);
         self.replica.report(role, follower.progress());
 
-        let name = self.replica.name();
+        let own = self.replica.name();
+        let name =
+            self.parent.as_ref().map_or(own, |(partition, _)| JournalName { partition: *partition, ..own });
         let halted =
             follower.damage(now).map(|damage| format!("journal {name} {damage}: {}", advice(damage)));
         let reason = match (&halted, role) {

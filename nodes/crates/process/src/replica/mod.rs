@@ -17,13 +17,14 @@ pub(crate) use ownership::NotConfirmed;
 pub use ownership::{Handback, Ownership};
 
 use crate::growth::DAYS_MAX;
-use crate::random::random;
+use crate::random::unique_id;
 use crate::stream_usage::StreamUsage;
 use crate::telemetry;
 use cloudlysis_core::journal::message::{FORMAT, ProcessId};
 use cloudlysis_core::journal::peers::{PRESENCE_MS, Peers, Presence, Role, SILENCE_MS};
 use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::journal::{Config, Limits};
+use cloudlysis_core::partitions::Child;
 use cloudlysis_core::{InjectedFaults, Mono};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::journal::Journal;
@@ -58,14 +59,25 @@ struct State {
     /// When the owner last had a confirmation.
     confirmed_at: Mono,
     is_full: bool,
+    can_split: bool,
     warnings: Vec<String>,
+    orders: Orders,
+}
+
+/// What the process wants of this replica. A claim cancels all orders.
+#[derive(Debug, Default)]
+struct Orders {
+    retire: bool,
+    hand_over: bool,
+    split: Option<Child>,
+    end_split: bool,
 }
 
 impl Replica {
     /// Starts the tasks that announce the replica and listen to the others, until it is dropped. `name` is for operators.
     #[must_use]
     pub fn start(journal: Journal, name: String, limits: Limits) -> Self {
-        let process = ProcessId(u64::from_be_bytes(random()));
+        let process = ProcessId(unique_id());
         let presence = Presence {
             process,
             name,
@@ -74,6 +86,7 @@ impl Replica {
             seq: 0,
             term: 0,
             format: FORMAT,
+            owned: 0,
         };
         let state = State {
             presence,
@@ -81,7 +94,9 @@ impl Replica {
             reported_at: None,
             confirmed_at: Mono::ZERO,
             is_full: false,
+            can_split: false,
             warnings: Vec::new(),
+            orders: Orders::default(),
         };
 
         telemetry::journal::count_takeovers(journal.name(), 0);
@@ -118,10 +133,16 @@ impl Replica {
     }
 
     /// The configuration for the stream with this id.
-    fn config(&self, journal: String) -> Config {
+    fn config(&self, journal: String, child: Option<String>) -> Config {
         let presence = &mut self.state().presence;
         presence.journal.clone_from(&journal);
-        Config { process: presence.process, journal, limits: self.0.limits, faults: InjectedFaults::NONE }
+        Config {
+            process: presence.process,
+            journal,
+            child,
+            limits: self.0.limits,
+            faults: InjectedFaults::NONE,
+        }
     }
 
     /// Records that the thread responds. `progress` is its sequence and its term.
@@ -135,6 +156,46 @@ impl Replica {
     /// Keeps the role until the next report.
     fn hold(&self) {
         self.state().reported_at = None;
+    }
+
+    /// Makes a follower end without a claim.
+    pub fn retire(&self) {
+        self.state().orders.retire = true;
+    }
+
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        self.state().orders.retire
+    }
+
+    /// Asks an owner to drain and to follow again, because its runner owns too many partitions.
+    pub fn hand_over(&self) {
+        self.state().orders.hand_over = true;
+    }
+
+    #[must_use]
+    pub fn must_hand_over(&self) -> bool {
+        self.state().orders.hand_over
+    }
+
+    /// Whether the journal and the other replicas allow a split.
+    #[must_use]
+    pub fn can_split(&self) -> bool {
+        self.state().can_split
+    }
+
+    pub fn split_after_drain(&self, child: Child) {
+        self.state().orders.split = Some(child);
+    }
+
+    /// Lets an owner purge again, because the child of its last split no longer needs this journal.
+    pub fn end_split(&self) {
+        self.state().orders.end_split = true;
+    }
+
+    /// Sets the number of partitions that this runner owns. Those with fewer claim first.
+    pub fn set_owned(&self, owned: usize) {
+        self.state().presence.owned = owned;
     }
 
     /// Whether requests may be answered from the store. An owner without a recent confirmation may have a successor.
@@ -180,8 +241,9 @@ impl Replica {
         warnings
     }
 
-    /// What the replica says about itself. Also updates the metrics.
-    fn presence(&self) -> Presence {
+    /// What the replica says about itself, and how many messages it is behind the others.
+    #[must_use]
+    pub fn progress(&self) -> (Presence, u64) {
         let now = self.now();
         let state = self.state();
 
@@ -190,7 +252,21 @@ impl Replica {
             presence.role = Role::Absent;
         }
 
-        telemetry::journal::observe(self.name(), &presence, state.peers.present(now, &presence.journal));
+        let last = state.peers.present(now, &presence.journal).map(|other| other.seq).max();
+        let lag = last.unwrap_or_default().saturating_sub(presence.seq);
+        (presence, lag)
+    }
+
+    /// Also updates the metrics.
+    fn presence(&self) -> Presence {
+        let (presence, lag) = self.progress();
+        let state = self.state();
+        telemetry::journal::observe(
+            self.name(),
+            &presence,
+            lag,
+            state.peers.present(self.now(), &presence.journal),
+        );
         presence
     }
 }

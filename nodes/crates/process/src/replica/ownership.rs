@@ -1,12 +1,13 @@
 //! What the thread of a partition needs as the owner of a journal: it waits for the confirmation of each turn, and commits its
 //! store only between confirmed turns.
 
-use super::Replica;
+use super::{Orders, Replica};
 use crate::telemetry;
 use cloudlysis_core::journal::owner::{Confirmation, Lost, Owner, Step};
 use cloudlysis_core::journal::peers::Role;
 use cloudlysis_core::journal::position::{Link, Position};
-use cloudlysis_core::{Store, StoreError, Txn, WriteBatch};
+use cloudlysis_core::partitions::{Child, divide};
+use cloudlysis_core::{Halt, Store, StoreError, Txn, WriteBatch};
 use cloudlysis_io_nats::store::HeedStore;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -42,6 +43,7 @@ impl Ownership {
     pub(super) fn new(replica: Replica, owner: Owner) -> (Self, oneshot::Receiver<Handback>) {
         let (handback, receiver) = oneshot::channel();
         let ownership = Self { replica, owner, handback };
+        ownership.replica.state().orders = Orders::default();
         ownership.report(Role::Owner);
         ownership.replica.hold();
         (ownership, receiver)
@@ -50,6 +52,10 @@ impl Ownership {
     #[must_use]
     pub const fn position(&self) -> &Position {
         self.owner.position()
+    }
+
+    pub(crate) fn partition(&self) -> u32 {
+        self.replica.name().partition
     }
 
     pub(crate) const fn owner(&mut self) -> &mut Owner {
@@ -98,7 +104,11 @@ impl Ownership {
     }
 
     fn report_progress(&self) {
-        self.replica.state().is_full = self.owner.is_full();
+        let mut state = self.replica.state();
+        state.is_full = self.owner.is_full();
+        state.can_split = self.owner.can_split(self.replica.now(), &state.peers);
+        drop(state);
+
         self.report(if self.owner.has_released() { Role::Absent } else { Role::Owner });
     }
 
@@ -112,6 +122,22 @@ impl Ownership {
         // The copy of the peers keeps the lock free while the store is read.
         let peers = self.replica.state().peers.clone();
         self.owner.maintain(now, &peers, &store.begin()?)
+    }
+
+    pub(crate) fn take_end_of_split(&self) -> bool {
+        std::mem::take(&mut self.replica.state().orders.end_split)
+    }
+
+    /// Begins the split that was ordered, if it is still possible. It must be confirmed like a turn.
+    pub(crate) fn split(&mut self, store: &mut impl Store) -> Result<Option<Child>, Halt> {
+        let ordered = self.replica.state().orders.split.take();
+        let Some(child) = ordered.filter(|_| self.replica.can_split()) else { return Ok(None) };
+        let Some((of_parent, split)) = divide(self.partition(), &child, &store.begin()?)? else {
+            return Ok(None);
+        };
+
+        self.owner.split(of_parent, &split, store)?;
+        Ok(Some(child))
     }
 
     pub(crate) fn needs_save(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use super::kind::Kind;
 use cloudlysis_core::defaults;
+use cloudlysis_core::partitions::HASHED_MAX;
 use cloudlysis_core::placement::PARTITION_MAX;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::runner::HAPPENED_MAX;
@@ -194,6 +195,8 @@ keys! {
     Dispatch = "dispatch", RUNNER, Kind::Choice(DISPATCHES), "commit", "How the effects of a saga are dispatched: `commit`, inside the runner's commit, which needs `mode = combined`; or `broker`, as messages.";
     Journal = "journal", RUNNER, Kind::Choice(&["local", "stream"]), "local", "Where the runner keeps its journal: `local`, in its data directory; or `stream`, on the NATS servers, so that a standby can take over.";
     JournalGib = "journal_gib", RUNNER, number((1, 1 << 20)), "16", "The size limit in GiB with which that stream is created. It needs three times the size of the runner's store. The NATS server reserves this space.";
+    Partitions = "partitions", RUNNER, number((1, HASHED_MAX as u64)), "1", "With `journal = stream`: the runners split their partitions until this many have a range of hashes. They never merge partitions.";
+    BalanceAfterMs = "balance_after_ms", RUNNER, number((1_000, 86_400_000)), "30000", "Runners hand partitions over to each other when none of them has come or gone for this time.";
     // Docker Swarm and Docker Compose store secrets there.
     SecretsDir = "secrets_dir", RUNNER, Kind::Text, "/run/secrets", "The directory with one file for each secret. A secret without a file is read from the variable `CLOUDLYSIS_SECRETS__NAME`.";
     // Longer than all attempts of an aggregate node together, so that the caller gets its answer and not a timeout.
@@ -206,6 +209,7 @@ keys! {
     // One day longer than the workflow streams keep their messages, because these can be read again during that time.
     RetentionMs = "retention_ms", RUNNER, number((1_000, 315_360_000_000)), defaults::RETENTION_MS, "How long finished sagas and effects are kept. It must be longer than the maximum age of the workflow streams; otherwise `audit` reports removed effects as lost.";
     Replica = "replica", PROJECTION, Kind::Replica, "", "The name of the node, if its partition has several projection nodes.";
+    AutoReplica = "auto_replica", PROJECTION, Kind::Switch, "false", "The node names itself after its data directory, unless `replica` is set. Its consumers are removed when it has been gone for an hour.";
     ReadyLagMsMax = "ready.lag_ms_max", PROJECTION, number((0, 86_400_000)), "0", "The node is not ready while the lag of a view is longer. 0 turns this off.";
     ViewsRetentionMs = "views.retention_ms", PROJECTION, number((0, 315_360_000_000)), defaults::VIEW_RETENTION_MS, "How long the previous version of a view is kept and updated for a rollback.";
     ViewsAlwaysPromote = "views.always_promote", PROJECTION, Kind::Switch, "false", "Promote changed views even with `promote: manual` or with new dead letters, as `dev` does.";
@@ -315,6 +319,7 @@ impl Key {
                 | Self::Dispatch
                 | Self::Journal
                 | Self::JournalGib
+                | Self::Partitions
                 | Self::SecretsDir
                 | Self::ShutdownDelayMs
         )

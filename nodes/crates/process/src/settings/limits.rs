@@ -24,6 +24,11 @@ pub fn journal_of_store(name: &str) -> Option<JournalName> {
     Some(JournalName { partition: partition.parse().ok()?, part })
 }
 
+/// The name of a store in a partition. Partition 0 has no suffix.
+fn of_partition(name: &str, partition: u32) -> String {
+    if partition == 0 { name.to_owned() } else { format!("{name}-p{partition}") }
+}
+
 impl Settings {
     /// The value of a setting, as a number of things in memory.
     pub fn count(&self, key: Key) -> usize {
@@ -40,6 +45,32 @@ impl Settings {
     #[must_use]
     pub fn partition(&self) -> u32 {
         u32::try_from(self.number(Key::Partition)).expect("checked when the settings were loaded")
+    }
+
+    /// The same settings for another partition.
+    #[must_use]
+    pub fn in_partition(&self, partition: u32) -> Self {
+        self.with(Key::Partition, partition.into())
+    }
+
+    /// The same settings for a projection node with this name.
+    #[must_use]
+    pub fn of_replica(&self, name: &str) -> Self {
+        self.with(Key::Replica, name.into())
+    }
+
+    fn with(&self, key: Key, new: serde_json::Value) -> Self {
+        let mut settings = self.clone();
+        settings.values.entry(key).and_modify(|(value, _)| *value = new);
+        settings
+    }
+
+    /// Whether it is a runner that finds its partitions in the journals, and shares them with the others.
+    #[must_use]
+    pub fn shares_partitions(&self) -> bool {
+        self.node() == NodeKind::Runner
+            && self.journal_in_stream().is_some()
+            && self.placement() == PlacementFrom::All
     }
 
     /// The placement of the tenants.
@@ -73,15 +104,23 @@ impl Settings {
     pub fn store_name(&self) -> String {
         match self.node() {
             NodeKind::Aggregate | NodeKind::Gateway => self.node().name().to_owned(),
-            NodeKind::Projection => match (self.of_partition(self.node().name()), self.text(Key::Replica)) {
-                (name, "") => name,
-                (name, replica) => format!("{name}_{replica}"),
-            },
-            NodeKind::Runner => match self.mode() {
-                Mode::Combined(_) => self.of_partition(COMBINED),
-                Mode::Sagas => self.of_partition(SAGAS),
-                Mode::Effects => self.of_partition(EFFECTS),
-            },
+            NodeKind::Projection => {
+                match (of_partition(self.node().name(), self.partition()), self.text(Key::Replica)) {
+                    (name, "") => name,
+                    (name, replica) => format!("{name}_{replica}"),
+                }
+            }
+            NodeKind::Runner => self.store_name_in(self.partition()),
+        }
+    }
+
+    /// The name of the store that this runner has for a partition.
+    #[must_use]
+    pub fn store_name_in(&self, partition: u32) -> String {
+        match self.mode() {
+            Mode::Combined(_) => of_partition(COMBINED, partition),
+            Mode::Sagas => of_partition(SAGAS, partition),
+            Mode::Effects => of_partition(EFFECTS, partition),
         }
     }
 
@@ -95,15 +134,7 @@ impl Settings {
                 Mode::Sagas | Mode::Effects => &[COMBINED],
             },
         };
-        others.iter().map(|name| self.of_partition(name)).collect()
-    }
-
-    /// The name of a store in the node's partition. Partition 0 has no suffix.
-    fn of_partition(&self, name: &str) -> String {
-        match self.partition() {
-            0 => name.to_owned(),
-            partition => format!("{name}-p{partition}"),
-        }
+        others.iter().map(|name| of_partition(name, self.partition())).collect()
     }
 
     /// The size and the replicas of new streams.

@@ -1,6 +1,6 @@
 //! The setting `placement`: the source of the tenants' placement.
 
-use super::{Diagnostic, Key, Settings};
+use super::{Diagnostic, Key, NodeKind, Settings};
 use cloudlysis_core::placement::{Placement, PlacementError};
 
 /// Where the placement of the tenants is defined.
@@ -43,6 +43,16 @@ impl Settings {
             Ok(PlacementFrom::All) if self.partition() != 0 => {
                 let rule = format!("0 when `{}` is `all`", Key::Placement.name());
                 conflict(Key::Partition, rule)
+            }
+            Ok(_)
+                if self.node() == NodeKind::Runner
+                    && self.number(Key::Partitions) > 1
+                    && !self.shares_partitions() =>
+            {
+                conflict(
+                    Key::Partitions,
+                    "1, unless `journal` is `stream` and `placement` is `all`".to_owned(),
+                )
             }
             Ok(_) => None,
         }

@@ -371,7 +371,8 @@ pub(super) fn describe() {
 }
 
 /// Whether a line of `/metrics` is the value of a gauge that only a running machine updates.
-pub(crate) fn is_gauge_of_machine(line: &str) -> bool {
+#[must_use]
+pub fn is_gauge_of_machine(line: &str) -> bool {
     const OF_PROCESS: [&str; 7] =
         ["build_", "drain_", "journal_", "nats_", "partition_", "storage_", "stream_"];
 

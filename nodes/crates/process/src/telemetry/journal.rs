@@ -6,15 +6,18 @@ use metrics::{counter, gauge, histogram};
 use std::time::Duration;
 
 /// Updates the gauges with what this replica and the others say about themselves.
-pub fn observe<'p>(name: JournalName, own: &'p Presence, others: impl Iterator<Item = &'p Presence>) {
-    let all = Vec::from_iter(others.chain([own]));
-    let standbys = all.iter().filter(|replica| replica.role == Role::Standby).count();
-    let last = all.iter().map(|replica| replica.seq).max().unwrap_or_default();
+pub fn observe<'p>(
+    name: JournalName,
+    own: &'p Presence,
+    lag: u64,
+    others: impl Iterator<Item = &'p Presence>,
+) {
+    let standbys = others.chain([own]).filter(|replica| replica.role == Role::Standby).count();
 
     let labels = [("journal", name.to_string())];
     gauge!("cloudlysis_journal_owner", &labels).set(u8::from(own.role == Role::Owner));
     gauge!("cloudlysis_journal_standbys", &labels).set(standbys as f64);
-    gauge!("cloudlysis_journal_lag_messages", &labels).set((last - own.seq) as f64);
+    gauge!("cloudlysis_journal_lag_messages", &labels).set(lag as f64);
 }
 
 pub fn confirmed(name: JournalName, took: Duration) {

@@ -14,6 +14,7 @@ mod log_filter;
 pub mod message_spans;
 #[cfg_attr(not(feature = "otlp"), path = "otlp_absent.rs")]
 mod otlp;
+pub mod partitions;
 pub mod samples;
 pub mod trace_headers;
 pub mod traces;
@@ -32,7 +33,7 @@ use cloudlysis_core::{MarkCounts, Outcome, registry};
 use metrics::{counter, gauge, histogram};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tracing_subscriber::prelude::*;
 
@@ -109,20 +110,22 @@ fn unsupported_exporter(get: impl Fn(&str) -> Option<String>) -> Option<String> 
 /// Starts collecting metrics. Later calls return the same handle: in the network simulation all nodes share a process.
 ///
 /// # Errors
-/// If another recorder is already installed.
+/// If the buckets of the histograms are refused.
 pub fn metrics(commit: &'static str) -> Result<PrometheusHandle, BuildError> {
     // Up to one hour, because that is the longest time that a command or a call may take.
     const SECONDS: [f64; 18] = [
         0.000_5, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 300.0,
         900.0, 3_600.0,
     ];
-    static INSTALLED: OnceLock<PrometheusHandle> = OnceLock::new();
-    if let Some(handle) = INSTALLED.get() {
-        return Ok(handle.clone());
+    if let Some(recorder) = partitions::RECORDER.get() {
+        return Ok(recorder.handle());
     }
 
-    let handle = PrometheusBuilder::new().set_buckets(&SECONDS)?.install_recorder()?;
-    let upkeep = handle.clone();
+    let recorder = Arc::new(PrometheusBuilder::new().set_buckets(&SECONDS)?.build_recorder());
+    let is_installed = metrics::set_global_recorder(Arc::clone(&recorder)).is_ok();
+    assert!(is_installed, "only this function installs a recorder");
+
+    let upkeep = recorder.handle();
     // Histograms keep every sample until this call or the next scrape. Only the network simulation has no runtime here.
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         runtime.spawn(async move {
@@ -135,7 +138,7 @@ pub fn metrics(commit: &'static str) -> Result<PrometheusHandle, BuildError> {
 
     catalogue::describe();
     gauge!("cloudlysis_build_info", "version" => env!("CARGO_PKG_VERSION"), "commit" => commit).set(1.0);
-    Ok(INSTALLED.get_or_init(|| handle).clone())
+    Ok(partitions::RECORDER.get_or_init(|| recorder).handle())
 }
 
 /// The name of an outcome in metrics and spans.

@@ -16,9 +16,11 @@ use cloudlysis_backends::runner::{Application, RunnerAdapter};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::fairness;
 use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::manifest::{EffectDef, LimitScope};
 use cloudlysis_core::runner::{Config, Mode};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
+use cloudlysis_process::partition::Reload;
 use cloudlysis_process::probes::Info;
 use cloudlysis_process::settings::Key;
 use cloudlysis_process::{server, telemetry};
@@ -27,7 +29,8 @@ use cloudlysis_proto::signal::signal_service_server::{self, SignalServiceServer}
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::watch;
+use std::time::Instant;
+use tokio::sync::{mpsc, oneshot, watch};
 use tonic::service::Routes;
 
 const fn runs_sagas(mode: Mode) -> bool {
@@ -118,11 +121,16 @@ pub(super) fn config(
     let partition = common.placed.partition();
     let tenants = common.placed.tenants();
     let narrows = common.placed.narrows();
+    let partitions = common.placed.count();
 
     move || {
         let app = Arc::clone(&application.borrow().app);
         let sagas = definitions_if(runs_sagas(mode), &app.sagas);
-        let effects = definitions_if(runs_effects(mode), &app.effects);
+        let mut effects = definitions_if(runs_effects(mode), &app.effects);
+        let partitions = *partitions.borrow();
+        for effect in effects.values_mut().filter(|effect| is_divided(effect)) {
+            Arc::make_mut(effect).limits.iter_mut().for_each(|limits| limits.divide(partitions));
+        }
         telemetry::create_saga_counters(sagas.keys().map(Name::as_str), effects.keys().map(Name::as_str));
 
         Config {
@@ -151,19 +159,57 @@ pub(super) fn config(
     }
 }
 
+fn is_divided(effect: &EffectDef) -> bool {
+    effect.limits.as_ref().is_some_and(|limits| limits.scope == LimitScope::Installation)
+}
+
+/// Starts a task that recovers the machine when its part of the limits of an effect changes.
+pub(super) fn follow_partitions(
+    common: &Common,
+    application: watch::Receiver<Application>,
+    reloads: mpsc::Sender<Reload>,
+) {
+    let mut partitions = common.placed.count();
+    let within = common.settings.time(Key::DrainDeadlineMs);
+
+    tokio::spawn(async move {
+        loop {
+            tokio::select! {
+                () = reloads.closed() => return,
+                Ok(()) = partitions.changed() => {}
+            }
+
+            if application.borrow().app.effects.values().any(|effect| is_divided(effect)) {
+                let reload = Reload {
+                    deadline: Instant::now() + within,
+                    swap: Box::new(|| {}),
+                    done: oneshot::channel().0,
+                };
+                // An error means that the partition has ended.
+                drop(reloads.send(reload).await);
+            }
+        }
+    });
+}
+
+/// The names of all gRPC services of a runner.
+pub(crate) const fn service_names(mode: Mode) -> &'static [&'static str] {
+    if runs_sagas(mode) {
+        &[runner_admin_server::SERVICE_NAME, signal_service_server::SERVICE_NAME]
+    } else {
+        &[runner_admin_server::SERVICE_NAME]
+    }
+}
+
 /// The services for other nodes. Only a runner with sagas accepts signals.
 pub(super) fn services(
     common: &Common,
     sagas: Option<Sagas>,
     erased: watch::Receiver<Erased>,
 ) -> NodeServices {
-    let Some(sagas) = sagas else {
-        return NodeServices { router: Router::new(), names: &[runner_admin_server::SERVICE_NAME] };
-    };
+    let names = service_names(common.settings.mode());
+    let Some(sagas) = sagas else { return NodeServices { router: Router::new(), names } };
 
     let signals = Signals { sagas, tenants: common.placed.tenants(), erased };
-    NodeServices {
-        router: server::grpc(Routes::new(SignalServiceServer::new(signals))),
-        names: &[runner_admin_server::SERVICE_NAME, signal_service_server::SERVICE_NAME],
-    }
+    NodeServices { router: server::grpc(Routes::new(SignalServiceServer::new(signals))), names }
 }

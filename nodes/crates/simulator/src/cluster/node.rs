@@ -31,10 +31,21 @@ named_enum! {
         Disconnect = "disconnect",
         /// Messages from the broker arrive later.
         Lag = "lag",
+        /// A runner is lost with requests in flight. A standby continues from the journal, which has every released turn.
+        Takeover = "takeover",
     }
 }
 
 impl NodeFault {
+    /// The faults that every kind of node can have.
+    pub(crate) const OF_ALL_NODES: [Self; 5] = [
+        Self::CrashBeforeCommit,
+        Self::CrashAfterCommit,
+        Self::CrashAfterSending,
+        Self::Disconnect,
+        Self::Lag,
+    ];
+
     /// What this fault does to a turn.
     const fn fate(self) -> Fate {
         match self {
@@ -42,7 +53,7 @@ impl NodeFault {
                 Fate::Commit { fate: CommitFate::Unknown { landed: false }, dies: true }
             }
             Self::CrashAfterCommit => Fate::Commit { fate: CommitFate::Unknown { landed: true }, dies: true },
-            Self::CrashAfterSending => Fate::DiesAfter(Share::All),
+            Self::CrashAfterSending | Self::Takeover => Fate::DiesAfter(Share::All),
             Self::Disconnect | Self::Lag => Fate::Lives,
         }
     }

@@ -55,6 +55,8 @@ pub(super) fn projection(app: &App, faults: InjectedFaults) -> projection::Confi
         tenants: Tenants::All,
         erased: Erased::default(),
         narrows: false,
+        moved: [].into(),
+        consumers_expire: false,
         store_id: "projection".to_owned(),
         adopt: false,
         consumer_limits: CONSUMER,

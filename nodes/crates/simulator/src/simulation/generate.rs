@@ -10,8 +10,8 @@ use super::scenario::{
 use super::story::Violation;
 use super::{Profile, Simulation, payloads};
 use crate::cluster::{NodeFault, NodeId};
-use crate::named::Named as _;
 use cloudlysis_core::Wall;
+use cloudlysis_core::journal::peers::SILENCE_MS;
 use cloudlysis_core::program::dag::ValueTemplate;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::wire::id::{EntityId, TenantId};
@@ -25,6 +25,8 @@ pub(super) const DURATIONS_MS: [u64; 5] = [5, 50, 1_000, 5_000, 30_000];
 const FAULTY_ATTEMPTS_MAX: u64 = 8;
 /// About how long a saga of a few steps takes without faults.
 const REACTION_MS: u64 = 40;
+/// A takeover takes this long if a NATS server is lost too.
+const TAKEOVER_MS_MAX: u64 = 15_000;
 
 /// A whole number; both ends are included.
 pub(super) fn between(rng: &mut Rng, min: i64, max: i64) -> i64 {
@@ -112,6 +114,15 @@ impl Simulation {
             faults.push(self.deadline_outage(&times, deadline_rng));
         }
 
+        let takeover_rng = &mut rng.fork("takeover");
+        if profile != Profile::None && takeover_rng.one_in(8) {
+            let at_ms = takeover_rng.pick(&times).saturating_add(takeover_rng.below(REACTION_MS));
+            faults.push(Fault {
+                kind: FaultKind::Node { at_ms, node: NodeId::Runner, fault: NodeFault::Takeover },
+                for_ms: takeover_rng.within(SILENCE_MS, TAKEOVER_MS_MAX).min(self.limits.outage_ms),
+            });
+        }
+
         if profile == Profile::Disaster {
             let rng = &mut rng.fork("disaster");
             let at_ms = rng.pick(&times).saturating_add(rng.below(REACTION_MS / 4));
@@ -129,7 +140,7 @@ impl Simulation {
 
         // The runner is hit twice as often as each other node.
         let node = *rng.pick(&[NodeId::Aggregate, NodeId::Projection, NodeId::Runner, NodeId::Runner]);
-        let fault = *rng.pick(NodeFault::ALL);
+        let fault = *rng.pick(&NodeFault::OF_ALL_NODES);
         let hits_broker = rng.one_in(8);
 
         let kind = if hits_broker {

@@ -16,7 +16,7 @@ use super::scenario::{
     Attempt, BrokerFault, Fault, FaultKind, REQUESTS_MAX, Request, RequestFault, Scenario, Start,
 };
 use super::story::{Story, duration_text};
-use crate::cluster::NodeFault;
+use crate::cluster::{NodeFault, NodeId};
 use crate::flow::whole_line;
 use crate::format::{first_byte, names};
 use crate::named::Named as _;
@@ -150,7 +150,11 @@ fn read_fault(node: &Node, reader: &mut Reader<'_>) -> Option<Fault> {
             fault,
         }
     } else if let Some(fault) = NodeFault::parse(&name) {
-        let node = names::one_of("node", fields.required("node", reader)?, reader)?;
+        let field = fields.required("node", reader)?;
+        let node = names::one_of("node", field, reader)?;
+        if fault == NodeFault::Takeover && node != NodeId::Runner {
+            reader.error(field.span, "only a `runner` has a `takeover`".into(), None);
+        }
         FaultKind::Node { at_ms: duration_field("at", &mut fields, reader).unwrap_or(0), node, fault }
     } else if let Some(fault) = BrokerFault::parse(&name) {
         FaultKind::Broker { at_ms: duration_field("at", &mut fields, reader).unwrap_or(0), fault }

@@ -166,6 +166,8 @@ fn config() -> Config {
         tenants: Tenants::All,
         erased: Erased::default(),
         had_no_other_tenants: false,
+        moved: [].into(),
+        expires: false,
         store_id: "store-a".into(),
         adopt: false,
         accepts_replaced_stream: false,

@@ -170,6 +170,18 @@ fn an_inspection_reads_the_stream_our_consumer_its_siblings_and_messages() {
 }
 
 #[test]
+fn a_partition_with_a_range_of_hashes_waits_for_no_consumer_of_another_partition() {
+    let mut server = Server::new(OTHERS);
+    let tenants = Tenants::All.upper_half();
+    let (mut inspection, first) =
+        Inspection::begin(STREAM, Inspect { tenants, look_at: Vec::new(), ..inspect() });
+
+    let outcome = server.run(first, None, |reply| inspection.on_reply(reply));
+    assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+    assert_eq!(server.requests, ["stream info", "erased messages", "info saga_events-p1"]);
+}
+
+#[test]
 fn a_consumer_is_recreated_and_then_deleted_if_another_partition_has_its_tenants() {
     let mut server = Server::new(&OTHERS[..3]);
     let (mut sequence, first) = creation();

@@ -129,6 +129,12 @@ fn limits() -> Value {
                 whole(1, limits::PER_SECOND_MAX),
             ),
             field("burst", "1", "how many of them may start at once", whole(1, limits::PER_SECOND_MAX)),
+            field(
+                "scope",
+                "`partition`",
+                "with `installation`, each partition has an equal part of the limits",
+                choice(&["partition", "installation"]),
+            ),
         ],
     );
     limits["anyOf"] = json!([{ "required": ["in_flight_max"] }, { "required": ["per_second"] }]);

@@ -97,6 +97,8 @@ fn config_with(view: &str, odd: &str) -> Config {
         tenants: Tenants::All,
         erased: Erased::default(),
         narrows: false,
+        moved: [].into(),
+        consumers_expire: false,
         store_id: "store-a".into(),
         adopt: false,
         consumer_limits: CONSUMER_LIMITS,

@@ -190,6 +190,7 @@ impl World<'_> {
             NodeFault::CrashAfterSending => "crashes after it has sent a request",
             NodeFault::Disconnect => "loses its connection to the broker",
             NodeFault::Lag => "gets no messages from the broker",
+            NodeFault::Takeover => "is lost with requests in flight, and waits for a standby",
         };
         self.tell(None, || format!("FAULT: the {} node {what}, for {}", node.name(), duration_text(for_ms)));
 

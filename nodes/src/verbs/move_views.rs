@@ -1,0 +1,119 @@
+//! `cloudlysis tenant move --views-to`: moves the views of a placed tenant to the projection nodes of another partition.
+//!
+//! ```text
+//! both partitions have the tenant ─► the new one has read its events ─► only the new one has it; the old one removes its rows
+//! ```
+//!
+//! Queries work all the time. The command can be interrupted and repeated, also with the old partition to go back.
+
+use super::{VerbError, installation, print, progress, tenant};
+use crate::cli::NewPartition;
+use cloudlysis_core::placement::{Placement, Tenants};
+use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_core::wire::jetstream::ConsumerInfo;
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
+use cloudlysis_core::wire::subject::tenant_of;
+use cloudlysis_io_nats::client::JetStreamClient;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+const POLL_EVERY: Duration = Duration::from_millis(250);
+
+pub(super) async fn run(tenant: &TenantId, to: u32, arguments: &NewPartition) -> Result<(), VerbError> {
+    let (broker, mut bucket) = tenant::open(&arguments.at).await?;
+    let placement = bucket.read().await?;
+    let mut from = placement.views_of(tenant);
+    if from.is_empty() {
+        return Err(VerbError::Conflict(format!(
+            "tenant {} is not placed: use `cloudlysis tenant place`",
+            tenant.token()
+        )));
+    }
+
+    from.remove(&to);
+    if !from.is_empty() {
+        check_others_stay(&placement, tenant, &from)?;
+        bucket.set_views(tenant, &from | &[to].into()).await?;
+        progress(&format!(
+            "partition {to} reads the events of {}; its other views wait meanwhile",
+            tenant.token()
+        ));
+
+        wait_until_built(&broker, tenant, &from, to, Duration::from_secs(arguments.wait)).await?;
+        bucket.set_views(tenant, [to].into()).await?;
+    }
+
+    print(&if arguments.at.json {
+        json!({ "tenant_id": tenant, "views": to, "changed": !from.is_empty() }).to_string()
+    } else {
+        format!("the views of {} are in partition {to}", tenant.token())
+    });
+    Ok(())
+}
+
+/// A node without tenants would leave its consumers behind, and the erasure of an aggregate would wait for them.
+fn check_others_stay(
+    placement: &Placement,
+    tenant: &TenantId,
+    from: &BTreeSet<u32>,
+) -> Result<(), VerbError> {
+    // A move that is taken back may leave a new partition empty again.
+    let is_only = |partition: &&u32| placement.views_in(**partition) == Tenants::from_iter([tenant.clone()]);
+    match from.iter().find(is_only).filter(|_| placement.views_of(tenant).len() == 1) {
+        Some(partition) => Err(VerbError::Conflict(format!(
+            "{} is the last tenant with views in partition {partition}: move the data directory of that node instead",
+            tenant.token()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Waits until each view of the old partitions is in the new one, and each consumer there has had all events of the tenant.
+async fn wait_until_built(
+    broker: &JetStreamClient,
+    tenant: &TenantId,
+    from: &BTreeSet<u32>,
+    to: u32,
+    within: Duration,
+) -> Result<(), VerbError> {
+    let deadline = Instant::now() + within;
+    let partition_of =
+        |consumer: &ConsumerInfo| ConsumerName::node_of(&consumer.name).map(|(partition, _)| partition);
+    let mut caught_up = BTreeSet::new();
+
+    loop {
+        let mut consumers = installation::consumers(broker).await?;
+        consumers.retain(|consumer| ConsumerRole::Projection.is_of(&consumer.name));
+        let old = consumers
+            .iter()
+            .filter(|consumer| partition_of(consumer).is_some_and(|number| from.contains(&number)));
+        let new = Vec::from_iter(consumers.iter().filter(|consumer| partition_of(consumer) == Some(to)));
+
+        let mut views = old.map(|consumer| ConsumerName::role_of(&consumer.name));
+        let has_views =
+            views.all(|view| new.iter().any(|consumer| ConsumerName::role_of(&consumer.name) == view));
+        // The last events were delivered one round earlier, so they are applied by now.
+        if has_views && !new.is_empty() && new.iter().all(|consumer| caught_up.contains(&consumer.name)) {
+            return Ok(());
+        }
+        caught_up.extend(
+            new.iter()
+                .filter(|consumer| has_all_events(consumer, tenant))
+                .map(|consumer| consumer.name.clone()),
+        );
+
+        if Instant::now() >= deadline {
+            return Err(VerbError::StillBuilding { partition: to });
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+/// While other tenants catch up, a filter can also name one message of this tenant. That one has no wildcard.
+fn has_all_events(consumer: &ConsumerInfo, tenant: &TenantId) -> bool {
+    let config = &consumer.config;
+    let mut filters = config.filter_subjects.iter().chain(&config.filter_subject);
+    consumer.num_pending == 0
+        && filters.any(|filter| filter.ends_with(['*', '>']) && tenant_of(filter).as_ref() == Some(tenant))
+}

@@ -1,0 +1,368 @@
+//! Runs a runner whose journals are in streams: it finds the partitions, and follows or owns its share of them.
+//!
+//! ```text
+//! the journals ─► layout ─┐
+//! the other runners ──────┴─► plan ─► start a partition, hand one over, or remove a store
+//! ```
+//!
+//! With a placement, it only has the partition of its settings. While there is only one partition, every runner follows it.
+
+use super::replica::{Ended, Partition};
+use super::{Process, attach, check_streams, load_application};
+use crate::cli::NodeFlags;
+use crate::verbs::{VerbError, info, installation};
+use cloudlysis_backends::admin::drain::{self, Drainable};
+use cloudlysis_backends::admin::reload::Reloaders;
+use cloudlysis_backends::upstream::Upstream;
+use cloudlysis_core::Mono;
+use cloudlysis_core::drain::{Remaining, Report};
+use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::journal::members::{Member, Members, Plan};
+use cloudlysis_core::journal::message::ProcessId;
+use cloudlysis_core::journal::peers::PRESENCE_MS;
+use cloudlysis_core::journal::stream::JournalName;
+use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
+use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::journal::{Journal, partition_of};
+use cloudlysis_io_nats::store::HeedStore;
+use cloudlysis_process::partition::Stop;
+use cloudlysis_process::probes::{self, Probes};
+use cloudlysis_process::random::unique_id;
+use cloudlysis_process::settings::{Key, Settings};
+use cloudlysis_process::status::Status;
+use cloudlysis_process::{erasure, server};
+use cloudlysis_serve::partitions::Partitions;
+use cloudlysis_serve::stopped::Stopped;
+use cloudlysis_serve::{node_store, routing};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval};
+
+/// The intervals at which it looks for new journals, and makes a plan.
+const LAYOUT_EVERY: Duration = Duration::from_millis(500);
+const PLAN_EVERY: Duration = Duration::from_millis(100);
+
+/// What all partitions of the process share. They run in one task.
+pub(super) struct Runner<'f> {
+    pub(super) process: Process<'f>,
+    /// Its address as operators know it.
+    pub(super) name: String,
+    /// The manifests that were read last.
+    pub(super) app: RefCell<Arc<App>>,
+    pub(super) gateway: Upstream,
+    pub(super) partitions: Partitions,
+    pub(super) reloaders: Reloaders,
+    pub(super) probes: Probes,
+    /// Drains all partitions, after a signal or through `drain`.
+    pub(super) stop: Stop,
+    pub(super) drain: drain::Process,
+    /// The journal of the partition in the settings.
+    journal: Journal,
+    id: ProcessId,
+    erased: watch::Receiver<Option<Erased>>,
+    members: RefCell<Members>,
+    clock: Clock,
+}
+
+pub(super) async fn serve(
+    settings: Settings,
+    flags: &NodeFlags,
+    name: JournalName,
+    gateway: Upstream,
+) -> Result<(), VerbError> {
+    let app = load_application(flags)?;
+    let stores = attach::open_stores(&settings, &app)?;
+    let (process, mut signals) = Process::start(settings, flags).await?;
+
+    let (stop_server, server_stops) = watch::channel(false);
+    let runner = Runner::new(process, app, name, gateway, server_stops.clone());
+    let routes = routing::router(
+        runner.partitions.clone(),
+        &runner.probes,
+        runner.drain.clone(),
+        &runner.process.guard,
+    );
+    let server = runner.process.serve(routes, server_stops)?;
+    runner.process.announce(&runner.app());
+
+    // After `node drain` the process stays until the signal.
+    let signal = async {
+        signals.requested().await;
+        runner.begin_drain();
+        Ok(())
+    };
+    let stopped = tokio::try_join!(runner.run(stores), signal);
+
+    stop_server.send_replace(true);
+    server::finish(server).await;
+    Ok(stopped?.0.done()?)
+}
+
+/// The address of a runner as operators know it.
+fn name_of(address: SocketAddr) -> String {
+    let host =
+        std::fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| address.ip().is_unspecified());
+    host.map_or_else(|| address.to_string(), |host| format!("{}:{}", host.trim(), address.port()))
+}
+
+fn probes(
+    process: &Process<'_>,
+    app: &App,
+    partitions: &Partitions,
+    stopping: watch::Receiver<bool>,
+) -> Probes {
+    let Process { settings, flags, metrics, broker, .. } = process;
+    let host = process.host(Path::new(settings.text(Key::Data)));
+    let of_process = info::of(app, &[], &flags.application.time_zones, settings.to_json(), host);
+    let [for_info, for_findings, for_metrics, for_name] = [(); 4].map(|()| partitions.clone());
+
+    let parts = probes::Parts {
+        broker: Some(broker.connection().clone()),
+        partitions: vec![("runner", partitions.status())],
+        draining: stopping,
+        metrics: metrics.clone(),
+        info: Arc::new(move || {
+            let mut info = of_process();
+            for_info.add_to(&mut info);
+            info
+        }),
+    };
+    Probes::new(parts)
+        .with_findings(move || for_findings.findings())
+        .with_metrics_filter(move |line| for_metrics.is_current(line))
+        .start_sampling_as(move || for_name.name())
+}
+
+impl<'f> Runner<'f> {
+    fn new(
+        process: Process<'f>,
+        app: Arc<App>,
+        name: JournalName,
+        gateway: Upstream,
+        stopping: watch::Receiver<bool>,
+    ) -> Self {
+        let id = ProcessId(unique_id());
+        let partitions = Partitions::new(process.settings.clone());
+        let stop = Stop::default();
+        let drain = drain::Process {
+            partitions: [Drainable { name: "runner", stop: stop.clone(), status: partitions.status() }]
+                .into(),
+            deadline: process.settings.time(Key::DrainDeadlineMs),
+        };
+
+        Self {
+            name: name_of(process.address),
+            probes: probes(&process, &app, &partitions, stopping),
+            journal: Journal::new(process.broker.clone(), name),
+            erased: erasure::follow_bucket(&process.broker),
+            app: app.into(),
+            reloaders: Reloaders::default(),
+            members: Members::new(id).into(),
+            clock: Clock::default(),
+            process,
+            gateway,
+            partitions,
+            stop,
+            drain,
+            id,
+        }
+    }
+
+    pub(super) fn app(&self) -> Arc<App> {
+        Arc::clone(&self.app.borrow())
+    }
+
+    /// The erased tenants that were read last. The node of a partition learns of later ones itself.
+    pub(super) async fn erased(&self) -> Erased {
+        let known = self.erased.borrow().clone();
+        match known {
+            Some(erased) => erased,
+            None => erasure::find(&self.process.broker).await,
+        }
+    }
+
+    fn now(&self) -> Mono {
+        self.clock.now().mono
+    }
+
+    pub(super) fn has_standby(&self, partition: u32) -> bool {
+        self.members.borrow().has_standby(self.now(), partition)
+    }
+
+    fn begin_drain(&self) {
+        self.stop.request(Instant::now() + self.drain.deadline);
+    }
+
+    /// Runs the partitions until all have drained. If one fails, the others are drained.
+    async fn run(&self, stores: BTreeMap<u32, HeedStore>) -> Result<Stopped, VerbError> {
+        let mut running = FuturesUnordered::new();
+        let mut results = Vec::new();
+        let work = async {
+            let orphans = self.prepare(&stores).await?;
+            running.extend(
+                stores.into_iter().map(|(number, store)| Partition::new(self, number).run(Some(store))),
+            );
+
+            let mut watch = pin!(self.watch());
+            let mut plans = interval(PLAN_EVERY);
+            plans.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            loop {
+                tokio::select! {
+                    never = &mut watch => match never {},
+                    _ = plans.tick() => {
+                        running.extend(self.follow_plan(&orphans).into_iter().map(|number| Partition::new(self, number).run(None)));
+                    }
+                    Some(ended) = running.next() => results.push(Ok(ended?)),
+                }
+            }
+        };
+        let failure: Option<Result<Infallible, VerbError>> = tokio::select! {
+            biased;
+            _ = self.stop.requested() => None,
+            failure = work => Some(failure),
+        };
+
+        self.begin_drain();
+        let draining = Status { not_ready: vec!["draining".to_owned()], ..Status::default() };
+        self.partitions.set_status(draining.clone());
+        results.extend(running.collect::<Vec<_>>().await);
+
+        failure.transpose()?;
+        let (stopped, report) = sum(results.into_iter().collect::<Result<_, _>>()?);
+        let halted = stopped.failure();
+        self.partitions.set_status(Status {
+            drained: halted.is_none().then_some(report),
+            halted,
+            ..draining
+        });
+        Ok(stopped)
+    }
+
+    /// Waits for the streams and the layout. Returns the partitions that `--adopt` begins again, because only their consumers are left.
+    async fn prepare(&self, stores: &BTreeMap<u32, HeedStore>) -> Result<BTreeSet<u32>, VerbError> {
+        let Process { settings, broker, .. } = &self.process;
+        check_streams(broker, &self.app(), settings, stores.values().any(node_store::has_checkpoints))
+            .await?;
+        if !settings.shares_partitions() {
+            return Ok(BTreeSet::new());
+        }
+
+        // A restart does not wait for this, so that its stores take over as early as possible.
+        if stores.is_empty() {
+            self.read_layout().await;
+        }
+        if !settings.is_on(Key::Adopt) {
+            return Ok(BTreeSet::new());
+        }
+
+        let consumers = installation::consumers(broker).await?;
+        let of_runners = consumers.iter().filter(|consumer| !ConsumerRole::Projection.is_of(&consumer.name));
+        Ok(of_runners.filter_map(|consumer| Some(ConsumerName::node_of(&consumer.name)?.0)).collect())
+    }
+
+    /// Keeps the layout and the members current.
+    async fn watch(&self) -> Infallible {
+        if !self.process.settings.shares_partitions() {
+            return std::future::pending().await;
+        }
+
+        let read = async {
+            loop {
+                self.read_layout().await;
+                tokio::time::sleep(LAYOUT_EVERY).await;
+            }
+        };
+        let announce = async {
+            loop {
+                self.journal.announce_member(&self.member()).await;
+                tokio::time::sleep(Duration::from_millis(PRESENCE_MS)).await;
+            }
+        };
+        let listen = async {
+            if let Some(members) = self.journal.listen_to_members().await {
+                members.for_each(async |member| self.members.borrow_mut().hear(self.now(), member)).await;
+            }
+        };
+        tokio::join!(read, announce, listen).0
+    }
+
+    /// Reads the journals that can have changed. Their numbers follow each other, so the NATS user need not list streams.
+    async fn read_layout(&self) {
+        let mut layout = self.partitions.layout();
+        let mut numbers = self.partitions.numbers();
+        numbers.extend(self.members.borrow().partitions(self.now()));
+
+        while let Some(number) = numbers.pop_first() {
+            if layout.0.get(&number).is_none_or(|known| known.splits_from().is_some()) {
+                match self.journal.of_partition(number).describe().await {
+                    Ok(Some(info)) => drop(layout.0.insert(number, partition_of(&info))),
+                    Ok(None) => drop(layout.0.remove(&number)),
+                    Err(_) => {}
+                }
+            }
+            numbers.extend(layout.0.contains_key(&number).then_some(number + 1));
+        }
+        self.partitions.set_layout(layout);
+    }
+
+    fn member(&self) -> Member {
+        let replicas = self.partitions.replicas().into_iter();
+        Member {
+            process: self.id,
+            roles: replicas.map(|(number, replica)| (number, replica.progress().0.role)).collect(),
+        }
+    }
+
+    /// Passes the plan on to the partitions, and returns the new ones that this runner must follow.
+    fn follow_plan(&self, orphans: &BTreeSet<u32>) -> BTreeSet<u32> {
+        let own = self.member();
+        let numbers = &self.partitions.numbers() | orphans;
+        let plan = if numbers.len() == 1 {
+            Some(Plan { follow: numbers, ..Plan::default() })
+        } else {
+            let stable_ms = self.process.settings.number(Key::BalanceAfterMs);
+            self.members.borrow().plan(self.now(), &own, &numbers, stable_ms)
+        };
+        let Some(Plan { mut follow, remove, hand_over }) = plan else { return BTreeSet::new() };
+
+        for (number, replica) in self.partitions.replicas() {
+            replica.set_owned(own.owned());
+            if remove.contains(&number) {
+                replica.retire();
+            } else if hand_over == Some(number) {
+                replica.hand_over();
+            }
+        }
+
+        // It is not ready before it has all the partitions that it should have.
+        follow.retain(|number| !own.roles.contains_key(number));
+        if follow.is_empty() {
+            self.partitions.set_status(Status::default());
+        }
+        follow
+    }
+}
+
+fn sum(all: Vec<Ended>) -> (Stopped, Report) {
+    let mut stopped = Stopped::default();
+    let mut sum = Report { clean: true, left: Remaining::default() };
+    for ended in all {
+        stopped = stopped.and(ended.stopped);
+        if let Some(Report { clean, left }) = ended.report {
+            sum.clean &= clean;
+            sum.left.in_flight += left.in_flight;
+            sum.left.waiting += left.waiting;
+        }
+    }
+    (stopped, sum)
+}

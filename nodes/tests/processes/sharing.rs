@@ -1,0 +1,270 @@
+//! Identical runners share partitions, which are split while they work. Views move, and their replicas need no names.
+
+use crate::backup::run;
+use crate::failover::{IN_STREAM, partition, runner, stop};
+use crate::world::fleet::STREAM_SIZES;
+use crate::world::{Fleet, Node, World};
+use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_io_nats::erasure::consumers;
+use cloudlysis_io_nats::journal::{self, Journal};
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::{Command, Shop};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use tokio::sync::watch;
+
+/// After the splits of the test, each is in another partition.
+const TENANTS: [&str; 4] = ["acme", "wayne", "globex", "umbrella"];
+
+async fn sharing_runner(world: &World, fleet: &Fleet, data: &str, flags: &[&str]) -> Node {
+    runner(world, fleet, data, &[&IN_STREAM[..], &["--set", "balance_after_ms=1000"], flags].concat()).await
+}
+
+async fn add_stock(shop: &Shop) {
+    for tenant in TENANTS {
+        shop.accepted(&Command::add_stock(tenant, "tea", 100_000)).await;
+    }
+}
+
+/// Places orders of all tenants until `work` has ended, and returns the number for each. Up to two of each are open.
+async fn order_during(shop: &Shop, work: impl Future<Output = ()>) -> usize {
+    let (done, is_done) = watch::channel(false);
+    let order = async {
+        let mut count = 0;
+        while !*is_done.borrow() {
+            for tenant in TENANTS {
+                shop.accepted(&Command::place(tenant, &format!("o-{count}"))).await;
+            }
+            for tenant in TENANTS.iter().filter(|_| count > 0) {
+                shop.order_becomes(tenant, &format!("o-{}", count - 1), "shipped").await;
+            }
+            count += 1;
+        }
+        for tenant in TENANTS {
+            shop.order_becomes(tenant, &format!("o-{}", count - 1), "shipped").await;
+        }
+        count
+    };
+
+    let work = async {
+        work.await;
+        done.send_replace(true);
+    };
+    tokio::join!(order, work).0
+}
+
+/// Waits until the runners own these numbers of partitions, and each can take over all others.
+async fn owners_become(world: &World, expected: &[usize]) {
+    eventually("the partitions are shared evenly", async || {
+        let (_, output) = partition(world, &["ls", "--json"]).await;
+        let mut owned = BTreeMap::<String, usize>::new();
+        for listed in output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
+            let replicas = listed["replicas"].as_array().expect("a list");
+            let standbys = replicas.iter().filter(|replica| replica["role"] == "standby").count();
+            if standbys + 1 == expected.len() && listed["splits_from"].is_null() {
+                *owned.entry(listed["owner"].to_string()).or_default() += 1;
+            }
+        }
+
+        let mut counts = Vec::from_iter(owned.values().copied());
+        counts.sort_unstable();
+        if counts == expected && !owned.contains_key("null") { Ok(()) } else { Err(output) }
+    })
+    .await;
+}
+
+/// Each order has one saga, in one partition, and no effect needs a decision.
+async fn assert_each_once(world: &World, gateway: &Node, stores: &[&str], orders: usize) {
+    let list = async |noun: &[&str], store: &str| {
+        let (code, output) =
+            run(world, &[noun, &["--node", &gateway.url(), "--target", store, "--json"]].concat()).await;
+        let rows = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        if code == 0 { Ok(Vec::from_iter(rows)) } else { Err(output) }
+    };
+
+    eventually("each order has one finished saga", async || {
+        let mut sagas = Vec::new();
+        for store in stores {
+            assert_eq!(list(&["effect", "ls", "--stage", "parked"], store).await?, [Value::Null; 0]);
+            sagas.extend(list(&["saga", "ls", "--saga", "checkout"], store).await?);
+        }
+        let is_complete =
+            sagas.len() == orders * TENANTS.len() && sagas.iter().all(|saga| saga["status"] == "completed");
+        if is_complete { Ok(()) } else { Err(format!("{orders} orders each: {sagas:?}")) }
+    })
+    .await;
+
+    // A service would hide a repeated call, so the requests count.
+    let operations = world.services.operations().await;
+    assert_eq!(operations.len(), 3 * orders * TENANTS.len());
+    assert!(operations.iter().all(|operation| operation.requests == 1), "{operations:?}");
+}
+
+/// These are also the tests T12.2 and T12.3 of replicas: several of them, the same tenants, and nothing is done twice.
+pub(crate) async fn runners_share_partitions_that_are_split_under_load(world: World) {
+    const STORES: [&str; 4] = ["runner", "runner-p1", "runner-p2", "runner-p3"];
+
+    let fleet = Fleet::start(&world).await;
+    let shop = fleet.gateway.shop();
+    add_stock(&shop).await;
+
+    let mut runners = vec![sharing_runner(&world, &fleet, "runner-0", &["--partitions", "2"]).await];
+    let broker = world.broker_url();
+    let orders = order_during(&shop, async {
+        owners_become(&world, &[2]).await;
+        for data in ["runner-1", "runner-2"] {
+            runners.push(sharing_runner(&world, &fleet, data, &[]).await);
+        }
+
+        let (code, output) = run(&world, &["tenant", "move", "acme", "--broker", &broker]).await;
+        assert!(code == 0 && output.contains("partition 2 has acme"), "{output}");
+        let (code, output) = partition(&world, &["split", "0"]).await;
+        assert!(code == 0 && output.contains("partition 3 has 1/4 of the tenants"), "{output}");
+        owners_become(&world, &[1, 1, 2]).await;
+
+        stop(&mut runners.remove(0)).await;
+        owners_become(&world, &[2, 2]).await;
+    })
+    .await;
+
+    let addresses = Vec::from_iter(runners.iter().map(Node::url)).join(",");
+    let gateway = world.serve_gateway(&["--aggregate", &fleet.aggregate.url(), "--runner", &addresses]).await;
+    assert_each_once(&world, &gateway, &STORES, orders).await;
+    operators_reach_each_partition(&world, &gateway, &runners).await;
+
+    for (arguments, expected) in [(&["split", "2"], 4), (&["split", "9"], 3)] {
+        let (code, output) = partition(&world, arguments).await;
+        assert_eq!(code, expected, "{output}");
+    }
+    a_backup_has_all_partitions(&world, &fleet, runners, &addresses).await;
+}
+
+async fn operators_reach_each_partition(world: &World, gateway: &Node, runners: &[Node]) {
+    for tenant in TENANTS {
+        let (code, output) =
+            run(world, &["saga", "show", "checkout", "o-0", "--tenant", tenant, "--node", &gateway.url()])
+                .await;
+        assert_eq!(code, 0, "{output}");
+
+        let path = "/v1/signal/checkout/o-0/unknown";
+        let refusal = gateway.shop().post_with(path, &[("x-tenant-id", tenant)], &json!({})).await;
+        assert_eq!(refusal.problem(), "unknown_signal");
+    }
+    for node in [gateway, &runners[0]] {
+        let (code, output) = run(world, &["saga", "ls", "--node", &node.url()]).await;
+        assert!(code == 2 && output.contains("runner, runner-p1, runner-p2, runner-p3"), "{output}");
+    }
+
+    let (code, output) = run(world, &["node", "reload", "--node", &runners[0].url()]).await;
+    assert_eq!(code, 0, "{output}");
+    let (code, output) = run(world, &["doctor", "--stores", "--node", &runners[0].url()]).await;
+    assert!(code == 0 && output.contains("may not sync") && !output.contains("no standby"), "{output}");
+
+    let metrics = runners[0].shop().get("/metrics").await.expect("metrics").1.to_string();
+    assert_eq!(
+        metrics.matches("\\ncloudlysis_effects_open").count(),
+        2,
+        "one for each partition that it owns"
+    );
+}
+
+/// All runners and all journals are lost.
+async fn a_backup_has_all_partitions(world: &World, fleet: &Fleet, runners: Vec<Node>, addresses: &str) {
+    let [folder, data] = ["backup", "restored"].map(|name| world.data(name).display().to_string());
+    let (code, output) =
+        run(world, &["backup", "--to", &folder, "--node", addresses, "--broker", &world.broker_url()]).await;
+    assert_eq!(code, 0, "{output}");
+
+    runners.into_iter().for_each(|mut runner| runner.kill());
+    let broker = world.broker().await;
+    for name in journal::names(&broker).await.expect("the journals") {
+        Journal::new(broker.clone(), name).delete().await.expect("it is deleted");
+    }
+
+    let (code, output) = run(world, &["restore", "--from", &folder, "--data", &data]).await;
+    assert_eq!(code, 0, "{output}");
+    let _empty = sharing_runner(world, fleet, "empty", &[]).await;
+    let _restored = sharing_runner(world, fleet, "restored", &["--partitions", "3"]).await;
+    owners_become(world, &[2, 2]).await;
+
+    let shop = fleet.gateway.shop();
+    for tenant in TENANTS {
+        shop.accepted(&Command::place(tenant, "later")).await;
+        shop.order_becomes(tenant, "later", "shipped").await;
+    }
+}
+
+pub(crate) async fn the_views_of_a_tenant_move_to_replicas_without_names_and_back(world: World) {
+    let aggregate = world.serve("aggregate", "data", &[&["--bootstrap"][..], &STREAM_SIZES].concat()).await;
+    aggregate.shop().ready().await;
+
+    let broker = world.broker_url();
+    let tenant = async |arguments: &[&str]| {
+        run(&world, &[&["tenant"], arguments, &["--broker", &broker]].concat()).await
+    };
+    assert_eq!(tenant(&["place", "acme", "globex", "--partition", "0"]).await.0, 0);
+
+    let start = async |data: &str, flags: &[&str]| {
+        world
+            .serve("projection", data, &[&STREAM_SIZES[..], &["--placement", "bucket"], flags].concat())
+            .await
+    };
+    let first = start("first", &[]).await;
+    let unnamed = ["--partition", "1", "--auto-replica"];
+    let mut replicas = [start("a", &unnamed).await, start("b", &unnamed).await];
+    replicas[0].keep_address();
+
+    let addresses = [first.url(), replicas[0].url(), replicas[1].url()].join(",");
+    let gateway = world.serve_gateway(&["--aggregate", &aggregate.url(), "--projection", &addresses]).await;
+    let shop = gateway.shop();
+    for tenant in ["acme", "globex"] {
+        shop.accepted(&Command::place(tenant, "o-1")).await;
+        shop.order_becomes(tenant, "o-1", "placed").await;
+    }
+
+    let (done, is_done) = watch::channel(false);
+    let query = async {
+        while !*is_done.borrow() {
+            let answer = shop.get_as("acme", "/v1/query/order_summary/o-1").await.expect("a response");
+            assert_eq!(answer.status, 200, "{answer:?}");
+        }
+    };
+    let move_away = async {
+        let (code, output) = tenant(&["move", "acme", "--views-to", "1"]).await;
+        assert_eq!(code, 0, "{output}");
+        eventually("the old node has only the other tenant", async || {
+            let (_, output) = tenant(&["erase", "acme", "--dry-run"]).await;
+            let mut lines = output.lines().filter(|line| line.starts_with("projection 0"));
+            if lines.any(|line| !line.contains("view_rows")) { Ok(()) } else { Err(output) }
+        })
+        .await;
+        done.send_replace(true);
+    };
+    tokio::join!(query, move_away);
+    assert_eq!(tenant(&["move", "globex", "--views-to", "1"]).await.0, 4, "it is the last one");
+
+    // A replica keeps its name, and its consumers expire.
+    stop(&mut replicas[0]).await;
+    replicas[0].restart().await;
+    replicas[0].ready().await;
+    assert_eq!(std::fs::read_dir(world.data("a")).expect("a directory").count(), 1);
+    for consumer in
+        consumers(&world.broker().await, PlatformStream::AggregateEvents).await.expect("consumers")
+    {
+        assert_eq!(
+            consumer.config.inactive_threshold_ns > 0,
+            consumer.config.durable_name.is_none() || consumer.name.contains("-p1_auto_"),
+            "{consumer:?}"
+        );
+    }
+
+    shop.accepted(&Command::place("acme", "o-2")).await;
+    assert_eq!(tenant(&["place", "initech", "--partition", "1"]).await.0, 0);
+    let (code, output) = tenant(&["move", "acme", "--views-to", "0"]).await;
+    assert_eq!(code, 0, "{output}");
+
+    replicas.iter_mut().for_each(Node::kill);
+    for (tenant, order) in [("acme", "o-1"), ("acme", "o-2"), ("globex", "o-1")] {
+        shop.order_becomes(tenant, order, "placed").await;
+    }
+}
