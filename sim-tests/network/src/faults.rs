@@ -43,19 +43,30 @@ impl Fault {
 
     /// A random fault for each process and each link.
     pub(crate) fn of_everything(rng: &mut Rng) -> Vec<Self> {
-        let processes = Node::ALL.map(|node| *rng.pick(&[Self::Crash(node), Self::Stop(node)]));
+        let processes = Node::SHOP.map(|node| *rng.pick(&[Self::Crash(node), Self::Stop(node)]));
         let links = LINKS.map(|link| Self::Link(link, *rng.pick(&[LinkFault::Lost, LinkFault::Held, SLOW])));
         [&processes[..], &links].concat()
     }
 
     /// Causes the fault after a random delay, and repairs it after a random time. Returns the exit code of a stopped process.
     pub(crate) async fn inject(self, world: &World, mut rng: Rng) -> Option<ExitCode> {
+        let code = self.begin(world, &mut rng).await;
+
+        let duration_ms_max = *rng.pick(&DURATIONS_MS_MAX);
+        sleep(Duration::from_millis(rng.within(duration_ms_max / 4, duration_ms_max))).await;
+
+        self.end(world);
+        code
+    }
+
+    /// Causes the fault after a random delay. Returns the exit code of a stopped process.
+    pub(crate) async fn begin(self, world: &World, rng: &mut Rng) -> Option<ExitCode> {
         sleep(Duration::from_millis(rng.below(DELAY_MS_MAX))).await;
         tracing::info!("fault begins: {self:?}");
-        let mut code = None;
+
         match self {
             Self::Crash(node) => world.kill(node),
-            Self::Stop(node) => code = world.stop(node).await,
+            Self::Stop(node) => return world.stop(node).await,
             Self::Link(link, fault) => {
                 if fault == LinkFault::Lost {
                     stream::lose_connections(link.0.ip(), link.1.ip());
@@ -63,13 +74,19 @@ impl Fault {
                 world.request(Action::Break(link, fault));
             }
         }
-        let duration_ms_max = *rng.pick(&DURATIONS_MS_MAX);
-        sleep(Duration::from_millis(rng.within(duration_ms_max / 4, duration_ms_max))).await;
+        None
+    }
+
+    pub(crate) fn end(self, world: &World) {
         tracing::info!("fault ends: {self:?}");
         match self {
             Self::Crash(node) | Self::Stop(node) => world.start(node),
             Self::Link(link, fault) => world.request(Action::Repair(link, fault)),
         }
-        code
     }
+}
+
+pub(crate) fn shuffled<T>(mut faults: Vec<T>, rng: &mut Rng) -> Vec<T> {
+    faults.sort_by_cached_key(|_| rng.next_u64());
+    faults
 }

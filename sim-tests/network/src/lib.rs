@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `cli` | starts a process for each run, and checks that the same seed gives the same run |
 //! | `run`, `system` | one run, and the functions of the C library that it replaces |
-//! | `scenario`, `faults`, `half_close` | what happens in a run |
+//! | `scenario`, `faults`, `half_close`, `takeovers`, `shop` | what happens in a run |
 //! | `stream` | connections that can be lost |
 //! | `node`, `world` | the processes, and their supervisor |
 //! | `cloudlysis-testkit` | the orders and the oracles of the process tests |
@@ -32,8 +32,10 @@ mod half_close;
 mod node;
 mod run;
 mod scenario;
+mod shop;
 mod stream;
 mod system;
+mod takeovers;
 mod world;
 
 pub use cli::main;

@@ -31,10 +31,30 @@ pub enum Node {
     Runner,
     Gateway,
     Services,
+    /// It runs only if the journal is in a stream.
+    SecondRunner,
+}
+
+/// Where the runners keep their journal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Journal {
+    Local,
+    Stream,
 }
 
 impl Node {
-    pub const ALL: [Self; 6] =
+    pub const ALL: [Self; 7] = [
+        Self::Broker,
+        Self::Aggregate,
+        Self::Projection,
+        Self::Runner,
+        Self::Gateway,
+        Self::Services,
+        Self::SecondRunner,
+    ];
+
+    /// The processes that every shop needs.
+    pub(crate) const SHOP: [Self; 6] =
         [Self::Broker, Self::Aggregate, Self::Projection, Self::Runner, Self::Gateway, Self::Services];
 
     pub fn name(self) -> String {
@@ -64,25 +84,36 @@ impl Node {
     }
 
     /// Runs the process until it exits. Its files are in the current directory.
-    pub(crate) async fn run(self) -> ExitCode {
-        let [broker, aggregate, projection, runner, gateway, services] = Self::ALL.map(Self::address);
+    pub(crate) async fn run(self, journal: Journal) -> ExitCode {
+        let [broker, aggregate, projection, runner, gateway, services, second_runner] =
+            Self::ALL.map(Self::address);
         let app = format!("SHOP --var services=http://{services} --var services_host={services}");
-        let stateful = format!("{app} --broker nats://{broker} --data data --events-gib 1 --workflow-gib 1");
+        let name = self.name();
+        let stateful =
+            format!("{app} --broker nats://{broker} --data {name} --events-gib 1 --workflow-gib 1");
+        let (journal, runners) = match journal {
+            Journal::Local => ("local", format!("http://{runner}")),
+            Journal::Stream => {
+                ("stream --journal-gib 1 --bootstrap", format!("http://{runner},http://{second_runner}"))
+            }
+        };
         let options = match self {
             // With an interval, a thread would sync the log.
-            Self::Broker => "--data broker --sync always".to_owned(),
-            Self::Aggregate => format!("{stateful} --bootstrap"),
-            Self::Projection => stateful,
-            Self::Runner => format!("{stateful} --gateway http://{gateway}"),
+            Self::Broker => "broker --data broker --sync always".to_owned(),
+            Self::Aggregate => format!("aggregate {stateful} --bootstrap"),
+            Self::Projection => format!("projection {stateful}"),
+            Self::Runner | Self::SecondRunner => {
+                format!("runner {stateful} --gateway http://{gateway} --journal {journal}")
+            }
             // With the default delay, no request would be in flight when the gateway stops.
             Self::Gateway => format!(
-                "{app} --aggregate http://{aggregate} --projection http://{projection} --runner http://{runner} \
+                "gateway {app} --aggregate http://{aggregate} --projection http://{projection} --runner {runners} \
                  --set shutdown_delay_ms=50"
             ),
             Self::Services => return serve_services(services).await,
         };
 
-        let line = format!("cloudlysis serve {} {options} --listen {}", self.name(), self.address());
+        let line = format!("cloudlysis serve {options} --listen {}", self.address());
         // The path is inserted last, because it may contain spaces.
         let words = line.split(' ').map(|word| if word == "SHOP" { SHOP } else { word });
         cloudlysis_nodes::verbs::run(Cli::parse_from(words)).await

@@ -36,7 +36,7 @@ pub(crate) fn run<S: Simulator>(scenario: Scenario, seed: u64) -> ! {
 
     let (sender, actions) = std::sync::mpsc::channel();
     let client = async move || {
-        let world = World::new(sender);
+        let world = World::new(sender, scenario.journal());
         let started = Instant::now();
         tokio::time::timeout(SIMULATED_TIME_MAX, scenario.run(&world, seed))
             .await

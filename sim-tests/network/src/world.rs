@@ -1,5 +1,6 @@
 //! The supervisor of the simulated processes: it starts, stops and kills them. A process that exits by itself fails the run.
 
+use crate::node::Journal;
 use crate::{Action, Node};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Shop;
@@ -23,15 +24,16 @@ struct Process {
 
 pub(crate) struct World {
     actions: Sender<Action>,
+    journal: Journal,
     running: RefCell<BTreeMap<Node, Process>>,
     /// One for each node, so that its connections are reused.
     clients: BTreeMap<Node, Shop>,
 }
 
 impl World {
-    pub(crate) fn new(actions: Sender<Action>) -> Self {
+    pub(crate) fn new(actions: Sender<Action>, journal: Journal) -> Self {
         let clients = BTreeMap::from(Node::ALL.map(|node| (node, node.shop())));
-        Self { actions, running: RefCell::default(), clients }
+        Self { actions, journal, running: RefCell::default(), clients }
     }
 
     pub(crate) fn client(&self, node: Node) -> &Shop {
@@ -48,8 +50,9 @@ impl World {
         let (expect_exit, mut expected) = oneshot::channel();
         self.running.borrow_mut().insert(node, Process { sigterm: sigterm.clone(), expect_exit });
 
+        let journal = self.journal;
         let main = async move || {
-            let code = SIGTERM.scope(sigterm, node.run()).await;
+            let code = SIGTERM.scope(sigterm, node.run(journal)).await;
             let Ok(supervisor) = expected.try_recv() else { panic!("{node:?} exited by itself: {code:?}") };
             supervisor.send(code).ok();
             std::future::pending().await
@@ -82,7 +85,7 @@ impl World {
             Node::Broker | Node::Services => {
                 TcpStream::connect(node.address()).await.map(drop).map_err(|error| error.to_string())
             }
-            Node::Aggregate | Node::Projection | Node::Runner | Node::Gateway => {
+            Node::Aggregate | Node::Projection | Node::Runner | Node::SecondRunner | Node::Gateway => {
                 self.client(node).check_ready().await
             }
         })
