@@ -70,7 +70,12 @@ impl CheckpointedConsumer {
                 });
 
                 let received = bound.next_consumer_seq - 1;
-                let start = AuditStart { at: now.mono, generation: bound.generation, received };
+                let start = AuditStart {
+                    at: now.mono,
+                    generation: bound.generation,
+                    received,
+                    pending: self.pending,
+                };
                 Audit::Inspecting { token, start, give_up_at, seen }
             }
             Audit::Inspecting { .. } => return self.rebind_after_silence(now, cx),

@@ -8,6 +8,7 @@
 //! a moment of our monotonic clock, so it does not depend on the clock of the broker.
 //!
 //! A server that has lost its cluster can report an old end of the stream. So the counts of the consumer decide, if it has any.
+//! But a follower can report a new consumer as empty. So counts that are lower than those we have seen need a second audit.
 //!
 //! Only a consumer whose owner has requested a watermark keeps one. Not persisted. Limit: [`ENDS_MAX`].
 
@@ -28,6 +29,8 @@ pub(super) struct Watermark {
     goal: Option<Goal>,
     /// The last sequences of the stream, each with the latest moment at which no later message was stored. Oldest first.
     ends: VecDeque<(u64, Mono)>,
+    /// The last audit whose counts were too low.
+    doubted: Option<AuditStart>,
 }
 
 /// The beginning of an audit.
@@ -37,6 +40,8 @@ pub(super) struct AuditStart {
     pub(super) generation: Token,
     /// The consumer sequence of the last delivery that had arrived.
     pub(super) received: u64,
+    /// How many more messages the broker had announced.
+    pub(super) pending: u64,
 }
 
 /// What the broker had for us at an audit.
@@ -45,8 +50,21 @@ struct Goal {
     start: AuditStart,
     /// The last sequence of the stream.
     last_seq: u64,
-    /// `None` if the broker has no consumer, or has lost deliveries that we received.
+    /// `None` if the broker has no consumer, has lost deliveries that we received, or if its counts are doubted.
     consumer: Option<Box<ConsumerFacts>>,
+}
+
+impl Watermark {
+    /// Whether the counts of an audit can be its goal. If they are too low twice, the announced messages were removed.
+    fn believes(&mut self, start: AuditStart, consumer: &ConsumerFacts) -> bool {
+        if consumer.delivered.saturating_add(consumer.pending) >= start.received.saturating_add(start.pending)
+        {
+            return true;
+        }
+
+        let earlier = self.doubted.replace(start);
+        earlier.is_some_and(|earlier| AuditStart { at: start.at, ..earlier } == start)
+    }
 }
 
 impl CheckpointedConsumer {
@@ -109,6 +127,7 @@ impl CheckpointedConsumer {
         let Some(watermark) = &mut self.watermark else { return };
 
         let consumer = facts.consumer.clone().filter(|consumer| consumer.delivered >= start.received);
+        let consumer = consumer.filter(|consumer| watermark.believes(start, consumer));
         watermark.goal = Some(Goal { start, last_seq: facts.last_seq, consumer });
 
         watermark.ends.retain(|(last_seq, _)| *last_seq < facts.last_seq);
