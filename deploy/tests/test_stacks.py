@@ -3,6 +3,7 @@
 import dataclasses
 import functools
 import json
+import re
 import shlex
 import shutil
 import sys
@@ -93,8 +94,11 @@ class Stacks(unittest.TestCase):
         return functools.partial(network.cloudlysis, "tools")
 
     def assert_no_violations(self, network):
+        # A runner with --bootstrap can be faster than the aggregate nodes. It must not create their streams.
+        intended = re.compile(r'user:runner" - Publish Violation - Subject "\$JS\.API\.STREAM\.CREATE\.(AGGREGATE|WORKFLOW)_')
         for name in [name for name in network.starts if name.startswith("nats")]:
-            self.assertEqual([line for line in network.log(name).splitlines() if "Violation" in line], [])
+            violations = [line for line in network.log(name).splitlines() if "Violation" in line]
+            self.assertEqual([line for line in violations if not intended.search(line)], [])
 
     def test_compose_ships_orders_and_is_restored_from_its_backup(self):
         with self.network(self.prepare("nats:4222")) as network:
