@@ -8,7 +8,7 @@
 //!
 //! There is no coordinator. Runners that disagree only lose time: the journal decides who owns a partition.
 //!
-//! Limit: [`MEMBERS_MAX`] runners. Further ones are ignored.
+//! Limit: `MEMBERS_MAX` runners. Further ones are ignored.
 
 use crate::message::ProcessId;
 use crate::peers::{PRESENCE_MS, Role, SILENCE_MS};

@@ -3,7 +3,7 @@
 //! Presence needs no leader of JetStream, so an election deposes nobody. It only says when to try a claim: no invariant about
 //! the journal depends on it.
 //!
-//! Limit: [`PEERS_MAX`] replicas. Further ones are ignored.
+//! Limit: `PEERS_MAX` replicas. Further ones are ignored.
 
 use crate::message::ProcessId;
 use cloudlysis_machine::Mono;
