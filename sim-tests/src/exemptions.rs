@@ -113,6 +113,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::OUTBOX_RELEASE_MOVES_CURSOR,
     // A message must overtake a start event, and be delivered again in the next run. That is too rare.
     faults::SAGA_RUN_TAKES_COPY,
+    // The broker of a world has one replica of each consumer. The drill in `deploy/tests` has three.
+    faults::CONSUMER_TRUST_DELIVERED,
     // See INV-SAGA-14 and INV-SAGA-15 above.
     faults::SAGA_SIGNAL_ID_SHARED,
     faults::SAGA_FIRST_READS_OLD_EVENTS,

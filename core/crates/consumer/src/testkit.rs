@@ -160,6 +160,8 @@ impl Upstream {
                 cause_ids_up_to: seq_in(EARLIER_RELEASE_METADATA).unwrap_or(delivered_seq),
                 delivered: consumer.delivered,
                 pending: self.waiting(),
+                replicating: 0,
+                lag: Some(0),
             })
         });
 

@@ -1,10 +1,8 @@
 //! How identical runners share partitions. Each announces its roles, and all derive the same plan from what they hear.
 //!
-//! ```text
-//! fewer than COPIES runners have a partition ─► those with the fewest partitions follow it
-//! a runner owns two more than another one    ─► that one follows a partition of it ─► it is a standby ─► the owner hands over
-//! more than COPIES runners are current       ─► the standby with the most partitions removes its store
-//! ```
+//! - If fewer than `COPIES` runners have a partition, those with the fewest partitions follow it.
+//! - If a runner owns two more than another one, that one follows a partition of it. When it is a standby, the owner hands over.
+//! - If more than `COPIES` runners are current, the standby with the most partitions removes its store.
 //!
 //! There is no coordinator. Runners that disagree only lose time: the journal decides who owns a partition.
 //!

@@ -61,7 +61,7 @@ fn of_stores(node: &Node) -> Vec<Capacity> {
 }
 
 fn of_stream(Stream { kind, state }: &Stream) -> Option<Capacity> {
-    let StreamState::Found(info, _) = state else { return None };
+    let StreamState::Found(info) = state else { return None };
     Some(Capacity {
         subject: format!("stream {kind}"),
         used_bytes: info.state.bytes,
@@ -90,7 +90,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     }
 
     for Stream { kind, state } in streams(facts) {
-        let StreamState::Found(info, _) = state else { continue };
+        let StreamState::Found(info) = state else { continue };
         let (problem, flag) = match (info.config.compression, may_compress(info.config.num_replicas.into())) {
             (Compression::None, true) => {
                 ("it is not compressed, and needs about five times the disk space", "--compress")

@@ -1,7 +1,7 @@
 //! Turns facts into findings. Errors come first. Among equals, causes come before their consequences.
 
 use super::Severity::{Error, Warning};
-use super::facts::{BrokerProblem, ClockOffset, Cluster, Facts, Node, Stream, StreamState};
+use super::facts::{BrokerProblem, ClockOffset, Facts, Node, Stream, StreamState};
 use super::{Finding, Severity};
 use cloudlysis_core::Wall;
 use cloudlysis_core::placement::Placement;
@@ -181,9 +181,9 @@ fn streams(facts: &Facts, out: &mut Findings) {
     for Stream { kind, state } in facts.broker.iter().flat_map(|broker| &broker.streams) {
         let subject = &format!("stream {kind}");
         match state {
-            StreamState::Found(info, cluster) => {
+            StreamState::Found(info) => {
                 stream_configuration(facts, *kind, info, subject, out);
-                stream_replicas(cluster, subject, out);
+                stream_replicas(info, subject, out);
                 if info.config.num_replicas < 3 && !is_dev {
                     single.push(kind.name());
                 }
@@ -251,8 +251,8 @@ fn stream_configuration(
     }
 }
 
-fn stream_replicas(cluster: &Cluster, subject: &str, out: &mut Findings) {
-    for replica in &cluster.replicas {
+fn stream_replicas(info: &StreamInfo, subject: &str, out: &mut Findings) {
+    for replica in info.cluster.iter().flat_map(|cluster| &cluster.replicas) {
         let problem = if replica.offline || replica.active > SILENT_REPLICA_NS {
             "is offline".to_owned()
         } else if !replica.current && replica.lag > PENDING_WARNING {

@@ -106,25 +106,7 @@ pub(super) struct Stream {
 pub(super) enum StreamState {
     Missing,
     Unavailable(String),
-    Found(Box<StreamInfo>, Cluster),
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Cluster {
-    /// The followers.
-    pub(super) replicas: Vec<Replica>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Replica {
-    pub(super) name: String,
-    pub(super) current: bool,
-    pub(super) offline: bool,
-    pub(super) lag: u64,
-    /// Nanoseconds since the leader has heard from it.
-    pub(super) active: u64,
+    Found(Box<StreamInfo>),
 }
 
 fn now() -> Wall {
@@ -244,17 +226,11 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
     let mut broker = Broker::default();
     for kind in PlatformStream::ALL {
         let asked_at = now();
-        let state = match client.api::<Value>(&format!("STREAM.INFO.{kind}"), &Value::Null).await {
-            ApiAnswer::Ok(answer) => match StreamInfo::deserialize(&answer) {
-                Ok(info) => {
-                    broker.clock = broker.clock.or_else(|| offset(asked_at, &info.ts));
-                    StreamState::Found(
-                        Box::new(info),
-                        Cluster::deserialize(&answer["cluster"]).unwrap_or_default(),
-                    )
-                }
-                Err(error) => StreamState::Unavailable(error.to_string()),
-            },
+        let state = match client.api::<StreamInfo>(&format!("STREAM.INFO.{kind}"), &Value::Null).await {
+            ApiAnswer::Ok(info) => {
+                broker.clock = broker.clock.or_else(|| offset(asked_at, &info.ts));
+                StreamState::Found(Box::new(info))
+            }
             ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => StreamState::Missing,
             ApiAnswer::Error(error) => StreamState::Unavailable(error.description),
             ApiAnswer::NoAnswer => StreamState::Unavailable("no response".to_owned()),

@@ -1,6 +1,6 @@
 //! The checks, with facts that are hard to bring about in real processes.
 
-use super::facts::{Broker, ClockOffset, Cluster, Facts, Node, Stream, StreamState};
+use super::facts::{Broker, ClockOffset, Facts, Node, Stream, StreamState};
 use super::{capacity, checks};
 use cloudlysis_core::Wall;
 use cloudlysis_core::wire::jetstream::StreamInfo;
@@ -20,20 +20,22 @@ fn runner(name: &str, placement: &str) -> Node {
     node(name, &json!({ "runner": { "store": "r", "mode": "combined" } }), Some(placement))
 }
 
-fn findings(change: impl FnOnce(&mut Vec<Node>)) -> Vec<String> {
-    let projection = node("projection", &json!({ "projection": { "store": "p" } }), Some("acme=0"));
-    let mut nodes = vec![node("gateway", &json!({}), None), projection, runner("runner", "acme=0")];
-    change(&mut nodes);
-    let now = Wall::of_rfc3339("2027-01-01T00:00:00Z").expect("a time");
-    let facts = Facts {
-        now,
+fn facts_of(nodes: Vec<Node>) -> Facts {
+    Facts {
+        now: Wall::of_rfc3339("2027-01-01T00:00:00Z").expect("a time"),
         nodes,
         silent: Vec::new(),
         has_gateway: true,
         monitors: Vec::new(),
         broker: Ok(Broker::default()),
-    };
-    checks::all(&facts)
+    }
+}
+
+fn findings(change: impl FnOnce(&mut Vec<Node>)) -> Vec<String> {
+    let projection = node("projection", &json!({ "projection": { "store": "p" } }), Some("acme=0"));
+    let mut nodes = vec![node("gateway", &json!({}), None), projection, runner("runner", "acme=0")];
+    change(&mut nodes);
+    checks::all(&facts_of(nodes))
         .iter()
         .map(|found| format!("{:?} {}: {}", found.severity, found.subject, found.problem))
         .collect()
@@ -85,16 +87,7 @@ fn errors_come_first_and_causes_before_their_consequences() {
 fn a_consumer_that_nobody_reads_may_belong_to_a_node_that_has_halted() {
     let mut halted = runner("runner", "all");
     halted.readiness.reasons = vec!["runner: halted: why".to_owned()];
-    let nodes = vec![halted];
-    let now = Wall::from_ms(0);
-    let facts = Facts {
-        now,
-        nodes,
-        silent: Vec::new(),
-        has_gateway: true,
-        monitors: Vec::new(),
-        broker: Ok(Broker::default()),
-    };
+    let facts = facts_of(vec![halted]);
 
     let node_for = |consumer: &str| facts.unready_node_for(consumer).map(|node| node.name.as_str());
     assert_eq!(["saga_events-p0", "effect_commands-p0"].map(node_for), [Some("runner"); 2]);
@@ -141,21 +134,15 @@ fn only_a_stream_with_one_replica_should_be_compressed() {
             config,
             created: String::new(),
             state: Default::default(),
+            cluster: None,
             mirror: None,
             sources: Vec::new(),
             ts: String::new(),
         });
-        let state = StreamState::Found(info, Cluster::default());
+        let state = StreamState::Found(info);
         let streams = vec![Stream { kind: PlatformStream::AggregateEvents, state }];
         let broker = Ok(Broker { streams, ..Broker::default() });
-        let facts = Facts {
-            now: Wall::from_ms(0),
-            nodes: Vec::new(),
-            silent: Vec::new(),
-            has_gateway: true,
-            monitors: Vec::new(),
-            broker,
-        };
+        let facts = Facts { broker, ..facts_of(Vec::new()) };
         capacity::findings(&facts).into_iter().map(|finding| finding.advice).collect::<String>()
     };
 

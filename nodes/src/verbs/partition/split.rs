@@ -70,7 +70,8 @@ pub(in crate::verbs) async fn run(wanted: &Wanted, arguments: &NewPartition) -> 
         let tenants = wait_for(&child, deadline).await?;
         let name = child.name();
         print(&if arguments.at.json {
-            let (journal, tenants) = (name.to_string(), tenants.to_string());
+            let journal = name.to_string();
+            let tenants = tenants.to_string();
             json!({ "partition": name.partition, "journal": journal, "tenants": tenants, "changed": is_new })
                 .to_string()
         } else {

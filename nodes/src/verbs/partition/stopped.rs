@@ -67,7 +67,8 @@ impl Stopped {
 }
 
 fn report(is_json: bool, journal: &Journal, store: &Path, next: &str) {
-    let (journal, store) = (journal.name().to_string(), store.display().to_string());
+    let journal = journal.name().to_string();
+    let store = store.display().to_string();
     if is_json {
         print(&json!({ "journal": journal, "store": store }).to_string());
     } else {

@@ -90,7 +90,8 @@ impl<'r> Splitting<'r> {
             journal: child.journal.clone(),
             tenants: child.origin.tenants.clone(),
         };
-        let (snapshots, tried) = (self.snapshots.clone(), child.clone());
+        let snapshots = self.snapshots.clone();
+        let tried = child.clone();
         let divided =
             tokio::task::spawn_blocking(move || snapshots.read(|txn| divide(parent, &tried, txn))).await;
 

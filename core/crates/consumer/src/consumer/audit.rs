@@ -70,12 +70,7 @@ impl CheckpointedConsumer {
                 });
 
                 let received = bound.next_consumer_seq - 1;
-                let start = AuditStart {
-                    at: now.mono,
-                    generation: bound.generation,
-                    received,
-                    pending: self.pending,
-                };
+                let start = AuditStart { at: now.mono, generation: bound.generation, received };
                 Audit::Inspecting { token, start, give_up_at, seen }
             }
             Audit::Inspecting { .. } => return self.rebind_after_silence(now, cx),

@@ -53,6 +53,17 @@ pub struct ConsumerFacts {
     pub delivered: u64,
     /// How many messages it has not delivered yet.
     pub pending: u64,
+    /// At most this many deliveries wait for a majority of its replicas. They are in neither of the two counts.
+    pub replicating: u64,
+    /// How many messages of the stream its server does not have yet, and has not counted. `None` if that is not known.
+    pub lag: Option<u64>,
+}
+
+impl ConsumerFacts {
+    /// The consumer sequence that its deliveries will reach at least.
+    pub(super) const fn counted(&self) -> u64 {
+        self.delivered.saturating_add(self.pending)
+    }
 }
 
 /// The stream does not exist.

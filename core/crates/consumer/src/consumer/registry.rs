@@ -31,6 +31,7 @@ cloudlysis_machine::register! {
         CONSUMER_FORGET_PULLS = "ConsumerForgetPulls", "a consumer pulls without counting its outstanding pulls";
         CONSUMER_CATCH_UP_NOT_STORED = "ConsumerCatchUpNotStored", "the progress of a tenant that catches up is not stored";
         CONSUMER_TRUST_STREAM_END = "ConsumerTrustStreamEnd", "the watermark moves at the reported end of the stream, although the consumer has pending messages";
+        CONSUMER_TRUST_DELIVERED = "ConsumerTrustDelivered", "the watermark moves while deliveries wait for the replicas of the consumer";
     }
 
     marks: Mark {

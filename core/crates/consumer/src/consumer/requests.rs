@@ -20,7 +20,9 @@ use super::{
 use crate::erasure::losses::Losses;
 use crate::placement::Tenants;
 use cloudlysis_machine::outcome::Outcome;
-use cloudlysis_machine::wire::jetstream::{ApiError, ConsumerConfig, ConsumerInfo, StreamInfo, err_code};
+use cloudlysis_machine::wire::jetstream::{
+    ApiError, ClusterInfo, ConsumerConfig, ConsumerInfo, StreamInfo, err_code,
+};
 use cloudlysis_machine::wire::stream::{
     ConsumerName, OWNER_METADATA, PlatformStream, TENANTS_METADATA, incarnation,
 };
@@ -183,6 +185,8 @@ pub struct Inspection {
     stream: PlatformStream,
     wanted: Inspect,
     facts: StreamFacts,
+    /// The servers of the stream, if it has several.
+    replicas: Option<ClusterInfo>,
     reading: InspectionStep,
 }
 
@@ -203,7 +207,10 @@ impl Inspection {
             siblings: Siblings::default(),
             losses: Losses::default(),
         };
-        (Self { stream, wanted, facts, reading: InspectionStep::Stream }, Request::StreamInfo(stream))
+        (
+            Self { stream, wanted, facts, replicas: None, reading: InspectionStep::Stream },
+            Request::StreamInfo(stream),
+        )
     }
 
     fn are_events_missing(&self) -> bool {
@@ -213,17 +220,7 @@ impl Inspection {
     /// Takes in the reply to the last request.
     pub fn on_reply(&mut self, reply: Reply) -> Next<Inspected> {
         match (&mut self.reading, reply) {
-            (InspectionStep::Stream, Reply::StreamInfo(info)) => {
-                self.facts.incarnation = incarnation(&info);
-                self.facts.first_seq = info.state.first_seq;
-                self.facts.last_seq = info.state.last_seq;
-                self.facts.messages = info.state.messages;
-                if self.wanted.losses || (self.wanted.losses_if_missing && self.are_events_missing()) {
-                    self.reading = InspectionStep::ErasedMessages;
-                    return Next::Send(Request::ErasedMessages(self.stream, self.facts.incarnation.clone()));
-                }
-                self.read_consumer()
-            }
+            (InspectionStep::Stream, Reply::StreamInfo(info)) => self.on_stream_info(*info),
             (InspectionStep::Stream, reply) if is_error(&reply, err_code::STREAM_NOT_FOUND) => {
                 Next::Done(Outcome::Refused(NoStream))
             }
@@ -232,14 +229,7 @@ impl Inspection {
                 self.read_consumer()
             }
             (InspectionStep::Consumer, Reply::ConsumerInfo(info)) => {
-                self.facts.consumer = Some(Box::new(ConsumerFacts {
-                    owner: info.config.metadata.get(OWNER_METADATA).cloned(),
-                    ack_floor_seq: info.ack_floor.stream_seq,
-                    seen_seq: seen_by(&info, self.facts.last_seq),
-                    cause_ids_up_to: by_cause_of(&info, self.facts.last_seq),
-                    delivered: info.delivered.consumer_seq,
-                    pending: info.num_pending,
-                }));
+                self.facts.consumer = Some(Box::new(self.consumer_facts(&info)));
                 self.read_siblings()
             }
             (InspectionStep::Consumer, reply) if is_error(&reply, err_code::CONSUMER_NOT_FOUND) => {
@@ -270,6 +260,36 @@ impl Inspection {
                 | InspectionStep::Message(_),
                 _,
             ) => Next::Done(Outcome::Unknown),
+        }
+    }
+
+    fn on_stream_info(&mut self, info: StreamInfo) -> Next<Inspected> {
+        self.facts.incarnation = incarnation(&info);
+        self.facts.first_seq = info.state.first_seq;
+        self.facts.last_seq = info.state.last_seq;
+        self.facts.messages = info.state.messages;
+        self.replicas = info.cluster.filter(|cluster| !cluster.replicas.is_empty());
+
+        if self.wanted.losses || (self.wanted.losses_if_missing && self.are_events_missing()) {
+            self.reading = InspectionStep::ErasedMessages;
+            return Next::Send(Request::ErasedMessages(self.stream, self.facts.incarnation.clone()));
+        }
+        self.read_consumer()
+    }
+
+    fn consumer_facts(&self, info: &ConsumerInfo) -> ConsumerFacts {
+        // A server that does not lead a new consumer can respond too, with counts of zero. It names no leader.
+        let leader = info.cluster.as_ref().map_or("", |cluster| cluster.leader.as_str());
+
+        ConsumerFacts {
+            owner: info.config.metadata.get(OWNER_METADATA).cloned(),
+            ack_floor_seq: info.ack_floor.stream_seq,
+            seen_seq: seen_by(info, self.facts.last_seq),
+            cause_ids_up_to: by_cause_of(info, self.facts.last_seq),
+            delivered: info.delivered.consumer_seq,
+            pending: info.num_pending,
+            replicating: if self.replicas.is_some() { info.num_ack_pending } else { 0 },
+            lag: self.replicas.as_ref().map_or(Some(0), |replicas| replicas.lag_of(leader)),
         }
     }
 

@@ -7,8 +7,11 @@
 //! A silent consumer proves nothing: its messages may be on their way, or lost. So the broker is asked. The watermark is
 //! a moment of our monotonic clock, so it does not depend on the clock of the broker.
 //!
-//! A server that has lost its cluster can report an old end of the stream. So the counts of the consumer decide, if it has any.
-//! But a follower can report a new consumer as empty. So counts that are lower than those we have seen need a second audit.
+//! A server that has lost its cluster can report an old end of the stream. So the counts of the consumer must agree. With filters,
+//! a consumer may never reach the end, and then its counts decide alone. A cluster leaves two kinds of messages out of them:
+//!
+//! - deliveries that wait for a majority of the replicas of the consumer, and
+//! - messages that the server of the consumer has not copied yet.
 //!
 //! Only a consumer whose owner has requested a watermark keeps one. Not persisted. Limit: [`ENDS_MAX`].
 
@@ -29,8 +32,6 @@ pub(super) struct Watermark {
     goal: Option<Goal>,
     /// The last sequences of the stream, each with the latest moment at which no later message was stored. Oldest first.
     ends: VecDeque<(u64, Mono)>,
-    /// The last audit whose counts were too low.
-    doubted: Option<AuditStart>,
 }
 
 /// The beginning of an audit.
@@ -40,8 +41,6 @@ pub(super) struct AuditStart {
     pub(super) generation: Token,
     /// The consumer sequence of the last delivery that had arrived.
     pub(super) received: u64,
-    /// How many more messages the broker had announced.
-    pub(super) pending: u64,
 }
 
 /// What the broker had for us at an audit.
@@ -50,20 +49,15 @@ struct Goal {
     start: AuditStart,
     /// The last sequence of the stream.
     last_seq: u64,
-    /// `None` if the broker has no consumer, has lost deliveries that we received, or if its counts are doubted.
+    /// `None` if the broker has no consumer, or has lost deliveries that we received.
     consumer: Option<Box<ConsumerFacts>>,
+    /// The server of the consumer had all messages from before this moment.
+    copied_until: Option<Mono>,
 }
 
 impl Watermark {
-    /// Whether the counts of an audit can be its goal. If they are too low twice, the announced messages were removed.
-    fn believes(&mut self, start: AuditStart, consumer: &ConsumerFacts) -> bool {
-        if consumer.delivered.saturating_add(consumer.pending) >= start.received.saturating_add(start.pending)
-        {
-            return true;
-        }
-
-        let earlier = self.doubted.replace(start);
-        earlier.is_some_and(|earlier| AuditStart { at: start.at, ..earlier } == start)
+    fn stored_after(&self, seq: u64) -> Option<Mono> {
+        self.ends.iter().rfind(|(last_seq, _)| *last_seq < seq).map(|(_, at)| *at)
     }
 }
 
@@ -72,23 +66,25 @@ impl CheckpointedConsumer {
     #[must_use]
     pub fn watermark(&self) -> Option<Mono> {
         let watermark = self.watermark.as_ref()?;
-        match &watermark.goal {
-            Some(goal) if self.has_reached(goal) => Some(goal.start.at),
-            Some(_) | None => watermark.reached,
-        }
+        let by_goal = watermark.goal.as_ref().and_then(|goal| self.applied_until(goal));
+        by_goal.max(watermark.reached)
     }
 
     /// Brings the next audit forward to `at`, so that the watermark can move there. Two such audits are at least
     /// `pause_ms` apart. Nothing changes while the messages that the last audit found are still arriving.
     pub fn request_watermark(&mut self, at: Mono, pause_ms: u64) {
         let reached = self.watermark();
+        let is_catching_up = self.catch_up().is_some();
         let watermark = self.watermark.get_or_insert_default();
         let Phase::Bound(bound) = &mut self.phase else { return };
 
         let mut earliest = at;
-        if let Some(Goal { start, .. }) = &watermark.goal {
-            let is_arriving = start.generation == bound.generation && reached != Some(start.at);
-            if is_arriving {
+        if let Some(Goal { start, consumer, .. }) = &watermark.goal {
+            // If all that was counted has arrived, only another audit can show that there is no more.
+            let received = bound.next_consumer_seq - 1;
+            let has_counted = consumer.as_ref().is_some_and(|consumer| received >= consumer.counted());
+            let is_open = start.generation == bound.generation && reached != Some(start.at);
+            if is_open && (is_catching_up || !has_counted) {
                 return;
             }
             earliest = earliest.max(start.at.plus_ms(pause_ms));
@@ -102,8 +98,7 @@ impl CheckpointedConsumer {
     /// A moment at which the message with this sequence was not stored yet, if an audit has shown one.
     #[must_use]
     pub fn stored_after(&self, seq: u64) -> Option<Mono> {
-        let ends = &self.watermark.as_ref()?.ends;
-        ends.iter().rfind(|(last_seq, _)| *last_seq < seq).map(|(_, at)| *at)
+        self.watermark.as_ref()?.stored_after(seq)
     }
 
     /// Whether this is the delivery that comes next. Then all earlier messages are applied.
@@ -126,43 +121,50 @@ impl CheckpointedConsumer {
         self.keep_watermark();
         let Some(watermark) = &mut self.watermark else { return };
 
-        let consumer = facts.consumer.clone().filter(|consumer| consumer.delivered >= start.received);
-        let consumer = consumer.filter(|consumer| watermark.believes(start, consumer));
-        watermark.goal = Some(Goal { start, last_seq: facts.last_seq, consumer });
-
         watermark.ends.retain(|(last_seq, _)| *last_seq < facts.last_seq);
         watermark.ends.push_back((facts.last_seq, start.at));
         if watermark.ends.len() > ENDS_MAX {
             watermark.ends.pop_front();
         }
+
+        let consumer = facts.consumer.clone().filter(|consumer| consumer.delivered >= start.received);
+        let lag = consumer.as_ref().and_then(|consumer| consumer.lag);
+        let copied_until = lag.and_then(|lag| watermark.stored_after(facts.last_seq.saturating_sub(lag) + 1));
+        watermark.goal = Some(Goal { start, last_seq: facts.last_seq, consumer, copied_until });
     }
 
-    /// Whether every message that the broker had for us at the audit of this goal is applied.
-    fn has_reached(&self, goal: &Goal) -> bool {
+    /// The moment before which this goal shows that every message for us is applied.
+    fn applied_until(&self, goal: &Goal) -> Option<Mono> {
         // While tenants catch up, the checkpoint is ahead of their messages.
         if self.catch_up().is_some() {
-            return false;
+            return None;
         }
 
         // The counts of the consumer are newer than the end of the stream, and they know about its filters.
+        let faults = self.config.faults;
         let is_at_end = self.checkpoint.seq >= goal.last_seq;
-        if is_at_end && self.config.faults.has(faults::CONSUMER_TRUST_STREAM_END) {
-            return true;
-        }
-
-        let Some(consumer) = &goal.consumer else { return is_at_end };
-        let Phase::Bound(bound) = &self.phase else { return false };
+        let consumer = match &goal.consumer {
+            Some(consumer) if !(is_at_end && faults.has(faults::CONSUMER_TRUST_STREAM_END)) => consumer,
+            Some(_) | None => return is_at_end.then_some(goal.start.at),
+        };
+        let Phase::Bound(bound) = &self.phase else { return None };
         if bound.generation != goal.start.generation {
-            return false;
+            return None;
         }
 
         let received = bound.next_consumer_seq - 1;
-        if consumer.pending == 0 {
-            return received >= consumer.delivered;
+        if is_at_end && received >= consumer.counted() {
+            return Some(goal.start.at);
         }
 
         // Redeliveries count as deliveries, so the sum alone could be reached too soon. A later delivery says what is left.
-        let has_sum = received >= consumer.delivered.saturating_add(consumer.pending);
-        (has_sum && is_at_end) || (received > consumer.delivered && self.pending == 0)
+        let replicating = if faults.has(faults::CONSUMER_TRUST_DELIVERED) { 0 } else { consumer.replicating };
+        let sent_max = consumer.delivered.saturating_add(replicating);
+        let has_all = if consumer.pending == 0 {
+            received >= sent_max
+        } else {
+            received > sent_max && self.pending == 0
+        };
+        goal.copied_until.filter(|_| has_all)
     }
 }

@@ -46,7 +46,8 @@ impl HashRange {
     }
 
     pub(super) fn overlap(&self, other: &Self) -> Option<Self> {
-        let (first, last) = (self.first.max(other.first), self.last.min(other.last));
+        let first = self.first.max(other.first);
+        let last = self.last.min(other.last);
         (first <= last).then(|| self.part(first, last))
     }
 

@@ -222,7 +222,8 @@ impl Follower {
             match claim.on_response(now, response, &self.config) {
                 None => {}
                 Some(Decision::Stored) => {
-                    let (link, sent_at) = (claim.link, claim.began_at);
+                    let link = claim.link;
+                    let sent_at = claim.began_at;
                     self.applier.add_own_claim(&self.claim_entry(), link);
                     self.state = State::Claimed(sent_at);
                 }

@@ -6,12 +6,14 @@
 
 mod account;
 mod ack_subject;
+mod cluster;
 mod consumer;
 mod message_get;
 pub mod stream;
 
 pub use account::{AccountApi, AccountInfo, AccountLimits, Page, Paging};
 pub use ack_subject::AckSubject;
+pub use cluster::{ClusterInfo, PeerInfo};
 pub use consumer::{
     AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, PriorityGroupState, PriorityPolicy, PullRequest,
     ReplayPolicy, SequenceInfo, SequencePair,

@@ -91,6 +91,7 @@ impl Stream {
         StreamInfo {
             config: self.config.clone(),
             created: rfc3339_ns(self.created_ns),
+            cluster: None,
             state: StreamState {
                 messages,
                 bytes: self.log.bytes(),

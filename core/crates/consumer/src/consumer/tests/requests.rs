@@ -8,7 +8,7 @@ use cloudlysis_machine::wire::jetstream::{ApiError, ConsumerConfig, ConsumerInfo
 use cloudlysis_machine::wire::stream::{
     ConsumerName, ConsumerRole, OWNER_METADATA, PlatformStream, TENANTS_METADATA,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const STREAM: PlatformStream = PlatformStream::AggregateEvents;
@@ -140,6 +140,32 @@ const OTHERS: &[(&str, &str)] = &[
     ("saga_events-p1", "acme"),
     ("saga_events-p2", "acme"),
 ];
+
+#[test]
+fn an_inspection_tells_what_the_counts_of_a_replicated_consumer_leave_out() {
+    let left_out = |followers: &Value, leader_of_consumer: &str| {
+        let mut server = Server::new(OTHERS);
+        let (mut inspection, first) = Inspection::begin(STREAM, inspect());
+        let cluster = |cluster: Value| serde_json::from_value(cluster).expect("a cluster");
+
+        let outcome = server.run(first, None, |mut reply| {
+            if let Reply::StreamInfo(info) = &mut reply {
+                info.cluster = cluster(json!({ "leader": "a", "replicas": followers }));
+            } else if let Reply::ConsumerInfo(info) = &mut reply {
+                info.cluster = cluster(json!({ "leader": leader_of_consumer }));
+                info.num_ack_pending = 62;
+            }
+            inspection.on_reply(reply)
+        });
+        let Outcome::Done(facts) = outcome else { panic!("{outcome:?}") };
+        facts.consumer.map(|consumer| (consumer.replicating, consumer.lag)).expect("our consumer")
+    };
+
+    let followers = json!([{ "name": "b", "current": true }, { "name": "c", "lag": 53 }, { "name": "d" }]);
+    let lags = ["a", "b", "c", "d", ""].map(|leader| left_out(&followers, leader));
+    assert_eq!(lags, [Some(0), Some(0), Some(53), None, None].map(|lag| (62, lag)));
+    assert_eq!(left_out(&json!([]), "a"), (0, Some(0)));
+}
 
 #[test]
 fn an_inspection_reads_the_stream_our_consumer_its_siblings_and_messages() {

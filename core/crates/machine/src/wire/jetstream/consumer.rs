@@ -204,7 +204,7 @@ pub struct ConsumerInfo {
     pub name: String,
     pub created: String,
     pub config: ConsumerConfig,
-    /// The last delivery.
+    /// The last delivery. In a cluster, it is the last one that a majority has recorded.
     pub delivered: SequenceInfo,
     /// All deliveries up to this one are acknowledged.
     pub ack_floor: SequenceInfo,
@@ -216,6 +216,9 @@ pub struct ConsumerInfo {
     pub num_waiting: u64,
     /// The number of messages that were never delivered.
     pub num_pending: u64,
+    /// Its servers in a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<super::ClusterInfo>,
     /// The delivery subject of the push consumer has a subscriber.
     #[serde(default, skip_serializing_if = "is_false")]
     pub push_bound: bool,

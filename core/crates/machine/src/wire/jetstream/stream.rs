@@ -364,6 +364,9 @@ pub struct StreamInfo {
     /// When the stream was created, RFC 3339 with nanoseconds.
     pub created: String,
     pub state: StreamState,
+    /// Its servers in a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<super::ClusterInfo>,
     /// The state of the mirror, if the stream is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<StreamSourceInfo>,

@@ -45,6 +45,7 @@ impl Consumer {
             num_redelivered: if self.config.max_deliver == 1 { 0 } else { redelivered as u64 },
             num_waiting: self.pulls.len() as u64,
             num_pending: self.num_pending,
+            cluster: None,
             push_bound: self.push.as_ref().is_some_and(|push| push.is_bound),
             paused: self.is_paused(),
             pause_remaining_ns: self.pause_ends.map_or(0, |at| at.as_ns().saturating_sub(now.mono.as_ns())),
