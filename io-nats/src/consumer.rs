@@ -20,9 +20,10 @@ use cloudlysis_core::consumer::{
     Delivery, Input, MessageFingerprint, NoStream, Output, PositionRefused, PullEnd, StreamFacts,
 };
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
-use cloudlysis_core::wire::jetstream::ConsumerConfig;
+use cloudlysis_core::wire::jetstream::{ConsumerConfig, err_code};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Outcome, Token};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -31,11 +32,12 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{interval, timeout};
 
 /// The attempts to create a consumer on a cluster whose requests wait only for [`QUICK_TIMEOUT`].
 const QUICK_ATTEMPTS: usize = 6;
 const QUICK_TIMEOUT: Duration = Duration::from_millis(700);
+const REPEAT_AFTER: Duration = Duration::from_millis(300);
 
 /// What an adapter reports to its consumer.
 #[derive(Debug)]
@@ -84,7 +86,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
     /// Performs an output. Its result is reported.
     pub fn perform(&mut self, output: Output) {
         match output {
-            Output::Inspect { token, stream, consumer, look_at, tenants, losses } => {
+            Output::Inspect { token, stream, consumer, look_at, tenants, losses, may_repeat } => {
                 let broker = self.broker.clone();
                 let sink = self.sink.clone();
                 self.runtime.spawn(async move {
@@ -95,7 +97,11 @@ impl<S: ReportSink> ConsumerAdapter<S> {
                         losses,
                         losses_if_missing: true,
                     };
-                    let outcome = inspect(&broker, stream, wanted).await;
+                    let outcome = if may_repeat && is_cluster(&broker) {
+                        inspect_by(stream, wanted, |request| send_repeatedly(&broker, request)).await
+                    } else {
+                        inspect(&broker, stream, wanted).await
+                    };
                     sink.report(Report::Input(Input::Inspected { token, outcome })).await;
                 });
             }
@@ -180,13 +186,59 @@ pub async fn inspect(
     stream: PlatformStream,
     inspect: Inspect,
 ) -> Outcome<StreamFacts, NoStream> {
+    inspect_by(stream, inspect, |request| send(client, request)).await
+}
+
+async fn inspect_by<F: Future<Output = Reply>>(
+    stream: PlatformStream,
+    inspect: Inspect,
+    send: impl Fn(Request) -> F,
+) -> Outcome<StreamFacts, NoStream> {
     let (mut inspection, mut request) = Inspection::begin(stream, inspect);
     loop {
-        match inspection.on_reply(send(client, request).await) {
+        match inspection.on_reply(send(request).await) {
             Next::Send(next) => request = next,
             Next::Done(outcome) => return outcome,
         }
     }
+}
+
+fn is_cluster(client: &JetStreamClient) -> bool {
+    client.connection().client().server_info().cluster.is_some()
+}
+
+/// Sends a request that only reads, and repeats it while a cluster has no leader for it.
+async fn send_repeatedly(client: &JetStreamClient, request: Request) -> Reply {
+    // This one consists of many requests, so it can be slow although there is a leader.
+    if matches!(request, Request::ErasedMessages(..)) {
+        return send(client, request).await;
+    }
+    first_reply_of_leader(|| send(client, request.clone())).await
+}
+
+/// Calls `send` every [`REPEAT_AFTER`], for [`REQUEST_TIMEOUT`]. Earlier requests stay open, so a slow reply counts too.
+async fn first_reply_of_leader<F: Future<Output = Reply>>(send: impl Fn() -> F) -> Reply {
+    let mut ticks = interval(REPEAT_AFTER);
+    let mut open = FuturesUnordered::new();
+
+    let first = async {
+        loop {
+            let reply = tokio::select! {
+                _ = ticks.tick() => {
+                    open.push(send());
+                    continue;
+                }
+                Some(reply) = open.next() => reply,
+            };
+
+            let is_leaderless =
+                matches!(&reply, Reply::Error(error) if error.err_code == err_code::NOT_AVAILABLE);
+            if !is_leaderless && reply != Reply::NoReply {
+                return reply;
+            }
+        }
+    };
+    timeout(REQUEST_TIMEOUT, first).await.unwrap_or(Reply::NoReply)
 }
 
 /// Replaces the durable consumer.
@@ -198,8 +250,7 @@ async fn create(
     stream: PlatformStream,
     config: ConsumerConfig,
 ) -> Outcome<u64, PositionRefused> {
-    let is_cluster = client.connection().client().server_info().cluster.is_some();
-    for _ in 0..if is_cluster { QUICK_ATTEMPTS } else { 0 } {
+    for _ in 0..if is_cluster(client) { QUICK_ATTEMPTS } else { 0 } {
         match create_once(client, stream, config.clone(), QUICK_TIMEOUT).await {
             Outcome::Unknown => {}
             outcome @ (Outcome::Done(_) | Outcome::Refused(_)) => return outcome,
@@ -368,6 +419,30 @@ fn parse_ack(ack: &str) -> Option<AckTokens> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cloudlysis_core::wire::jetstream::ApiError;
+    use tokio::time::{Instant, sleep};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_is_repeated_until_a_leader_replies() {
+        // Returns the reply and its time. Requests from before the election get the refusal.
+        let after_election = async |election_ms: u64, refusal: Reply, latency_ms: u64| {
+            let began = Instant::now();
+            let reply = first_reply_of_leader(|| async {
+                let has_leader = began.elapsed() >= Duration::from_millis(election_ms);
+                sleep(Duration::from_millis(latency_ms)).await;
+                if has_leader { Reply::Deleted } else { refusal.clone() }
+            });
+            (reply.await, began.elapsed().as_millis())
+        };
+        let error = |err_code| Reply::Error(ApiError { code: 503, err_code, description: String::new() });
+
+        assert_eq!(after_election(1_000, error(err_code::NOT_AVAILABLE), 1).await, (Reply::Deleted, 1_201));
+        assert_eq!(after_election(1_000, Reply::NoReply, 2_000).await, (Reply::Deleted, 3_200));
+        assert_eq!(after_election(9_000, Reply::NoReply, 1).await, (Reply::NoReply, 5_000));
+
+        let missing = error(err_code::STREAM_NOT_FOUND);
+        assert_eq!(after_election(1_000, missing.clone(), 1).await, (missing, 1));
+    }
 
     #[test]
     fn ack_subjects_of_both_forms_are_read() {

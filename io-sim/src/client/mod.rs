@@ -271,7 +271,7 @@ impl SimClient {
     /// The message for an output of a consumer; `None` if nothing is sent.
     pub(crate) fn consumer(&mut self, index: ConsumerIndex, output: ConsumerOutput) -> Option<Outgoing> {
         match output {
-            ConsumerOutput::Inspect { token, stream, consumer, look_at, tenants, losses } => {
+            ConsumerOutput::Inspect { token, stream, consumer, look_at, tenants, losses, may_repeat: _ } => {
                 let inspect =
                     Inspect { consumer: Some(consumer), tenants, look_at, losses, ..Inspect::default() };
                 Some(self.inspect(index, token, stream, inspect))

@@ -67,6 +67,7 @@ impl CheckpointedConsumer {
                     look_at: sequences_of(&seen),
                     tenants: None,
                     losses: false,
+                    may_repeat: false,
                 });
 
                 let received = bound.next_consumer_seq - 1;

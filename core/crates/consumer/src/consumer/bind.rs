@@ -94,6 +94,7 @@ impl CheckpointedConsumer {
             look_at,
             tenants: Some(self.exclusive_tenants()),
             losses: self.reads_losses || self.doubted_since.is_some(),
+            may_repeat: self.doubted_since.is_none(),
         });
     }
 

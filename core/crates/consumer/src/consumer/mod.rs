@@ -222,6 +222,8 @@ pub enum Output {
         tenants: Option<Tenants>,
         /// Also read which messages erasures removed, because messages are missing.
         losses: bool,
+        /// A request may be repeated while the broker elects a leader, because the consumer need not notice that.
+        may_repeat: bool,
     },
     /// Replace the consumer by one with this configuration, and receive its deliveries under a new generation.
     Position {

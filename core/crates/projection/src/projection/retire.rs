@@ -62,6 +62,7 @@ impl Retirement {
             look_at: Vec::new(),
             tenants: None,
             losses: false,
+            may_repeat: false,
         });
     }
 
