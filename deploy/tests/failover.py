@@ -2,8 +2,10 @@
 
     python3 deploy/tests/failover.py PROGRAMS takeovers ROUNDS     three runners under load; the owner fails in each way
     python3 deploy/tests/failover.py PROGRAMS shares PAIRS         `bench saga` with the journal in a stream, and with a local one
+    python3 deploy/tests/failover.py PROGRAMS large ORDERS         an empty disk and 50 takeovers, after so many orders
 
-Both use three NATS servers that sync every message. PROGRAMS is target/release, or a folder that deploy/build has filled.
+`large` uses one NATS server, and the others use three that sync every message.
+PROGRAMS is target/release, or a folder that deploy/build has filled.
 """
 
 import contextlib
@@ -23,10 +25,11 @@ from pathlib import Path
 from typing import Any
 
 from project import ROOT, eventually, require, run
-from sizing import Process, request
+from sizing import Process, Shop, request
 
 SERVERS, RUNNERS = 3, 3
 ORDERS_PER_SECOND = 20
+LARGE_TAKEOVERS = 50
 # Each failure: the signal for the owner, and whether the leader of the journal gets it too.
 FAILURES = {
     "SIGTERM": (signal.SIGTERM, False),
@@ -95,6 +98,29 @@ def wait_for_owner(runners: list[Process]) -> Process:
     return owner
 
 
+def wait_until_ready(runners: list[Process]) -> None:
+    eventually(lambda: require(all(get(runner.address, "/ready").get("ready") for runner in runners), "not all are ready"), 900)
+
+
+def take_over(runners: list[Process], sent: signal.Signals, servers: list[Process], loses_disk: bool) -> float:
+    """Sends a signal to the owner and these servers, and recovers them. Returns the seconds until the next owner was ready."""
+    owner = wait_for_owner(runners)
+    for process in [owner, *servers]:
+        process.process.send_signal(sent)
+
+    began = time.monotonic()
+    wait_for_owner([runner for runner in runners if runner is not owner])
+    seconds = time.monotonic() - began
+
+    for process in [*servers, owner]:
+        recover(process, sent, loses_disk and process is owner)
+    return seconds
+
+
+def report(name: str, times: list[float]) -> None:
+    print(f"{name:<23} the next owner is ready after {statistics.median(times):4.1f} s, at most {max(times):4.1f} s")
+
+
 def recover(process: Process, sent: signal.Signals, loses_disk: bool) -> None:
     if sent == signal.SIGSTOP:
         process.process.send_signal(signal.SIGCONT)
@@ -154,25 +180,43 @@ def takeovers(start: Start, top: Path, programs: Path, rounds: int) -> None:
     seconds: dict[str, list[float]] = {name: [] for name in FAILURES}
     for nth, (name, (sent, has_leader)) in itertools.product(range(rounds), FAILURES.items()):
         cluster.wait_until_healthy()
-        eventually(lambda: require(all(get(runner.address, "/ready").get("ready") for runner in runners), "not all are ready"))
+        wait_until_ready(runners)
         time.sleep(1)
 
-        owner = wait_for_owner(runners)
-        failed = [owner, cluster.leader_of_journal()] if has_leader else [owner]
-        for process in failed:
-            process.process.send_signal(sent)
-
-        began = time.monotonic()
-        wait_for_owner([runner for runner in runners if runner is not owner])
-        seconds[name].append(time.monotonic() - began)
-        for process in reversed(failed):
-            recover(process, sent, loses_disk=process is owner and nth % 2 == 0)
+        servers = [cluster.leader_of_journal()] if has_leader else []
+        seconds[name].append(take_over(runners, sent, servers, loses_disk=nth % 2 == 0))
 
     is_done.set()
     customer.join()
     for name, times in seconds.items():
-        print(f"{name:<23} the next owner is ready after {statistics.median(times):4.1f} s, at most {max(times):4.1f} s")
+        report(name, times)
     require_each_once(services, gateway, len(placed))
+
+
+def large(start: Start, _: Path, programs: Path, orders: int) -> None:
+    shop = Shop(start, programs, orders)
+    shop.place(orders, 800)
+
+    first = shop.nodes["runner"]
+    first.process.terminate()
+    first.process.wait()
+    first.command += ("--journal=stream", f"--journal-gib={1 + orders // 200_000}")
+    first.start()
+
+    runners = [first]
+    options = [option for option in first.command if not str(option).startswith("--listen")]
+    for name, address in zip(["the copy into the journal", "an empty disk"], free_addresses(2), strict=True):
+        began = time.monotonic()
+        runners.append(start(f"runner-{len(runners)}", *options, f"--listen={address}"))
+        wait_until_ready(runners)
+        print(f"{name} takes {time.monotonic() - began:.0f} s", flush=True)
+
+    seconds = []
+    for sent in itertools.islice(itertools.cycle([signal.SIGKILL, signal.SIGSTOP]), LARGE_TAKEOVERS):
+        shop.place(ORDERS_PER_SECOND, ORDERS_PER_SECOND)
+        seconds.append(take_over(runners, sent, [], loses_disk=False))
+        wait_until_ready(runners)
+    report("kill or freeze", seconds)
 
 
 def shares(start: Start, top: Path, programs: Path, pairs: int) -> None:
@@ -196,7 +240,7 @@ def shares(start: Start, top: Path, programs: Path, pairs: int) -> None:
 if __name__ == "__main__":
     require(len(sys.argv) == 4, __doc__)
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as processes:
-        measure = {"takeovers": takeovers, "shares": shares}[sys.argv[2]]
+        measure = {"takeovers": takeovers, "shares": shares, "large": large}[sys.argv[2]]
         measure(
             lambda name, *command: Process(processes, Path(folder) / name, *command),
             Path(folder),

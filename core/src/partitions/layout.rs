@@ -119,6 +119,21 @@ impl Layout {
             .map(|(number, child)| (*number, child))
     }
 
+    /// Whether the tenants are divided by their hashes, and not by a placement.
+    #[must_use]
+    pub fn has_hashes(&self) -> bool {
+        self.hashed().next().is_some()
+    }
+
+    /// Whether every possible tenant is in a partition. That is false after a restore that has left out a store.
+    #[must_use]
+    pub fn has_all_tenants(&self) -> bool {
+        let all = Vec::from_iter(self.0.keys().filter_map(|number| self.tenants_of(*number)));
+        let has_all_hashes = all.iter().map(Tenants::hashes).sum::<u64>() >= Tenants::All.hashes();
+        let mut moved = all.iter().flat_map(Tenants::moved);
+        has_all_hashes && moved.all(|tenant| all.iter().any(|tenants| tenants.has(tenant)))
+    }
+
     fn hashed(&self) -> impl Iterator<Item = u32> {
         self.0
             .iter()
@@ -237,6 +252,13 @@ mod tests {
                 assert_eq!(layout.tenants_of(number).as_ref(), Some(tenants));
                 let own = (0..20).map(tenant).filter(|tenant| tenants.has(tenant));
                 own.for_each(|tenant| assert_eq!(layout.partition_of(&tenant), Some(number)));
+            }
+            assert!(layout.has_all_tenants());
+
+            for left_out in 0..stores.len() {
+                let restored = (0..).zip(&stores).filter(|(number, _)| *number as usize != left_out);
+                let journals = restored.map(|(number, tenants)| (number, journal(&Origin { tenants: tenants.clone(), parent: None }, true)));
+                assert!(!Layout(journals.collect()).has_all_tenants());
             }
         }
     }

@@ -16,7 +16,7 @@ use cloudlysis_process::host::HostReport;
 use reqwest::Url;
 use serde::Deserialize;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The answer of `/info`. Earlier releases, and nodes that are starting, lack some fields.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -45,6 +45,8 @@ pub(super) struct StoreInfo {
     pub(super) folder: Option<String>,
     pub(super) partition: u32,
     pub(super) mode: Option<String>,
+    /// The fingerprint of the manifests that a runner uses, or would use after a takeover.
+    pub(super) manifests: Option<String>,
 }
 
 impl NodeInfo {
@@ -62,6 +64,12 @@ impl NodeInfo {
             .filter(|store| !store.store.is_empty())
             .map(|store| ("runner", store))
             .collect()
+    }
+
+    /// The fingerprints of the manifests of its runner.
+    pub(super) fn manifests(&self) -> BTreeSet<&str> {
+        let stores = self.partitions.iter().chain(self.nodes.get("runner"));
+        stores.filter_map(|store| store.manifests.as_deref()).collect()
     }
 
     pub(super) fn has_journal_in_stream(&self) -> bool {

@@ -245,6 +245,39 @@ pub(crate) async fn a_runner_moves_its_journal_to_a_stream_and_back(world: World
     assert_consistent(&world, &fleet, &second, &workload).await;
 }
 
+pub(crate) async fn a_takeover_uses_the_last_valid_manifests_of_its_folder(world: World) {
+    let fleet = Fleet::start(&world).await;
+    let mut owner = runner(&world, &fleet, "owner", &IN_STREAM).await;
+    owner.ready().await;
+
+    let folder = world.application_with(&[]);
+    let gateway = fleet.gateway.url();
+    let flags = [&["--gateway", &gateway][..], &STREAM_SIZES, &IN_STREAM].concat();
+    let mut standby = world.serve_of(folder.to_str().expect("a string"), "runner", "standby", &flags).await;
+    standby.ready().await;
+
+    let doctor = async || run(&world, &["doctor", "--node", &owner.url(), "--node", &standby.url()]).await.1;
+    let doctor_says = async |problem: &str| {
+        let check = async || {
+            Some(doctor().await).filter(|output| output.contains(problem)).ok_or_else(|| standby.log())
+        };
+        eventually(problem, check).await;
+    };
+    let output = doctor().await;
+    assert!(!output.contains("manifests"), "{output}");
+
+    let effect = "effect: added\nhttp: { method: POST, url: \"${var:services}/added\" }";
+    std::fs::write(folder.join("effects/added.yaml"), effect).expect("written");
+    doctor_says("they have different manifests").await;
+    std::fs::write(folder.join("effects/added.yaml"), "effect: [").expect("written");
+    doctor_says("a takeover uses the last valid ones").await;
+
+    owner.kill();
+    owner_among(std::slice::from_ref(&standby), 0..1).await;
+    let (_, info) = standby.shop().get("/info").await.expect("a response");
+    assert!(info["nodes"]["runner"]["effects"].to_string().contains("added"), "{info}");
+}
+
 pub(crate) async fn a_lost_journal_halts_its_runners_until_it_is_reseeded(world: World) {
     let fleet = Fleet::start(&world).await;
     let shop = fleet.gateway.shop();
@@ -271,6 +304,7 @@ pub(crate) async fn a_lost_journal_halts_its_runners_until_it_is_reseeded(world:
     first.restart().await;
     second.restart().await;
     first.ready().await;
+    assert!(!first.log().contains("lacks message"), "a new journal is no damage: {}", first.log());
     second.kill();
     shop.accepted(&Command::place("acme", "o-2")).await;
     shop.order_becomes("acme", "o-2", "shipped").await;

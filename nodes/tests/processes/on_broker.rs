@@ -44,6 +44,7 @@ tests_with_broker!(
     metrics::the_metrics_match_their_documentation,
     failover::a_standby_takes_over_after_each_kind_of_failure,
     failover::a_runner_moves_its_journal_to_a_stream_and_back,
+    failover::a_takeover_uses_the_last_valid_manifests_of_its_folder,
     failover::a_lost_journal_halts_its_runners_until_it_is_reseeded,
     failover::an_erased_tenant_is_gone_from_the_journal,
     sharing::runners_share_partitions_that_are_split_under_load,

@@ -177,11 +177,24 @@ async fn a_backup_has_all_partitions(world: &World, fleet: &Fleet, runners: Vec<
 
     runners.into_iter().for_each(|mut runner| runner.kill());
     let broker = world.broker().await;
-    for name in journal::names(&broker).await.expect("the journals") {
+    for name in journal::names(&broker).await.expect("the journals").into_iter().rev() {
         Journal::new(broker.clone(), name).delete().await.expect("it is deleted");
+        if name.partition == 3 {
+            let (code, output) = partition(world, &["ls"]).await;
+            assert!(code != 0 && output.contains("journal PARTITION_3 is gone"), "{output}");
+        }
     }
 
-    let (code, output) = run(world, &["restore", "--from", &folder, "--data", &data]).await;
+    let restore = async |options: &[&str]| {
+        run(world, &[&["restore", "--from", &folder, "--data", &data], options].concat()).await
+    };
+    let (code, output) = restore(&["--store=runner"]).await;
+    assert!(code == 0 && output.contains("also has the runners runner-p"), "{output}");
+    a_forgotten_store_is_noticed(world, fleet).await;
+
+    let (code, output) = restore(&[]).await;
+    assert!(code == 4 && output.contains("runner-stream exists already"), "{output}");
+    let (code, output) = restore(&["--store=runner-p1", "--store=runner-p2", "--store=runner-p3"]).await;
     assert_eq!(code, 0, "{output}");
     let _empty = sharing_runner(world, fleet, "empty", &[]).await;
     let _restored = sharing_runner(world, fleet, "restored", &["--partitions", "3"]).await;
@@ -192,6 +205,28 @@ async fn a_backup_has_all_partitions(world: &World, fleet: &Fleet, runners: Vec<
         shop.accepted(&Command::place(tenant, "later")).await;
         shop.order_becomes(tenant, "later", "shipped").await;
     }
+}
+
+/// Only partition 0 is restored. As after a restore of the streams, the other partitions have no consumers.
+async fn a_forgotten_store_is_noticed(world: &World, fleet: &Fleet) {
+    let broker = world.broker().await;
+    for stream in PlatformStream::ALL {
+        let all = consumers(&broker, stream).await.expect("consumers");
+        for consumer in all.iter().filter(|consumer| !consumer.name.ends_with("-p0")) {
+            let endpoint = format!("CONSUMER.DELETE.{stream}.{}", consumer.name);
+            drop(broker.api::<Value>(&endpoint, &Value::Null).await);
+        }
+    }
+
+    let mut runner = sharing_runner(world, fleet, "restored", &[]).await;
+    runner.ready().await;
+    let folder = world.data("incomplete").display().to_string();
+    for verb in [&["doctor"][..], &["backup", "--to", &folder]] {
+        let (code, output) =
+            run(world, &[verb, &["--node", &runner.url(), "--broker", &world.broker_url()]].concat()).await;
+        assert!(code != 0 && output.contains("some tenants have no partition"), "{output}");
+    }
+    stop(&mut runner).await;
 }
 
 pub(crate) async fn the_views_of_a_tenant_move_to_replicas_without_names_and_back(world: World) {

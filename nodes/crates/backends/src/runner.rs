@@ -85,6 +85,8 @@ pub struct Targets {
 #[derive(Clone, Debug)]
 pub struct Application {
     pub app: Arc<App>,
+    /// That of the files that were loaded last. They can differ from those of `app` in what a runner does not use.
+    pub fingerprint: String,
     /// Performs effects over HTTP, if the application permits the address.
     pub http: HttpProvider,
     /// Performs effects by NATS services, if the application permits the subject.
@@ -99,7 +101,7 @@ impl Application {
     pub fn new(app: Arc<App>, connection: &Connection, secrets: &Secrets) -> Result<Self, SetupError> {
         let http = HttpProvider::new(app.egress.clone(), secrets.clone())?;
         let services = ServiceProvider::new(connection.clone(), app.egress.clone(), secrets.clone());
-        Ok(Self { app, http, services })
+        Ok(Self { fingerprint: app.fingerprint.clone(), app, http, services })
     }
 
     /// Makes one call with an idempotency key.

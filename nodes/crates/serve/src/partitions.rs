@@ -31,6 +31,15 @@ struct State {
     layout: Layout,
     stored: BTreeMap<u32, Stored>,
     of_process: Status,
+    folder: Folder,
+}
+
+/// The folder of manifests that a takeover reads.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Folder {
+    /// That of its last valid manifests.
+    pub fingerprint: String,
+    pub has_error: bool,
 }
 
 /// A partition of which this runner has a store.
@@ -78,8 +87,12 @@ impl State {
 impl Partitions {
     #[must_use]
     pub fn new(settings: Settings) -> Self {
-        let state =
-            State { layout: Layout::default(), stored: BTreeMap::new(), of_process: Status::starting() };
+        let state = State {
+            layout: Layout::default(),
+            stored: BTreeMap::new(),
+            of_process: Status::starting(),
+            folder: Folder::default(),
+        };
         Self(Arc::new(Shared { settings, status: watch::Sender::new(state.status()), state: state.into() }))
     }
 
@@ -116,6 +129,12 @@ impl Partitions {
 
     pub fn set_layout(&self, layout: Layout) {
         self.change(|state| state.layout = layout);
+    }
+
+    /// Returns whether that is a change.
+    pub fn set_folder(&self, folder: Folder) -> bool {
+        let mut state = self.state();
+        std::mem::replace(&mut state.folder, folder) != state.folder
     }
 
     /// Adds a partition, or changes its role. `status` is followed until its sender is dropped.
@@ -187,7 +206,12 @@ impl Partitions {
         let replicas = self.replicas().into_values();
         let (not_ready, warnings): (Vec<_>, Vec<_>) =
             replicas.map(|replica| (replica.not_ready(), replica.warnings())).unzip();
-        Findings { not_ready: not_ready.concat(), warnings: warnings.concat() }
+
+        let mut warnings = warnings.concat();
+        if self.state().folder.has_error {
+            warnings.push("the manifests in the folder cannot be used, so a takeover uses the last valid ones: see the log".to_owned());
+        }
+        Findings { not_ready: not_ready.concat(), warnings }
     }
 
     /// Whether a line of `/metrics` is current. Gauges keep their last values when a partition has gone elsewhere.
@@ -219,10 +243,12 @@ impl Partitions {
             let tenants = owned
                 .map(|owned| owned.tenants.borrow().clone())
                 .or_else(|| state.layout.tenants_of(*number));
+            let node = owned.map(|owned| (owned.info)());
             json!({
                 "partition": number,
                 "folder": self.0.settings.store_name_in(*number),
-                "store": owned.map(|owned| (owned.info)()["store"].take()).unwrap_or("".into()),
+                "store": node.as_ref().map_or(json!(""), |node| node["store"].clone()),
+                "manifests": node.as_ref().map_or(json!(state.folder.fingerprint), |node| node["manifests"].clone()),
                 "role": presence.role,
                 "lag": lag,
                 "takeovers": presence.term.saturating_sub(1),

@@ -9,6 +9,7 @@ pub(super) mod restore;
 mod streams;
 
 use super::installation::{self, NodeInfo, StoreInfo};
+use super::partition::gaps::Gap;
 use super::request::{self, RequestError};
 use super::{VerbError, exit, print, progress, tenant};
 use crate::cli::{BackupArguments, NodeArguments};
@@ -24,10 +25,13 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::Duration;
 use thiserror::Error;
 
 /// The streams that exist only in some installations. They come last, because they describe the others.
 const OPTIONAL_STREAMS: [&str; 3] = ["KV_TENANT_PLACEMENT", "KV_TENANT_ERASURE", "ACCESS_AUDIT"];
+const ATTEMPTS_MAX: usize = 3;
+const HANDOVER_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
 pub enum BackupError {
@@ -54,6 +58,10 @@ pub enum BackupError {
         "--node names no runner; add its address, or use --partial to make a backup without sagas and effects"
     )]
     NoRunner,
+    #[error(
+        "{0}; repair that as docs/operations/failover.md says, or use --partial to make a backup without them"
+    )]
+    Gap(Gap),
     #[error("stream {stream}: {source}")]
     Stream { stream: String, source: ArchiveError },
     #[error("stream {0} does not exist on this NATS server; check --broker")]
@@ -77,6 +85,10 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    fn is_handover(&self) -> bool {
+        matches!(self, Self::Node { source: RequestError::Refused { code, .. }, .. } if code == "not_owner")
+    }
+
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
             Self::Node { source, .. } => source.exit_code(),
@@ -84,9 +96,11 @@ impl BackupError {
                 exit::UNAVAILABLE
             }
             Self::File { .. } | Self::Stream { .. } | Self::Store { .. } => exit::FAILED,
-            Self::Damaged { .. } | Self::Unsuitable { .. } | Self::RunnersMissing(_) | Self::NoRunner => {
-                exit::INVALID
-            }
+            Self::Damaged { .. }
+            | Self::Unsuitable { .. }
+            | Self::RunnersMissing(_)
+            | Self::NoRunner
+            | Self::Gap(_) => exit::INVALID,
             Self::NoBackup(_)
             | Self::NoFolder(_)
             | Self::NoStream(_)
@@ -194,6 +208,14 @@ async fn check_runners(
     sources: &[Source],
     is_partial: bool,
 ) -> Result<(), VerbError> {
+    let has_journals = sources.iter().any(|source| source.has_journal_in_stream);
+    if has_journals
+        && !is_partial
+        && let Some(gap) = Gap::all(broker).await?.pop()
+    {
+        return Err(BackupError::Gap(gap).into());
+    }
+
     let mut missing = BTreeSet::new();
     for consumer in installation::consumers(broker).await? {
         let owner = consumer.config.metadata.get(OWNER_METADATA);
@@ -276,12 +298,25 @@ async fn inspect_nodes(arguments: &BackupArguments, application: &str) -> Result
     Ok(sources)
 }
 
+/// Makes a backup. It begins again if a runner hands a partition over before its store is saved.
 pub(super) async fn run(arguments: BackupArguments) -> Result<(), VerbError> {
     let (broker, _) = tenant::open(&arguments.broker).await?;
-    let application = application_of_streams(&broker).await?;
+    for _ in 1..ATTEMPTS_MAX {
+        match attempt(&broker, &arguments).await {
+            Err(VerbError::Backup(error)) if error.is_handover() => {
+                progress(&format!("{error}; beginning again"))
+            }
+            result => return result,
+        }
+        tokio::time::sleep(HANDOVER_WITHIN).await;
+    }
+    attempt(&broker, &arguments).await
+}
 
-    let sources = inspect_nodes(&arguments, &application).await?;
-    check_runners(&broker, &sources, arguments.partial).await?;
+async fn attempt(broker: &JetStreamClient, arguments: &BackupArguments) -> Result<(), VerbError> {
+    let application = application_of_streams(broker).await?;
+    let sources = inspect_nodes(arguments, &application).await?;
+    check_runners(broker, &sources, arguments.partial).await?;
 
     let folder = Folder::create(&arguments.to)?;
     let started_at = Clock::default().now().wall.rfc3339();
@@ -293,7 +328,7 @@ pub(super) async fn run(arguments: BackupArguments) -> Result<(), VerbError> {
         stores: Vec::new(),
         streams: Vec::new(),
     };
-    save(&broker, sources, &folder, contents, arguments.broker.json).await.inspect_err(|_| folder.clear())?;
+    save(broker, sources, &folder, contents, arguments.broker.json).await.inspect_err(|_| folder.clear())?;
     progress(&format!("the backup in {} is complete", arguments.to.display()));
     Ok(())
 }

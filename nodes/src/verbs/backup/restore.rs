@@ -98,6 +98,7 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
     }
     if let Some(data) = &data {
         check_targets(data, &stores)?;
+        warn_of_other_runners(&contents, &stores);
     }
 
     if let Some(address) = broker {
@@ -113,16 +114,33 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
     }
 }
 
-/// Checks that the folder of each store is missing or empty.
+/// Checks that the folder of each store is missing or empty, also under the name that it has with a journal in a stream.
 fn check_targets(data: &Path, stores: &[&SavedStore]) -> Result<(), BackupError> {
     for store in stores {
-        let target = data.join(&store.file.name);
-        let is_empty = fs::read_dir(&target).is_ok_and(|mut entries| entries.next().is_none());
-        if target.exists() && !is_empty {
-            return Err(BackupError::StoreExists(target));
+        for suffix in ["", node_store::STREAM_SUFFIX] {
+            let target = data.join(format!("{}{suffix}", store.file.name));
+            let is_empty = fs::read_dir(&target).is_ok_and(|mut entries| entries.next().is_none());
+            if target.exists() && !is_empty {
+                return Err(BackupError::StoreExists(target));
+            }
         }
     }
     Ok(())
+}
+
+/// Names the stores of runners that are not selected. Without one of them, the sagas of its tenants stand still.
+fn warn_of_other_runners(contents: &Contents, selected: &[&SavedStore]) {
+    let is_selected = |name: &str| selected.iter().any(|store| store.file.name == name);
+    let of_runners = contents.stores.iter().filter(|store| store.node == "runner");
+    let others =
+        Vec::from_iter(of_runners.map(|store| store.file.name.as_str()).filter(|name| !is_selected(name)));
+
+    if !others.is_empty() && selected.iter().any(|store| store.node == "runner") {
+        progress(&format!(
+            "warning: the backup also has the runners {}; restore each that is lost",
+            others.join(", ")
+        ));
+    }
 }
 
 /// Restores each store into `data`. `copies` are their opened files from the backup, in the same order.

@@ -109,10 +109,13 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
 }
 
 /// If the nodes differ in a value that all should share, lists the values with their nodes: `1.0 (a and 2 more), 1.1 (b)`.
-fn disagreement(facts: &Facts, value: impl Fn(&Node) -> Option<String>) -> Option<String> {
+pub(super) fn disagreement<V: IntoIterator<Item = String>>(
+    facts: &Facts,
+    values: impl Fn(&Node) -> V,
+) -> Option<String> {
     let mut groups: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for node in facts.nodes.iter().filter(|node| !node.info.starting) {
-        if let Some(value) = value(node) {
+        for value in values(node) {
             groups.entry(value).or_default().push(&node.name);
         }
     }

@@ -3,6 +3,7 @@
 use crate::cli::{Credentials, DEFAULT_NODE, DoctorArguments, NodeArguments};
 use crate::verbs::installation::{self, NodeInfo, StoreInfo};
 use crate::verbs::partition::Listed;
+use crate::verbs::partition::gaps::Gap;
 use crate::verbs::request::{self, RequestError};
 use crate::verbs::{VerbError, exit};
 use cloudlysis_core::Wall;
@@ -91,6 +92,7 @@ pub(super) struct Broker {
     pub(super) placement: Option<Placement>,
     /// They are read only if a runner has its journal in a stream.
     pub(super) journals: Vec<Listed>,
+    pub(super) gaps: Vec<Gap>,
     /// The result of the probe of each stream.
     pub(super) receivers: Vec<Receivers>,
     pub(super) clock: Option<ClockOffset>,
@@ -248,6 +250,7 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
     }
     if has_journals {
         broker.journals = Listed::all(client).await.unwrap_or_default();
+        broker.gaps = Gap::all(client).await.unwrap_or_default();
     }
     broker
 }

@@ -1,16 +1,22 @@
 //! Whether the runners with a journal in a stream can fail over.
 
-use super::facts::Facts;
+use super::checks::disagreement;
+use super::facts::{Facts, Node};
 use super::{Finding, Severity};
 use crate::verbs::partition::Listed;
+use crate::verbs::partition::gaps::Gap;
 use cloudlysis_core::journal::peers::Role;
 use cloudlysis_io_nats::journal::partition_of;
 
 const SYNC: &str = "Set `sync_interval: always` in the `jetstream` block of every NATS server.";
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
-    let Ok(broker) = &facts.broker else { return Vec::new() };
-    let mut findings = Vec::from_iter(broker.journals.iter().flat_map(of_journal));
+    let mut findings = Vec::from_iter(different_manifests(facts));
+    let Ok(broker) = &facts.broker else { return findings };
+    findings.extend(broker.journals.iter().flat_map(of_journal));
+    findings.extend(
+        broker.gaps.iter().map(|gap| finding(Severity::Error, "partitions", &gap.to_string(), Gap::ADVICE)),
+    );
 
     if !broker.journals.is_empty() && facts.monitors.is_empty() {
         let problem = "the servers may not sync, and then a power loss can take the end of a journal";
@@ -51,6 +57,13 @@ fn finding(severity: Severity, subject: &str, problem: &str, advice: &str) -> Fi
         problem: problem.to_owned(),
         advice: advice.to_owned(),
     }
+}
+
+fn different_manifests(facts: &Facts) -> Option<Finding> {
+    let fingerprints = |node: &Node| Vec::from_iter(node.info.manifests().into_iter().map(str::to_owned));
+    let problem = format!("they have different manifests: {}", disagreement(facts, fingerprints)?);
+    let advice = "Give all the same folder, and run `cloudlysis node reload` at each that owns a partition.";
+    Some(finding(Severity::Warning, "runners", &problem, advice))
 }
 
 fn of_journal(journal: &Listed) -> Vec<Finding> {

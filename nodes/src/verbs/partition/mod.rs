@@ -1,5 +1,6 @@
 //! `cloudlysis partition`: lists the journals in streams with their replicas, splits a partition, and gives a journal up.
 
+pub(super) mod gaps;
 pub(super) mod split;
 mod stopped;
 
@@ -17,6 +18,7 @@ use cloudlysis_process::replica::{Claimed, Replica, Start};
 use cloudlysis_process::status::Status;
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
+use gaps::Gap;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -175,6 +177,9 @@ async fn list(at: &PlacementBroker) -> Result<(), VerbError> {
         if at.json { print(&journal.to_json().to_string()) } else { journal.print_rows(&mut table) }
     }
 
+    if let Some(gap) = Gap::all(&broker).await?.first() {
+        return Err(VerbError::Unhealthy(format!("{gap}. {}", Gap::ADVICE)));
+    }
     match journals.iter().find(|journal| journal.owner().is_none() && !journal.is_requested()) {
         Some(journal) => {
             Err(VerbError::Unhealthy(format!("no owner of {} was heard", journal.info.config.name)))

@@ -1,6 +1,7 @@
 //! `cloudlysis serve`: runs one node.
 
 mod attach;
+mod manifests;
 mod process;
 mod replica;
 mod runners;

@@ -10,9 +10,9 @@
 //! A takeover is like a start: it reads the manifests and the placement again.
 
 use super::attach::{self, Attachment};
+use super::read_tenants;
 use super::runners::Runner;
 use super::splitting::Splitting;
-use super::{load_application, read_tenants, secrets};
 use crate::verbs::VerbError;
 use axum::Router;
 use cloudlysis_backends::admin;
@@ -20,7 +20,6 @@ use cloudlysis_backends::runner::Watcher;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::journal::Limits;
-use cloudlysis_core::manifest::App;
 use cloudlysis_io_nats::journal::Journal;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_process::partition;
@@ -127,8 +126,10 @@ impl<'r> Partition<'r> {
             _ = stop.requested() => return Ok(AfterOwning::Ended(Ended::default())),
         };
 
+        // The last owner may have reloaded the manifests a moment ago.
+        let app = self.runner.manifests.read().await;
         placed.set_count(partitions.numbers().len());
-        let common = process.common(&self.read_application(), placed, erased);
+        let common = process.common(&app, placed, erased);
         let common = Common { reloaders: reloaders.clone(), ..common.with_settings(self.settings.clone()) };
         let splitting =
             Splitting::new(self.runner, &self.replica, &store, common.placed.tenants().borrow().clone())?;
@@ -190,25 +191,6 @@ impl<'r> Partition<'r> {
                 return std::future::pending().await;
             }
         }
-    }
-
-    /// The folder may have changed since this process started, and the last owner may have reloaded it.
-    fn read_application(&self) -> Arc<App> {
-        let read = load_application(self.runner.process.flags).and_then(|app| {
-            node::check_secrets(&app, &secrets(&self.settings))?;
-            Ok(app)
-        });
-
-        match read {
-            Ok(app) if app.name == self.runner.app().name => drop(self.runner.app.replace(app)),
-            Ok(app) => {
-                tracing::error!(%app.name, "the manifests are of another application now; using the earlier ones")
-            }
-            Err(error) => {
-                tracing::error!(%error, "the manifests cannot be read again; using the earlier ones")
-            }
-        }
-        self.runner.app()
     }
 }
 

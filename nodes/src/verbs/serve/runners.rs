@@ -7,6 +7,7 @@
 //!
 //! With a placement, it only has the partition of its settings. While there is only one partition, every runner follows it.
 
+use super::manifests::Manifests;
 use super::replica::{Ended, Partition};
 use super::{Process, attach, check_streams, load_application};
 use crate::cli::NodeFlags;
@@ -57,8 +58,7 @@ pub(super) struct Runner<'f> {
     pub(super) process: Process<'f>,
     /// Its address as operators know it.
     pub(super) name: String,
-    /// The manifests that were read last.
-    pub(super) app: RefCell<Arc<App>>,
+    pub(super) manifests: Manifests<'f>,
     pub(super) gateway: Upstream,
     pub(super) partitions: Partitions,
     pub(super) reloaders: Reloaders,
@@ -165,7 +165,7 @@ impl<'f> Runner<'f> {
             probes: probes(&process, &app, &partitions, stopping),
             journal: Journal::new(process.broker.clone(), name),
             erased: erasure::follow_bucket(&process.broker),
-            app: app.into(),
+            manifests: Manifests::new(process.flags, process.settings.clone(), app, partitions.clone()),
             reloaders: Reloaders::default(),
             members: Members::new(id).into(),
             clock: Clock::default(),
@@ -179,7 +179,7 @@ impl<'f> Runner<'f> {
     }
 
     pub(super) fn app(&self) -> Arc<App> {
-        Arc::clone(&self.app.borrow())
+        self.manifests.last_valid()
     }
 
     /// The erased tenants that were read last. The node of a partition learns of later ones itself.
@@ -214,11 +214,13 @@ impl<'f> Runner<'f> {
             );
 
             let mut watch = pin!(self.watch());
+            let mut manifests = pin!(self.manifests.follow());
             let mut plans = interval(PLAN_EVERY);
             plans.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 tokio::select! {
                     never = &mut watch => match never {},
+                    never = &mut manifests => match never {},
                     _ = plans.tick() => {
                         running.extend(self.follow_plan(&orphans).into_iter().map(|number| Partition::new(self, number).run(None)));
                     }

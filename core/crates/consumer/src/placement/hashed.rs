@@ -108,6 +108,15 @@ impl Tenants {
         self.range().map_or(0, |range| u64::from(range.last - range.first) + 1)
     }
 
+    /// The tenants in its range that have a partition of their own.
+    pub fn moved(&self) -> impl Iterator<Item = &TenantId> {
+        let range = match self {
+            Self::Hashed(range) => Some(range),
+            Self::All | Self::Of(_) => None,
+        };
+        range.into_iter().flat_map(|range| &range.moved)
+    }
+
     /// The half that a split gives away. `None` for tenants that are named.
     #[must_use]
     pub fn upper_half(&self) -> Option<Self> {

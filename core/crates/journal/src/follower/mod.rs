@@ -130,6 +130,12 @@ impl Follower {
         self.applier.position().map_or((0, 0), |position| (position.confirmed.seq, position.term))
     }
 
+    /// Whether the last response of the leader contradicts the store. That is [`Self::damage`] only if it lasts.
+    #[must_use]
+    pub const fn is_contradicted(&self) -> bool {
+        self.contradiction.is_some()
+    }
+
     /// Why it cannot follow.
     #[must_use]
     pub fn damage(&self, now: Mono) -> Option<Damage> {

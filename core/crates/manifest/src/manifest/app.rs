@@ -34,6 +34,7 @@ use crate::source::diagnostic::Diagnostic;
 use crate::source::yaml::{self, Node, Span, first_of};
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -54,6 +55,8 @@ pub struct App {
     pub name: Name,
     /// The previous name. Data directories and streams with that name are taken over.
     pub renamed_from: Option<Name>,
+    /// The [`fingerprint`] of its files.
+    pub fingerprint: String,
     pub aggregates: BTreeMap<Name, Arc<AggregateDef>>,
     pub projections: BTreeMap<Name, Arc<ProjectionDef>>,
     pub sagas: BTreeMap<Name, Arc<SagaDef>>,
@@ -78,6 +81,19 @@ pub struct App {
     pub warnings: Vec<Diagnostic>,
 }
 
+/// A short hash of the files of an application, by which operators compare nodes. Their order and line endings do not count.
+#[must_use]
+pub fn fingerprint(files: &[SourceFile]) -> String {
+    let by_path = BTreeMap::from_iter(files.iter().map(|file| (&file.path, &file.text)));
+
+    let mut hasher = Sha256::new();
+    for (path, text) in by_path {
+        hasher.update(format!("\0{path}\0"));
+        text.lines().for_each(|line| hasher.update(format!("{line}\n")));
+    }
+    format!("{:.12x}", hasher.finalize())
+}
+
 impl App {
     /// Loads an application. `vars` replaces variables of `app.yaml`; it is an error if one of them is not used.
     ///
@@ -98,6 +114,7 @@ impl App {
         natives: &Natives,
     ) -> Result<Self, Vec<Diagnostic>> {
         let mut errors = Vec::new();
+        let fingerprint = fingerprint(files);
         let mut files: Vec<&SourceFile> = files.iter().collect();
         files.sort_by(|a, b| a.path.cmp(&b.path));
         let Some(main) = files.iter().find(|file| file.path == "app.yaml") else {
@@ -131,6 +148,7 @@ impl App {
         let app = Self {
             name,
             renamed_from: header.renamed_from,
+            fingerprint,
             aggregates: parts.aggregates.into_defs(),
             projections: parts.projections.into_defs(),
             sagas: parts.sagas.into_defs(),

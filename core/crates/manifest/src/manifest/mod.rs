@@ -54,7 +54,7 @@ pub use crate::program::shared_definitions::SharedDefinitions;
 pub use crate::source::{Diagnostic, SourceFile};
 pub use address::Address;
 pub use aggregate::AggregateDef;
-pub use app::{App, DevService};
+pub use app::{App, DevService, fingerprint};
 pub use effect::{
     Delivery, EffectDef, KEY_RETENTION_MS, Meaning, NOT_NOW_STATUSES, Retry, UNAUTHORIZED_STATUSES,
 };

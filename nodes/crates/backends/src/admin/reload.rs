@@ -373,6 +373,7 @@ impl ReloadContext {
         let plan = plan.map_err(|_| AdminError::unreadable("the manifests could not be compared"))?;
         let Plan { next, changed, elsewhere } = plan?;
         if changed.is_empty() {
+            self.current.send_modify(|current| current.fingerprint = next.fingerprint);
             return Ok(ReloadReport { changed, elsewhere, drained: None });
         }
 

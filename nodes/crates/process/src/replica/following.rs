@@ -150,8 +150,7 @@ impl Following {
 
         while self.is_needed() {
             let now = self.replica.now();
-            let may_be_wrong =
-                self.parent.is_some() || !follower.is_complete() || follower.damage(now).is_some();
+            let may_be_wrong = self.parent.is_some() || !follower.is_complete() || follower.is_contradicted();
             if may_be_wrong && now >= look_at {
                 look_at = now.plus_ms(LOOK_MS);
                 if self.redirect().await? {

@@ -60,9 +60,10 @@ pub(super) fn info(common: &Common, store: &HeedStore, application: watch::Recei
     let partition = common.placed.partition();
 
     Arc::new(move || {
-        let app = Arc::clone(&application.borrow().app);
+        let Application { app, fingerprint, .. } = &*application.borrow();
         json!({
             "store": store_id,
+            "manifests": fingerprint,
             "partition": partition,
             "mode": mode_name,
             "sagas": names(definitions_if(runs_sagas(mode), &app.sagas).keys()),
