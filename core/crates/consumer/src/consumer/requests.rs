@@ -224,17 +224,21 @@ impl Inspection {
             (InspectionStep::Stream, reply) if is_error(&reply, err_code::STREAM_NOT_FOUND) => {
                 Next::Done(Outcome::Refused(NoStream))
             }
+
             (InspectionStep::ErasedMessages, Reply::ErasedMessages(losses)) => {
                 self.facts.losses = losses;
                 self.read_consumer()
             }
+
             (InspectionStep::Consumer, Reply::ConsumerInfo(info)) => {
                 self.facts.consumer = Some(Box::new(self.consumer_facts(&info)));
                 self.read_siblings()
             }
+
             (InspectionStep::Consumer, reply) if is_error(&reply, err_code::CONSUMER_NOT_FOUND) => {
                 self.read_siblings()
             }
+
             (InspectionStep::Siblings(search), reply) => match search.on_reply(reply) {
                 Some(Next::Send(request)) => Next::Send(request),
                 Some(Next::Done(siblings)) => {
@@ -253,6 +257,7 @@ impl Inspection {
                 self.facts.found.push(ObservedMessage { seq, fingerprint });
                 self.read_messages()
             }
+
             (
                 InspectionStep::Stream
                 | InspectionStep::ErasedMessages
@@ -373,6 +378,7 @@ impl Creation {
                 self.step = CreationStep::Creating;
                 Next::Send(request)
             }
+
             (CreationStep::Creating, Reply::ConsumerInfo(info)) => {
                 let tenants = std::mem::take(&mut self.tenants);
                 let mut search = SiblingSearch::new(self.stream, self.consumer.clone(), tenants);
@@ -384,6 +390,7 @@ impl Creation {
                     Next::Done(_) => Next::Done(Outcome::Done(pending)),
                 }
             }
+
             (CreationStep::Siblings { search, pending }, reply) => match search.on_reply(reply) {
                 Some(Next::Send(request)) => Next::Send(request),
                 Some(Next::Done(Siblings { rival: None, .. })) => Next::Done(Outcome::Done(*pending)),
@@ -399,6 +406,7 @@ impl Creation {
             (CreationStep::Deleting(_) | CreationStep::Creating, Reply::Error(error)) => {
                 Next::Done(Outcome::Refused(PositionRefused { detail: error.description }))
             }
+
             (CreationStep::Deleting(_) | CreationStep::Creating, _) => Next::Done(Outcome::Unknown),
         }
     }
