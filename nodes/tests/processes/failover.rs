@@ -302,6 +302,7 @@ pub(crate) async fn a_lost_journal_halts_its_runners_until_it_is_reseeded(world:
     }
 
     first.restart().await;
+    not_ready_because(&first, "loading").await;
     second.restart().await;
     first.ready().await;
     assert!(!first.log().contains("lacks message"), "a new journal is no damage: {}", first.log());

@@ -210,9 +210,12 @@ impl<'c> World<'c> {
 
     fn run(mut self) -> Result<(), Violation> {
         let end = Mono::ZERO.plus_ms(FAULTS_MS + CALM_MS);
-        while let Some(((at, _), event)) =
-            self.environment.events.pop_first().filter(|((at, _), _)| *at < end)
-        {
+        while let Some(((at, _), event)) = self.environment.events.pop_first() {
+            // After a late split, a slow first copy of the child needs more time.
+            if at >= end.plus_ms(CALM_MS) || (at >= end && !self.environment.is_child_copying()) {
+                break;
+            }
+
             self.environment.now = at;
             self.handle(event)?;
         }

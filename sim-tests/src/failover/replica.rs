@@ -5,7 +5,7 @@ use super::split::{CHILD, IDS, PARENT};
 use super::{Environment, Event, Journal, REPLICAS};
 use crate::oracles::Violation;
 use cloudlysis_core::journal::follower::{self, Follower, Saved};
-use cloudlysis_core::journal::message::{FORMAT, ProcessId};
+use cloudlysis_core::journal::message::{FORMAT, Kind, ProcessId};
 use cloudlysis_core::journal::owner::{self, Confirmation, Lost, Owner};
 use cloudlysis_core::journal::peers::{PRESENCE_MS, Peers, Presence, Role};
 use cloudlysis_core::journal::position::{Link, Position, record_erased_tenant};
@@ -227,6 +227,8 @@ impl Replica {
             }
         };
 
+        // A store that is cleared later has no position either, but must not begin the journal.
+        self.is_first &= position(&self.disk).is_none();
         self.process = Some(process);
         self.wake_at(wake_at, environment);
         Ok(())
@@ -481,5 +483,14 @@ pub(super) fn check_empty_disk(partition: usize, environment: &mut Environment<'
     if has_read_all && position(&disk).is_some_and(|position| position.is_complete) {
         return Ok(());
     }
-    Err(Violation::new(invariants::JRN_5, "an empty disk does not get the whole store".to_owned()))
+
+    let Journal { stream, oracle } = &environment.journals[partition];
+    let copies =
+        Vec::from_iter(oracle.kinds(stream).filter(|kind| !matches!(kind, Kind::Turn | Kind::CopyRows)));
+    let progress = follower.progress().0;
+    let detail = format!(
+        "an empty disk of partition {partition} reads {progress} of {} messages, with {copies:?}",
+        stream.last
+    );
+    Err(Violation::new(invariants::JRN_5, detail))
 }

@@ -72,6 +72,11 @@ impl Environment<'_> {
         self.counts.splits += 1;
     }
 
+    pub(super) fn is_child_copying(&self) -> bool {
+        let child = &self.journals[CHILD].oracle;
+        child.has(Kind::CopyBegin) && !child.has(Kind::CopyEnd)
+    }
+
     /// Until the child has a whole copy, the parent must have one before the split.
     pub(super) fn check_child_can_be_rebuilt(&self) -> Result<(), Violation> {
         let [parent, child] = &self.journals;

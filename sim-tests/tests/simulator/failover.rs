@@ -17,6 +17,14 @@ fn worlds_with_takeovers_and_splits_hold() {
 }
 
 #[test]
+fn worlds_that_have_failed_before_hold() {
+    // The first store is cleared and crashes before its next commit. A child begins its first copy late.
+    for seed in [1_245, 25_727] {
+        assert_eq!(failover::run(seed, None, &mut Counts::default()).err(), None, "seed {seed}");
+    }
+}
+
+#[test]
 fn every_injected_fault_of_the_journal_is_caught_by_its_oracle() {
     for &(fault, invariant) in MUTANTS {
         let mut violations =
