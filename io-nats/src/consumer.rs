@@ -209,7 +209,7 @@ fn is_cluster(client: &JetStreamClient) -> bool {
     client.connection().client().server_info().cluster.is_some()
 }
 
-/// Sends an idempotent request, and repeats it while a cluster has no leader for it.
+/// Sends a request that only reads, and repeats it while a cluster has no leader for it.
 async fn send_repeatedly(client: &JetStreamClient, request: Request) -> Reply {
     // This one consists of many requests, so it can be slow although there is a leader.
     if matches!(request, Request::ErasedMessages(..)) {
@@ -261,7 +261,7 @@ async fn create(
     create_once(client, stream, config, REQUEST_TIMEOUT).await
 }
 
-/// `patience` is the timeout of the requests after the deletion.
+/// `patience` is the timeout of each request.
 async fn create_once(
     client: &JetStreamClient,
     stream: PlatformStream,
@@ -271,12 +271,7 @@ async fn create_once(
     let consumer = config.durable_name.clone();
     let (mut creation, mut request) = Creation::begin(stream, Box::new(config));
     loop {
-        // The election of a metadata leader must not use up the quick attempts, so the first request waits for it.
-        let reply = if matches!(request, Request::DeleteConsumer(..)) && is_cluster(client) {
-            send_repeatedly(client, request).await
-        } else {
-            timeout(patience, send(client, request)).await.unwrap_or(Reply::NoReply)
-        };
+        let reply = timeout(patience, send(client, request)).await.unwrap_or(Reply::NoReply);
         match creation.on_reply(reply) {
             Next::Send(next) => request = next,
             Next::Done(outcome) => {
