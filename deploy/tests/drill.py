@@ -38,6 +38,8 @@ MACHINES = [f"192.0.2.{number}" for number in (1, 2, 3)]
 BROKER = ",".join(f"nats://{address}:4222" for address in MACHINES)
 TENANTS = ["acme", "globex", "umbrella", "wayne"]
 FAILURES = ["kill", "freeze", "cut off", "wipe"]
+# A follower in a NATS cluster hears from its leader every second.
+SILENCE_NS = 2_000_000_000
 # The ports on the switch.
 SERVICE, GATEWAY, AGGREGATE, PROJECTION = 7070, 8080, 8081, 8082
 # Booking has no at-most-once effect, so the drill adds one.
@@ -242,6 +244,19 @@ class Cluster:
         for name in self.processes:
             eventually(functools.partial(self.require_ready, name), 300)
 
+    def require_replicas(self) -> None:
+        """A NATS server that comes back is healthy before it has caught up. Three servers tolerate only one failure at a time."""
+        for machine, address in enumerate(MACHINES):
+            report = request(address, 8222, "/jsz?streams=true&consumers=true")[1]
+            streams = [stream for account in report.get("account_details", []) for stream in account.get("stream_detail", [])]
+            consumers = [consumer for stream in streams for consumer in stream.get("consumer_detail", [])]
+            groups = [report.get("meta_cluster", {}), *(each.get("cluster", {}) for each in streams + consumers)]
+
+            require(all(group.get("leader") for group in groups), f"nats-{machine} lacks a leader")
+            led = [group for group in groups if group["leader"] == f"nats-{machine}"]
+            followers = [follower for group in led for follower in group.get("replicas", [])]
+            require(all(each["current"] and each["active"] < SILENCE_NS for each in followers), f"one is behind: {followers}")
+
     def owned(self, machine: int) -> set[int]:
         """The partitions that a machine owns, if its runner is ready."""
         partitions = request(MACHINES[machine], 8083, "/info")[1].get("partitions", [])
@@ -287,6 +302,7 @@ class Cluster:
             seconds = time.monotonic() - began
 
         self.wait_until_healthy()
+        eventually(self.require_replicas, 300)
         print(f"{time_of_day} {failure} machine {machine}: {seconds:.1f} s", flush=True)
         return seconds
 
