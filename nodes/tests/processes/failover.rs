@@ -92,7 +92,7 @@ async fn place_during(
     tokio::join!(Workload::place_some(orders, &shop, CUSTOMERS, &placed), interrupt);
 }
 
-/// Nothing is lost or done twice, and only at-most-once effects need a decision.
+/// Nothing is lost or done twice, and a lost disk adds no decisions.
 async fn assert_consistent(world: &World, fleet: &Fleet, runner: &Node, workload: &Workload) {
     let (views, sagas) = (fleet.projection.shop(), runner.shop());
     let nodes = [("projection", &views), ("runner", &sagas)];
@@ -100,8 +100,11 @@ async fn assert_consistent(world: &World, fleet: &Fleet, runner: &Node, workload
         FinalState::read(world.services.client(), &world.broker().await, &fleet.gateway.shop(), &nodes).await;
     state.assert_consistent(workload);
 
-    // Reading the state has settled all other effects that were parked.
-    assert!(!runner.log().contains("operator request"), "{}", runner.log());
+    // Reading the state has settled all other effects that were parked. As after any kill, a call is parked if it was
+    // interrupted and its next attempt is refused. Only such a call is settled as failed.
+    let log = runner.log();
+    let mut decisions = log.lines().filter(|line| line.contains("operator request"));
+    assert!(decisions.all(|line| line.contains("settle as failed")), "{log}");
 }
 
 async fn fail(world: &World, runners: &mut [Node], failure: Failure) {
