@@ -201,6 +201,7 @@ impl Upstream {
                 };
                 Some(Sent::Fact(Input::Inspected { token, outcome }))
             }
+
             Output::Position { token, consumer, .. } => {
                 let outcome = if self.exists {
                     let start = consumer.opt_start_seq.expect("a consumer has a start sequence");
@@ -219,6 +220,7 @@ impl Upstream {
                 };
                 Some(Sent::Fact(Input::Positioned { token, outcome }))
             }
+
             Output::Fetch { generation, pull, request } => match self.consumer_of(generation) {
                 Some(consumer) => {
                     consumer.pulls.push((pull, request.batch));
@@ -236,6 +238,7 @@ impl Upstream {
                 self.consumer.take_if(is_named);
                 None
             }
+
             Output::Ack { ack } | Output::Term { ack, .. } => {
                 let seq = ack.parse().expect("the reply address of a delivery is its sequence");
                 *self.settled.entry(seq).or_default() += 1;

@@ -82,6 +82,7 @@ pub(super) fn admin(
 ) -> admin::Runner {
     let operator = adapter.operator();
     let mode = common.settings.mode();
+
     admin::Runner {
         sagas: runs_sagas(mode).then(|| Sagas {
             application: application.clone(),
