@@ -31,6 +31,7 @@ pub const CONSUMER: consumer::Limits = consumer::Limits {
     audit_ms: 2_000,
     rebind_ms: 100,
     rebind_ms_max: 5_000,
+    max_deliver: 0,
 };
 
 pub const AGGREGATE: aggregate::Limits = aggregate::Limits {

@@ -4,6 +4,7 @@
 //! that `nsc` writes: a JWT and the seed of its key, each between two lines of dashes.
 
 use crate::connect_error::ConnectError;
+use crate::names::Names;
 use async_nats::{Auth, AuthError, ConnectOptions};
 use nkeys::KeyPair;
 use rustls::InconsistentKeys;
@@ -24,6 +25,7 @@ pub struct Access {
     pub certificate: Option<(PathBuf, PathBuf)>,
     /// The first tokens of our inbox subjects, for accounts whose permissions allow only some subjects.
     pub inbox_prefix: Option<String>,
+    pub names: Names,
 }
 
 impl Access {

@@ -12,6 +12,7 @@ use async_nats::{Request, RequestError, RequestErrorKind, StatusCode};
 use bytes::Bytes;
 use cloudlysis_core::wire::jetstream::{ApiError, err_code};
 use cloudlysis_core::wire::restores::{self, RESTORES_METADATA};
+use cloudlysis_core::wire::stream::PlatformStream;
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -51,6 +52,13 @@ impl Description {
     #[must_use]
     pub fn metadata(&self, key: &str) -> Option<&str> {
         self.config["metadata"][key].as_str()
+    }
+
+    /// Whether it is this stream of the platform, under any name.
+    #[must_use]
+    pub fn is(&self, stream: PlatformStream) -> bool {
+        let subjects = Vec::<String>::deserialize(&self.config["subjects"]).unwrap_or_default();
+        stream.is_stored_by(&subjects)
     }
 
     /// Sets an entry of the metadata, or removes it.
@@ -108,6 +116,15 @@ pub async fn describe(broker: &JetStreamClient, stream: &str) -> Result<Option<D
         ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
         other @ (ApiAnswer::Ok(_) | ApiAnswer::Error(_) | ApiAnswer::NoAnswer) => answer(other).map(Some),
     }
+}
+
+/// Creates an empty stream with the configuration in `description`.
+pub(crate) async fn create(
+    broker: &JetStreamClient,
+    stream: &str,
+    description: &Description,
+) -> Result<(), ArchiveError> {
+    answer(broker.api::<Value>(&format!("STREAM.CREATE.{stream}"), &description.config).await).map(drop)
 }
 
 /// Gives a stream the configuration in `description`.

@@ -4,6 +4,9 @@ use crate::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_core::wire::jetstream::{StreamInfo, err_code};
 use serde_json::json;
 
+/// The size of a bucket in an account that requires one. It holds some 100,000 records.
+const BYTES_MAX: u64 = 64 << 20;
+
 /// Creates a bucket with the same configuration that NATS clients use. An existing bucket is not an error.
 pub(crate) async fn make_bucket(
     broker: &JetStreamClient,
@@ -11,14 +14,23 @@ pub(crate) async fn make_bucket(
     revisions: u32,
     replicas: u32,
 ) -> ApiAnswer<()> {
-    let config = json!({
+    let mut config = json!({
         "name": format!("KV_{name}"), "subjects": [format!("$KV.{name}.>")], "retention": "limits", "storage": "file",
         "max_msgs_per_subject": revisions, "max_consumers": -1, "max_msgs": -1, "max_bytes": -1, "max_age": 0,
         "max_msg_size": -1, "discard": "new", "num_replicas": replicas, "duplicate_window": 120_000_000_000_u64,
         "deny_delete": true, "allow_rollup_hdrs": true, "allow_direct": true,
     });
 
-    match broker.api::<StreamInfo>(&format!("STREAM.CREATE.KV_{name}"), &config).await {
+    let endpoint = format!("STREAM.CREATE.KV_{name}");
+    let mut answer = broker.api::<StreamInfo>(&endpoint, &config).await;
+
+    // The server reserves the size of a stream, so a bucket gets a limit only where it must have one.
+    if matches!(&answer, ApiAnswer::Error(error) if error.err_code == err_code::MAX_BYTES_REQUIRED) {
+        config["max_bytes"] = BYTES_MAX.into();
+        answer = broker.api(&endpoint, &config).await;
+    }
+
+    match answer {
         ApiAnswer::Ok(_) => ApiAnswer::Ok(()),
         ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NAME_EXISTS => ApiAnswer::Ok(()),
         ApiAnswer::Error(error) => ApiAnswer::Error(error),

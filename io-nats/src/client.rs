@@ -5,14 +5,16 @@
 //! to what it proves.
 
 use crate::connect::Connection;
+use crate::names::Names;
 use async_nats::{HeaderMap, Request, RequestErrorKind};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use cloudlysis_core::ns_of_rfc3339;
 use cloudlysis_core::wire::answer::PublishAnswer;
-use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_STREAM};
 use cloudlysis_core::wire::jetstream::{ApiError, err_code};
+use cloudlysis_core::wire::stream::PlatformStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -30,6 +32,15 @@ pub enum ApiAnswer<T> {
     Error(ApiError),
     /// The result is unknown: no answer, no leader, no connection, or an answer that cannot be read.
     NoAnswer,
+}
+
+impl<T> ApiAnswer<T> {
+    pub fn ok(self) -> Option<T> {
+        match self {
+            Self::Ok(value) => Some(value),
+            Self::Error(_) | Self::NoAnswer => None,
+        }
+    }
 }
 
 /// A message that is stored in a stream.
@@ -70,14 +81,26 @@ impl JetStreamClient {
         &self.connection
     }
 
+    #[must_use]
+    pub fn names(&self) -> &Names {
+        self.connection.names()
+    }
+
+    /// The name of a stream on the server.
+    #[must_use]
+    pub fn stream(&self, stream: PlatformStream) -> &str {
+        self.names().stream(stream)
+    }
+
     /// Publishes and waits for the acknowledgement.
     pub async fn publish(&self, subject: String, headers: &Headers, payload: Bytes) -> PublishAnswer {
         if !self.connection.is_connected() {
             // async-nats would queue the message and send it when the server is back, long after the caller gave up.
             return PublishAnswer::Disconnected;
         }
-        let request =
-            Request::new().payload(payload).headers(header_map(headers)).timeout(Some(REQUEST_TIMEOUT));
+
+        let headers = header_map(headers, self.names());
+        let request = Request::new().payload(payload).headers(headers).timeout(Some(REQUEST_TIMEOUT));
         match self.connection.client().send_request(subject, request).await {
             Ok(message) => publish_answer(&message.payload),
             Err(error) => match error.kind() {
@@ -97,6 +120,15 @@ impl JetStreamClient {
         if self.connection.is_connected() {
             // An error means that the connection is closed. Its owner notices that separately.
             drop(self.connection.client().publish(subject, payload).await);
+        }
+    }
+
+    /// Like [`Self::send`], for the acknowledgement of a delivery. A lost one is counted.
+    pub(crate) async fn acknowledge(&self, subject: String, payload: Bytes) {
+        if !self.connection.is_connected()
+            || self.connection.client().publish(subject, payload).await.is_err()
+        {
+            self.connection.count_failed_ack();
         }
     }
 
@@ -124,10 +156,10 @@ impl JetStreamClient {
         // Callers pass `null` for a request without a body.
         let body = if body == b"null" { Bytes::new() } else { Bytes::from(body) };
         let request = Request::new().payload(body).timeout(Some(REQUEST_TIMEOUT));
-        let subject = format!("$JS.API.{endpoint}");
-        let Ok(message) = self.connection.client().send_request(subject, request).await else {
-            return ApiAnswer::NoAnswer;
-        };
+        let reply = self.connection.client().send_request(self.names().api(endpoint), request).await;
+        let is_unheard = reply.as_ref().is_err_and(|error| error.kind() == RequestErrorKind::NoResponders);
+        self.connection.record_jetstream(!is_unheard);
+        let Ok(message) = reply else { return ApiAnswer::NoAnswer };
 
         // An error replaces the fields of `T`, so the answer is first read only for that.
         match serde_json::from_slice(&message.payload) {
@@ -211,12 +243,13 @@ fn publish_answer(payload: &[u8]) -> PublishAnswer {
     }
 }
 
-fn header_map(headers: &Headers) -> HeaderMap {
+fn header_map(headers: &Headers, names: &Names) -> HeaderMap {
     // Each new map has another random order, but its clones share it. Messages with one order compress better.
     static EMPTY: LazyLock<HeaderMap> = LazyLock::new(HeaderMap::new);
 
     let mut out = EMPTY.clone();
     for (name, value) in headers.iter() {
+        let value = if name == NATS_EXPECTED_STREAM { names.translate_stream(value) } else { value };
         out.append(name, value);
     }
     out

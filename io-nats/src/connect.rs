@@ -10,6 +10,7 @@ pub use crate::connect_error::ConnectError;
 use crate::access::Access;
 use crate::address::Address;
 use crate::clock::Clock;
+use crate::names::Names;
 use crate::servers::Servers;
 use cloudlysis_core::Wall;
 use cloudlysis_core::backoff::full_jitter_ms;
@@ -60,6 +61,7 @@ pub struct Options {
 pub struct Connection {
     url: Address,
     advice: String,
+    names: Arc<Names>,
     client: async_nats::Client,
     connected: watch::Receiver<bool>,
     refused: watch::Receiver<bool>,
@@ -75,6 +77,10 @@ struct Statistics {
     since_ms: AtomicU64,
     /// This process stops the broker itself.
     expects_loss: AtomicBool,
+    /// Nobody received the last request to the JetStream API.
+    lacks_jetstream: AtomicBool,
+    /// Acknowledgements of deliveries that could not be sent.
+    failed_acks: AtomicU64,
 }
 
 /// Updates the state and the statistics when the connection is established or lost.
@@ -138,6 +144,8 @@ impl Connection {
             connects: AtomicU64::new(0),
             since_ms: AtomicU64::new(wall_ms()),
             expects_loss: AtomicBool::new(false),
+            lacks_jetstream: AtomicBool::new(false),
+            failed_acks: AtomicU64::new(0),
         };
         let (refuse, refused) = watch::channel(false);
         let recorder =
@@ -176,7 +184,8 @@ impl Connection {
         if client.connection_state() == async_nats::connection::State::Connected {
             recorder.set_connected(true);
         }
-        Ok(Self { url, advice, client, connected, refused, statistics: recorder.statistics })
+        let names = Arc::new(access.names);
+        Ok(Self { url, advice, names, client, connected, refused, statistics: recorder.statistics })
     }
 
     /// Waits until the connection is established, or until a server refuses our credentials.
@@ -223,6 +232,49 @@ impl Connection {
     /// The broker is about to be stopped, so the loss of the connection is not logged.
     pub fn expect_loss(&self) {
         self.statistics.expects_loss.store(true, Ordering::Relaxed);
+    }
+
+    #[must_use]
+    pub fn names(&self) -> &Names {
+        &self.names
+    }
+
+    /// The same connection, for streams with other names.
+    pub(crate) fn with_names(&self, names: Names) -> Self {
+        Self { names: Arc::new(names), ..self.clone() }
+    }
+
+    /// What an operator should check, if the server is connected but nobody received the last request to the JetStream API.
+    #[must_use]
+    pub fn missing_jetstream(&self) -> Option<String> {
+        if !self.is_connected() || !self.statistics.lacks_jetstream.load(Ordering::Relaxed) {
+            return None;
+        }
+
+        let advice = match &self.names.api_prefix {
+            Some(_) => "check `broker_domain` or `broker_api_prefix`, and that the link to JetStream is up",
+            None => {
+                "enable it (`nats-server -js`); behind a leaf node, name the domain that has it in `broker_domain`"
+            }
+        };
+        Some(format!(
+            "the broker is connected, but no JetStream responds at {}: {advice}",
+            self.names.api_prefix()
+        ))
+    }
+
+    pub(crate) fn record_jetstream(&self, has_responder: bool) {
+        self.statistics.lacks_jetstream.store(!has_responder, Ordering::Relaxed);
+    }
+
+    /// Number of acknowledgements of deliveries that could not be sent.
+    #[must_use]
+    pub fn failed_acks(&self) -> u64 {
+        self.statistics.failed_acks.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_failed_ack(&self) {
+        self.statistics.failed_acks.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) const fn client(&self) -> &async_nats::Client {

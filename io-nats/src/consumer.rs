@@ -20,7 +20,7 @@ use cloudlysis_core::consumer::{
     Delivery, Input, MessageFingerprint, NoStream, Output, PositionRefused, PullEnd, StreamFacts,
 };
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
-use cloudlysis_core::wire::jetstream::{ConsumerConfig, err_code};
+use cloudlysis_core::wire::jetstream::{ConsumerConfig, ConsumerInfo, err_code};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Outcome, Token};
 use futures_util::stream::FuturesUnordered;
@@ -65,8 +65,7 @@ pub struct ConsumerAdapter<S> {
 
 #[derive(Debug)]
 struct Subscription {
-    stream: PlatformStream,
-    consumer: String,
+    pull_subject: String,
     inbox: String,
     task: JoinHandle<()>,
 }
@@ -110,7 +109,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             Output::Remove { stream, consumer } => {
                 let broker = self.broker.clone();
                 self.runtime.spawn(async move {
-                    let endpoint = format!("CONSUMER.DELETE.{stream}.{consumer}");
+                    let endpoint = broker.names().consumer_endpoint("DELETE", stream, consumer.as_str());
                     let _: ApiAnswer<Value> = broker.api(&endpoint, &Value::Null).await;
                 });
             }
@@ -127,7 +126,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
     /// Sends a pull request, unless its generation was replaced. The reply subject names the pull: see [`pull_of`].
     fn fetch(&self, generation: Token, pull: Token, request: &impl Serialize) {
         let Some(subscription) = self.subscriptions.get(&generation) else { return };
-        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", subscription.stream, subscription.consumer);
+        let subject = subscription.pull_subject.clone();
         let reply = format!("{}.{}-{}", subscription.inbox, pull.incarnation, pull.seq);
         let body = serde_json::to_vec(request).expect("a pull request serialises");
 
@@ -137,7 +136,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
 
     fn send_ack(&self, ack: String, payload: Bytes) {
         let broker = self.broker.clone();
-        let mut sending = Box::pin(async move { broker.send(ack, payload).await });
+        let mut sending = Box::pin(async move { broker.acknowledge(ack, payload).await });
         // There is room in the client's queue almost always: a task of its own for every ack would cost more than the ack.
         if sending.as_mut().now_or_never().is_none() {
             self.runtime.spawn(sending);
@@ -152,7 +151,9 @@ impl<S: ReportSink> ConsumerAdapter<S> {
         let broker = self.broker.clone();
         let sink = self.sink.clone();
         let inbox = broker.connection().client().new_inbox();
-        let consumer = config.durable_name.clone().unwrap_or_default();
+        let consumer = config.durable_name.as_deref().unwrap_or_default();
+        let pull_subject =
+            broker.names().api(&broker.names().consumer_endpoint("MSG.NEXT", stream, consumer));
         let subject = format!("{inbox}.*");
 
         let task = self.runtime.spawn(async move {
@@ -178,7 +179,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             }
         });
 
-        self.subscriptions.insert(token, Subscription { stream, consumer, inbox, task });
+        self.subscriptions.insert(token, Subscription { pull_subject, inbox, task });
     }
 }
 
@@ -295,51 +296,65 @@ async fn send(client: &JetStreamClient, request: Request) -> Reply {
     }
 
     #[derive(Deserialize)]
-    struct Names {
+    struct Page {
         total: usize,
         #[serde(default)]
         consumers: Option<Vec<String>>,
     }
     #[derive(Serialize)]
-    struct Create {
-        stream_name: &'static str,
+    struct Create<'s> {
+        stream_name: &'s str,
         config: Box<ConsumerConfig>,
         action: &'static str,
     }
 
     let none = &Value::Null;
+    let names = client.names();
+    let consumer_info = |info: ConsumerInfo| {
+        Reply::ConsumerInfo(Box::new(ConsumerInfo {
+            name: names.without_consumer_prefix(&info.name),
+            ..info
+        }))
+    };
+
     match request {
         Request::StreamInfo(stream) => {
-            let answer = client.api(&format!("STREAM.INFO.{stream}"), none).await;
+            let answer = client.api(&format!("STREAM.INFO.{}", names.stream(stream)), none).await;
             reply(answer, |info| Reply::StreamInfo(Box::new(info)))
         }
         Request::ErasedMessages(stream, incarnation) => {
             erasure::losses(client, stream, &incarnation).await.map_or(Reply::NoReply, Reply::ErasedMessages)
         }
         Request::ConsumerInfo(stream, consumer) => {
-            let answer = client.api(&format!("CONSUMER.INFO.{stream}.{consumer}"), none).await;
-            reply(answer, |info| Reply::ConsumerInfo(Box::new(info)))
+            let answer = client.api(&names.consumer_endpoint("INFO", stream, &consumer), none).await;
+            reply(answer, consumer_info)
         }
         Request::ConsumerNames(stream, offset) => {
-            let answer = client.api(&format!("CONSUMER.NAMES.{stream}"), &json!({ "offset": offset })).await;
-            reply(answer, |Names { total, consumers }| Reply::ConsumerNames {
-                names: consumers.unwrap_or_default(),
+            let endpoint = format!("CONSUMER.NAMES.{}", names.stream(stream));
+            let answer = client.api(&endpoint, &json!({ "offset": offset })).await;
+            reply(answer, |Page { total, consumers }| Reply::ConsumerNames {
+                names: consumers.iter().flatten().map(|name| names.without_consumer_prefix(name)).collect(),
                 total,
             })
         }
         Request::Message(stream, seq) => {
-            let answer = client.message(stream.name(), MessageSelector::At(seq)).await;
+            let answer = client.message(names.stream(stream), MessageSelector::At(seq)).await;
             reply(answer, |message| Reply::Message(message.map(subject_and_fingerprint)))
         }
         Request::DeleteConsumer(stream, consumer) => {
-            let answer = client.api(&format!("CONSUMER.DELETE.{stream}.{consumer}"), none).await;
+            let answer = client.api(&names.consumer_endpoint("DELETE", stream, &consumer), none).await;
             reply(answer, |_: Value| Reply::Deleted)
         }
-        Request::CreateConsumer(stream, config) => {
-            let endpoint =
-                format!("CONSUMER.CREATE.{stream}.{}", config.durable_name.as_deref().unwrap_or_default());
-            let body = Create { stream_name: stream.name(), config, action: "create" };
-            reply(client.api(&endpoint, &body).await, |info| Reply::ConsumerInfo(Box::new(info)))
+        Request::CreateConsumer(stream, mut config) => {
+            let consumer = config.durable_name.take().unwrap_or_default();
+            config.name = Some(names.consumer(&consumer));
+            config.durable_name.clone_from(&config.name);
+
+            let body = Create { stream_name: names.stream(stream), config, action: "create" };
+            reply(
+                client.api(&names.consumer_endpoint("CREATE", stream, &consumer), &body).await,
+                consumer_info,
+            )
         }
     }
 }

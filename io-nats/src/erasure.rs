@@ -19,8 +19,8 @@
 pub mod aggregates;
 mod streams;
 
-pub(crate) use streams::purge;
 pub use streams::{TenantMessages, consumers, copies, forget_consumers, messages_of, readers, replicas};
+pub(crate) use streams::{all_streams, purge};
 
 use crate::bucket::make_bucket;
 use crate::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
@@ -414,7 +414,7 @@ impl Bucket {
         (mut record, revision): (StreamRecord, u64),
         planned: Purge,
     ) -> Result<(), ErasureError> {
-        let after = extent(&stream_info(&self.broker, stream.name(), &Value::Null).await?);
+        let after = extent(&stream_info(&self.broker, self.broker.stream(stream), &Value::Null).await?);
         record.losses.push(stream, after.first_seq, planned.done(stream, &after));
         self.write(stream_subject(stream), &record, Some(revision)).await.map(drop)
     }
@@ -423,7 +423,8 @@ impl Bucket {
     async fn stream_record(&self, stream: PlatformStream) -> Result<(StreamRecord, u64), ErasureError> {
         let last = self.message(MessageSelector::LastOn(&stream_subject(stream))).await?;
         let revision = last.as_ref().map_or(0, |message| message.seq);
-        let incarnation = incarnation(&stream_info(&self.broker, stream.name(), &Value::Null).await?);
+        let incarnation =
+            incarnation(&stream_info(&self.broker, self.broker.stream(stream), &Value::Null).await?);
 
         let found: Option<StreamRecord> = last.as_ref().map(read).transpose()?;
         let current = found.filter(|record| have_same_id(&record.incarnation, &incarnation));
@@ -441,9 +442,9 @@ impl Bucket {
         let filter = every_message(tenant);
         let mut removed = 0;
         if overwrites {
-            removed += overwrite(&self.broker, stream.name(), &filter, below).await?;
+            removed += overwrite(&self.broker, self.broker.stream(stream), &filter, below).await?;
         }
-        removed += purge(&self.broker, stream.name(), &filter, Some(below)).await?;
+        removed += purge(&self.broker, self.broker.stream(stream), &filter, Some(below)).await?;
         Ok(removed)
     }
 
@@ -460,7 +461,8 @@ impl Bucket {
         }
 
         let payload = Bytes::from(serde_json::to_vec(record).expect("a record serialises"));
-        let answer = self.broker.publish(subject, &headers, payload).await;
+        let answer =
+            self.broker.publish(self.broker.names().bucket_subject(subject), &headers, payload).await;
         match publish_outcome(answer, InjectedFaults::NONE) {
             Outcome::Done(_) => Ok(true),
             Outcome::Refused(PublishRefused::Conflict) => Ok(false),

@@ -284,7 +284,7 @@ impl Journal {
         });
         let send = async {
             let replies = connection.client().subscribe(inbox.clone()).await;
-            let subject = format!("$JS.API.DIRECT.GET.{}", self.name);
+            let subject = self.broker.names().api(&format!("DIRECT.GET.{}", self.name));
             self.broker.send_with_reply(subject, inbox, request.to_string().into()).await;
             replies
         };

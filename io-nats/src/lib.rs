@@ -5,10 +5,12 @@
 //! | [`address`], [`servers`] | the address of the NATS server, displayed without its password, and the login in it |
 //! | [`access`] | credentials files and certificates |
 //! | [`connect`] | one connection to NATS, its reconnect policy and its state |
+//! | [`names`], [`discovery`] | the JetStream domain, and the names of streams and consumers on the server |
 //! | [`client`] | publishing and the JetStream API; every answer is mapped to what it proves |
 //! | [`streams`] | streams are created at bootstrap and always validated |
 //! | [`links`] | finds another installation that receives our messages over a leaf link |
 //! | [`archive`] | saves and restores whole streams |
+//! | [`mirrors`] | copies the streams to a second region, and fails over to the copies |
 //! | [`replicas`] | waits until all replicas have a restored stream |
 //! | [`restored`] | keeps a runner with an empty store away from streams on which another runner has worked |
 //! | [`consumer`] | the requests of a consumer: inspecting, positioning, pulling, acknowledging |
@@ -33,10 +35,13 @@ pub mod client;
 pub mod connect;
 mod connect_error;
 pub mod consumer;
+pub mod discovery;
 pub mod erasure;
 pub mod http;
 pub mod journal;
 pub mod links;
+pub mod mirrors;
+pub mod names;
 pub mod placement;
 pub mod replicas;
 pub mod restored;

@@ -44,7 +44,7 @@ pub async fn check(broker: &JetStreamClient, streams: &[PlatformStream]) -> Resu
 
     let found = join_all(probes).await;
     match found.iter().position(|receivers| *receivers == Receivers::Several) {
-        Some(at) => Err(StreamsError::Joined(streams[at])),
+        Some(at) => Err(StreamsError::Joined(broker.stream(streams[at]).to_owned())),
         None => Ok(()),
     }
 }
@@ -79,10 +79,10 @@ async fn probe_once(broker: &JetStreamClient, stream: PlatformStream, wait: Dura
         return Receivers::Unknown;
     }
 
-    if timeout(ANSWER_WITHIN, next_refusal(&mut answers, stream)).await != Ok(true) {
+    if timeout(ANSWER_WITHIN, next_refusal(&mut answers, broker.stream(stream))).await != Ok(true) {
         return Receivers::Unknown;
     }
-    if timeout(wait, next_refusal(&mut answers, stream)).await == Ok(true) {
+    if timeout(wait, next_refusal(&mut answers, broker.stream(stream))).await == Ok(true) {
         Receivers::Several
     } else {
         Receivers::One
@@ -91,10 +91,10 @@ async fn probe_once(broker: &JetStreamClient, stream: PlatformStream, wait: Dura
 
 /// Waits for a refusal from a stream with this name; `false` if the connection is closed. Other answers are skipped: a
 /// stream with another name, such as an archive, is no installation.
-async fn next_refusal(answers: &mut async_nats::Subscriber, stream: PlatformStream) -> bool {
+async fn next_refusal(answers: &mut async_nats::Subscriber, stream: &str) -> bool {
     while let Some(message) = answers.next().await {
         let answer: Value = serde_json::from_slice(&message.payload).unwrap_or_default();
-        if answer["stream"] == stream.name() && answer["error"]["err_code"] == err_code::STREAM_NOT_MATCH {
+        if answer["stream"] == stream && answer["error"]["err_code"] == err_code::STREAM_NOT_MATCH {
             return true;
         }
     }

@@ -65,7 +65,7 @@ async fn messages_by_tenant(broker: &JetStreamClient) -> Result<BTreeMap<TenantI
     let mut counts = BTreeMap::new();
     let mut offset = 0;
     loop {
-        let endpoint = format!("STREAM.INFO.{}", PlatformStream::AggregateEvents);
+        let endpoint = format!("STREAM.INFO.{}", broker.stream(PlatformStream::AggregateEvents));
         let request = json!({ "subjects_filter": ">", "offset": offset });
         let page = match broker.api::<StreamInfo>(&endpoint, &request).await {
             ApiAnswer::Ok(info) => info.state.subjects,
@@ -259,6 +259,7 @@ impl Bucket {
         let mut headers = Headers::default();
         headers.append("Nats-Expected-Last-Subject-Sequence", &last.to_string());
         let entry = serde_json::to_vec(entry).expect("an entry serialises");
+        let subject = self.broker.names().bucket_subject(subject);
         let answer = self.broker.publish(subject, &headers, Bytes::from(entry)).await;
 
         match publish_outcome(answer, InjectedFaults::NONE) {

@@ -58,7 +58,9 @@ pub async fn check_empty_runner(
 
     let mut states = Vec::new();
     for stream in PlatformStream::ALL {
-        let info = describe(broker, stream).await?.ok_or(StreamsError::Missing(stream))?;
+        let info = describe(broker, stream)
+            .await?
+            .ok_or_else(|| StreamsError::Missing(broker.stream(stream).to_owned()))?;
         if has_restored_messages(broker, stream, &Backup::of(&info), runner.tenants).await? {
             return Err(StreamsError::RunnerNotRestored(stream));
         }
@@ -131,7 +133,9 @@ async fn has_owned_consumer(broker: &JetStreamClient, runner: EmptyRunner<'_>) -
     let stream = role.stream();
     let name = ConsumerName::new(role, None, runner.partition);
 
-    let consumers = erasure::consumers(broker, stream).await.map_err(|_| StreamsError::NoAnswer(stream))?;
+    let consumers = erasure::consumers(broker, stream)
+        .await
+        .map_err(|_| StreamsError::NoAnswer(broker.stream(stream).to_owned()))?;
     Ok(consumers.iter().filter(|consumer| role.is_of(&consumer.name)).any(|consumer| {
         let metadata = &consumer.config.metadata;
         let tenants = metadata.get(TENANTS_METADATA).and_then(|text| Tenants::decode(text));
@@ -191,9 +195,11 @@ async fn next_message(
     filter: &str,
     from_seq: u64,
 ) -> Result<Option<StoredMessage>, StreamsError> {
-    match broker.message(stream.name(), MessageSelector::NextOn(filter, from_seq)).await {
+    match broker.message(broker.stream(stream), MessageSelector::NextOn(filter, from_seq)).await {
         ApiAnswer::Ok(message) => Ok(message),
         // The stream was described a moment ago, so an error is temporary too.
-        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => Err(StreamsError::NoAnswer(stream)),
+        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => {
+            Err(StreamsError::NoAnswer(broker.stream(stream).to_owned()))
+        }
     }
 }

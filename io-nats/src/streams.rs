@@ -3,15 +3,15 @@
 //!
 //! A stream belongs to one application, whose name is in the stream's metadata, because the events of two applications must
 //! not mix. A stream without a name was created by release 0.1.0 or by hand. It gets the name of the first application
-//! that starts with it.
+//! that starts with it. It also records the prefix of our consumers: nodes find each other by the names of their consumers.
 
 use crate::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::jetstream::{ApiError, Compression, StreamConfig, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{
-    APPLICATION_METADATA, INCARNATION_METADATA, Mismatch, PlatformStream, RESTORING_METADATA, StreamCapacity,
-    validate,
+    APPLICATION_METADATA, CONSUMER_PREFIX_METADATA, INCARNATION_METADATA, Mismatch, PlatformStream,
+    RESTORING_METADATA, StreamCapacity, validate, validate_mirror,
 };
 use serde_json::Value;
 use std::fmt::Write;
@@ -28,22 +28,27 @@ pub enum StreamsError {
          account or broker for each application; if `{owner}` was renamed, add `renamed_from: {owner}` to \
          app.yaml"
     )]
-    AnotherApplication { stream: PlatformStream, owner: String, application: Name },
+    AnotherApplication { stream: String, owner: String, application: Name },
+    #[error(
+        "the consumers of stream {stream} have the prefix {recorded:?}, but `consumer.prefix` is {setting:?}; all nodes \
+         need the prefix with which the streams were created"
+    )]
+    AnotherPrefix { stream: String, recorded: String, setting: String },
     /// The stream of another installation receives our messages too.
     #[error(
         "two streams named {0} receive the messages of this node, so two installations would carry out each other's \
          work; use separate NATS accounts, or add `tenant.>` to `deny_imports` and `deny_exports` of the leaf link"
     )]
-    Joined(PlatformStream),
+    Joined(String),
     /// A stream is missing, but the store has state that came from it.
     #[error(
         "stream {0} is gone, but this data directory was built from it; restore the stream, or follow \
          docs/operations/recovery.md: the data directory of a runner must be kept"
     )]
-    Gone(PlatformStream),
+    Gone(String),
     /// The stream may lack messages of its backup.
     #[error("the restore of stream {0} has not finished; wait for `cloudlysis restore`, or repeat it")]
-    Restoring(PlatformStream),
+    Restoring(String),
     /// A runner with an empty store would carry out the effects of restored messages again.
     #[error(
         "stream {0} was restored from a backup, but the data directory of this runner is empty, so it would call the \
@@ -60,16 +65,31 @@ pub enum StreamsError {
     RunnerLost(PlatformStream),
     /// A stream is missing, and bootstrap was not requested.
     #[error("stream {0} does not exist; create it with --bootstrap")]
-    Missing(PlatformStream),
+    Missing(String),
     /// The broker refuses to create or describe the stream.
+    #[error("the broker refused stream {stream}: {} ({}); {}", error.description, error.err_code, advice(error))]
+    Refused { stream: String, error: ApiError },
     #[error(
-        "the broker refused stream {stream}: {} ({}); streams reserve their maximum size, so the broker may \
-         need more disk space, or the stream a smaller limit",
-        error.description, error.err_code
+        "the broker gives no response for stream {0}: is JetStream enabled (`nats-server -js`), or does it need a domain (--broker-domain)?"
     )]
-    Refused { stream: PlatformStream, error: ApiError },
-    #[error("the broker gives no response for stream {0}: is JetStream enabled (`nats-server -js`)?")]
-    NoAnswer(PlatformStream),
+    NoAnswer(String),
+}
+
+const fn advice(error: &ApiError) -> &'static str {
+    match error.err_code {
+        err_code::NOT_ENABLED | err_code::NOT_ENABLED_FOR_ACCOUNT => {
+            "enable JetStream for the account of this user"
+        }
+        err_code::STREAM_SUBJECT_OVERLAP => {
+            "another stream has its subjects: name that one in the settings `streams.…`, or use another account"
+        }
+        err_code::MAX_STREAM_BYTES_EXCEEDED => {
+            "lower `events_gib` or `workflow_gib`, or raise the limit of the account"
+        }
+        _ => {
+            "streams reserve their maximum size, so the broker may need more disk space, or the stream a smaller limit"
+        }
+    }
 }
 
 fn list(mismatches: &[Mismatch]) -> String {
@@ -130,12 +150,13 @@ pub async fn ensure(
     for stream in PlatformStream::ALL {
         // If another node creates the stream at the same time, the next round validates it like any other.
         loop {
-            let policy = stream.policy(room);
+            let name = broker.stream(stream);
+            let policy = StreamConfig { name: name.to_owned(), ..stream.policy(room) };
             if let Some(info) = describe(broker, stream).await? {
                 if info.config.metadata.contains_key(RESTORING_METADATA) {
-                    return Err(StreamsError::Restoring(stream));
+                    return Err(StreamsError::Restoring(name.to_owned()));
                 }
-                if !has_name(stream, &info, application)? {
+                if !has_name(broker, &info, application)? {
                     unnamed.push(stream);
                 }
                 if let Err(found) = validate(&policy, &info.config) {
@@ -144,20 +165,18 @@ pub async fn ensure(
                 if info.config.compression == Compression::S2
                     && !may_compress(info.config.num_replicas.into())
                 {
-                    tracing::warn!(
-                        "{COMPRESSION_RISK}: run `cloudlysis stream update {stream} --no-compress`"
-                    );
+                    tracing::warn!("{COMPRESSION_RISK}: run `cloudlysis stream update {name} --no-compress`");
                 }
                 break;
             }
 
             if known(stream) {
-                return Err(StreamsError::Gone(stream));
+                return Err(StreamsError::Gone(name.to_owned()));
             }
             if if_missing == IfMissing::Fail {
-                return Err(StreamsError::Missing(stream));
+                return Err(StreamsError::Missing(name.to_owned()));
             }
-            let is_created = create(broker, stream, policy, application.name).await?;
+            let is_created = create(broker, policy, application.name).await?;
             if is_created {
                 break;
             }
@@ -174,6 +193,27 @@ pub async fn ensure(
     Ok(())
 }
 
+/// Whether the stream of events is a mirror from which views can be built. Then a projection node needs no other stream.
+///
+/// # Errors
+/// If the mirror lacks events or belongs to another application, or if the broker refuses or does not respond.
+pub async fn check_mirror(
+    broker: &JetStreamClient,
+    application: Application<'_>,
+) -> Result<bool, StreamsError> {
+    let stream = PlatformStream::AggregateEvents;
+    let Some(info) = describe(broker, stream).await?.filter(|info| info.config.mirror.is_some()) else {
+        return Ok(false);
+    };
+
+    validate_mirror(&stream.policy(StreamCapacity::DEVELOPMENT), &info.config)
+        .map_err(StreamsError::Mismatch)?;
+    if !has_name(broker, &info, application)? {
+        write_name(broker, stream, application.name).await?;
+    }
+    Ok(true)
+}
+
 /// `None` if the stream does not exist.
 ///
 /// # Errors
@@ -182,6 +222,7 @@ pub async fn describe(
     broker: &JetStreamClient,
     stream: PlatformStream,
 ) -> Result<Option<StreamInfo>, StreamsError> {
+    let stream = broker.stream(stream).to_owned();
     match broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
         ApiAnswer::Ok(info) => Ok(Some(info)),
         ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
@@ -193,12 +234,12 @@ pub async fn describe(
 /// Creates a stream; `false` if it exists already.
 async fn create(
     broker: &JetStreamClient,
-    stream: PlatformStream,
     mut config: StreamConfig,
     application: &Name,
 ) -> Result<bool, StreamsError> {
+    let stream = config.name.clone();
     config.metadata.insert(INCARNATION_METADATA.into(), uuid::Uuid::now_v7().to_string());
-    config.metadata.insert(APPLICATION_METADATA.into(), application.to_string());
+    config.metadata.extend(ownership(broker, application));
     if !may_compress(config.num_replicas.into()) {
         config.compression = Compression::None;
     }
@@ -216,18 +257,37 @@ async fn create(
 
 /// Whether a stream has the name of this application; `false` if it has no name yet, or the application's previous name.
 fn has_name(
-    stream: PlatformStream,
+    broker: &JetStreamClient,
     info: &StreamInfo,
     Application { name, renamed_from }: Application<'_>,
 ) -> Result<bool, StreamsError> {
-    match info.config.metadata.get(APPLICATION_METADATA) {
-        Some(owner) if owner == name.as_str() => Ok(true),
-        Some(owner) if renamed_from.is_some_and(|previous| owner == previous.as_str()) => Ok(false),
-        Some(owner) => {
-            Err(StreamsError::AnotherApplication { stream, owner: owner.clone(), application: name.clone() })
-        }
-        None => Ok(false),
+    let stream = info.config.name.clone();
+    let Some(owner) = info.config.metadata.get(APPLICATION_METADATA) else { return Ok(false) };
+    let is_renamed = renamed_from.is_some_and(|previous| owner == previous.as_str());
+    if owner != name.as_str() && !is_renamed {
+        return Err(StreamsError::AnotherApplication {
+            stream,
+            owner: owner.clone(),
+            application: name.clone(),
+        });
     }
+
+    let recorded = info.config.metadata.get(CONSUMER_PREFIX_METADATA).cloned().unwrap_or_default();
+    let setting = broker.names().consumer_prefix.clone();
+    if recorded != setting {
+        return Err(StreamsError::AnotherPrefix { stream, recorded, setting });
+    }
+    Ok(owner == name.as_str())
+}
+
+/// The metadata that says whose stream it is.
+fn ownership(broker: &JetStreamClient, application: &Name) -> Vec<(String, String)> {
+    let mut metadata = vec![(APPLICATION_METADATA.to_owned(), application.to_string())];
+    let prefix = &broker.names().consumer_prefix;
+    if !prefix.is_empty() {
+        metadata.push((CONSUMER_PREFIX_METADATA.to_owned(), prefix.clone()));
+    }
+    metadata
 }
 
 /// Writes the application's name into a stream's metadata.
@@ -236,6 +296,8 @@ async fn write_name(
     stream: PlatformStream,
     name: &Name,
 ) -> Result<(), StreamsError> {
+    let stream = broker.stream(stream).to_owned();
+
     // The configuration is read as untyped JSON, so that fields which this release does not know are preserved.
     let answer = broker.api::<Value>(&format!("STREAM.INFO.{stream}"), &Value::Null).await;
     let ApiAnswer::Ok(mut found) = answer else { return Err(StreamsError::NoAnswer(stream)) };
@@ -244,7 +306,9 @@ async fn write_name(
     if !config["metadata"].is_object() {
         config["metadata"] = Value::Object(serde_json::Map::new());
     }
-    config["metadata"][APPLICATION_METADATA] = name.as_str().into();
+    for (key, value) in ownership(broker, name) {
+        config["metadata"][key] = value.into();
+    }
 
     match broker.api::<Value>(&format!("STREAM.UPDATE.{stream}"), &config).await {
         ApiAnswer::Ok(_) => {

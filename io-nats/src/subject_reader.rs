@@ -22,7 +22,7 @@ const BYTES_MAX: u64 = 8 * 1024 * 1024;
 #[derive(Debug)]
 pub struct SubjectReader {
     broker: JetStreamClient,
-    stream: PlatformStream,
+    stream: String,
     consumer: String,
 }
 
@@ -48,7 +48,8 @@ impl SubjectReader {
             "num_replicas": 1,
             "inactive_threshold": INACTIVE_NS,
         });
-        let body = json!({ "stream_name": stream.name(), "config": config });
+        let stream = broker.stream(stream).to_owned();
+        let body = json!({ "stream_name": stream, "config": config });
         match broker.api::<Created>(&format!("CONSUMER.CREATE.{stream}"), &body).await {
             ApiAnswer::Ok(Created { name }) => Some(Self { broker: broker.clone(), stream, consumer: name }),
             ApiAnswer::Error(_) | ApiAnswer::NoAnswer => None,
@@ -74,7 +75,8 @@ impl SubjectReader {
             let before = messages.len();
             let batch = messages_max - before;
             let pull = json!({ "batch": batch, "max_bytes": BYTES_MAX, "no_wait": true }).to_string();
-            let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", self.stream, self.consumer);
+            let subject =
+                self.broker.names().api(&format!("CONSUMER.MSG.NEXT.{}.{}", self.stream, self.consumer));
             self.broker.send_with_reply(subject, inbox.clone(), pull.into()).await;
 
             while messages.len() < messages_max {

@@ -52,7 +52,7 @@ pub use serve::{
     RunnerFlags, Serve,
 };
 pub use simulate::{FaultProfile, SimulateArguments};
-pub use storage::{Store, StoreArguments, Stream, StreamName};
+pub use storage::{Store, StoreArguments, Stream};
 pub use tenant::{Erase, PlacementBroker, Tenant};
 pub use test::TestArguments;
 pub use validate::ValidateArguments;

@@ -304,7 +304,10 @@ impl Plan {
                 Delays { min_ns: 50_000, max_ns: 2_000_000 }
             },
             request_timeout_ms,
-            consumer: draw_consumer_limits(batch, answer_timeout_ms, &mut rng),
+            consumer: consumer::Limits {
+                max_deliver: draw_max_deliver(seed, injected),
+                ..draw_consumer_limits(batch, answer_timeout_ms, &mut rng)
+            },
             fairness,
             aggregate: draw_aggregate_limits(answer_timeout_ms, fairness.slice_ns, &mut rng),
             outbox: draw_outbox_limits(answer_timeout_ms, disaster.is_some(), &mut rng),
@@ -347,6 +350,12 @@ fn draw_fairness(rng: &mut Rng) -> fairness::Limits {
     fairness::Limits { slice_ns, bytes_max: *rng.pick(&[1, 2_000, 1 << 30]) }
 }
 
+/// Some worlds pull their messages one at a time after each start. None crashes often enough to reach the limit.
+fn draw_max_deliver(seed: u64, injected: InjectedFaults) -> u64 {
+    // The known seeds of injected faults were found without it.
+    if injected == InjectedFaults::NONE && Rng::new(seed).fork("max_deliver").one_in(4) { 1_000 } else { 0 }
+}
+
 fn draw_consumer_limits(batch: u64, answer_timeout_ms: u64, rng: &mut Rng) -> consumer::Limits {
     consumer::Limits {
         batch,
@@ -359,6 +368,7 @@ fn draw_consumer_limits(batch: u64, answer_timeout_ms: u64, rng: &mut Rng) -> co
         audit_ms: AUDIT_MS,
         rebind_ms: 20,
         rebind_ms_max: 2_000,
+        max_deliver: 0,
     }
 }
 

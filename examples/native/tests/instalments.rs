@@ -18,13 +18,16 @@ const A1F0132: [&str; 2] = [
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../nodes/tests/released/a1f0132/examples/native"),
 ];
 
-/// Starts `dev`, and returns its process and a client.
-async fn dev([binary, manifests]: [&str; 2], dir: &Path) -> (Process, Shop) {
+fn dev_command([binary, manifests]: [&str; 2], dir: &Path) -> Command {
     let mut command = Command::new(binary);
     command.args(["dev", manifests, "--listen", "127.0.0.1:0", "--broker-listen", "127.0.0.1:0"]);
     command.arg("--data").arg(dir.join("data"));
+    command
+}
 
-    let mut process = Process::spawn("dev", &mut command, dir);
+/// Starts `dev`, and returns its process and a client.
+async fn dev(example: [&str; 2], dir: &Path) -> (Process, Shop) {
+    let mut process = Process::spawn("dev", &mut dev_command(example, dir), dir);
     let client = Shop::of(process.announced_url().await);
     (process, client)
 }
@@ -69,4 +72,40 @@ fn native_programs_are_simulated() {
     let output = Command::new(binary).args(["simulate", manifests, "--seeds", "50"]).output().expect("runs");
     let out = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && out.contains("instalments: passed"), "{output:?}");
+}
+
+#[tokio::test]
+async fn a_program_that_hangs_or_ends_the_process_becomes_a_dead_letter() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut command = dev_command([env!("CARGO_BIN_EXE_native-saga-faulty"), NOW[1]], dir.path());
+    command.envs([("RUNNER_CONSUMER__MAX_DELIVER", "2"), ("RUNNER_NATIVE_TIMEOUT_MS", "1000")]);
+    let mut process = Process::spawn("dev", &mut command, dir.path());
+    let mut crashes = 0;
+
+    // As an orchestrator does, this starts the process again whenever it has ended.
+    let mut until = async |id: &str, cents: u64, path: &str, text: &str| {
+        let place = json!({ "command": "place", "command_id": id, "payload": { "cents": cents } });
+        eventually(text, async || {
+            if let Some(status) = process.ended() {
+                assert_eq!(status.code(), Some(13), "{}", process.log());
+                crashes += 1;
+                process = Process::spawn("dev", &mut command, dir.path());
+            }
+
+            let out = process.out();
+            let client = Shop::of(
+                out.split_whitespace().find(|word| word.starts_with("http")).ok_or(&out)?.to_owned(),
+            );
+            client.post(&format!("/v1/commands/order/{id}"), place.to_string()).await?;
+            let body = client.get(path).await?.1.to_string();
+            if body.contains(text) { Ok(()) } else { Err(body) }
+        })
+        .await;
+    };
+    until("o-1", 13, "/admin/runner/dlq", "max_deliver").await;
+    until("o-2", 666, "/admin/runner/dlq", "program_out_of_time").await;
+    until("o-3", 900, "/admin/runner/sagas/fulfil/o-3", "completed").await;
+
+    // The first crash is counted only if the event was stored before the consumer was bound.
+    assert!((2..=3).contains(&crashes), "{crashes}");
 }

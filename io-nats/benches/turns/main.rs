@@ -221,6 +221,7 @@ fn config(app: &App) -> Config {
             audit_ms: 3_000_000_000,
             rebind_ms: 1,
             rebind_ms_max: 1,
+            max_deliver: 0,
         },
         outbox_limits: outbox::Limits {
             in_flight_max: 256,

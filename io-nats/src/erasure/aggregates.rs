@@ -66,7 +66,7 @@ fn is_behind(consumer: &ConsumerInfo, seq: u64) -> bool {
 impl ErasedAggregate {
     /// `None` if the last event on this subject is another one.
     async fn find(broker: &JetStreamClient, subject: String) -> Result<Option<Self>, ErasureError> {
-        let answer = broker.message(EVENTS.name(), MessageSelector::LastOn(&subject)).await;
+        let answer = broker.message(broker.stream(EVENTS), MessageSelector::LastOn(&subject)).await;
         let last = result_of("to read a message", answer)?;
         let erasure = last.filter(|last| EventMessage::decode_erasure(&subject, &last.payload).is_some());
         Ok(erasure.map(|erasure| Self { subject, seq: erasure.seq }))
@@ -77,7 +77,8 @@ impl ErasedAggregate {
     /// # Errors
     /// If the broker refuses the request or does not answer.
     pub async fn earlier_messages(&self, broker: &JetStreamClient) -> Result<u64, ErasureError> {
-        let info = stream_info(broker, EVENTS.name(), &json!({ "subjects_filter": self.subject })).await?;
+        let info =
+            stream_info(broker, broker.stream(EVENTS), &json!({ "subjects_filter": self.subject })).await?;
         Ok(info.state.subjects.values().sum::<u64>().saturating_sub(1))
     }
 
@@ -100,7 +101,7 @@ impl ErasedAggregate {
 /// # Errors
 /// If the broker refuses the request or does not answer.
 pub async fn is_replica_away(broker: &JetStreamClient) -> Result<bool, ErasureError> {
-    let answer = broker.api::<Value>(&format!("STREAM.INFO.{}", EVENTS.name()), &Value::Null).await;
+    let answer = broker.api::<Value>(&format!("STREAM.INFO.{}", broker.stream(EVENTS)), &Value::Null).await;
     Ok(has_absent_follower(&result_of("to describe the event stream", answer)?))
 }
 
@@ -196,7 +197,7 @@ impl AggregateErasures {
     async fn plan(&self, mut record: StreamRecord, revision: u64) -> Result<bool, ErasureError> {
         let broker = &self.bucket.broker;
         let Some(first) = self.request_after(0).await? else { return Ok(false) };
-        let before = extent(&stream_info(broker, EVENTS.name(), &Value::Null).await?);
+        let before = extent(&stream_info(broker, broker.stream(EVENTS), &Value::Null).await?);
         let aggregates = self.deletable(first, before.last_seq).await?;
         if aggregates.is_empty() || !are_replicas_alive(broker).await? {
             return Ok(true);
@@ -271,7 +272,7 @@ impl Bucket {
         revision: u64,
     ) -> Result<(), ErasureError> {
         for ErasedAggregate { subject, seq } in aggregates {
-            overwrite(&self.broker, EVENTS.name(), subject, *seq).await?;
+            overwrite(&self.broker, self.broker.stream(EVENTS), subject, *seq).await?;
         }
 
         self.write(format!("{PREFIX}aggregate.erased.{revision}"), &aggregates, None).await?;

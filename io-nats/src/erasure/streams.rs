@@ -42,7 +42,7 @@ pub async fn messages_of(
     let mut offset = 0;
     loop {
         let page = json!({ "subjects_filter": filter, "offset": offset });
-        let info = stream_info(broker, stream.name(), &page).await?;
+        let info = stream_info(broker, broker.stream(stream), &page).await?;
 
         // The extent is that of the first page.
         let total = count.get_or_insert(TenantMessages {
@@ -63,7 +63,7 @@ pub async fn messages_of(
 
     // If the tenant's last message is beyond that extent, it arrived during the count.
     if count.messages > 0 {
-        let answer = broker.message(stream.name(), MessageSelector::LastOn(&filter)).await;
+        let answer = broker.message(broker.stream(stream), MessageSelector::LastOn(&filter)).await;
         let last = result_of("to read a message", answer)?;
         count.is_exact = last.is_some_and(|last| last.seq <= count.extent.last_seq);
     }
@@ -111,7 +111,10 @@ pub async fn forget_consumers(
                 continue;
             }
 
-            match broker.api::<Value>(&format!("CONSUMER.DELETE.{stream}.{name}"), &Value::Null).await {
+            match broker
+                .api::<Value>(&broker.names().consumer_endpoint("DELETE", stream, &name), &Value::Null)
+                .await
+            {
                 ApiAnswer::Ok(_) => {}
                 ApiAnswer::Error(error) if error.err_code == err_code::CONSUMER_NOT_FOUND => {}
                 ApiAnswer::Error(error) => return Err(refused("to delete a consumer", error)),
@@ -127,15 +130,19 @@ pub async fn forget_consumers(
 /// # Errors
 /// If the broker does not answer.
 pub async fn copies(broker: &JetStreamClient) -> Result<Vec<String>, ErasureError> {
-    let streams: Vec<StreamInfo> = list(broker, "STREAM.LIST", "streams").await?;
-    let is_ours = |name: &str| PlatformStream::ALL.iter().any(|stream| stream.name() == name);
+    let streams = all_streams(broker).await?;
+    let is_ours = |name: &str| PlatformStream::ALL.iter().any(|stream| broker.stream(*stream) == name);
     let copies = streams.into_iter().map(|info| info.config);
     let copies = copies
         .filter(|config| config.mirror.iter().chain(&config.sources).any(|origin| is_ours(&origin.name)));
     Ok(copies.map(|config| config.name).collect())
 }
 
-/// All consumers of a stream.
+pub(crate) async fn all_streams(broker: &JetStreamClient) -> Result<Vec<StreamInfo>, ErasureError> {
+    list(broker, "STREAM.LIST", "streams").await
+}
+
+/// All consumers of a stream. Ours are named without their prefix.
 ///
 /// # Errors
 /// If the broker refuses or does not answer.
@@ -143,7 +150,12 @@ pub async fn consumers(
     broker: &JetStreamClient,
     stream: PlatformStream,
 ) -> Result<Vec<ConsumerInfo>, ErasureError> {
-    list(broker, &format!("CONSUMER.LIST.{stream}"), "consumers").await
+    let endpoint = format!("CONSUMER.LIST.{}", broker.stream(stream));
+    let mut consumers: Vec<ConsumerInfo> = list(broker, &endpoint, "consumers").await?;
+    for consumer in &mut consumers {
+        consumer.name = broker.names().without_consumer_prefix(&consumer.name);
+    }
+    Ok(consumers)
 }
 
 /// The items of all pages of a list. `field` is the field of an answer that contains them. A missing stream has none.
@@ -183,7 +195,7 @@ async fn list<T: DeserializeOwned>(
 /// # Errors
 /// If the stream does not exist, or the broker does not answer.
 pub async fn replicas(broker: &JetStreamClient) -> Result<u8, ErasureError> {
-    let info = stream_info(broker, PlatformStream::AggregateEvents.name(), &Value::Null).await?;
+    let info = stream_info(broker, broker.stream(PlatformStream::AggregateEvents), &Value::Null).await?;
     Ok(info.config.num_replicas)
 }
 

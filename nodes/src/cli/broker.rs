@@ -2,6 +2,8 @@
 
 use clap::Args;
 use cloudlysis_io_nats::access::Access;
+use cloudlysis_io_nats::names::{Names, api_prefix_of_domain};
+use cloudlysis_process::settings::kind::Kind;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, Default, Args)]
@@ -21,6 +23,24 @@ pub struct BrokerAccess {
     /// Prefix of inbox subjects, if the NATS server restricts them; by default, `_INBOX`.
     #[arg(help_heading = super::COMMON, long, value_name = "SUBJECT", env = "CLOUDLYSIS_BROKER_INBOX_PREFIX")]
     pub broker_inbox_prefix: Option<String>,
+    /// JetStream domain of the streams, if the NATS server is in another one.
+    #[arg(help_heading = super::COMMON, long, value_name = "NAME", env = "CLOUDLYSIS_BROKER_DOMAIN", value_parser = parse_domain)]
+    pub broker_domain: Option<String>,
+    /// Prefix of the JetStream API, if the account imports it; by default, `$JS.API`.
+    #[arg(help_heading = super::COMMON, long, value_name = "SUBJECT", env = "CLOUDLYSIS_BROKER_API_PREFIX", value_parser = parse_prefix, conflicts_with = "broker_domain")]
+    pub broker_api_prefix: Option<String>,
+}
+
+pub(super) fn parse_domain(text: &str) -> Result<String, String> {
+    parse_as(Kind::NatsName, text)
+}
+
+fn parse_prefix(text: &str) -> Result<String, String> {
+    parse_as(Kind::Subject, text)
+}
+
+fn parse_as(kind: Kind, text: &str) -> Result<String, String> {
+    if kind.allows(&text.into()) { Ok(text.to_owned()) } else { Err(format!("use {kind}")) }
 }
 
 impl BrokerAccess {
@@ -33,12 +53,21 @@ impl BrokerAccess {
             broker_cert_file,
             broker_key_file,
             broker_inbox_prefix,
+            broker_domain,
+            broker_api_prefix,
         } = self.clone();
+
+        // An empty variable of the environment means that there is none.
+        let domain = broker_domain.filter(|domain| !domain.is_empty());
+        let api_prefix = broker_api_prefix.filter(|prefix| !prefix.is_empty());
+        let api_prefix = domain.as_deref().map(api_prefix_of_domain).or(api_prefix);
+
         Access {
             credentials: broker_credentials,
             ca_file: broker_ca_file,
             certificate: broker_cert_file.zip(broker_key_file),
             inbox_prefix: broker_inbox_prefix,
+            names: Names { api_prefix, ..Names::default() },
         }
     }
 }

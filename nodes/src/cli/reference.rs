@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 67] = [
+const JSON: [(&str, &str); 69] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     (
@@ -141,6 +141,8 @@ const JSON: [(&str, &str); 67] = [
     ("store compact", "on each line `store`, `bytes_before`, `bytes`"),
     ("store downgrade", "on each line `store`"),
     ("stream ls", "on each line `stream`, `messages`, `bytes`, `max_bytes`, `compressed`, `days_until_full`"),
+    ("stream mirror", "as `stream ls`"),
+    ("stream promote", "as `stream ls`"),
     ("stream update", "as a line of `stream ls`"),
     (
         "tenant erase",

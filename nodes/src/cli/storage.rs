@@ -2,14 +2,30 @@
 
 use super::PlacementBroker;
 use clap::{ArgGroup, Args, Subcommand};
-use cloudlysis_core::journal::stream::JournalName;
-use cloudlysis_core::wire::stream::PlatformStream;
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum Stream {
     /// List the streams with their sizes, and the days until they are full.
     Ls {
+        #[command(flatten)]
+        at: PlacementBroker,
+    },
+    /// Create mirrors of the three streams in the domain of --broker, for a second region.
+    Mirror {
+        #[command(flatten)]
+        at: PlacementBroker,
+        /// JetStream domain that has the streams.
+        #[arg(long, value_name = "NAME", value_parser = super::broker::parse_domain)]
+        origin_domain: String,
+        /// Number of replicas of each mirror.
+        #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5))]
+        replicas: u8,
+    },
+    /// Turn the mirrors into streams, after their origin is lost.
+    ///
+    /// Messages that the mirrors had not copied yet are lost.
+    Promote {
         #[command(flatten)]
         at: PlacementBroker,
     },
@@ -21,8 +37,7 @@ pub enum Stream {
         #[command(flatten)]
         at: PlacementBroker,
         /// Name of the stream, as `stream ls` prints it.
-        #[arg(value_parser = parse_stream)]
-        stream: StreamName,
+        stream: String,
         /// New size limit in GiB, before compression. The NATS server reserves this space.
         #[arg(long, group = "change", value_name = "GIB", value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
         max_gib: Option<u64>,
@@ -33,20 +48,6 @@ pub enum Stream {
         #[arg(long, group = "change", conflicts_with = "compress")]
         no_compress: bool,
     },
-}
-
-#[derive(Clone, Copy, Debug)]
-pub enum StreamName {
-    Platform(PlatformStream),
-    Journal(JournalName),
-}
-
-fn parse_stream(name: &str) -> Result<StreamName, String> {
-    let platform = PlatformStream::ALL.into_iter().find(|stream| stream.name() == name);
-    let stream =
-        platform.map(StreamName::Platform).or_else(|| JournalName::parse(name).map(StreamName::Journal));
-    let names = || PlatformStream::ALL.map(PlatformStream::name).join(", ");
-    stream.ok_or_else(|| format!("use one of {}, or a journal such as PARTITION_0", names()))
 }
 
 #[derive(Debug, Subcommand)]

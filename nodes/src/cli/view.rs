@@ -11,6 +11,9 @@ pub enum View {
         node: NodeArguments,
     },
     /// Build a new version of a view, while the current one serves queries.
+    ///
+    /// With --tenant, only the rows of that tenant are deleted and built again, in the serving version. Its queries are refused
+    /// meanwhile, and the rows of other tenants are not updated.
     Rebuild {
         #[command(flatten)]
         change: ViewChange,

@@ -175,6 +175,7 @@ pub(super) async fn serve(settings: &Settings, app: &Arc<App>, flags: &NodeFlags
         &flags.application.time_zones,
         settings.to_json(),
         Host::new(settings, None),
+        None,
     );
     let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info })
         .start_sampling("gateway");

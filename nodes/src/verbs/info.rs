@@ -1,6 +1,8 @@
 //! The answer of `/info`: what a process runs at the time of the request.
 
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_io_nats::names::Names;
 use cloudlysis_process::host::Host;
 use cloudlysis_process::probes::Info;
 use cloudlysis_process::time_zones::TimeZones;
@@ -10,7 +12,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Returns a function that builds the body of `/info`.
-pub(super) fn of(app: &App, nodes: &[Node], time_zones: &TimeZones, settings: Value, host: Host) -> Info {
+/// A gateway has no `names`.
+pub(super) fn of(
+    app: &App,
+    nodes: &[Node],
+    time_zones: &TimeZones,
+    settings: Value,
+    host: Host,
+    names: Option<&Names>,
+) -> Info {
+    let jetstream = names.map(jetstream);
     let time_zones = time_zones.to_json();
     let application = app.name.clone();
     let nodes: BTreeMap<&str, Info> = nodes.iter().map(|node| (node.name, Arc::clone(&node.info))).collect();
@@ -22,9 +33,21 @@ pub(super) fn of(app: &App, nodes: &[Node], time_zones: &TimeZones, settings: Va
             "commit": crate::cli::COMMIT,
             "host": host.report(),
             "application": application,
+            "jetstream": jetstream,
             "nodes": nodes,
             "time_zones": time_zones,
             "settings": settings,
         })
+    })
+}
+
+fn jetstream(names: &Names) -> Value {
+    json!({
+        "api_prefix": names.api_prefix(),
+        "streams": {
+            "aggregate_events": names.stream(PlatformStream::AggregateEvents),
+            "workflow_commands": names.stream(PlatformStream::WorkflowCommands),
+            "workflow_events": names.stream(PlatformStream::WorkflowEvents),
+        },
     })
 }

@@ -11,6 +11,7 @@ use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream, 
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{ConnectError, Connection, Options};
+use cloudlysis_io_nats::discovery::discover;
 use cloudlysis_io_nats::erasure;
 use cloudlysis_process::host::HostReport;
 use reqwest::Url;
@@ -33,6 +34,8 @@ pub(super) struct NodeInfo {
     /// Those of which a runner with a journal in a stream has a store. Only the ones that it owns have an id.
     partitions: Vec<StoreInfo>,
     pub(super) host: Option<HostReport>,
+    /// The API prefix, and the names of the streams.
+    pub(super) jetstream: Value,
     pub(super) time_zones: Value,
     pub(super) settings: Value,
 }
@@ -96,7 +99,8 @@ pub(super) async fn connect(
         fail_fast: true,
         seed: u64::from(std::process::id()),
     };
-    Ok(JetStreamClient::new(Connection::open(&options).await?))
+    let broker = JetStreamClient::new(Connection::open(&options).await?);
+    Ok(discover(&broker, &PlatformStream::ALL).await)
 }
 
 /// The durable consumers of all runners and projection nodes.

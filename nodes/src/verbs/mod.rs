@@ -56,6 +56,7 @@ use cloudlysis_io_nats::connect::ConnectError;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::http::SetupError;
 use cloudlysis_io_nats::journal::JournalError;
+use cloudlysis_io_nats::mirrors::MirrorError;
 use cloudlysis_io_nats::placement::BucketError;
 use cloudlysis_io_nats::store::OpenError;
 use cloudlysis_io_nats::streams::StreamsError;
@@ -113,6 +114,8 @@ pub enum VerbError {
     Connect(#[from] ConnectError),
     #[error("{0}")]
     Streams(#[from] StreamsError),
+    #[error(transparent)]
+    Mirror(#[from] MirrorError),
     #[error("{0}")]
     Journal(#[from] JournalError),
     #[error(transparent)]
@@ -338,6 +341,12 @@ impl VerbError {
                 JournalError::Missing(_) => exit::NOT_FOUND,
                 JournalError::Refused(_) | JournalError::Mismatch(_) => exit::CONFLICT,
             },
+            Self::Mirror(error) => match error {
+                MirrorError::Stream { .. } | MirrorError::List(_) => exit::FAILED,
+                MirrorError::NoOrigin { .. } => exit::UNAVAILABLE,
+                MirrorError::NoMirror(_) => exit::NOT_FOUND,
+                MirrorError::Exists(_) | MirrorError::OriginResponds(_) => exit::CONFLICT,
+            },
             Self::Streams(error) => match error {
                 StreamsError::NoAnswer(_) => exit::UNAVAILABLE,
                 StreamsError::Missing(_) => exit::NOT_FOUND,
@@ -348,6 +357,7 @@ impl VerbError {
                 | StreamsError::RunnerNotRestored(_)
                 | StreamsError::RunnerLost(_)
                 | StreamsError::AnotherApplication { .. }
+                | StreamsError::AnotherPrefix { .. }
                 | StreamsError::Refused { .. } => exit::CONFLICT,
             },
         }

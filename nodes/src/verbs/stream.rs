@@ -1,34 +1,64 @@
-//! `cloudlysis stream`: lists the streams of the platform, and changes the settings that cannot lose a message.
+//! `cloudlysis stream`: lists and mirrors the streams of the platform, and changes the settings that cannot lose a message.
 
 use super::output::{Table, days, size};
 use super::{VerbError, installation, print};
-use crate::cli::{Stream, StreamName};
+use crate::cli::Stream;
 use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::wire::jetstream::{Compression, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_io_nats::journal::{self, Journal};
+use cloudlysis_io_nats::mirrors;
+use cloudlysis_io_nats::names::api_prefix_of_domain;
 use cloudlysis_io_nats::streams::{COMPRESSION_RISK, StreamsError, may_compress};
 use cloudlysis_process::growth::{DAYS_MAX, days_until_stream_is_full};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+#[derive(Clone, Copy, Debug)]
+enum StreamName {
+    Platform(PlatformStream),
+    Journal(JournalName),
+}
+
+impl StreamName {
+    /// A stream of the platform is found by its default name too.
+    fn parse(broker: &JetStreamClient, name: &str) -> Result<Self, VerbError> {
+        let is_named = |stream: &PlatformStream| broker.stream(*stream) == name || stream.name() == name;
+        let platform = PlatformStream::ALL.into_iter().find(is_named).map(Self::Platform);
+
+        platform.or_else(|| JournalName::parse(name).map(Self::Journal)).ok_or_else(|| {
+            let names = PlatformStream::ALL.map(|stream| broker.stream(stream)).join(", ");
+            VerbError::Argument(format!(
+                "stream `{name}`: use one of {names}, or a journal such as PARTITION_0"
+            ))
+        })
+    }
+}
+
 pub(super) async fn run(verb: Stream) -> Result<(), VerbError> {
-    let (Stream::Ls { at } | Stream::Update { at, .. }) = &verb;
+    let (Stream::Ls { at } | Stream::Update { at, .. } | Stream::Mirror { at, .. } | Stream::Promote { at }) =
+        &verb;
     let broker = installation::connect(&at.broker, &at.access).await?;
 
     let mut descriptions = Vec::new();
-    match verb {
+    match &verb {
         Stream::Ls { .. } => {
             let journals = journal::names(&broker).await?.into_iter().map(StreamName::Journal);
             for stream in PlatformStream::ALL.map(StreamName::Platform).into_iter().chain(journals) {
                 descriptions.push(call(&broker, "INFO", stream, &Value::Null).await?);
             }
         }
+        Stream::Mirror { origin_domain, replicas, .. } => {
+            let names = mirrors::create(&broker, &api_prefix_of_domain(origin_domain), *replicas).await?;
+            descriptions = describe(&broker, names).await?;
+        }
+        Stream::Promote { .. } => descriptions = describe(&broker, mirrors::promote(&broker).await?).await?,
         Stream::Update { stream, max_gib, compress, no_compress, .. } => {
             let compression =
                 compress.then_some(Compression::S2).or(no_compress.then_some(Compression::None));
-            descriptions.push(update(&broker, stream, max_gib, compression).await?);
+            let stream = StreamName::parse(&broker, stream)?;
+            descriptions.push(update(&broker, stream, *max_gib, compression).await?);
         }
     }
 
@@ -40,6 +70,14 @@ pub(super) async fn run(verb: Stream) -> Result<(), VerbError> {
     Ok(())
 }
 
+async fn describe(broker: &JetStreamClient, names: Vec<String>) -> Result<Vec<Value>, StreamsError> {
+    let mut descriptions = Vec::new();
+    for name in names {
+        descriptions.push(call_named(broker, "INFO", name, &Value::Null).await?);
+    }
+    Ok(descriptions)
+}
+
 async fn call(
     broker: &JetStreamClient,
     verb: &str,
@@ -47,15 +85,17 @@ async fn call(
     body: &Value,
 ) -> Result<Value, VerbError> {
     Ok(match stream {
-        StreamName::Platform(stream) => call_platform(broker, verb, stream, body).await?,
+        StreamName::Platform(stream) => {
+            call_named(broker, verb, broker.stream(stream).to_owned(), body).await?
+        }
         StreamName::Journal(name) => Journal::new(broker.clone(), name).call(verb, body).await?,
     })
 }
 
-async fn call_platform(
+async fn call_named(
     broker: &JetStreamClient,
     verb: &str,
-    stream: PlatformStream,
+    stream: String,
     body: &Value,
 ) -> Result<Value, StreamsError> {
     match broker.api(&format!("STREAM.{verb}.{stream}"), body).await {

@@ -7,10 +7,12 @@ use cloudlysis_core::access::grants::Grants;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::source::SourceFile;
 use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_gateway::authentication::read_grants;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_io_nats::discovery::discover;
 use cloudlysis_process::application::{self, ApplicationError, Diagnostics};
 use cloudlysis_simulator::Suite;
 use serde_json::{Value, json};
@@ -68,6 +70,7 @@ fn load(arguments: &ValidateArguments) -> Result<ValidApplication, ApplicationEr
         return Err(ApplicationError::Diagnostics(errors));
     }
 
+    warnings.append(application::unread_files(folder));
     warnings.append(check_tests(folder, &app, &manifests));
 
     // With `--strict`, warnings are errors.
@@ -155,8 +158,8 @@ async fn search(
             progress(&format!("checked {places} of {of} sequences in the stream of events"));
         }
     };
-    Ok(unknown::search(&JetStreamClient::new(connection), app, arguments.messages_max, print_progress)
-        .await?)
+    let broker = discover(&JetStreamClient::new(connection), &[PlatformStream::AggregateEvents]).await;
+    Ok(unknown::search(&broker, app, arguments.messages_max, print_progress).await?)
 }
 
 fn unknown_event((kind, event, Example { tenant, id, seq }): (&Name, &Name, &Example)) -> Value {

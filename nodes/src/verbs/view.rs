@@ -20,6 +20,22 @@ pub(super) async fn run(command: View) -> Result<(), VerbError> {
                 call(&node, Operation::ViewDiff, &[&view], &DiffQuery { sample }).await?;
             Ok(diff.print(&node, |diff| describe(&diff))?)
         }
+        View::Rebuild { change, from_seq, no_promote } if change.node.tenant.is_some() => {
+            if from_seq.is_some() || no_promote {
+                let problem = "--from-seq and --no-promote build a version for all tenants: leave out --tenant, and choose the node with --target";
+                return Err(VerbError::Argument(problem.to_owned()));
+            }
+
+            let tenant_id = change.node.tenant.as_ref().map(ToString::to_string);
+            let body = OperationBody { tenant_id, ..OperationBody::default() };
+            operate(
+                change,
+                Operation::ViewRebuild,
+                body,
+                "is rebuilding the rows of this tenant; `view ls` shows the progress",
+            )
+            .await
+        }
         View::Rebuild { change, from_seq, no_promote } => {
             let body = OperationBody { from_seq, no_promote, ..OperationBody::default() };
             operate(change, Operation::ViewRebuild, body, "is being built; `view ls` shows the progress")

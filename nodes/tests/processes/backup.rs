@@ -32,7 +32,7 @@ pub(crate) async fn run(world: &World, arguments: &[&str]) -> (i32, String) {
     (code, process.out() + &process.log())
 }
 
-async fn expect(world: &World, arguments: &[&str], code: i32, text: &str) {
+pub(crate) async fn expect(world: &World, arguments: &[&str], code: i32, text: &str) {
     let result = run(world, arguments).await;
     assert!(result.0 == code && result.1.contains(text), "{arguments:?}: {result:?}");
 }

@@ -93,7 +93,8 @@ impl View {
         let Some(version) = json::read_meta::<VersionRecord>(txn, &ViewMeta::Serving.of(name))? else {
             return Ok(None);
         };
-        let is_complete = projection::is_complete_for(txn, tenant, &version.name, &version.hash)?;
+        let is_complete = projection::is_complete_for(txn, tenant, &version.name, &version.hash)?
+            && !projection::is_rebuilding(txn, tenant, &version.name, &version.consumer)?;
         Ok(is_complete.then(|| Self {
             tenant: tenant.clone(),
             name: name.clone(),

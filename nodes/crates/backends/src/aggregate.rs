@@ -27,6 +27,7 @@ use cloudlysis_io_nats::consumer::inspect;
 use cloudlysis_io_nats::store::Usage;
 use cloudlysis_process::context::log_call;
 use cloudlysis_process::partition::Adapter;
+use cloudlysis_process::settings::Tenancy;
 use cloudlysis_process::telemetry::{self, traces};
 use cloudlysis_proto::command::command_service_server::CommandService;
 use cloudlysis_proto::command::submit_response::Outcome as WireOutcome;
@@ -78,6 +79,7 @@ pub struct Commands {
     /// The stream in positions.
     stream: Arc<AtomicU32>,
     over_share: share::TenantsOverShare,
+    tenancy: Tenancy,
 }
 
 /// Creates the two parts of an aggregate node: one for the machine, one for the clients.
@@ -88,6 +90,7 @@ pub fn node(
     runtime: Handle,
     over_share: share::TenantsOverShare,
     cache_bytes_max: u64,
+    tenancy: Tenancy,
 ) -> (AggregateAdapter, Commands) {
     let waiting = WaitingCallers::default();
     let stream = Arc::default();
@@ -102,7 +105,7 @@ pub fn node(
         drained: None,
     };
     let next = Arc::new(AtomicU64::new(1));
-    let commands = Commands { inputs: inputs.downgrade(), waiting, next, stream, over_share };
+    let commands = Commands { inputs: inputs.downgrade(), waiting, next, stream, over_share, tenancy };
     (adapter, commands)
 }
 
@@ -218,6 +221,8 @@ impl Commands {
         let aggregate = command.aggregate.clone();
         let id = command.id.clone();
         let command_id = command.command_id.clone();
+        let correlation_id = command.context.correlation_id.clone();
+        let trace = command.context.traceparent.clone();
 
         // Only sagas and schedules request recorded refusals. The limit does not apply to them, so that sagas can finish.
         if !command.record_refusal && self.over_share.borrow().contains(&tenant) {
@@ -228,7 +233,8 @@ impl Commands {
         if let Reply::Unreadable { detail } = &reply {
             telemetry::count_unreadable_commands(aggregate.as_str(), 1);
             tracing::error!(
-                tenant_id = %tenant, %aggregate, %id, %command_id, %detail,
+                tenant_id = %tenant, correlation_id, trace_id = trace.as_ref().map(TraceParent::trace_id),
+                %aggregate, %id, %command_id, %detail,
                 "an aggregate cannot be read or changed: its commands fail until an operator repairs it"
             );
         }
@@ -283,6 +289,11 @@ impl Drop for RemoveOnDrop {
 impl CommandService for Commands {
     async fn submit(&self, request: Request<SubmitRequest>) -> Result<Response<SubmitResponse>, Status> {
         log_call("Submit", request.metadata().as_ref());
+
+        // This is an error and no refusal, because a saga must not compensate for a wrong setting.
+        if let Ok(tenant) = TenantId::parse(&request.get_ref().tenant_id) {
+            self.tenancy.check(&tenant).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        }
         Ok(Response::new(self.answer(request.into_inner()).await))
     }
 }

@@ -27,7 +27,7 @@ use cloudlysis_core::projection::{
 };
 use cloudlysis_core::runner::operate::{Answered, Operation, OperationResult};
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::wire::stream::{ConsumerName, PlatformStream};
 use cloudlysis_core::{Halt, ReadTxn, Wall, consumer};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
@@ -36,7 +36,7 @@ use cloudlysis_io_nats::store::{Snapshots, Usage};
 use cloudlysis_process::operator::{OperatorClient, PendingRequests};
 use cloudlysis_process::partition::Adapter;
 use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
-use cloudlysis_process::telemetry::views::Redeliveries;
+use cloudlysis_process::telemetry::redeliveries::Redeliveries;
 use cloudlysis_process::telemetry::{self, attention};
 use lag::Lag;
 use std::collections::BTreeMap;
@@ -83,6 +83,11 @@ impl Shared {
 
     pub(crate) fn status(&self, version: &Name) -> VersionStatus {
         self.statuses.borrow().get(version).cloned().unwrap_or_default()
+    }
+
+    /// The durable consumers of all versions.
+    pub fn consumers(&self) -> Vec<ConsumerName> {
+        self.statuses.borrow().values().filter_map(|status| status.consumer.clone()).collect()
     }
 
     pub(crate) fn lag(&self, version: &Name) -> Option<Lag> {
@@ -203,7 +208,8 @@ impl ProjectionAdapter {
     fn perform_on_consumer(&mut self, view: Name, output: consumer::Output) {
         let consumer = self.consumers.entry(view.clone()).or_insert_with(|| {
             let unsettled = UnsettledSpans::default();
-            let redeliveries = self.redeliveries.entry(view.clone()).or_default().clone();
+            let redeliveries =
+                self.redeliveries.entry(view.clone()).or_insert_with(Redeliveries::of_view).clone();
             let sink =
                 ViewSink { view, redeliveries, inputs: self.inputs.clone(), unsettled: unsettled.clone() };
             let adapter = ConsumerAdapter::new(self.broker.clone(), sink, self.runtime.clone());
@@ -211,7 +217,6 @@ impl ProjectionAdapter {
         });
 
         consumer.unsettled.output_requested(&output);
-        attention::message_terminated("projection", &output);
 
         // An acknowledgement is held back, because a later one replaces it. Any other output must not overtake it.
         if matches!(output, consumer::Output::Ack { .. }) {
@@ -262,9 +267,20 @@ impl Adapter<Projection> for ProjectionAdapter {
             }
             Output::Progressed { view, progress } => {
                 log_progress(&view, &progress);
-                if progress == Progress::Removed {
-                    self.consumers.remove(&view);
-                    self.redeliveries.remove(&view);
+                match progress {
+                    Progress::Removed => {
+                        self.consumers.remove(&view);
+                        self.redeliveries.remove(&view);
+                    }
+                    // Deleted rows are in no log of changes, so live queries must read their rows again.
+                    Progress::RebuildingTenant | Progress::RebuiltTenant => {
+                        self.changes.clear();
+                        self.shared.changes.clear();
+                    }
+                    Progress::Building { .. }
+                    | Progress::Failed(_)
+                    | Progress::Complete
+                    | Progress::Promoted => {}
                 }
             }
             Output::Drained(report) => self.drained = Some(report),
@@ -357,6 +373,8 @@ fn log_progress(version: &Name, progress: &Progress) {
         ),
         Progress::Complete => tracing::info!(view, "the view is complete"),
         Progress::Promoted => tracing::info!(view, "this version of the view now serves queries"),
+        Progress::RebuildingTenant => tracing::info!(view, "rebuilding the rows of a tenant"),
+        Progress::RebuiltTenant => tracing::info!(view, "the rows of the tenant are complete"),
         Progress::Removed => {
             tracing::info!(view, "a version of a view was removed, with its rows and its consumer")
         }

@@ -6,7 +6,7 @@ use cloudlysis_core::aggregate::Reply;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::effect::{self, NotSent};
 use cloudlysis_core::faults::InjectedFaults;
-use cloudlysis_core::manifest::{App, BuiltinRequest, Delivery, EffectRequest, UNAUTHORIZED_STATUSES};
+use cloudlysis_core::manifest::{App, BuiltinRequest, Delivery, EffectRequest};
 use cloudlysis_core::outbox::{self, CommandAccepted, CommandRefused, Found, SubjectEnd, Target};
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::contract::Refusal;
@@ -16,7 +16,7 @@ use cloudlysis_core::saga::Finished;
 use cloudlysis_core::wire::answer::publish_outcome;
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
-use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Outcome, Token};
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::clock::Clock;
@@ -29,6 +29,7 @@ use cloudlysis_io_nats::store::Usage;
 use cloudlysis_process::operator::{OperatorClient, PendingRequests};
 use cloudlysis_process::partition::Adapter;
 use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
+use cloudlysis_process::telemetry::redeliveries::Redeliveries;
 use cloudlysis_process::telemetry::{self, attention, trace_headers, traces};
 use cloudlysis_proto::command::submit_response::Outcome as WireOutcome;
 use cloudlysis_proto::command::{self as wire, SubmitRequest};
@@ -47,6 +48,7 @@ struct SourceSink {
     source: Source,
     inputs: mpsc::WeakSender<Input>,
     unsettled: UnsettledSpans,
+    redeliveries: Redeliveries,
 }
 
 impl ReportSink for SourceSink {
@@ -56,6 +58,7 @@ impl ReportSink for SourceSink {
         let input = match report {
             ConsumerReport::Delivered(delivery) => {
                 self.unsettled.delivered("runner", None, source.stream(), &delivery);
+                self.redeliveries.delivered(delivery.stream_seq);
                 Input::Delivered { source, delivery }
             }
             ConsumerReport::Input(input) => Input::Consumer { source, input },
@@ -168,6 +171,8 @@ pub struct RunnerAdapter {
     inputs: mpsc::WeakSender<Input>,
     runtime: Handle,
     consumers: BTreeMap<Source, (ConsumerAdapter<SourceSink>, UnsettledSpans)>,
+    /// They outlive the consumers, which a failed commit replaces.
+    redeliveries: BTreeMap<Source, Redeliveries>,
     waiting: PendingRequests,
     held_calls: watch::Sender<effect::HeldCalls>,
     tenants_behind: watch::Sender<Tenants>,
@@ -183,6 +188,7 @@ impl RunnerAdapter {
             inputs: inputs.downgrade(),
             runtime,
             consumers: BTreeMap::new(),
+            redeliveries: BTreeMap::new(),
             waiting: PendingRequests::default(),
             held_calls: watch::channel(effect::HeldCalls::new()).0,
             tenants_behind: watch::channel(Tenants::All).0,
@@ -265,7 +271,7 @@ impl RunnerAdapter {
             }
             outbox::Output::ReadMessage { token, stream, subject, place } => {
                 self.spawn_and_report(async move {
-                    let outcome = read_message(&broker, stream.name(), &subject, place).await;
+                    let outcome = read_message(&broker, broker.stream(stream), &subject, place).await;
                     Input::Outbox(outbox::Input::MessageRead { token, outcome })
                 });
             }
@@ -293,7 +299,7 @@ impl RunnerAdapter {
             traces::record_call_outcome(&span, &outcome);
             return self.report_now(call_result(token, outcome, None));
         }
-        trace_headers::add_trace_headers(&span, context.as_ref(), &mut request);
+        trace_headers::add_context_headers(&span, context.as_ref(), &mut request);
 
         let application = self.targets.application.borrow().clone();
         let work = async move {
@@ -301,9 +307,8 @@ impl RunnerAdapter {
             let timeout = Duration::from_millis(timeout_ms);
             let result = application.execute(&effect, request, &idempotency_key, timeout).await;
 
-            let correlation_id = context.as_ref().map(|context| context.correlation_id.as_str());
             telemetry::effect_attempt(effect.as_str(), &result.outcome, started.elapsed());
-            log_failed_call(&result, &tenant, correlation_id, &effect, &idempotency_key, attempt);
+            attention::failed_call(&result, &tenant, context.as_ref(), &effect, &idempotency_key, attempt);
             traces::record_call_outcome(&Span::current(), &result.outcome);
             call_result(token, result.outcome, result.no_answer)
         };
@@ -332,38 +337,6 @@ async fn read_message<R>(
     }
 }
 
-/// Logs a call that got no response, a server error, or whose credentials were not accepted.
-fn log_failed_call(
-    result: &CallResult,
-    tenant: &TenantId,
-    correlation_id: Option<&str>,
-    effect: &Name,
-    key: &str,
-    attempt: u32,
-) {
-    let why = match &result.outcome {
-        Outcome::Done(answer) => {
-            if answer.status >= 500 {
-                tracing::warn!(
-                    tenant_id = %tenant, correlation_id, %effect, key, attempt, status = answer.status,
-                    "a call got an error response"
-                );
-            } else if UNAUTHORIZED_STATUSES.contains(&answer.status) {
-                tracing::warn!(
-                    tenant_id = %tenant, correlation_id, %effect, key, attempt, status = answer.status,
-                    "the credentials of a call were not accepted: check the secrets of the effect"
-                );
-            }
-            return;
-        }
-        Outcome::Refused(NotSent { detail, .. }) => Some(detail),
-        Outcome::Unknown => result.no_answer.as_ref(),
-    };
-
-    let ended = telemetry::call_outcome_name(&result.outcome);
-    tracing::warn!(tenant_id = %tenant, correlation_id, %effect, key, attempt, ended, why, "a call failed");
-}
-
 fn call_result(token: Token, outcome: Outcome<effect::Answered, NotSent>, why: Option<String>) -> Input {
     Input::Effect(effect::Input::Returned { token, outcome, why })
 }
@@ -374,8 +347,14 @@ impl Adapter<Runner> for RunnerAdapter {
             Output::Consumer { source, output } => {
                 let (consumer, unsettled) = self.consumers.entry(source).or_insert_with(|| {
                     let unsettled = UnsettledSpans::default();
-                    let sink =
-                        SourceSink { source, inputs: self.inputs.clone(), unsettled: unsettled.clone() };
+                    let redeliveries =
+                        self.redeliveries.entry(source).or_insert_with(Redeliveries::of_runner).clone();
+                    let sink = SourceSink {
+                        source,
+                        redeliveries,
+                        inputs: self.inputs.clone(),
+                        unsettled: unsettled.clone(),
+                    };
                     (ConsumerAdapter::new(self.targets.broker.clone(), sink, self.runtime.clone()), unsettled)
                 });
                 unsettled.output_requested(&output);
@@ -413,8 +392,7 @@ impl Adapter<Runner> for RunnerAdapter {
     fn observe(&self, machine: &Runner, _: Usage) {
         let outbox = machine.outbox();
         let effects = machine.effects();
-        let timers = machine.schedule().pending();
-        telemetry::runner(effects.durable(), effects.in_flight(), timers);
+        telemetry::runner(effects.durable(), effects.in_flight(), machine.schedule());
         for (target, load) in outbox.loads() {
             telemetry::outbox(target, load);
         }

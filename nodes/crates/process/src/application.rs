@@ -2,6 +2,7 @@
 
 mod excerpt;
 mod folder;
+pub mod time_limit;
 pub mod watch;
 
 use cloudlysis_core::manifest::{App, Diagnostic, Overrides, SourceFile};
@@ -181,7 +182,7 @@ static NATIVES: OnceLock<Natives> = OnceLock::new();
 /// Registers the native programs of this binary. Must be called before an application is loaded.
 pub fn install(natives: Natives) {
     // An error means that they are registered already, by the same `main`.
-    drop(NATIVES.set(natives));
+    drop(NATIVES.set(time_limit::apply(&natives)));
 }
 
 /// Loads and checks the application in a folder, and logs its warnings. If files cannot be read, only these diagnostics are
@@ -204,7 +205,16 @@ pub fn load(folder: &Path, vars: &Overrides) -> Result<App, ApplicationError> {
 /// As [`load`].
 pub fn check(folder: &Path, vars: &Overrides) -> Result<(App, Diagnostics), ApplicationError> {
     let files = read_manifests(folder)?;
-    load_files(&files, vars)
+    let (app, mut warnings) = load_files(&files, vars)?;
+    warnings.append(unread_files(folder));
+    Ok((app, warnings))
+}
+
+/// The warnings about files that are among the manifests, but are not read.
+#[must_use]
+pub fn unread_files(folder: &Path) -> Diagnostics {
+    // `read_manifests` reports a folder that cannot be read.
+    Diagnostics { entries: Found::read(folder).unwrap_or_default().warnings }
 }
 
 /// Reads the manifests in the folder of an application, without parsing them.
@@ -220,7 +230,7 @@ pub fn read_within(folder: &Path, name: &str) -> Result<Vec<SourceFile>, Applica
     files_or_errors(Found::read_subfolder(folder, name)?)
 }
 
-fn files_or_errors(Found { files, diagnostics }: Found) -> Result<Vec<SourceFile>, ApplicationError> {
+fn files_or_errors(Found { files, diagnostics, .. }: Found) -> Result<Vec<SourceFile>, ApplicationError> {
     if diagnostics.is_empty() {
         Ok(files)
     } else {

@@ -241,7 +241,7 @@ impl Probes {
     pub fn metrics_text(&self) -> String {
         let inner = &self.inner;
         if let Some(broker) = &inner.broker {
-            telemetry::broker(broker.is_connected(), broker.reconnects());
+            telemetry::broker(broker.is_connected(), broker.reconnects(), broker.failed_acks());
         }
         for (name, status) in &inner.partitions {
             telemetry::partition_status(name, &status.borrow(), *inner.draining.borrow());

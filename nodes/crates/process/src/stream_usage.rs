@@ -72,11 +72,12 @@ pub fn follow(
 async fn read_usage(broker: &JetStreamClient) -> StreamUsage {
     let mut usage = StreamUsage::default();
     for stream in PlatformStream::ALL {
+        let stream = broker.stream(stream);
         let endpoint = format!("STREAM.INFO.{stream}");
         if let ApiAnswer::Ok(info) = broker.api::<StreamInfo>(&endpoint, &Value::Null).await {
             let days = growth::days_until_stream_is_full(&info);
-            telemetry::stream(stream.name(), info.state.bytes, info.config.max_bytes, days);
-            usage.add(stream.name(), info.state.bytes, &info.config);
+            telemetry::stream(stream, info.state.bytes, info.config.max_bytes, days);
+            usage.add(stream, info.state.bytes, &info.config);
         }
     }
     usage
@@ -88,7 +89,7 @@ async fn report_lags(broker: &JetStreamClient) {
         let stream =
             ConsumerRole::ALL.into_iter().find(|role| role.is_of(&consumer)).map(ConsumerRole::stream);
         let Some(stream) = stream else { continue };
-        let endpoint = format!("CONSUMER.INFO.{stream}.{consumer}");
+        let endpoint = broker.names().consumer_endpoint("INFO", stream, &consumer);
         if let ApiAnswer::Ok(info) = broker.api::<ConsumerInfo>(&endpoint, &Value::Null).await {
             let unacknowledged = info.num_ack_pending;
             telemetry::lag(node, consumer, info.num_pending + unacknowledged);

@@ -1,5 +1,6 @@
 //! Builds the nodes of a process: their partitions, with store and machine, and the services that they provide.
 
+mod projection_parts;
 mod runner_parts;
 
 pub(crate) use runner_parts::service_names as services_of_runner;
@@ -24,10 +25,13 @@ use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::{aggregate, fairness, projection, runner};
+use cloudlysis_core::wire::stream::{ConsumerName, PlatformStream};
+use cloudlysis_core::{aggregate, projection, runner};
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::names::Names;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::{Commits, HeedStore};
+use cloudlysis_process::application::time_limit;
 use cloudlysis_process::erasure::{ErasureParts, Erasures};
 use cloudlysis_process::partition::{self, INPUTS_MAX, Journal, Partition, Parts, Reload};
 use cloudlysis_process::placement::PartitionTenants;
@@ -39,7 +43,7 @@ use cloudlysis_proto::command::command_service_server::{self, CommandServiceServ
 use cloudlysis_proto::node::DescribeResponse;
 use cloudlysis_proto::query::query_service_server::{self, QueryServiceServer};
 use futures_util::future::BoxFuture;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
@@ -180,9 +184,6 @@ impl Node {
     }
 }
 
-/// Rows of a changed view that are removed in one commit. It takes a few milliseconds, and other views wait for it.
-const ROWS_REMOVED_AT_ONCE_MAX: usize = 1_000;
-
 /// Sends an input to the machine when the connection to the broker is lost or restored.
 fn follow_connection<I: Send + 'static>(
     broker: &JetStreamClient,
@@ -266,6 +267,7 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
         Handle::current(),
         tenants_over_share,
         common.settings.number(Key::CacheMib) << 20,
+        common.settings.tenancy(),
     );
     follow_connection(&common.broker, &sender, |connected| aggregate::Input::ConnectionChanged { connected });
 
@@ -350,8 +352,8 @@ pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node
     let snapshots = store.snapshots();
     let (current, app) = watch::channel(Arc::clone(&common.app));
     let erasures = Erasures::of(&store, &common.erased);
-    let info = projection_info(common, &store, app.clone());
-    let config = projection_config(common, &store, app, erasures.erased());
+    let info = projection_parts::info(common, &store, app.clone(), Arc::clone(&shared));
+    let config = projection_parts::config(common, &store, app, erasures.erased());
     // In the network simulation a query cannot wait for a checkpoint.
     let commits = if cfg!(network_simulation) { Commits::Each } else { Commits::Journaled };
     let parts = Parts {
@@ -374,6 +376,7 @@ pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node
         running.status.clone(),
         shared,
         common.broker.clone(),
+        common.settings.tenancy(),
     );
     let services = NodeServices {
         router: server::grpc(Routes::new(QueryServiceServer::new(queries.clone()))),
@@ -387,52 +390,6 @@ pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node
     let peer = Some(Peer { kind: "projection", current, partition: running.reloads.clone() });
     let node = assemble(&common.settings, running, services, admin, info);
     Ok((Node { peer, ..node }, queries))
-}
-
-fn projection_info(common: &Common, store: &HeedStore, app: watch::Receiver<Arc<App>>) -> Info {
-    let store_id = store.store_id().to_owned();
-    let partition = common.placed.partition();
-    Arc::new(move || {
-        let app = app.borrow();
-        json!({ "store": store_id, "partition": partition, "views": names(app.projections.keys()) })
-    })
-}
-
-/// Returns the function that creates the configuration of the machine at every recovery.
-fn projection_config(
-    common: &Common,
-    store: &HeedStore,
-    app: watch::Receiver<Arc<App>>,
-    erased: watch::Receiver<Erased>,
-) -> impl Fn() -> projection::Config + Send + use<> {
-    let settings = common.settings.clone();
-    let seed = seed(store);
-    let store_id = store.store_id().to_owned();
-    let partition = common.placed.partition();
-    let tenants = common.placed.tenants();
-    let placed = common.placed.clone();
-
-    move || projection::Config {
-        definitions: app.borrow().projections.clone(),
-        replica: settings.text(Key::Replica).parse().ok(),
-        always_promotes: settings.is_on(Key::ViewsAlwaysPromote),
-        retention_ms: settings.number(Key::ViewsRetentionMs),
-        partition,
-        tenants: tenants.borrow().clone(),
-        erased: erased.borrow().clone(),
-        narrows: placed.narrows(),
-        moved: placed.moved_here(),
-        consumers_expire: settings.is_on(Key::AutoReplica),
-        store_id: store_id.clone(),
-        adopt: settings.is_on(Key::Adopt),
-        consumer_limits: settings.consumer_limits(),
-        dead_letters_max: settings.number(Key::DeadLettersMax),
-        removed_at_once_max: ROWS_REMOVED_AT_ONCE_MAX,
-        gas_max: settings.number(Key::GasMax),
-        fairness: fairness::Limits::default(),
-        seed,
-        faults: InjectedFaults::NONE,
-    }
 }
 
 /// Checks that all secrets of the effects exist, before a runner starts.
@@ -456,6 +413,7 @@ pub fn runner_with(
     watcher: Watcher,
 ) -> Result<Node, ServeError> {
     let (sender, receiver) = mpsc::channel(INPUTS_MAX);
+    time_limit::set_limit_ms(common.settings.number(Key::NativeTimeoutMs));
     let connection = common.broker.connection();
     let initial = Application::new(Arc::clone(&common.app), connection, &common.secrets)?;
     let (current, application) = watch::channel(initial);
@@ -511,4 +469,9 @@ pub fn runner_with(
 
 fn names<'n>(names: impl Iterator<Item = &'n Name>) -> Vec<&'n str> {
     names.map(|name| name.as_str()).collect()
+}
+
+/// A durable consumer in `/info`, with the names that it has on the server.
+fn describe_consumer(names: &Names, stream: PlatformStream, consumer: &ConsumerName) -> Value {
+    json!({ "stream": names.stream(stream), "name": names.consumer(consumer.as_str()) })
 }

@@ -13,7 +13,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::upstream::not_processed;
 use cloudlysis_io_nats::connect::Connection;
-use cloudlysis_process::probes::{self, Probes};
+use cloudlysis_process::probes::{self, Findings, Probes};
 use cloudlysis_process::problem::Problem;
 use cloudlysis_process::server::{self, ListenerAccess};
 use cloudlysis_process::status::Status;
@@ -103,6 +103,12 @@ impl Starting {
             metrics: metrics.clone(),
             info: Arc::new(move || json!({ "node": name, "starting": true })),
         });
+        let broker = broker.clone();
+        let probes = probes.with_findings(move || Findings {
+            not_ready: Vec::from_iter(broker.missing_jetstream()),
+            warnings: Vec::new(),
+        });
+
         tracing::info!(address = %endpoint.address, "listening: waiting for the broker");
         Self::serve(socket, endpoint, probes.router(), "the node is starting: /ready shows what it waits for")
     }

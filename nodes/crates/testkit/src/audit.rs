@@ -287,7 +287,7 @@ async fn idle_sequences(broker: &JetStreamClient, nodes: &[(&str, &Shop)]) -> Re
     }
 
     let mut last = Vec::new();
-    for stream in PlatformStream::ALL {
+    for stream in PlatformStream::ALL.map(|stream| broker.stream(stream)) {
         let info = ask(broker, &format!("STREAM.INFO.{stream}")).await?;
         last.push(info["state"]["last_seq"].as_u64().unwrap_or_default());
         let consumers = ask(broker, &format!("CONSUMER.LIST.{stream}")).await?;
@@ -315,7 +315,7 @@ async fn events(broker: &JetStreamClient) -> Vec<EventMessage> {
     let mut events = Vec::new();
     let mut next = 1;
     loop {
-        match broker.message(stream.name(), MessageSelector::NextOn("tenant.>", next)).await {
+        match broker.message(broker.stream(stream), MessageSelector::NextOn("tenant.>", next)).await {
             ApiAnswer::Ok(Some(message)) => {
                 next = message.seq + 1;
                 let position = format!("{stream}:{}", message.seq);

@@ -12,6 +12,9 @@ const READY: &str = "Server is ready";
 /// An additional configuration file, used if it exists in the directory of the server.
 const CONFIGURATION: &str = "nats-server.conf";
 
+/// The first line of a configuration for a server without JetStream.
+const NO_JETSTREAM: &str = "jetstream: disabled";
+
 /// A server with JetStream. A test can restart it on the same store and port.
 #[derive(Debug)]
 pub struct NatsServer {
@@ -37,6 +40,11 @@ impl NatsServer {
     pub async fn start_with(program: &Path, dir: &Path, configuration: &str) -> Self {
         write_configuration(dir, configuration);
         Self::start(program, dir).await
+    }
+
+    /// Like [`start_with`](Self::start_with), for a server without JetStream.
+    pub async fn without_jetstream(program: &Path, dir: &Path, configuration: &str) -> Self {
+        Self::start_with(program, dir, &format!("{NO_JETSTREAM}\n{configuration}")).await
     }
 
     /// Restarts will use this configuration.
@@ -93,8 +101,11 @@ fn client_port(ports_file: &Path) -> Result<u16, String> {
 
 fn launch(program: &Path, dir: &Path, port: &str) -> Process {
     let path = dir.to_str().expect("a path that is text");
-    let mut arguments = vec!["-js", "-sd", path, "-a", "127.0.0.1", "-p", port, "--ports_file_dir", path];
+    let mut arguments = vec!["-a", "127.0.0.1", "-p", port, "--ports_file_dir", path];
     let configuration = dir.join(CONFIGURATION);
+    if !std::fs::read_to_string(&configuration).is_ok_and(|text| text.starts_with(NO_JETSTREAM)) {
+        arguments.extend(["-js", "-sd", path]);
+    }
     if configuration.exists() {
         arguments.extend(["-c", configuration.to_str().expect("a path that is text")]);
     }

@@ -171,8 +171,9 @@ impl Folder {
         }
         let contents: Contents = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
 
-        let has = |name: &&str| contents.streams.iter().any(|stream| stream.file.name == *name);
-        match PlatformStream::ALL.map(PlatformStream::name).into_iter().find(|name| !has(name)) {
+        let has =
+            |stream: &PlatformStream| contents.streams.iter().any(|saved| saved.description.is(*stream));
+        match PlatformStream::ALL.into_iter().find(|stream| !has(stream)) {
             Some(name) => Err(damaged(format!("it lacks the stream {name}"))),
             None => Ok(contents),
         }

@@ -65,7 +65,7 @@ pub enum BackupError {
     #[error("stream {stream}: {source}")]
     Stream { stream: String, source: ArchiveError },
     #[error("stream {0} does not exist on this NATS server; check --broker")]
-    NoStream(&'static str),
+    NoStream(String),
     #[error("store {store}: {source}")]
     Store { store: String, source: CopyError },
     #[error("--store: the backup has no store `{store}`; it has: {all}")]
@@ -257,11 +257,11 @@ async fn save_store(folder: &Folder, source: Source) -> Result<SavedStore, Backu
 
 /// The name of the application to which the streams belong. It is empty if they do not record it.
 async fn application_of_streams(broker: &JetStreamClient) -> Result<String, BackupError> {
-    let name = PlatformStream::AggregateEvents.name();
+    let name = broker.stream(PlatformStream::AggregateEvents);
     let events = archive::describe(broker, name)
         .await
         .map_err(stream_error(name))?
-        .ok_or(BackupError::NoStream(name))?;
+        .ok_or_else(|| BackupError::NoStream(name.to_owned()))?;
     Ok(events.config["metadata"][APPLICATION_METADATA].as_str().unwrap_or_default().to_owned())
 }
 
@@ -357,7 +357,9 @@ async fn save(
     }
 
     // The largest stream comes last of the three, so that all of them show nearly the same moment.
-    for stream in PlatformStream::ALL.map(PlatformStream::name).into_iter().rev().chain(OPTIONAL_STREAMS) {
+    for stream in
+        PlatformStream::ALL.map(|stream| broker.stream(stream)).into_iter().rev().chain(OPTIONAL_STREAMS)
+    {
         if OPTIONAL_STREAMS.contains(&stream)
             && archive::describe(broker, stream).await.map_err(stream_error(stream))?.is_none()
         {

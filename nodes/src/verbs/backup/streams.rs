@@ -135,7 +135,7 @@ async fn create(
     }
 
     // Clients keep positions only in this stream.
-    if name == PlatformStream::AggregateEvents.name() {
+    if description.is(PlatformStream::AggregateEvents) {
         description.record_restore();
     }
     let began = Clock::default().now().wall.rfc3339();

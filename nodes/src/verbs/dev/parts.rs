@@ -19,6 +19,7 @@ use cloudlysis_io_nats::access::Access;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_io_nats::discovery::discover;
 use cloudlysis_io_nats::links;
 use cloudlysis_io_nats::restored::{self, EmptyRunner};
 use cloudlysis_io_nats::store::HeedStore;
@@ -129,8 +130,9 @@ impl Broker {
             fail_fast: true,
             seed: u64::from(std::process::id()),
         };
-        let connection = Connection::open(&options).await?;
-        let client = JetStreamClient::new(connection.clone());
+        let client = JetStreamClient::new(Connection::open(&options).await?);
+        let client = discover(&client, &PlatformStream::ALL).await;
+        let connection = client.connection().clone();
 
         let note = if embedded.is_some() { "   embedded, for development only" } else { "" };
         print(&format!("  broker    {url}{note}"));
@@ -202,7 +204,14 @@ impl Nodes {
         let settings =
             json!({ "broker": broker.url.to_string(), "data": arguments.data.display().to_string() });
         let host = Host::new(gateway, Some(&arguments.data));
-        info::of(app, &self.all, &arguments.application.time_zones, settings, host)
+        info::of(
+            app,
+            &self.all,
+            &arguments.application.time_zones,
+            settings,
+            host,
+            Some(broker.client.names()),
+        )
     }
 
     pub(super) fn probes(

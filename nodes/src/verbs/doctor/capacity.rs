@@ -60,14 +60,14 @@ fn of_stores(node: &Node) -> Vec<Capacity> {
     node.info.stores().into_iter().filter_map(of_store).collect()
 }
 
-fn of_stream(Stream { kind, state }: &Stream) -> Option<Capacity> {
+fn of_stream(Stream { name, state, .. }: &Stream) -> Option<Capacity> {
     let StreamState::Found(info) = state else { return None };
     Some(Capacity {
-        subject: format!("stream {kind}"),
+        subject: format!("stream {name}"),
         used_bytes: info.state.bytes,
         limit_bytes: u64::try_from(info.config.max_bytes).ok().filter(|bytes| *bytes > 0),
         days_until_full: days_until_stream_is_full(info),
-        advice: format!("Raise its limit with `cloudlysis stream update {kind} --max-gib GIB`."),
+        advice: format!("Raise its limit with `cloudlysis stream update {name} --max-gib GIB`."),
     })
 }
 
@@ -89,7 +89,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         }
     }
 
-    for Stream { kind, state } in streams(facts) {
+    for Stream { name, state, .. } in streams(facts) {
         let StreamState::Found(info) = state else { continue };
         let (problem, flag) = match (info.config.compression, may_compress(info.config.num_replicas.into())) {
             (Compression::None, true) => {
@@ -98,8 +98,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             (Compression::S2, false) => (COMPRESSION_RISK, "--no-compress"),
             (Compression::None, false) | (Compression::S2, true) => continue,
         };
-        let advice = format!("Run `cloudlysis stream update {kind} {flag}`.");
-        findings.push(warning("compression", format!("stream {kind}"), problem.to_owned(), advice));
+        let advice = format!("Run `cloudlysis stream update {name} {flag}`.");
+        findings.push(warning("compression", format!("stream {name}"), problem.to_owned(), advice));
     }
     findings
 }

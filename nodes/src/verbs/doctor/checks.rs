@@ -8,6 +8,7 @@ use cloudlysis_core::placement::Placement;
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::{
     APPLICATION_METADATA, OWNER_METADATA, PlatformStream, RESTORING_METADATA, StreamCapacity, validate,
+    validate_mirror,
 };
 use cloudlysis_io_nats::links::Receivers;
 use cloudlysis_process::host::{Disk, Expiry};
@@ -181,8 +182,8 @@ fn streams(facts: &Facts, out: &mut Findings) {
     // Only `dev` has several nodes in one process. It needs no replicas.
     let is_dev = facts.nodes.iter().any(|node| node.info.nodes.len() > 1);
     let mut single = Vec::new();
-    for Stream { kind, state } in facts.broker.iter().flat_map(|broker| &broker.streams) {
-        let subject = &format!("stream {kind}");
+    for Stream { kind, name, state } in facts.broker.iter().flat_map(|broker| &broker.streams) {
+        let subject = &format!("stream {name}");
         match state {
             StreamState::Found(info) => {
                 stream_configuration(facts, *kind, info, subject, out);
@@ -226,7 +227,10 @@ fn stream_configuration(
     subject: &str,
     out: &mut Findings,
 ) {
-    if let Err(mismatches) = validate(&kind.policy(StreamCapacity::DEVELOPMENT), &info.config) {
+    // A second region has only mirrors, and only projection nodes.
+    let has_writers = facts.nodes.iter().any(|node| node.info.nodes.keys().any(|kind| kind != "projection"));
+    let check = if info.config.mirror.is_some() && !has_writers { validate_mirror } else { validate };
+    if let Err(mismatches) = check(&kind.policy(StreamCapacity::DEVELOPMENT), &info.config) {
         for mismatch in mismatches {
             out.add(
                 Error,

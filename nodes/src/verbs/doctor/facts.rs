@@ -1,6 +1,6 @@
 //! Asks the nodes and the broker. A missing answer is a fact too.
 
-use crate::cli::{Credentials, DEFAULT_NODE, DoctorArguments, NodeArguments};
+use crate::cli::{BrokerAccess, Credentials, DEFAULT_NODE, DoctorArguments, NodeArguments};
 use crate::verbs::installation::{self, NodeInfo, StoreInfo};
 use crate::verbs::partition::Listed;
 use crate::verbs::partition::gaps::Gap;
@@ -101,6 +101,8 @@ pub(super) struct Broker {
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) kind: PlatformStream,
+    /// Its name on the server.
+    pub(super) name: String,
     pub(super) state: StreamState,
 }
 
@@ -228,7 +230,10 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
     let mut broker = Broker::default();
     for kind in PlatformStream::ALL {
         let asked_at = now();
-        let state = match client.api::<StreamInfo>(&format!("STREAM.INFO.{kind}"), &Value::Null).await {
+        let state = match client
+            .api::<StreamInfo>(&format!("STREAM.INFO.{}", client.stream(kind)), &Value::Null)
+            .await
+        {
             ApiAnswer::Ok(info) => {
                 broker.clock = broker.clock.or_else(|| offset(asked_at, &info.ts));
                 StreamState::Found(Box::new(info))
@@ -237,7 +242,7 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
             ApiAnswer::Error(error) => StreamState::Unavailable(error.description),
             ApiAnswer::NoAnswer => StreamState::Unavailable("no response".to_owned()),
         };
-        broker.streams.push(Stream { kind, state });
+        broker.streams.push(Stream { kind, name: client.stream(kind).to_owned(), state });
     }
 
     // If a stream does not answer, that is the finding.
@@ -291,6 +296,16 @@ fn broker_address(nodes: &[Node]) -> Option<Address> {
         .map(Address::from)
 }
 
+/// With the broker of the nodes, their JetStream domain is used too.
+fn access_as_nodes(arguments: &DoctorArguments, nodes: &[Node]) -> BrokerAccess {
+    let mut access = arguments.access.clone();
+    if arguments.broker.is_none() && access.broker_domain.is_none() && access.broker_api_prefix.is_none() {
+        let mut prefixes = nodes.iter().filter_map(|node| node.info.jetstream["api_prefix"].as_str());
+        access.broker_api_prefix = prefixes.next().map(str::to_owned);
+    }
+    access
+}
+
 /// Examines the named nodes, then the nodes behind their gateways, and then the broker.
 pub(super) async fn collect(arguments: &DoctorArguments) -> Result<Facts, VerbError> {
     let mut facts = Facts {
@@ -316,7 +331,8 @@ pub(super) async fn collect(arguments: &DoctorArguments) -> Result<Facts, VerbEr
     facts.ask(behind).await?;
 
     if let Some(address) = arguments.broker.clone().or_else(|| broker_address(&facts.nodes)) {
-        facts.broker = match installation::connect(&address, &arguments.access).await {
+        let access = access_as_nodes(arguments, &facts.nodes);
+        facts.broker = match installation::connect(&address, &access).await {
             Ok(client) => Ok(examine_broker(&client, facts.has_journals()).await),
             Err(error) => Err(BrokerProblem::Failed(error.to_string())),
         };

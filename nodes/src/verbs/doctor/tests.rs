@@ -140,7 +140,8 @@ fn only_a_stream_with_one_replica_should_be_compressed() {
             ts: String::new(),
         });
         let state = StreamState::Found(info);
-        let streams = vec![Stream { kind: PlatformStream::AggregateEvents, state }];
+        let streams =
+            vec![Stream { kind: PlatformStream::AggregateEvents, name: "AGGREGATE_EVENTS".into(), state }];
         let broker = Ok(Broker { streams, ..Broker::default() });
         let facts = Facts { broker, ..facts_of(Vec::new()) };
         capacity::findings(&facts).into_iter().map(|finding| finding.advice).collect::<String>()

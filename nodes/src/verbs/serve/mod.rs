@@ -62,7 +62,9 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
         },
         Serve::Runner(flags) => match load_settings(NodeKind::Runner, &flags)? {
             Some(settings) => {
-                node::check_secrets(&*load_application(flags.node())?, &secrets(&settings))?;
+                let app = load_application(flags.node())?;
+                node::check_secrets(&app, &secrets(&settings))?;
+                check_tenants_of_schedules(&app, &settings)?;
                 let gateway = gateway::of_runner(&settings)?;
                 if let Some(journal) = settings.journal_in_stream() {
                     return runners::serve(settings, flags.node(), journal, gateway).await;
@@ -110,6 +112,15 @@ fn with_replica_name(settings: Settings) -> Settings {
     });
     let id = ids.min().unwrap_or_else(|| u32::from_be_bytes(random()));
     settings.of_replica(&format!("{AUTO}{id:08x}"))
+}
+
+/// The commands of a schedule for a tenant that cannot exist would be repeated in vain.
+fn check_tenants_of_schedules(app: &App, settings: &Settings) -> Result<(), VerbError> {
+    for (name, schedule) in &app.schedules {
+        let checked = schedule.tenants.iter().try_for_each(|tenant| settings.tenancy().check(tenant));
+        checked.map_err(|error| VerbError::Argument(format!("schedule `{name}`: {error}")))?;
+    }
+    Ok(())
 }
 
 fn load_application(flags: &NodeFlags) -> Result<Arc<App>, VerbError> {
@@ -297,8 +308,6 @@ async fn ensure_streams(
     settings: &Settings,
     has_checkpoints: bool,
 ) -> Result<(), VerbError> {
-    let if_missing = if settings.is_on(Key::Bootstrap) { IfMissing::Create } else { IfMissing::Fail };
-
     // Only the time in which the broker answers counts towards `STREAMS_WITHIN`.
     let mut missing_since = None;
     loop {
@@ -308,10 +317,12 @@ async fn ensure_streams(
         }
         connection.established().await?;
 
-        let capacity = settings.stream_capacity();
-        match streams::ensure(broker, Application::of(app), capacity, if_missing, |_| has_checkpoints).await {
+        match ensure_streams_once(broker, app, settings, has_checkpoints).await {
             Err(StreamsError::NoAnswer(stream)) => {
-                tracing::info!(%stream, "waiting for the broker");
+                match connection.missing_jetstream() {
+                    Some(problem) => tracing::warn!(%stream, "{problem}"),
+                    None => tracing::info!(%stream, "waiting for the broker"),
+                }
                 missing_since = None;
                 tokio::time::sleep(STREAMS_PAUSE).await;
             }
@@ -328,6 +339,21 @@ async fn ensure_streams(
             result => return Ok(result?),
         }
     }
+}
+
+async fn ensure_streams_once(
+    broker: &JetStreamClient,
+    app: &App,
+    settings: &Settings,
+    has_checkpoints: bool,
+) -> Result<(), StreamsError> {
+    let application = Application::of(app);
+    if settings.node() == NodeKind::Projection && streams::check_mirror(broker, application).await? {
+        return Ok(());
+    }
+
+    let if_missing = if settings.is_on(Key::Bootstrap) { IfMissing::Create } else { IfMissing::Fail };
+    streams::ensure(broker, application, settings.stream_capacity(), if_missing, |_| has_checkpoints).await
 }
 
 /// Returns a function that reads the manifests from their folder.

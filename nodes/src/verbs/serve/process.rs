@@ -139,6 +139,7 @@ impl<'f> Process<'f> {
                 time_zones,
                 self.settings.to_json(),
                 host,
+                Some(self.broker.names()),
             ),
         };
         let probes = Probes::new(parts).start_sampling(&self.settings.store_name());

@@ -13,6 +13,7 @@ pub(crate) const SERVERS: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct Cluster {
+    name: &'static str,
     servers: Vec<Server>,
 }
 
@@ -34,7 +35,40 @@ impl Server {
 impl Cluster {
     /// Starts all servers and waits until they are ready.
     pub(crate) async fn start(dir: &Path) -> Self {
-        let ports = free_ports(2 * SERVERS);
+        Self::start_named(dir, "shop", &free_ports(2 * SERVERS), |_| String::new()).await
+    }
+
+    /// Starts two clusters that are joined by gateways.
+    pub(crate) async fn supercluster(dir: &Path, names: [&'static str; 2]) -> [Self; 2] {
+        let ports = free_ports(6 * SERVERS);
+        let (gateways, ports) = ports.split_at(2 * SERVERS);
+        let remote = |(name, addresses): (&&str, &[String])| {
+            format!(
+                "{{ name: {name}, urls: {:?} }}",
+                Vec::from_iter(addresses.iter().map(|at| format!("nats://{at}")))
+            )
+        };
+        let remotes = Vec::from_iter(names.iter().zip(gateways.chunks(SERVERS)).map(remote)).join(", ");
+
+        let start = async |nth: usize| {
+            let name = names[nth];
+            let gateway = |at: usize| {
+                let listen = &gateways[nth * SERVERS + at];
+                format!("gateway {{ name: {name}, listen: \"{listen}\", gateways: [{remotes}] }}")
+            };
+            Self::start_named(&dir.join(name), name, &ports[2 * nth * SERVERS..][..2 * SERVERS], gateway)
+                .await
+        };
+        [start(0).await, start(1).await]
+    }
+
+    /// `extra` returns more configuration for each server.
+    async fn start_named(
+        dir: &Path,
+        name: &'static str,
+        ports: &[String],
+        extra: impl Fn(usize) -> String,
+    ) -> Self {
         let (clients, routes) = ports.split_at(SERVERS);
         let all: Vec<String> = routes.iter().map(|route| format!("\"nats://{route}\"")).collect();
         let all = all.join(", ");
@@ -43,15 +77,16 @@ impl Cluster {
             let dir = dir.join(format!("server-{at}"));
             std::fs::create_dir_all(&dir).expect("created");
             let store = dir.display();
+            let extra = extra(at);
             let configuration = format!(
-                "server_name: \"{at}\"\nlisten: \"{client}\"\njetstream {{ store_dir: \"{store}\", sync_interval: always }}\n\
-                 cluster {{ name: shop, listen: \"{route}\", routes: [{all}] }}\n"
+                "server_name: \"{name}-{at}\"\nlisten: \"{client}\"\njetstream {{ store_dir: \"{store}\", sync_interval: always }}\n\
+                 cluster {{ name: {name}, listen: \"{route}\", routes: [{all}] }}\n{extra}"
             );
             std::fs::write(dir.join("nats-server.conf"), configuration).expect("written");
             Server { process: Server::launch(&dir), dir, url: format!("nats://{client}") }
         });
 
-        let mut cluster = Self { servers: servers.collect() };
+        let mut cluster = Self { name, servers: servers.collect() };
         for at in 0..SERVERS {
             cluster.wait_until_ready(at).await;
         }
@@ -73,6 +108,11 @@ impl Cluster {
     pub(crate) fn url(&self) -> String {
         let urls: Vec<&str> = self.servers.iter().map(|server| server.url.as_str()).collect();
         urls.join(",")
+    }
+
+    /// Opens a connection of the test to one server.
+    pub(crate) async fn connect_to(&self, at: usize) -> JetStreamClient {
+        super::node::connected(self.servers[at].url.clone()).await
     }
 
     /// Sends SIGKILL to a server.
@@ -102,7 +142,8 @@ impl Cluster {
     pub(crate) async fn leader(&self, broker: &JetStreamClient, stream: PlatformStream) -> usize {
         eventually("a stream has a leader", async || {
             let info = info(broker, stream).await?;
-            let leader = info["cluster"]["leader"].as_str().and_then(|name| name.parse().ok());
+            let leader =
+                info["cluster"]["leader"].as_str().and_then(|name| name.rsplit_once('-')?.1.parse().ok());
             leader.ok_or_else(|| info.to_string())
         })
         .await
@@ -115,7 +156,8 @@ impl Cluster {
                 let info = info(broker, stream).await?;
                 let replicas = info["cluster"]["replicas"].as_array().cloned().unwrap_or_default();
                 let has_all = |replica: &Value| replica["current"] == true && replica["offline"] != true;
-                if replicas.len() + 1 != SERVERS || !replicas.iter().all(has_all) {
+                let is_here = info["cluster"]["name"] == self.name && info["cluster"]["leader"].is_string();
+                if !is_here || replicas.len() + 1 != SERVERS || !replicas.iter().all(has_all) {
                     return Err(info.to_string());
                 }
             }

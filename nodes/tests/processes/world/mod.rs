@@ -9,7 +9,9 @@ pub(crate) use fleet::Fleet;
 pub(crate) use node::{Node, cloudlysis, cloudlysis_in};
 pub(crate) use proxy::{Direction, Link};
 
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::discovery::discover;
 use cloudlysis_testkit::audit::FinalState;
 use cloudlysis_testkit::nats_server::NatsServer;
 use cloudlysis_testkit::needs;
@@ -32,6 +34,11 @@ pub(crate) struct World {
     program: Option<PathBuf>,
     /// A proxy that the nodes connect to instead of the broker.
     link: Option<Link>,
+    /// The address that the nodes use instead of that of `broker`.
+    other_url: Option<String>,
+    domain: Option<String>,
+    /// Settings for `serve`, each with the kind of its node.
+    settings: Vec<(&'static str, String)>,
     pub(crate) services: Services,
     dir: TempDir,
 }
@@ -80,12 +87,44 @@ impl World {
         cloudlysis_io_nats::install_tls_provider();
         let dir = tempfile::tempdir().expect("a directory");
         let services = Services::start();
-        Self { broker: None, cluster: None, program: None, link: None, services, dir }
+        Self {
+            broker: None,
+            cluster: None,
+            program: None,
+            link: None,
+            other_url: None,
+            domain: None,
+            settings: Vec::new(),
+            services,
+            dir,
+        }
+    }
+
+    pub(crate) fn use_cluster(&mut self, cluster: Cluster) {
+        self.cluster = Some(cluster);
+    }
+
+    /// Nodes that start after this call connect to this address.
+    pub(crate) fn use_broker(&mut self, url: &str) {
+        self.other_url = Some(url.to_owned());
+    }
+
+    /// Nodes that start after this call use the streams of this JetStream domain.
+    pub(crate) fn use_domain(&mut self, domain: &str) {
+        self.domain = Some(domain.to_owned());
+        for node in ["aggregate", "projection", "runner"] {
+            self.set(node, &format!("broker_domain={domain}"));
+        }
+    }
+
+    /// Nodes of this kind that start after this call get a setting: `NAME=VALUE`.
+    pub(crate) fn set(&mut self, node: &'static str, setting: &str) {
+        self.settings.push((node, setting.to_owned()));
     }
 
     pub(crate) fn broker_url(&self) -> String {
-        let cluster = self.cluster.as_ref().map(Cluster::url);
-        cluster.unwrap_or_else(|| self.broker.as_ref().expect("a broker process").url())
+        let url = self.other_url.clone().or_else(|| self.cluster.as_ref().map(Cluster::url));
+        url.unwrap_or_else(|| self.broker.as_ref().expect("a broker process").url())
     }
 
     pub(crate) fn broker_process(&mut self) -> &mut NatsServer {
@@ -216,6 +255,9 @@ impl World {
     pub(crate) fn with_addresses(&self, arguments: &[&str]) -> Vec<String> {
         let mut all: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
         all.extend(self.broker_arguments());
+        for (_, setting) in self.settings.iter().filter(|(node, _)| arguments.starts_with(&["serve", node])) {
+            all.extend(["--set".to_owned(), setting.clone()]);
+        }
 
         // An application without effects uses no variables, and variables that are not used are refused.
         let has_effects = arguments.iter().any(|argument| Path::new(argument).join("effects").is_dir());
@@ -228,7 +270,7 @@ impl World {
     fn broker_arguments(&self) -> [String; 2] {
         if let Some(link) = &self.link {
             ["--broker".to_owned(), link.url.clone()]
-        } else if self.cluster.is_some() || self.broker.is_some() {
+        } else if self.cluster.is_some() || self.broker.is_some() || self.other_url.is_some() {
             ["--broker".to_owned(), self.broker_url()]
         } else {
             ["--broker-listen".to_owned(), "127.0.0.1:0".to_owned()]
@@ -244,7 +286,8 @@ impl World {
 
     /// Opens a connection of the test to the broker.
     pub(crate) async fn broker(&self) -> JetStreamClient {
-        node::connected(self.broker_url()).await
+        let client = node::connected_to_domain(self.broker_url(), self.domain.as_deref()).await;
+        discover(&client, &PlatformStream::ALL).await
     }
 }
 

@@ -4,6 +4,7 @@ use super::World;
 use cloudlysis_io_nats::access::Access;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
+use cloudlysis_io_nats::names::{Names, api_prefix_of_domain};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::process::{Process, Signal};
 use cloudlysis_testkit::shop::{Address, Shop};
@@ -30,8 +31,13 @@ fn launch(program: &str, environment: &[String], name: &str, arguments: &[String
 
 /// Opens a connection of the test to a broker.
 pub(super) async fn connected(url: String) -> JetStreamClient {
-    let options =
-        Options { url: url.into(), access: Access::default(), name: "test".into(), fail_fast: true, seed: 0 };
+    connected_to_domain(url, None).await
+}
+
+pub(super) async fn connected_to_domain(url: String, domain: Option<&str>) -> JetStreamClient {
+    let names = Names { api_prefix: domain.map(api_prefix_of_domain), ..Names::default() };
+    let access = Access { names, ..Access::default() };
+    let options = Options { url: url.into(), access, name: "test".into(), fail_fast: true, seed: 0 };
     JetStreamClient::new(Connection::open(&options).await.expect("the broker is there"))
 }
 

@@ -60,7 +60,11 @@ impl CheckpointedConsumer {
 
         bound.next_consumer_seq = delivery.consumer_seq + 1;
         self.pending = delivery.pending;
-        self.fetch(now, cx);
+
+        // On probation, a tick pulls the next message after this one was applied.
+        if self.probation.is_none() {
+            self.fetch(now, cx);
+        }
 
         let ack = delivery.ack.clone();
         match self.classify(delivery) {

@@ -375,7 +375,7 @@ impl CheckpointedConsumer {
             opt_start_seq: Some(resume_at),
             ack_policy: if is_of_view { AckPolicy::All } else { AckPolicy::Explicit },
             ack_wait_ns: limits.ack_wait_ms * NS_PER_MS,
-            // The node itself makes a dead letter of a message that it cannot apply; the broker never gives up.
+            // The broker would drop a message silently. The node itself counts deliveries: see `probation`.
             max_deliver: -1,
             filter_subjects: filters.iter().map(ToString::to_string).collect(),
             replay_policy: ReplayPolicy::Instant,
@@ -407,12 +407,16 @@ impl CheckpointedConsumer {
             Phase::Unbound(_) | Phase::Bound(_) | Phase::Stopped => return Ok(()),
         };
 
+        self.refusal = None;
         match outcome {
             Outcome::Done(pending) => {
                 self.pending = *pending;
                 self.begin_pulling(now, token, cx);
             }
-            Outcome::Refused(PositionRefused { .. }) => self.rebind_later(now, attempt),
+            Outcome::Refused(PositionRefused { detail }) => {
+                self.refusal = Some(detail.clone());
+                self.rebind_later(now, attempt);
+            }
             Outcome::Unknown => {
                 cx.mark(marks::CONSUMER_BIND_UNKNOWN);
                 self.rebind_later(now, attempt);

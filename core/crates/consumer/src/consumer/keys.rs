@@ -10,13 +10,14 @@ pub use cloudlysis_machine::wire::keys::{parse_position, position};
 
 /// All rows of a consumer.
 #[must_use]
-pub fn all(consumer: &ConsumerName) -> [(Table, Vec<u8>); 5] {
+pub fn all(consumer: &ConsumerName) -> [(Table, Vec<u8>); 6] {
     [
         (Table::Checkpoint, checkpoint(consumer)),
         (Table::Meta, earlier_release(consumer)),
         (Table::Meta, previous_owner(consumer)),
         (Table::Meta, tenants(consumer)),
         (Table::Meta, catch_up(consumer)),
+        (Table::Meta, deliveries(consumer)),
     ]
 }
 
@@ -69,4 +70,10 @@ pub fn tenants(consumer: &ConsumerName) -> Vec<u8> {
 #[must_use]
 pub fn catch_up(consumer: &ConsumerName) -> Vec<u8> {
     compose("catch_up", &[consumer.as_str()])
+}
+
+/// How often the next message was delivered, with `max_deliver`.
+#[must_use]
+pub fn deliveries(consumer: &ConsumerName) -> Vec<u8> {
+    compose("deliveries", &[consumer.as_str()])
 }

@@ -36,7 +36,7 @@
 //!
 //! Module [`requests`]: the requests behind `Inspect` and `Position`. Module `tenants`: whose messages are applied, and how
 //! tenants are added. Module `previous_owner`: what the owner of a lost store had seen. Module `watermark`: up to which
-//! moment nothing is missing.
+//! moment nothing is missing. Module `probation`: `max_deliver`.
 //!
 //! Not here: the meaning of messages, dead letters, the number of partitions.
 
@@ -48,6 +48,7 @@ pub mod erase;
 mod facts;
 pub mod keys;
 mod previous_owner;
+mod probation;
 mod pull;
 pub mod registry;
 pub mod requests;
@@ -78,6 +79,7 @@ use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::jetstream::{ConsumerConfig, PullRequest};
 use cloudlysis_machine::wire::stream::{ConsumerName, PlatformStream};
 use cloudlysis_machine::wire::subject::Filter;
+use probation::Probation;
 use pull::Bound;
 pub use pull::PullEnd;
 use registry::{faults, invariants};
@@ -109,6 +111,8 @@ pub struct Limits {
     pub confirm_ms: u64,
     /// The interval at which a bound consumer checks that the stream is still the same, in milliseconds.
     pub audit_ms: u64,
+    /// A message that was delivered this often without being applied becomes a dead letter; 0 for no limit.
+    pub max_deliver: u64,
     /// Shortest pause before binding again, in milliseconds.
     pub rebind_ms: u64,
     /// Longest pause before binding again, in milliseconds.
@@ -267,6 +271,8 @@ pub enum Timer {
     Silence,
     /// Check that the stream is still the same.
     Audit,
+    /// Pull the next message on probation.
+    Probation,
 }
 
 /// The state of a consumer, for readiness.
@@ -316,6 +322,9 @@ pub struct CheckpointedConsumer {
     reads_losses: bool,
     /// Another store whose consumer was found in the place of ours. Not persisted.
     foreign_owner: Option<Fence>,
+    /// Why the broker has not created the consumer. Not persisted.
+    refusal: Option<String>,
+    probation: Option<Probation>,
     tokens: Tokens,
     /// Messages that the broker still had for us at the positioning or the last delivery.
     pending: u64,
@@ -345,6 +354,8 @@ impl CheckpointedConsumer {
         let (members, members_unsaved) =
             Self::recover_members(&config, checkpoint.incarnation.is_some(), txn)?;
 
+        let probation = Probation::recover(&config, txn)?;
+
         Ok(Self {
             config,
             key,
@@ -359,6 +370,8 @@ impl CheckpointedConsumer {
             doubted_since: None,
             reads_losses: false,
             foreign_owner: None,
+            refusal: None,
+            probation,
             tokens: Tokens::new(incarnation),
             pending: 0,
             end_at_binding: 0,
@@ -397,6 +410,9 @@ impl CheckpointedConsumer {
             Phase::Bound(_) => {
                 self.audit_if_due(now, cx);
                 self.give_up_silent_pulls(now, cx);
+                if self.probation.is_some() {
+                    self.fetch(now, cx);
+                }
             }
             Phase::Stopped => {}
         }
@@ -410,7 +426,9 @@ impl CheckpointedConsumer {
             Phase::Bound(bound) => {
                 let silence = bound.silence_deadline(&self.config.limits).map(|at| (at, Timer::Silence));
                 let audit = (bound.audit.deadline(), Timer::Audit);
-                silence.into_iter().chain([audit]).min_by_key(|(at, _)| *at)
+                let is_next_due = self.probation.is_some() && bound.requested() == 0;
+                let probation = is_next_due.then_some((Mono::ZERO, Timer::Probation));
+                silence.into_iter().chain(probation).chain([audit]).min_by_key(|(at, _)| *at)
             }
             Phase::Stopped => None,
         }
@@ -427,6 +445,16 @@ impl CheckpointedConsumer {
     #[must_use]
     pub const fn foreign_owner(&self) -> Option<&Fence> {
         self.foreign_owner.as_ref()
+    }
+
+    /// Why it is not bound, for readiness.
+    #[must_use]
+    pub fn why_unbound(&self) -> String {
+        match (&self.foreign_owner, &self.refusal) {
+            (Some(fence), _) => fence.to_string(),
+            (None, Some(refusal)) => format!("consumer_unbound: {refusal}"),
+            (None, None) => "consumer_unbound".to_owned(),
+        }
     }
 
     /// The state, for readiness.

@@ -86,6 +86,16 @@ fn is_error(reply: &Reply, code: u32) -> bool {
     matches!(reply, Reply::Error(error) if error.err_code == code)
 }
 
+fn refusal_of(ApiError { err_code, description, .. }: ApiError) -> PositionRefused {
+    let detail = match err_code {
+        err_code::MAX_ACK_PENDING_EXCEEDED => {
+            format!("{description}: lower the setting `consumer.in_flight_max` to that limit")
+        }
+        _ => description,
+    };
+    PositionRefused { detail }
+}
+
 /// Finds the consumers of other partitions that have our role, and which of them have a tenant of ours.
 #[derive(Clone, PartialEq, Debug)]
 struct SiblingSearch {
@@ -404,7 +414,7 @@ impl Creation {
             },
             (CreationStep::Withdrawing(refused), _) => Next::Done(Outcome::Refused(refused.clone())),
             (CreationStep::Deleting(_) | CreationStep::Creating, Reply::Error(error)) => {
-                Next::Done(Outcome::Refused(PositionRefused { detail: error.description }))
+                Next::Done(Outcome::Refused(refusal_of(error)))
             }
 
             (CreationStep::Deleting(_) | CreationStep::Creating, _) => Next::Done(Outcome::Unknown),

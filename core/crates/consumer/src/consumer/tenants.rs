@@ -263,9 +263,24 @@ impl CheckpointedConsumer {
         }
     }
 
+    /// Lets a tenant catch up from the first message, as if it had just joined. No other tenant may be catching up.
+    pub fn read_again<I>(&mut self, tenant: TenantId, cx: &mut Cx<'_, I, Output>) {
+        self.members.catch_up = Some(CatchUp { seq: 0, from: [(tenant, 0)].into() });
+        self.stage_members(cx);
+
+        match self.phase {
+            Phase::Unbound(Unbound::Disconnected) | Phase::Stopped => {}
+            Phase::Unbound(_) | Phase::Bound(_) => self.phase = Phase::Unbound(Unbound::at_once()),
+        }
+    }
+
     fn stage_members<I>(&self, cx: &mut Cx<'_, I, Output>) {
         let consumer = &self.config.consumer;
-        cx.put(Table::Meta, &keys::tenants(consumer), &self.members.encode());
+        if self.members == Members::default() {
+            cx.delete(Table::Meta, &keys::tenants(consumer));
+        } else {
+            cx.put(Table::Meta, &keys::tenants(consumer), &self.members.encode());
+        }
         match &self.members.catch_up {
             Some(catch_up) => cx.put(Table::Meta, &keys::catch_up(consumer), &keys::position(catch_up.seq)),
             None => cx.delete(Table::Meta, &keys::catch_up(consumer)),
@@ -315,7 +330,7 @@ impl CheckpointedConsumer {
     /// There are three cases: all tenants, a catch-up, some tenants.
     pub(super) fn classify(&self, delivery: &Delivery) -> DeliveryClass {
         let seq = delivery.stream_seq;
-        if self.config.tenants == Tenants::All {
+        if self.config.tenants == Tenants::All && self.members.catch_up.is_none() {
             let is_erased =
                 || tenant_of(&delivery.subject).is_some_and(|tenant| self.config.erased.has(&tenant));
             return if seq <= self.checkpoint.seq {

@@ -19,8 +19,8 @@ impl DeadLetters {
         Ok(count_prefix(txn, Table::DeadLetterKey, &DeadLetterKey::source_prefix(consumer), max)?)
     }
 
-    /// Removes at most `messages_max` dead letters of a consumer, in order, without applying them. Returns how many were
-    /// removed.
+    /// Removes at most `messages_max` dead letters of a consumer, in order, without applying them. Their subjects begin with
+    /// `subjects`. Returns how many were removed.
     ///
     /// # Errors
     /// When a row cannot be read.
@@ -28,11 +28,12 @@ impl DeadLetters {
         &mut self,
         now: Now,
         consumer: &str,
+        subjects: &str,
         messages_max: u64,
         cx: &mut Cx<'_, I, O>,
     ) -> Result<u64, Halt> {
         // Find the keys, and how many messages each one loses in this step.
-        let prefix = DeadLetterKey::source_prefix(consumer);
+        let prefix = [&DeadLetterKey::source_prefix(consumer), subjects.as_bytes()].concat();
         let mut found = Vec::new();
         let mut remaining = messages_max;
         try_scan(cx.txn(), Table::DeadLetterKey, &prefix, &mut |key, row| {

@@ -57,6 +57,8 @@ use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::{Fence, Halt};
 use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, scan_prefix, try_scan};
 use cloudlysis_machine::time::{Mono, Now, Wall};
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::stream::PlatformStream;
 use rows::{GroupRow, KeyRow, MessageRow};
@@ -72,6 +74,7 @@ pub struct KeyBlocked {
     pub cause: Cause,
     /// The stream and sequence of the message, if it comes from a stream.
     pub position: Option<(PlatformStream, u64)>,
+    pub context: Option<Context>,
 }
 
 /// A message to store.
@@ -325,5 +328,22 @@ impl DeadLetters {
     #[must_use]
     pub fn durable(&self) -> Durable {
         Durable { messages: self.messages, keys: self.keys, selections: self.selections.clone() }
+    }
+}
+
+impl NewDeadLetter<'_> {
+    /// The context of the message; `None` if it does not come from a stream.
+    #[must_use]
+    pub fn context(&self) -> Option<Context> {
+        if self.subject.is_empty() {
+            return None;
+        }
+
+        // An event of another publisher can have its context in the body.
+        let position = format!("{}:{}", self.stream, self.stream_seq);
+        Some(match EventMessage::decode(self.subject, self.headers, self.payload, &position) {
+            Ok(event) => event.context,
+            Err(_) => Context::extract(|name| self.headers.get(name), &position),
+        })
     }
 }

@@ -256,9 +256,24 @@ impl Fairness {
         let mut removed = 0;
         let flows: Vec<Flow> = self.queues.keys().filter(|flow| flow.name == *name).cloned().collect();
         for flow in flows {
-            while removed < max && self.take(&flow, cx)?.is_some() {
-                removed += 1;
-            }
+            removed += self.remove_of_flow(&flow, max - removed, cx)?;
+        }
+        Ok(removed)
+    }
+
+    /// Like [`remove_of_view`](Self::remove_of_view), for one tenant.
+    ///
+    /// # Errors
+    /// When a row cannot be read.
+    pub fn remove_of_flow<I, O>(
+        &mut self,
+        flow: &Flow,
+        max: usize,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<usize, Halt> {
+        let mut removed = 0;
+        while removed < max && self.take(flow, cx)?.is_some() {
+            removed += 1;
         }
         Ok(removed)
     }

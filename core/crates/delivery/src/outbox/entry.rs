@@ -114,6 +114,14 @@ impl Entry {
         Self { origin, body }
     }
 
+    #[must_use]
+    pub const fn context(&self) -> &Context {
+        match &self.body {
+            Body::Command(command) => &command.context,
+            Body::Message { context, .. } => context,
+        }
+    }
+
     /// A command of a schedule for an aggregate.
     #[must_use]
     pub fn occurrence(schedule: Name, command: Command) -> Self {
@@ -306,5 +314,12 @@ pub(super) fn message_headers(
     out.append(headers::NATS_MSG_ID, subject);
     out.append(headers::NATS_EXPECTED_STREAM, stream.name());
     out.append(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
+
+    if stream == PlatformStream::WorkflowEvents
+        && let Some(Route::EffectResult { effect, command, .. }) = Route::parse(subject)
+    {
+        out.append(headers::COMMAND_ID, command.as_str());
+        out.append(headers::EFFECT_NAME, effect.as_str());
+    }
     out
 }

@@ -148,6 +148,11 @@ impl Context {
         Self { correlation_id, traceparent, tracestate, causation_id: id(headers::X_CAUSATION_ID) }
     }
 
+    #[must_use]
+    pub fn trace_id(&self) -> Option<&str> {
+        self.traceparent.as_ref().map(TraceParent::trace_id)
+    }
+
     /// Passes every header of this context to `add`.
     pub fn inject(&self, add: &mut impl FnMut(&'static str, &str)) {
         add(headers::X_CORRELATION_ID, &self.correlation_id);

@@ -18,6 +18,10 @@ pub const TRACESTATE: &str = "tracestate";
 pub const TRACE_ID: &str = "trace-id";
 /// The id of the command, event or message that directly caused this message.
 pub const X_CAUSATION_ID: &str = "x-causation-id";
+/// The id of the effect command that a result belongs to.
+pub const COMMAND_ID: &str = "command-id";
+/// The name of the effect that a result belongs to.
+pub const EFFECT_NAME: &str = "effect-name";
 /// A short hash of the name and payload of the command that caused the events.
 pub const COMMAND_FINGERPRINT: &str = "x-command-fingerprint";
 /// Present on the event that erases its aggregate.

@@ -99,6 +99,12 @@ pub mod err_code {
     pub const HEADER_EXCEEDS_MAXIMUM: u32 = 10_097;
     /// The stream is sealed.
     pub const STREAM_SEALED: u32 = 10_109;
+    /// The account requires a size limit for each stream.
+    pub const MAX_BYTES_REQUIRED: u32 = 10_113;
+    /// `max_ack_pending` is above the limit of the account or the server.
+    pub const MAX_ACK_PENDING_EXCEEDED: u32 = 10_121;
+    /// The size limit of the stream is above what the account allows.
+    pub const MAX_STREAM_BYTES_EXCEEDED: u32 = 10_122;
     /// The consumer exists with another configuration.
     pub const CONSUMER_ALREADY_EXISTS: u32 = 10_148;
     /// A message with the same message id is being stored.

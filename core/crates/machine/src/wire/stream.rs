@@ -16,6 +16,8 @@ use thiserror::Error;
 pub const INCARNATION_METADATA: &str = "cloudlysis.incarnation";
 /// Metadata key of the application whose messages a stream holds.
 pub const APPLICATION_METADATA: &str = "cloudlysis.application";
+/// Metadata key of the prefix of our durable consumers on a stream, if they have one.
+pub const CONSUMER_PREFIX_METADATA: &str = "cloudlysis.consumer_prefix";
 /// Metadata key of the time at which a restore of a stream began. It is removed when the restore is complete.
 pub const RESTORING_METADATA: &str = "cloudlysis.restoring";
 /// Metadata key of the last sequence of a stream that came from a backup.
@@ -49,6 +51,7 @@ pub enum PlatformStream {
 impl PlatformStream {
     pub const ALL: [Self; 3] = [Self::AggregateEvents, Self::WorkflowCommands, Self::WorkflowEvents];
 
+    /// The default name. Stores and ids always have this one.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -66,6 +69,12 @@ impl PlatformStream {
             Self::WorkflowCommands => &["tenant.*.effect.>", "tenant.*.workflow.>"],
             Self::WorkflowEvents => &["tenant.*.effect_result.>", "tenant.*.workflow_event.>"],
         }
+    }
+
+    /// Whether a stream with these subjects stores all messages of this one.
+    #[must_use]
+    pub fn is_stored_by(self, subjects: &[String]) -> bool {
+        self.subjects().iter().all(|required| covers(subjects, required))
     }
 
     /// The configuration with which a stream is created, and against which an existing one is checked. `capacity` is the
@@ -139,16 +148,17 @@ pub struct Mismatch {
 /// # Errors
 /// All mismatches, not only the first.
 pub fn validate(policy: &StreamConfig, actual: &StreamConfig) -> Result<(), Vec<Mismatch>> {
+    let actual_name = &actual.name;
     let mut mismatches = Vec::new();
     // Unless `holds`, this records a mismatch. The other arguments are only the texts of its message.
     let mut require = |holds: bool, field, actual: String, required: String, why| {
         if !holds {
-            mismatches.push(Mismatch { stream: policy.name.clone(), field, actual, required, why });
+            mismatches.push(Mismatch { stream: actual_name.clone(), field, actual, required, why });
         }
     };
 
     require(
-        covers_subjects(policy, actual),
+        policy.subjects.iter().all(|required| covers(&actual.subjects, required)),
         "subjects",
         format!("{:?}", actual.subjects),
         format!("a superset of {:?}", policy.subjects),
@@ -250,12 +260,44 @@ pub fn validate(policy: &StreamConfig, actual: &StreamConfig) -> Result<(), Vec<
     if mismatches.is_empty() { Ok(()) } else { Err(mismatches) }
 }
 
-/// Whether the stream stores all subjects of the policy.
-fn covers_subjects(policy: &StreamConfig, actual: &StreamConfig) -> bool {
-    policy.subjects.iter().all(|required| {
-        let Ok(required) = Filter::parse(required) else { return false };
-        actual.subjects.iter().any(|raw| Filter::parse(raw).is_ok_and(|filter| filter.covers(&required)))
-    })
+/// Checks that a mirror has all messages of its origin, under the same sequences and subjects. Views can be built from it.
+///
+/// # Errors
+/// All mismatches, not only the first.
+pub fn validate_mirror(policy: &StreamConfig, actual: &StreamConfig) -> Result<(), Vec<Mismatch>> {
+    // Nobody publishes to a mirror, so these fields do not matter. One without a size limit discards nothing.
+    let is_unlimited = actual.max_bytes <= 0 && actual.max_msgs <= 0;
+    let as_stream = StreamConfig {
+        mirror: None,
+        subjects: policy.subjects.clone(),
+        duplicate_window_ns: policy.duplicate_window_ns,
+        discard: if is_unlimited { policy.discard } else { actual.discard },
+        ..actual.clone()
+    };
+    let mut mismatches = validate(policy, &as_stream).err().unwrap_or_default();
+
+    let is_partial = actual.mirror.as_ref().is_some_and(|origin| {
+        origin.opt_start_seq > 1
+            || origin.opt_start_time.is_some()
+            || !origin.filter_subject.is_empty()
+            || !origin.subject_transforms.is_empty()
+    });
+    if is_partial {
+        mismatches.push(Mismatch {
+            stream: actual.name.clone(),
+            field: "mirror",
+            actual: "a part of its origin".into(),
+            required: "without a start, a filter and transforms".into(),
+            why: "events would be missing in the views",
+        });
+    }
+    if mismatches.is_empty() { Ok(()) } else { Err(mismatches) }
+}
+
+/// Whether one of these subjects matches all that `required` matches.
+fn covers(subjects: &[String], required: &str) -> bool {
+    let Ok(required) = Filter::parse(required) else { return false };
+    subjects.iter().any(|raw| Filter::parse(raw).is_ok_and(|filter| filter.covers(&required)))
 }
 
 /// Whether the stream changes any subject of the policy when it stores a message.

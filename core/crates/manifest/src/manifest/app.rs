@@ -117,7 +117,7 @@ impl App {
         let fingerprint = fingerprint(files);
         let mut files: Vec<&SourceFile> = files.iter().collect();
         files.sort_by(|a, b| a.path.cmp(&b.path));
-        let Some(main) = files.iter().find(|file| file.path == "app.yaml") else {
+        let Some(main) = files.iter().find(|file| is_main(file)) else {
             let message = "`app.yaml` is missing: is this the folder of an application?".to_owned();
             return Err(vec![Diagnostic::new("app.yaml", Span::default(), message)]);
         };
@@ -259,7 +259,7 @@ impl<'f> Manifests<'f> {
                     errors.push(*error);
 
                     // Without the shared definitions, nearly every expression elsewhere would have errors.
-                    if file.path == shared_definitions::FILE {
+                    if shared_definitions::is_file(&file.path) {
                         break;
                     }
                     continue;
@@ -275,7 +275,7 @@ impl<'f> Manifests<'f> {
             vars.substitute(&mut node, &mut reader);
             secret::only_in_headers(&node, file.path.starts_with("effects/"), &mut reader);
 
-            if file.path == shared_definitions::FILE {
+            if shared_definitions::is_file(&file.path) {
                 shared = SharedDefinitions::read(&node, &mut reader);
                 // With errors here, nearly every expression elsewhere would have errors too.
                 if shared_definitions::have_errors(errors) {
@@ -337,10 +337,14 @@ fn read_schema_files(files: &[&SourceFile], errors: &mut Vec<Diagnostic>) -> BTr
     schema_files
 }
 
+fn is_main(file: &SourceFile) -> bool {
+    matches!(file.path.as_str(), "app.yaml" | "app.json")
+}
+
 /// The files besides `app.yaml` and the schemas. The definitions come first, because all other files can use them.
 fn in_reading_order<'f>(files: &[&'f SourceFile]) -> Vec<&'f SourceFile> {
     let mut manifests = files.to_vec();
-    manifests.retain(|file| file.path != "app.yaml" && !is_schema(file));
-    manifests.sort_by_key(|file| file.path != shared_definitions::FILE);
+    manifests.retain(|file| !is_main(file) && !is_schema(file));
+    manifests.sort_by_key(|file| !shared_definitions::is_file(&file.path));
     manifests
 }

@@ -283,7 +283,7 @@ fn run<T>(
     });
 
     result.map_err(|error| match error {
-        ProgramError::Located { .. } => error,
+        ProgramError::Located { .. } | ProgramError::OutOfTime { .. } => error,
         ProgramError::Evaluation { .. } | ProgramError::Output { .. } | ProgramError::OutOfGas { .. } => {
             error.at(program.location(inputs, &mut gas_at_start))
         }

@@ -99,6 +99,9 @@ pub enum ProgramError {
     /// The budget is used up. The program needs smaller collections or a larger budget.
     #[error("out of gas: the program needs more than {budget}")]
     OutOfGas { budget: u64 },
+    /// A native program has not returned within its time limit.
+    #[error("out of time: {detail}")]
+    OutOfTime { detail: String },
     /// One of the others, with its place in a manifest.
     #[error("{error} ({location})")]
     Located {
@@ -127,7 +130,10 @@ impl ProgramError {
             Self::Located { error, location } => format!("{} ({location})", error.describe(hides_values)),
             Self::Evaluation { .. } if hides_values => format!("expression failed: {HIDDEN}"),
             Self::Output { .. } if hides_values => format!("invalid output: {HIDDEN}"),
-            Self::Evaluation { .. } | Self::Output { .. } | Self::OutOfGas { .. } => self.to_string(),
+            Self::Evaluation { .. }
+            | Self::Output { .. }
+            | Self::OutOfGas { .. }
+            | Self::OutOfTime { .. } => self.to_string(),
         }
     }
 
@@ -138,6 +144,7 @@ impl ProgramError {
             Self::Evaluation { .. } => "evaluation",
             Self::Output { .. } => "output",
             Self::OutOfGas { .. } => "out_of_gas",
+            Self::OutOfTime { .. } => "out_of_time",
             Self::Located { error, .. } => error.kind(),
         }
     }

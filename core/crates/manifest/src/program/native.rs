@@ -4,7 +4,7 @@
 //! binary must contain every version that an unfinished instance may still need, and refuses to run without it.
 //!
 //! The output of a native program must fit the same contract as that of a program in a manifest. A native program must
-//! charge its own gas. A panic in it stops its partition. It must be a pure function of its inputs.
+//! charge its own gas, and the process gives it a time limit. A panic in it stops its partition. It must be a pure function of its inputs.
 
 use super::Program;
 use std::collections::BTreeMap;

@@ -18,7 +18,11 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The file in the application's folder.
-pub(crate) const FILE: &str = "definitions.yaml";
+const FILE: &str = "definitions.yaml";
+
+pub(crate) fn is_file(path: &str) -> bool {
+    path == FILE || path == "definitions.json"
+}
 const DEFINE: &str = "define";
 /// The variables that programs read. A definition cannot have such a name.
 const VARIABLES: [&str; 5] = ["command", "event", "occurrence", "state", "view"];
@@ -32,7 +36,7 @@ pub struct SharedDefinitions(BTreeMap<String, (Key, Node)>);
 
 /// Whether one of these errors is in the file of the definitions.
 pub(crate) fn have_errors(errors: &[Diagnostic]) -> bool {
-    errors.iter().any(|error| error.file == FILE && !error.is_warning)
+    errors.iter().any(|error| is_file(&error.file) && !error.is_warning)
 }
 
 /// The name of a definition, and its parameters if it is a function.

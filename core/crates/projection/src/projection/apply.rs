@@ -25,8 +25,8 @@ use std::sync::Arc;
 enum Outcome {
     /// It was applied, deferred or left out, or is a dead letter of a key that was already blocked.
     Done,
-    /// It cannot be applied, and blocks this key.
-    Failed(Option<DeadLetterKey>, Cause),
+    /// It cannot be applied, and blocks its key.
+    Failed(Cause),
 }
 
 impl Projection {
@@ -47,6 +47,7 @@ impl Projection {
             return Ok(());
         };
 
+        let exhausted = version.consumer.exhausted_deliveries();
         version.record_last_event(&delivery.subject, delivery.stream_seq);
 
         let definition = Arc::clone(&version.definition);
@@ -78,7 +79,7 @@ impl Projection {
                 if let Some(flow) = flow {
                     self.fairness.charge(flow);
                 }
-                self.apply(now, view, &message, cx)?
+                self.apply(now, view, &message, exhausted, cx)?
             }
         };
 
@@ -87,7 +88,7 @@ impl Projection {
             // Injected fault: the rows are committed, but the checkpoint does not move past the message.
             Outcome::Done if self.config.faults.has(faults::PROJECTION_ROW_WITHOUT_CHECKPOINT) => Ok(()),
             Outcome::Done => consumer.applied(admitted, cx),
-            Outcome::Failed(_, cause) => {
+            Outcome::Failed(cause) => {
                 consumer.dead_lettered(admitted, &format!("{}: {}", cause.kind, cause.detail), cx)
             }
         })
@@ -125,23 +126,17 @@ impl Projection {
         let definition = Arc::clone(&version.definition);
         let message = ReleasedMessage::decode(0, row)?;
         let message = message.as_new(Some(&definition.hash));
-
-        // The consumer has settled this message, so a failure is reported from here.
-        if let Outcome::Failed(key, cause) = self.apply(now, view, &message, cx)?
-            && let Some(key) = key
-        {
-            let position = Some((PlatformStream::AggregateEvents, message.stream_seq));
-            cx.emit(Output::KeyBlocked(Box::new(KeyBlocked { key, cause, position })));
-        }
-        Ok(())
+        self.apply(now, view, &message, None, cx).map(drop)
     }
 
-    /// Applies a message to a view. It becomes a dead letter if its source is blocked, or if it fails.
+    /// Applies a message to a view. It becomes a dead letter if its source is blocked, if it fails, or if its deliveries
+    /// are `exhausted`.
     fn apply(
         &mut self,
         now: Now,
         view: &Name,
         message: &NewDeadLetter<'_>,
+        exhausted: Option<Cause>,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<Outcome, Halt> {
         let NewDeadLetter { subject, payload, stream_seq, .. } = *message;
@@ -168,9 +163,11 @@ impl Projection {
             return Ok(Outcome::Done);
         }
 
-        let Err(cause) = self.read_and_project(now, view, subject, payload, stream_seq, cx)? else {
-            return Ok(Outcome::Done);
+        let result = match exhausted {
+            Some(cause) => Err(cause),
+            None => self.read_and_project(now, view, subject, payload, stream_seq, cx)?,
         };
+        let Err(cause) = result else { return Ok(Outcome::Done) };
 
         let source = key(self);
         // A message without a key has none of our subjects. There is nothing to block, so it is skipped.
@@ -180,7 +177,14 @@ impl Projection {
             self.dead_letters.add(now, source, message, Some(cause.clone()), cx)?;
             self.stop_if_filling_dead_letters(view, cx);
         }
-        Ok(Outcome::Failed(source, cause))
+
+        let consumer = self.consumer_of(view);
+        if let Some(key) = source.or_else(|| DeadLetterKey::source(consumer.as_str(), "")) {
+            let position = Some((PlatformStream::AggregateEvents, stream_seq));
+            let blocked = KeyBlocked { key, cause: cause.clone(), position, context: message.context() };
+            cx.emit(Output::KeyBlocked(Box::new(blocked)));
+        }
+        Ok(Outcome::Failed(cause))
     }
 
     /// Stops a version that answers no queries when half of the space for dead letters is used.

@@ -20,6 +20,7 @@ use super::catalog::{Catalog, Role, VersionRecord};
 use super::expiry::Expiry;
 use super::indexes::Indexes;
 use super::registry::faults;
+use super::tenant_rebuild::Stage;
 use super::version::{LastEvent, Version};
 use super::version_state::stored_names;
 use super::{Projection, ProjectionCx, ViewState};
@@ -284,6 +285,7 @@ impl Projection {
             from_seq: record.from_seq,
             state,
             deferred_until,
+            tenant_rebuild: Stage::read(txn, &record.name)?,
             failure: None,
             consumer,
             indexes,

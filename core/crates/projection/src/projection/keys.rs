@@ -28,6 +28,8 @@ pub enum ViewMeta {
     Indexes,
     /// Version → the checkpoint for which its indexes are right.
     IndexedUntil,
+    /// Version → the stage of the rebuild of a tenant.
+    TenantRebuild,
 }
 
 impl ViewMeta {
@@ -42,6 +44,7 @@ impl ViewMeta {
             Self::EventNames => b"events:view:",
             Self::Indexes => b"indexes:view:",
             Self::IndexedUntil => b"indexed:view:",
+            Self::TenantRebuild => b"rebuild:view:",
         }
     }
 

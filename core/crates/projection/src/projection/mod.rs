@@ -51,6 +51,7 @@ mod retire;
 mod rows;
 mod source;
 mod status;
+mod tenant_rebuild;
 #[cfg(test)]
 pub(crate) mod tests;
 mod version;
@@ -62,6 +63,7 @@ pub use indexes::{check_entry, check_indexes, check_row};
 pub use rows::ViewRow;
 pub use source::Source;
 pub use status::VersionStatus;
+pub use tenant_rebuild::is_rebuilding;
 pub use version::Failure;
 pub use version_state::{ViewState, is_complete_for, stored_names};
 
@@ -190,7 +192,7 @@ impl From<Tick> for Input {
 pub enum Output {
     /// An output of a view's consumer.
     Consumer { view: Name, output: consumer::Output },
-    /// A deferred event cannot be applied and blocks its key: a message for the log.
+    /// An event cannot be applied and blocks its key: a message for the log.
     KeyBlocked(Box<KeyBlocked>),
     /// Answer an operator.
     Answered(Box<OperatorReply>),
@@ -227,6 +229,9 @@ pub enum Progress {
     Complete,
     /// It answers queries in place of another version.
     Promoted,
+    /// The rows of a tenant are deleted, and built again.
+    RebuildingTenant,
+    RebuiltTenant,
     /// Its rows and its consumer are removed.
     Removed,
 }
@@ -300,12 +305,17 @@ impl Projection {
                 return version.delete_expired(now.wall, self.config.removed_at_once_max, cx);
             }
         }
-        self.continue_removal(now, cx)
+
+        match self.versions.values().find(|version| version.is_clearing_tenant()) {
+            Some(version) => self.clear_tenant(now, &version.name.clone(), cx),
+            None => self.continue_removal(now, cx),
+        }
     }
 
     /// The earliest time for work on indexes, retired versions, expired rows, switches or removals.
     fn next_maintenance(&self, now: Now) -> Option<Mono> {
-        if self.versions.values().any(|version| !version.indexes.are_ready()) {
+        if self.versions.values().any(|version| !version.indexes.are_ready() || version.is_clearing_tenant())
+        {
             return Some(Mono::ZERO);
         }
 
@@ -324,7 +334,7 @@ impl Projection {
 
 impl Projection {
     fn on_tick(&mut self, now: Now, cx: &mut ProjectionCx<'_>) -> Result<(), Halt> {
-        for (name, version) in &mut self.versions {
+        for (name, version) in self.versions.iter_mut().filter(|(_, version)| !version.is_clearing_tenant()) {
             consumer_cx(name, cx, |cx| version.consumer.tick(now, cx));
         }
 
@@ -431,6 +441,7 @@ impl Machine for Projection {
         for version in self.versions.values_mut() {
             consumer_cx(&version.name, cx, |cx| version.consumer.finish_turn(cx));
             version.check_complete(&self.fairness, cx);
+            version.check_tenant_rebuilt(&self.fairness, cx);
             version.indexes.save_checkpoint(version.consumer.checkpoint().seq, cx);
         }
 
@@ -461,8 +472,10 @@ impl Machine for Projection {
 
     fn deadline(&self) -> Option<(Mono, Timer)> {
         let consumers = self
-            .consumers()
-            .filter_map(|(_, consumer)| consumer.deadline())
+            .versions
+            .values()
+            .filter(|version| !version.is_clearing_tenant())
+            .filter_map(|version| version.consumer.deadline())
             .map(|(at, timer)| (at, Timer::Consumer(timer)));
         let maintenance = self.maintenance_at.map(|at| (at, Timer::Maintenance));
         let dead_letters = self.dead_letters.deadline().map(|at| (at, Timer::DeadLetters));

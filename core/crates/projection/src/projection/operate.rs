@@ -7,17 +7,21 @@ use super::{Output, Projection, ProjectionCx, consumer_cx};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Refusal;
 use cloudlysis_machine::time::Now;
-use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::id::{Name, TenantId};
 
 /// How long a promotion or a rollback waits for its version to catch up.
 const SWITCH_WITHIN_MS: u64 = 5_000;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ViewVerb {
     /// Builds a new version with the manifest. With `is_manual`, or without the first events, only an operator promotes it.
     Rebuild {
         from_seq: u64,
         is_manual: bool,
+    },
+    /// Builds the rows of one tenant again, in the serving version.
+    RebuildTenant {
+        tenant: TenantId,
     },
     /// With `force`, the candidate may have more dead letters than the serving version.
     Promote {
@@ -75,6 +79,7 @@ impl Projection {
                 conflict(format!("a promotion or rollback of `{view}` is in progress"))?
             }
             ViewVerb::Rebuild { from_seq, is_manual } => self.rebuild(view, from_seq, is_manual, cx)?,
+            ViewVerb::RebuildTenant { tenant } => Some(self.rebuild_tenant(view, tenant, cx)),
             ViewVerb::Promote { force } => self.request_switch(now, ticket, view, Target::NEW, force, cx)?,
             ViewVerb::Rollback { force } => {
                 self.request_switch(now, ticket, view, Target::RETIRED, force, cx)?

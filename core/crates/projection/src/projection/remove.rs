@@ -66,7 +66,7 @@ impl Projection {
             }
             Removal::Rows(walks) => {
                 // A step removes one kind of data: dead letters, then deferred events, then the keys of one walk.
-                if self.dead_letters.remove_of_consumer(now, consumer.as_str(), rows_max as u64, cx)? > 0
+                if self.dead_letters.remove_of_consumer(now, consumer.as_str(), "", rows_max as u64, cx)? > 0
                     || self.fairness.remove_of_view(&name, rows_max, cx)? > 0
                 {
                     return Ok(());
@@ -82,12 +82,14 @@ impl Projection {
                     cx.delete(Table::Checkpoint, &keys::checkpoint(&consumer));
                     cx.delete(Table::Meta, &keys::tenants(&consumer));
                     cx.delete(Table::Meta, &keys::catch_up(&consumer));
+                    cx.delete(Table::Meta, &keys::deliveries(&consumer));
                     for kind in [
                         ViewMeta::DeferredUntil,
                         ViewMeta::Manifest,
                         ViewMeta::EventNames,
                         ViewMeta::Indexes,
                         ViewMeta::IndexedUntil,
+                        ViewMeta::TenantRebuild,
                     ] {
                         cx.delete(Table::Meta, &kind.of(&name));
                     }

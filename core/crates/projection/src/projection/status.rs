@@ -2,13 +2,16 @@
 
 use super::Projection;
 use super::catalog::{Role, VersionRecord};
+use super::version::Version;
 use cloudlysis_consumer::consumer::ConsumerStatus;
 use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::stream::ConsumerName;
 use cloudlysis_manifest::query::index::Stage;
 
 /// What the store does not show about a version.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VersionStatus {
+    pub consumer: Option<ConsumerName>,
     pub is_bound: bool,
     pub has_failed: bool,
     /// The number of deferred events.
@@ -29,6 +32,7 @@ impl Projection {
         self.records().map(|(view, record)| {
             let version = &self.versions[&record.name];
             let status = VersionStatus {
+                consumer: Some(record.consumer.clone()),
                 is_bound: version.consumer.status() == ConsumerStatus::Bound,
                 has_failed: !version.is_running(),
                 deferred: self.fairness.of_view(&record.name),
@@ -47,6 +51,9 @@ impl Projection {
         }
         if !version.is_complete() {
             return Some(format!("it is being built: {} events are left", version.consumer.pending()));
+        }
+        if version.tenant_rebuild.is_some() {
+            return Some("the rows of a tenant are being rebuilt".to_owned());
         }
         if let Some(index) =
             version.indexes.all.iter().find(|index| matches!(index.stage, Stage::Clearing | Stage::Filling))
@@ -85,7 +92,10 @@ impl Projection {
             let version = &self.versions[&record.name];
             let will_be_promoted =
                 record.role.is_candidate() && self.is_automatic(view, record.role) && !version.is_worse;
-            will_be_promoted || !version.is_complete() || !version.indexes.are_ready()
+            will_be_promoted
+                || version.tenant_rebuild.is_some()
+                || !version.is_complete()
+                || !version.indexes.are_ready()
         };
         self.records().filter(is_busy).count() + self.removals.len()
     }
@@ -111,14 +121,13 @@ impl Projection {
             record.role.is_serving() || self.catalogs[view].last_number == 1
         };
         for (view, record) in self.records().filter(|(view, record)| is_needed(view, record)) {
-            let consumer = &self.versions[&record.name].consumer;
+            let Version { consumer, tenant_rebuild, .. } = &self.versions[&record.name];
             match consumer.status() {
+                // The other tenants can query while the rows of one are deleted.
+                ConsumerStatus::Unbound if tenant_rebuild.is_some() => {}
                 ConsumerStatus::Bound | ConsumerStatus::Stopped => {}
                 ConsumerStatus::NoStream => reasons.push(format!("view {view}: stream_missing")),
-                ConsumerStatus::Unbound => reasons.push(match consumer.foreign_owner() {
-                    Some(fence) => format!("view {view}: {fence}"),
-                    None => format!("view {view}: consumer_unbound"),
-                }),
+                ConsumerStatus::Unbound => reasons.push(format!("view {view}: {}", consumer.why_unbound())),
             }
         }
 

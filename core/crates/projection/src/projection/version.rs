@@ -9,6 +9,7 @@
 use super::expiry::Expiry;
 use super::indexes::Indexes;
 use super::registry::faults;
+use super::tenant_rebuild::Stage;
 use super::{Output, Progress, ProjectionCx, RowChanged, ViewRow, ViewState, consumer_cx, keys};
 use crate::projection::keys::ViewMeta;
 use cloudlysis_consumer::consumer::{self, CheckpointedConsumer};
@@ -40,6 +41,7 @@ pub(super) struct Version {
     pub(super) state: ViewState,
     /// Tenants with deferred events up to this sequence cannot query it.
     pub(super) deferred_until: u64,
+    pub(super) tenant_rebuild: Option<Stage>,
     pub(super) failure: Option<Failure>,
     pub(super) consumer: CheckpointedConsumer,
     pub(super) indexes: Indexes,
@@ -138,14 +140,18 @@ impl Version {
             return;
         }
 
-        // Deferred events delay only the queries of their own tenants.
+        self.wait_for_deferred(until, fairness, cx);
+        self.state = ViewState::Complete { hash: self.definition.hash.clone() };
+        self.save_state(cx);
+        self.report(Progress::Complete, cx);
+    }
+
+    /// Deferred events up to this sequence delay only the queries of their own tenants.
+    pub(super) fn wait_for_deferred(&mut self, until: u64, fairness: &Fairness, cx: &mut ProjectionCx<'_>) {
         if fairness.lacks(&self.name, until) {
             self.deferred_until = until;
             cx.put(Table::Meta, &ViewMeta::DeferredUntil.of(&self.name), &keys::position(until));
         }
-        self.state = ViewState::Complete { hash: self.definition.hash.clone() };
-        self.save_state(cx);
-        self.report(Progress::Complete, cx);
     }
 
     /// Changes a row and its entries in the indexes. `before` is the stored row, decoded and as bytes.

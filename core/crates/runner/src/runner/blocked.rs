@@ -11,8 +11,25 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::stream::PlatformStream;
+
+/// The context of a message for an instance. Only events and signals have their own; the others have that of the instance.
+pub(super) fn context_of(incoming: &Incoming, txn: &dyn ReadTxn) -> Result<Option<Context>, Halt> {
+    if let Incoming::Happened(happened) = incoming {
+        return Ok(Some(happened.context.clone()));
+    }
+    let (tenant, saga, correlation) = incoming.subject();
+    Ok(saga::queries::row(txn, tenant, saga, correlation)?.map(|instance| instance.context))
+}
+
+fn context_of_stored(message: &NewDeadLetter<'_>, txn: &dyn ReadTxn) -> Result<Option<Context>, Halt> {
+    if let Some(context) = message.context() {
+        return Ok(Some(context));
+    }
+    serde_json::from_slice(message.payload).map_or(Ok(None), |incoming| context_of(&incoming, txn))
+}
 
 impl Runner {
     /// Stores messages of one definition, in order. Without a cause, they wait behind earlier messages of their key.
@@ -28,7 +45,9 @@ impl Runner {
     ) -> Result<(), Halt> {
         // Only the first message of a key has a cause, so a key is reported once.
         if let Some(cause) = cause.clone() {
-            cx.emit(Output::KeyBlocked(Box::new(KeyBlocked { key: key.clone(), cause, position })));
+            let context =
+                messages.first().map(|first| context_of_stored(first, cx.txn())).transpose()?.flatten();
+            cx.emit(Output::KeyBlocked(Box::new(KeyBlocked { key: key.clone(), cause, position, context })));
         }
         self.dead_letters.add_all(now, key, messages, cause, cx)
     }

@@ -65,7 +65,8 @@ impl Runner {
         let failure = given_up.cause.clone().filter(|cause| cause.kind == COMMAND_FAILED);
         self.dead_letters.add(now, &key, &dead_letter, given_up.cause, cx)?;
         if let Some(cause) = failure {
-            cx.emit(Output::KeyBlocked(Box::new(KeyBlocked { key, cause, position: None })));
+            let context = Some(given_up.entry.context().clone());
+            cx.emit(Output::KeyBlocked(Box::new(KeyBlocked { key, cause, position: None, context })));
         }
 
         if remaining > 1 {

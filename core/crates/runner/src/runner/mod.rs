@@ -365,6 +365,7 @@ impl Machine for Runner {
 
     fn step_took(&mut self, ns: u64) {
         self.fairness.took(ns);
+        self.schedule.step_took(ns);
     }
 
     fn was_blocked(&mut self, ms: u64) {

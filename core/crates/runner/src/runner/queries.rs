@@ -65,10 +65,7 @@ impl Runner {
             match consumer.status() {
                 ConsumerStatus::Bound | ConsumerStatus::Stopped => {}
                 ConsumerStatus::NoStream => reasons.push(format!("{stream}: stream_missing")),
-                ConsumerStatus::Unbound => reasons.push(match consumer.foreign_owner() {
-                    Some(fence) => format!("{stream}: {fence}"),
-                    None => format!("{stream}: consumer_unbound"),
-                }),
+                ConsumerStatus::Unbound => reasons.push(format!("{stream}: {}", consumer.why_unbound())),
             }
         }
         reasons

@@ -1,6 +1,7 @@
 //! Routing: deliveries go to sagas and effects, settlements to sagas and schedules, messages that fail to the dead
 //! letters.
 
+use super::blocked::context_of;
 use super::deferred::flow_of;
 use super::order::stored_at;
 use super::read_types::ReadTypes;
@@ -81,6 +82,7 @@ impl Runner {
         self.poison = None;
         let Some(consumer) = self.consumers.get_mut(&source) else { return Ok(()) };
         let name = consumer.name().clone();
+        let exhausted = consumer.exhausted_deliveries();
         let pending_ack = match consumer_cx(source, cx, |cx| consumer.admit(now, delivery, cx)) {
             Admission::Drop => return Ok(()),
             Admission::Apply(admitted) => PendingAck { source, admitted },
@@ -102,7 +104,10 @@ impl Runner {
         let Delivery { stream_seq, subject, headers, payload, .. } = delivery;
         let stored_at = Some(stored_at(now, delivery));
         let message = RawMessage { stream_seq: *stream_seq, stored_at, subject, headers, payload };
-        let routed = self.on_message(now, source, message, cx)?;
+        let routed = match exhausted {
+            Some(cause) => Err(cause),
+            None => self.on_message(now, source, message, cx)?,
+        };
         if let Err(cause) = routed {
             self.poison = Some(reason(&cause));
             if let Some(key) = key {
@@ -268,8 +273,12 @@ impl Runner {
         let (tenant, saga, correlation) = message.subject();
 
         if is_out_of_order {
-            let instance =
-                OutOfOrder { tenant: tenant.clone(), saga: saga.clone(), correlation: correlation.clone() };
+            let instance = OutOfOrder {
+                tenant: tenant.clone(),
+                saga: saga.clone(),
+                correlation: correlation.clone(),
+                context: context_of(&message, cx.txn())?,
+            };
             cx.emit(Output::OutOfOrder(Box::new(instance)));
         }
 

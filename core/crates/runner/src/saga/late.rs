@@ -38,6 +38,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use serde::{Deserialize, Serialize};
@@ -67,6 +68,7 @@ pub struct OutOfOrder {
     pub tenant: TenantId,
     pub saga: Name,
     pub correlation: EntityId,
+    pub context: Option<Context>,
 }
 
 /// A late message that was applied.

@@ -23,6 +23,7 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::Trigger;
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,7 @@ pub struct IgnoredStart {
     pub trigger: Trigger,
     /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
     pub stream_seq: Option<u64>,
+    pub context: Context,
 }
 
 /// The aggregate and the version in a cause of the form `event/TYPE/ID/VERSION`.
@@ -137,6 +139,7 @@ impl Instance {
             correlation: happened.correlation.clone(),
             trigger: happened.trigger.clone(),
             stream_seq: happened.stream_seq,
+            context: happened.context.clone(),
         })
     }
 

@@ -26,11 +26,13 @@
 //!
 //! Not here: what a timer means to its saga, [recurring](crate::recurring) schedules, and how many timers a saga may set.
 
+mod backlog;
 pub mod keys;
 pub mod registry;
 #[cfg(test)]
 pub(crate) mod tests;
 
+use backlog::Backlog;
 use cloudlysis_machine::cx::{ChangedRows, Cx};
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
@@ -103,6 +105,7 @@ pub struct Timers {
     /// No timer is due before this time, except those that were skipped. It is too early after a cancellation.
     next_due: Option<Wall>,
     skipped: Skipped,
+    backlog: Backlog,
 }
 
 /// The timers that are due, but had to wait.
@@ -138,7 +141,14 @@ impl Timers {
         })?;
 
         let next_check = (pending > 0).then_some(Mono::ZERO);
-        Ok(Self { config, pending, next_check, next_due: first_due(txn)?, skipped: Skipped::default() })
+        Ok(Self {
+            config,
+            pending,
+            next_check,
+            next_due: first_due(txn)?,
+            skipped: Skipped::default(),
+            backlog: Backlog::default(),
+        })
     }
 
     /// Sets a timer. If there is a timer with this id, nothing changes.
@@ -227,6 +237,7 @@ impl Timers {
         }
 
         self.plan_next_tick(now, until, next_due);
+        self.measure_backlog(now, fired.len() as u64, cx.txn())?;
         Ok(fired)
     }
 

@@ -172,7 +172,7 @@ impl Effects {
     /// The state of the stream of commands, with one page of the subjects of effects.
     async fn stream_info(&self, offset: usize) -> Result<Value, AdminError> {
         let request = json!({ "subjects_filter": "tenant.*.effect.>", "offset": offset });
-        let endpoint = format!("STREAM.INFO.{}", PlatformStream::WorkflowCommands.name());
+        let endpoint = format!("STREAM.INFO.{}", self.broker.stream(PlatformStream::WorkflowCommands));
         match self.broker.api(&endpoint, &request).await {
             ApiAnswer::Ok(info) => Ok(info),
             ApiAnswer::Error(error) => Err(AdminError::unreadable(error.description)),

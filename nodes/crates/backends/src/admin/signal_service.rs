@@ -14,6 +14,7 @@ use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::context;
+use cloudlysis_process::settings::Tenancy;
 use cloudlysis_proto::signal::signal_service_server::SignalService;
 use cloudlysis_proto::signal::{SendRequest, SendResponse};
 use std::fmt::Display;
@@ -27,6 +28,7 @@ pub struct Signals {
     /// The tenants of this partition.
     pub tenants: watch::Receiver<Tenants>,
     pub erased: watch::Receiver<Erased>,
+    pub tenancy: Tenancy,
 }
 
 fn invalid(field: &str, error: impl Display) -> AdminError {
@@ -57,6 +59,7 @@ impl SignalService for Signals {
         let request = request.into_inner();
 
         let tenant = TenantId::parse(&request.tenant_id).map_err(|error| invalid("tenant_id", error))?;
+        self.tenancy.check(&tenant).map_err(|error| invalid("tenant_id", error))?;
         if self.erased.borrow().has(&tenant) {
             return Err(AdminError::new(Kind::NotFound, "tenant_erased", TENANT_ERASED).into());
         }

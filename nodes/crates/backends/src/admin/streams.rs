@@ -10,7 +10,7 @@ pub(super) async fn message(
     stream: PlatformStream,
     which: MessageSelector<'_>,
 ) -> Result<Option<StoredMessage>, AdminError> {
-    match broker.message(stream.name(), which).await {
+    match broker.message(broker.stream(stream), which).await {
         ApiAnswer::Ok(stored) => Ok(stored),
         ApiAnswer::Error(error) => {
             Err(AdminError::new(Kind::BrokerRefused, "broker_refused", error.description))

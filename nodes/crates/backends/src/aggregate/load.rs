@@ -54,7 +54,7 @@ pub(crate) async fn tail(
         }
 
         let next = MessageSelector::NextOn(subject, reader.next_seq());
-        let ApiAnswer::Ok(message) = broker.message(STREAM.name(), next).await else { break };
+        let ApiAnswer::Ok(message) = broker.message(broker.stream(STREAM), next).await else { break };
         let events = message.map(|message| StoredEvents {
             seq: message.seq,
             headers: message.headers,

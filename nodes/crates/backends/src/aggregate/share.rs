@@ -70,7 +70,7 @@ impl Shares {
 
     /// The tenants to refuse; `None` if the broker or the store does not answer.
     async fn check(&mut self) -> Option<BTreeSet<TenantId>> {
-        let endpoint = format!("STREAM.INFO.{}", PlatformStream::AggregateEvents);
+        let endpoint = format!("STREAM.INFO.{}", self.broker.stream(PlatformStream::AggregateEvents));
         let answer = self.broker.api::<StreamInfo>(&endpoint, &Value::Null).await;
         let ApiAnswer::Ok(info) = answer else { return None };
         if !is_nearly_full(&info) {

@@ -174,7 +174,7 @@ async fn sample(
 
 /// Reads a message. The outer `None` means that the broker does not answer; the inner one that there is no such message.
 async fn message(broker: &JetStreamClient, selector: MessageSelector<'_>) -> Option<Option<StoredMessage>> {
-    match broker.message(STREAM.name(), selector).await {
+    match broker.message(broker.stream(STREAM), selector).await {
         ApiAnswer::Ok(message) => Some(message),
         ApiAnswer::Error(_) | ApiAnswer::NoAnswer => None,
     }
@@ -201,8 +201,8 @@ pub async fn search(
 ) -> Result<(UnknownEventTypes, Read), StreamsError> {
     let facts = match inspect(broker, STREAM, Inspect::default()).await {
         Outcome::Done(facts) => facts,
-        Outcome::Refused(_) => return Err(StreamsError::Missing(STREAM)),
-        Outcome::Unknown => return Err(StreamsError::NoAnswer(STREAM)),
+        Outcome::Refused(_) => return Err(StreamsError::Missing(broker.stream(STREAM).to_owned())),
+        Outcome::Unknown => return Err(StreamsError::NoAnswer(broker.stream(STREAM).to_owned())),
     };
     let of = (facts.last_seq + 1).saturating_sub(facts.first_seq);
     let end = facts.first_seq + of.min(places_max);
@@ -219,7 +219,9 @@ pub async fn search(
         }
 
         let Some(block) = tasks.join_next().await else { return Ok((found, read)) };
-        let Ok(Some((unknown, places))) = block else { return Err(StreamsError::NoAnswer(STREAM)) };
+        let Ok(Some((unknown, places))) = block else {
+            return Err(StreamsError::NoAnswer(broker.stream(STREAM).to_owned()));
+        };
         found.merge(unknown);
         read.places += places;
         progress(read);

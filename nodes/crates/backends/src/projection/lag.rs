@@ -107,7 +107,7 @@ impl Meter<'_> {
     }
 
     async fn stream_end(&self) -> Option<u64> {
-        let endpoint = format!("STREAM.INFO.{STREAM}");
+        let endpoint = format!("STREAM.INFO.{}", self.broker.stream(STREAM));
         let response =
             timeout(2 * PAUSE, self.broker.api::<StreamInfo>(&endpoint, &Value::Null)).await.ok()?;
         Some(ok(response)?.state.last_seq)
@@ -132,7 +132,7 @@ impl Meter<'_> {
 
     /// The current lag of a version. `None` if the store or the broker does not answer.
     async fn measure(&self, version: &VersionRecord, stream_end: u64) -> Option<Lag> {
-        let endpoint = format!("CONSUMER.INFO.{STREAM}.{}", version.consumer);
+        let endpoint = self.broker.names().consumer_endpoint("INFO", STREAM, version.consumer.as_str());
         let info = ok(self.broker.api::<ConsumerInfo>(&endpoint, &Value::Null).await);
         let (checkpoint, members, deferred) = self.read(|txn| {
             let checkpoint = version.checkpoint(txn)?;
@@ -188,7 +188,10 @@ impl Meter<'_> {
         let mut age_ms = 0;
         for kind in &version.aggregates {
             let filter = Filter::aggregates(kind).to_string();
-            let first = ok(self.broker.message(STREAM.name(), MessageSelector::NextOn(&filter, from)).await)?;
+            let first = ok(self
+                .broker
+                .message(self.broker.stream(STREAM), MessageSelector::NextOn(&filter, from))
+                .await)?;
             if let Some(stored_at_ns) = first.and_then(|message| message.stored_at_ns) {
                 age_ms = age_ms.max(self.shared.now().as_ms().saturating_sub(stored_at_ns / 1_000_000));
             }
@@ -213,8 +216,9 @@ impl Meter<'_> {
             ..ConsumerConfig::default()
         };
 
-        let body = json!({ "stream_name": STREAM.name(), "config": config });
-        ok(self.broker.api::<ConsumerInfo>(&format!("CONSUMER.CREATE.{STREAM}"), &body).await)
+        let stream = self.broker.stream(STREAM);
+        let body = json!({ "stream_name": stream, "config": config });
+        ok(self.broker.api::<ConsumerInfo>(&format!("CONSUMER.CREATE.{stream}"), &body).await)
             .map(|info| info.num_pending)
     }
 }

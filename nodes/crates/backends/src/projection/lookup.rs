@@ -42,14 +42,16 @@ impl Lookups {
         let _permit = self.running.acquire().await.ok()?;
 
         // The end is read first, so that the searches see all events before it.
-        let endpoint = format!("STREAM.INFO.{STREAM}");
+        let endpoint = format!("STREAM.INFO.{}", self.broker.stream(STREAM));
         let info = ok(self.broker.api::<StreamInfo>(&endpoint, &Value::Null).await)?;
 
         let mut next_seq = info.state.last_seq + 1;
         for kind in &view.version.aggregates {
             let filter = Filter::aggregates(kind).of_tenant(&view.tenant).to_string();
-            let found =
-                ok(self.broker.message(STREAM.name(), MessageSelector::NextOn(&filter, seq + 1)).await)?;
+            let found = ok(self
+                .broker
+                .message(self.broker.stream(STREAM), MessageSelector::NextOn(&filter, seq + 1))
+                .await)?;
             if let Some(message) = found {
                 next_seq = next_seq.min(message.seq);
             }

@@ -17,6 +17,7 @@ use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_process::context::log_call;
 use cloudlysis_process::limits::Limits;
+use cloudlysis_process::settings::Tenancy;
 use cloudlysis_process::status;
 use cloudlysis_proto::query::query_service_server::QueryService;
 use cloudlysis_proto::query::{
@@ -46,6 +47,7 @@ pub(super) struct Service {
     app: watch::Receiver<Arc<App>>,
     tenants: watch::Receiver<Tenants>,
     erased: watch::Receiver<Erased>,
+    tenancy: Tenancy,
     pub(super) status: watch::Receiver<status::Status>,
     pub(super) shared: Arc<Shared>,
     pub(super) waiting: Limits,
@@ -82,6 +84,7 @@ impl Service {
         rules: Option<wire::RowRules>,
     ) -> Result<ParsedQuery, Status> {
         let tenant = TenantId::parse(tenant).map_err(|error| invalid("tenant_id", error))?;
+        self.tenancy.check(&tenant).map_err(|error| invalid("tenant_id", error))?;
         let view = Name::parse(view).map_err(|error| invalid("view", error))?;
 
         if !self.app.borrow().projections.contains_key(&view) {
@@ -196,6 +199,7 @@ impl Queries {
         status: watch::Receiver<status::Status>,
         shared: Arc<Shared>,
         broker: JetStreamClient,
+        tenancy: Tenancy,
     ) -> Self {
         let pages = Arc::new(Semaphore::new(PAGES_AT_ONCE_MAX));
         let live_pages = Arc::new(Semaphore::new(LIVE_PAGES_AT_ONCE_MAX));
@@ -203,6 +207,7 @@ impl Queries {
             app,
             tenants,
             erased,
+            tenancy,
             status,
             shared,
             // The zeros turn the rate limits off. Only the number of waiting queries is limited.

@@ -34,7 +34,7 @@ use cloudlysis_process::context::{REQUEST_ID_HEADER, RequestContext};
 use cloudlysis_process::limits::{Class, Limits, Slot};
 use cloudlysis_process::probes::{Findings, Probes};
 use cloudlysis_process::problem::{Problem, is_grpc};
-use cloudlysis_process::settings::{Key, Settings};
+use cloudlysis_process::settings::{Key, Settings, Tenancy};
 use cloudlysis_process::telemetry::{gateway as metrics, traces};
 use cloudlysis_process::token::Guard;
 use std::sync::Arc;
@@ -68,6 +68,7 @@ pub struct Gateway {
     app: CurrentApp,
     description: CurrentDescription,
     access: Access,
+    tenancy: Tenancy,
     limits: Limits,
     audit: Audit,
     upstream_findings: watch::Receiver<Findings>,
@@ -125,6 +126,7 @@ impl Gateway {
             description: CurrentDescription::new(Arc::clone(&app)),
             app,
             access,
+            tenancy: settings.tenancy(),
             limits: Limits::of(settings),
             audit: Audit(stream),
             upstream_findings,
@@ -341,6 +343,14 @@ impl Incoming {
             self.authorize(requested.as_ref(), &action, ids)?;
         let Treatment { class, deadline, is_audited } = self.treatment(&action);
         Span::current().record("tenant_id", tenant.as_ref().map(TenantId::as_str));
+
+        // Operators can still reach the data of tenants from before the single-tenant mode.
+        if let Some(tenant) = tenant.as_ref().filter(|_| !matches!(action, Action::Admin(_))) {
+            let checked = self.gateway.tenancy.check(tenant);
+            checked.map_err(|error| {
+                Problem::new(StatusCode::BAD_REQUEST, "invalid_tenant_id", error.to_string())
+            })?;
+        }
 
         let slot = class.map(|class| self.gateway.limits.admit(class, tenant.as_ref())).transpose();
         let slot = slot.inspect_err(|problem| {

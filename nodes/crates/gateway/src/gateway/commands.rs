@@ -81,13 +81,10 @@ pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Resp
     // If the call to the node has failed, the command may have been executed. `None` stands for that unknown outcome.
     let outcome = match forward(incoming, tenant, message).await? {
         Ok(response) => response.outcome,
-        Err(status) => {
-            tracing::warn!(command_id = %command_id, code = ?status.code(), "the aggregate node did not respond");
-            if status.code() == Code::InvalidArgument {
-                return Err(bad_request("invalid_request", status.message()));
-            }
-            None
+        Err(status) if status.code() == Code::InvalidArgument => {
+            return Err(bad_request("invalid_request", status.message()));
         }
+        Err(_) => None,
     };
     answer(outcome, &command_id, &context.correlation_id)
 }
@@ -115,6 +112,7 @@ pub(super) async fn forward(
         Ids { id: Some(id), command_id: Some(command_id) },
     )?;
 
+    let command_id = command_id.clone();
     message.tenant_id = permit.one_tenant().to_string();
 
     // The context is in the message, so the call needs none.
@@ -126,14 +124,27 @@ pub(super) async fn forward(
         return Ok(Ok(SubmitResponse { outcome: Some(Outcome::Busy(busy)) }));
     }
 
-    // A runner needs the error for its dead letter.
     let request_id = incoming.request.id.as_str();
+    let tenant_id = permit.one_tenant().as_str();
+    let correlation_id = incoming.request.context.correlation_id.as_str();
+    let trace_id = incoming.request.context.trace_id();
+    if let Err(status) = &answer {
+        tracing::warn!(tenant_id, correlation_id, trace_id, command_id, code = ?status.code(), "the aggregate node did not respond");
+    }
+
+    // A runner needs the error for its dead letter.
     if !is_from_runner
         && let Ok(SubmitResponse { outcome: Some(outcome) }) = &mut answer
         && let Some(reason) = redact::command(outcome, request_id)
     {
-        let tenant_id = permit.one_tenant().as_str();
-        tracing::warn!(request_id, tenant_id, reason = reason.as_str(), "a command failed");
+        tracing::warn!(
+            request_id,
+            tenant_id,
+            correlation_id,
+            trace_id,
+            reason = reason.as_str(),
+            "a command failed"
+        );
     }
     Ok(answer)
 }

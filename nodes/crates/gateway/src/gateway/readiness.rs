@@ -4,8 +4,9 @@
 //! all gateways would lose it at once, and a load balancer would then stop the requests that still work.
 
 use super::Upstreams;
+use axum::http::HeaderMap;
 use cloudlysis_backends::upstream::Call;
-use cloudlysis_process::context::new_id;
+use cloudlysis_process::context::RequestContext;
 use cloudlysis_process::probes::Findings;
 use cloudlysis_process::telemetry::gateway as metrics;
 use futures_util::{StreamExt, stream};
@@ -35,9 +36,13 @@ async fn probe(upstreams: Upstreams) -> Findings {
     let Upstreams { aggregate, projections, runners } = upstreams;
     // The aggregate node and the projection nodes come first in the results.
     let serving = 1 + projections.len();
-    let id = &new_id();
+    // The probes of one round share a correlation id and a trace.
+    let RequestContext { id, context, .. } = &RequestContext::read(&HeaderMap::new());
     let probes = stream::iter([vec![aggregate], projections, runners].concat()).map(|node| async move {
-        (node.probe(Call { request_id: Some(id), ..Call::within(TIMEOUT) }).await, node)
+        (
+            node.probe(Call { request_id: Some(id), context: Some(context), ..Call::within(TIMEOUT) }).await,
+            node,
+        )
     });
     let results: Vec<_> = probes.buffered(FAN_OUT_MAX).collect().await;
 

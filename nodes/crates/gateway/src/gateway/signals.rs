@@ -17,6 +17,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use cloudlysis_backends::upstream::{Retry, was_not_sent};
 use cloudlysis_core::access::{Action, Message};
+use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_process::problem::Problem;
@@ -96,9 +97,28 @@ pub(super) async fn forward(
     let answer = runners
         .send(&nodes, permit.one_tenant(), |node| node.call(path, &message, Retry::IfNotSent, permit.call))
         .await;
+
+    let context = &incoming.request.context;
+    let logged_problem = |status: &Status| {
+        log_if_undecided(status, permit.one_tenant(), context);
+        problem(status)
+    };
     answer.map_err(|error| {
-        error.into_problem(problem).of_signal(&message.signal_id, &incoming.request.context.correlation_id)
+        error.into_problem(logged_problem).of_signal(&message.signal_id, &context.correlation_id)
     })
+}
+
+fn log_if_undecided(status: &Status, tenant: &TenantId, context: &Context) {
+    if problem_code(status).is_none() {
+        tracing::warn!(
+            tenant_id = tenant.as_str(),
+            correlation_id = context.correlation_id,
+            trace_id = context.trace_id(),
+            code = ?status.code(),
+            error = status.message(),
+            "the runner did not accept a signal"
+        );
+    }
 }
 
 /// Converts the error of a runner.
@@ -118,7 +138,6 @@ fn problem(status: &Status) -> Problem {
 
     // Without a problem code, the runner has not decided about the signal.
     let Some(code) = problem_code(status) else {
-        tracing::warn!(code = ?status.code(), message = status.message(), "the runner did not accept a signal");
         return match status.code() {
             _ if was_not_sent(status) => busy("runner_unreachable"),
             Code::Unimplemented => busy("runner_without_signals"),

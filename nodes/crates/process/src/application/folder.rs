@@ -4,12 +4,14 @@
 //! | in the folder | result |
 //! |---|---|
 //! | `app.yaml`, `definitions.yaml`, `sagas/*.yaml`, `sagas/*.yml` and so on | a manifest |
+//! | `sagas/*.json` and so on; `app.json` and `definitions.json`, unless there is one in YAML | a manifest |
+//! | any other file in `sagas` and so on | a warning |
 //! | `schemas/*.json`, `schemas/*.yaml` | a schema of payloads |
 //! | `saga/` with YAML files, `sagas/x.YAML`, `sagas/sub/x`, a broken link | a diagnostic |
 //! | `x.yaml` next to `app.yaml`, if it starts with `saga:` and so on | a diagnostic |
 //! | `tests/*.yaml`, `tests/*.yml` | tests, which only `cloudlysis test` reads |
 //! | `simulation/*.yaml`, `simulation/*.yml` | simulations, for `cloudlysis simulate` and for tests |
-//! | anything else | ignored |
+//! | anything else, and all names that begin with a dot | ignored |
 
 use super::{ApplicationError, SourceDiagnostic};
 use cloudlysis_core::manifest::{Diagnostic, SourceFile};
@@ -21,6 +23,8 @@ use std::{fs, io};
 const MAIN: &str = "app.yaml";
 /// Constants and functions for all expressions.
 pub(super) const DEFINITIONS: &str = "definitions.yaml";
+/// The same two files in JSON, each with the file that is read instead if it exists.
+pub(super) const IN_JSON: [(&str, &str); 2] = [("app.json", MAIN), ("definitions.json", DEFINITIONS)];
 /// The folder with the schemas of payloads, in JSON or YAML.
 pub(super) const SCHEMAS: &str = "schemas";
 /// The folder with the roles.
@@ -35,6 +39,7 @@ pub(super) const FILES_MAX: usize = 10_000;
 pub(super) struct Found {
     pub(super) files: Vec<SourceFile>,
     pub(super) diagnostics: Vec<SourceDiagnostic>,
+    pub(super) warnings: Vec<SourceDiagnostic>,
 }
 
 /// The extension of a file name.
@@ -132,6 +137,11 @@ impl Found {
             let path = folder.join(&name);
             if name == MAIN || name == DEFINITIONS {
                 found.read_file(&path, name);
+            } else if let Some((_, yaml)) = IN_JSON.iter().find(|(json, _)| *json == name) {
+                // Other tools have files with these names too, so one beside the YAML file is no mistake.
+                if !folder.join(yaml).exists() {
+                    found.read_file(&path, name);
+                }
             } else if name == SCHEMAS && path.is_dir() {
                 found.read_schemas(&path)?;
             } else if FOLDERS.contains(&name.as_str()) || (name == ACCESS && path.is_dir()) {
@@ -147,7 +157,7 @@ impl Found {
     }
 
     fn is_over_limit(&self) -> bool {
-        self.files.len() + self.diagnostics.len() > FILES_MAX
+        self.files.len() + self.diagnostics.len() + self.warnings.len() > FILES_MAX
     }
 
     /// Reports a file or folder next to `app.yaml` that is not read, although it looks like a part of the application.
@@ -196,12 +206,13 @@ impl Found {
         for name in names(&folder)? {
             let file = format!("{subfolder}/{name}");
             match Extension::of(&name) {
+                _ if name.starts_with('.') => {}
                 Extension::Yaml => found.read_file(&folder.join(&name), file),
-                Extension::NearlyYaml if !name.starts_with('.') => {
+                Extension::NearlyYaml => {
                     let message = format!("`{file}` is not read: its name must end with `.yaml` or `.yml`");
                     found.report(&file, message, "use lower-case letters in the extension".into());
                 }
-                Extension::NearlyYaml | Extension::Other => {}
+                Extension::Other => {}
             }
             if found.is_over_limit() {
                 return Err(ApplicationError::TooMany(folder));
@@ -234,9 +245,10 @@ impl Found {
             let path = folder.join(&name);
             let file = format!("{folder_name}/{name}");
             match Extension::of(&name) {
-                Extension::Yaml => self.read_file(&path, file),
                 // Tools such as editors create files whose names start with a dot.
-                Extension::NearlyYaml | Extension::Other if name.starts_with('.') => {}
+                _ if name.starts_with('.') => {}
+                Extension::Yaml => self.read_file(&path, file),
+                Extension::Other if name.ends_with(".json") => self.read_file(&path, file),
                 Extension::NearlyYaml => {
                     let message = format!(
                         "`{file}` is not read: the name of a manifest must end with `.yaml` or `.yml`"
@@ -248,7 +260,8 @@ impl Found {
                         format!("`{file}` is not read: folders in `{folder_name}` are not supported");
                     self.report(&file, message, format!("move its manifests to `{folder_name}`"));
                 }
-                Extension::Other => {}
+                Extension::Other if path.is_dir() => {}
+                Extension::Other => self.warn_of_unread(&file),
             }
 
             // The caller reports that there are too many files.
@@ -298,6 +311,15 @@ impl Found {
                 self.diagnostics.push(SourceDiagnostic::new(diagnostic, &text));
             }
         }
+    }
+
+    fn warn_of_unread(&mut self, file: &str) {
+        let message =
+            format!("`{file}` is not read: the name of a manifest ends with `.yaml`, `.yml` or `.json`");
+        let help = Some("rename it, or move it out of this folder".to_owned());
+        let diagnostic =
+            Diagnostic { help, is_warning: true, ..Diagnostic::new(file, Span::default(), message) };
+        self.warnings.push(SourceDiagnostic::new(diagnostic, ""));
     }
 
     fn report_broken_link(&mut self, file: &str) {

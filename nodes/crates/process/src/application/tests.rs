@@ -1,6 +1,6 @@
 //! Tests for folders of applications: which files are read, and which diagnostics are reported.
 
-use super::{ApplicationError, load};
+use super::{App, ApplicationError, check, load, read_manifests};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -69,6 +69,36 @@ fn other_files_and_folders_are_ignored() {
     }
     symlink("me@host.4711", dir.path().join("sagas/.#s.yaml")).expect("linked");
     assert_eq!(diagnostics(dir.path()), (Vec::new(), String::new()));
+}
+
+#[test]
+fn manifests_in_json_are_read_as_their_yaml_and_other_files_get_a_warning() {
+    let shop = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../examples/shop"));
+    let dir = tempfile::tempdir().expect("a directory");
+    for file in read_manifests(shop).expect("manifests") {
+        let value = cloudlysis_core::source::yaml::parse(&file.path, &file.text).expect("YAML").to_json();
+        let text =
+            serde_json::to_string_pretty(&value).expect("JSON").replace("  ", "\t").replace('\n', "\r\n");
+        let path = dir.path().join(file.path.replace(".yaml", ".json"));
+        fs::create_dir_all(path.parent().expect("a folder")).expect("created");
+        fs::write(path, format!("\u{feff}{text}")).expect("written");
+    }
+    fs::write(dir.path().join("sagas/.hidden.yaml"), "a: [").expect("written");
+    fs::write(dir.path().join("sagas/checkout.yaml.txt"), "").expect("written");
+
+    let (in_yaml, _) = check(shop, &Default::default()).expect("valid");
+    let (in_json, warnings) =
+        check(dir.path(), &Default::default()).unwrap_or_else(|error| panic!("{error}"));
+    let hashes = |app: &App| {
+        let sagas = app.sagas.values().map(|saga| saga.hash.clone());
+        Vec::from_iter(sagas.chain(app.projections.values().map(|view| view.hash.clone())))
+    };
+    assert_eq!(hashes(&in_json), hashes(&in_yaml));
+    assert_eq!(warnings.len(), 1, "{warnings}");
+    assert_eq!(warnings.to_json()[0]["file"], "sagas/checkout.yaml.txt");
+
+    fs::write(dir.path().join("sagas/x.json"), "{").expect("written");
+    assert_eq!(diagnostics(dir.path()).0[0]["file"], "sagas/x.json");
 }
 
 #[test]

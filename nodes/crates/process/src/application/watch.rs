@@ -10,7 +10,7 @@
 //!
 //! Limit: `FILES_MAX` files.
 
-use super::folder::{ACCESS, Extension, FOLDERS, SCHEMAS};
+use super::folder::{ACCESS, Extension, FOLDERS, IN_JSON, SCHEMAS};
 use cloudlysis_core::source::suggest::closest;
 use std::collections::BTreeMap;
 use std::fs;
@@ -92,8 +92,9 @@ fn list(application: &Path) -> Result<Listing, TooManyFiles> {
             }
 
             let is_yaml = Extension::of(&name) != Extension::Other;
-            let is_json_schema = name.ends_with(".json") && folder.ends_with(SCHEMAS);
-            if is_yaml || is_json_schema {
+            let is_json = name.ends_with(".json")
+                && (folder != application || IN_JSON.iter().any(|(json, _)| *json == name));
+            if is_yaml || is_json {
                 let state = time_and_size(&path);
                 files.insert(path, state);
             } else if folder == application && is_watched_folder(&name) {

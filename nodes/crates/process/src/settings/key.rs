@@ -1,12 +1,14 @@
 //! Every setting of every node: its name, the nodes that have it, its allowed values, its default and its description.
 
 use super::kind::Kind;
+use crate::application::time_limit;
 use cloudlysis_core::defaults;
 use cloudlysis_core::partitions::HASHED_MAX;
 use cloudlysis_core::placement::PARTITION_MAX;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::runner::HAPPENED_MAX;
 use cloudlysis_core::saga::Dispatch;
+use cloudlysis_core::wire::stream::PlatformStream;
 use std::fmt;
 
 /// The kinds of nodes.
@@ -177,6 +179,12 @@ keys! {
     BrokerCertFile = "broker_cert_file", EVERY, Kind::File, "", "The client certificate, if the NATS server requires one.";
     BrokerKeyFile = "broker_key_file", EVERY, Kind::File, "", "The private key of the client certificate.";
     BrokerInboxPrefix = "broker_inbox_prefix", EVERY, Kind::Text, "_INBOX", "The prefix of inbox subjects, if the NATS server permits only some.";
+    BrokerDomain = "broker_domain", EVERY, Kind::NatsName, "", "The JetStream domain of the streams, if the NATS server is a leaf node without JetStream, or in another domain.";
+    BrokerApiPrefix = "broker_api_prefix", EVERY, Kind::Subject, "", "The prefix of the JetStream API, if the account imports it from another one.";
+    StreamsAggregateEvents = "streams.aggregate_events", OWNERS, Kind::NatsName, PlatformStream::AggregateEvents, "The name of the stream of events. For a projection node, it can be a mirror.";
+    StreamsWorkflowCommands = "streams.workflow_commands", OWNERS, Kind::NatsName, PlatformStream::WorkflowCommands, "The name of the stream of effect commands.";
+    StreamsWorkflowEvents = "streams.workflow_events", OWNERS, Kind::NatsName, PlatformStream::WorkflowEvents, "The name of the stream of signals and effect results.";
+    SingleTenant = "single_tenant", EVERY, Kind::Switch, "false", "Refuses commands, queries and signals for any tenant but the default one.";
     Data = "data", OWNERS, Kind::Text, ".cloudlysis", "The directory in which the node keeps its state.";
     StoreGib = "store_gib", OWNERS, number((1, 1 << 16)), "1024", "The size limit in GiB of the node's store. Its file takes only the space that it needs.";
     CacheMib = "cache_mib", AGGREGATE, number((1, 1 << 26)), "1024", "When its rows have this size in MiB, the node removes the less recently changed half of its aggregates. It reads them from the stream when it needs them again.";
@@ -186,6 +194,7 @@ keys! {
     WorkflowGib = "workflow_gib", OWNERS, number((1, 1 << 20)), "4", "The size limit in GiB of each workflow stream that `bootstrap` creates, before compression. The NATS server reserves this space.";
     Partition = "partition", READERS, number((0, PARTITION_MAX as u64)), "0", "The number of the node's partition.";
     Placement = "placement", READERS, Kind::Text, "all", "Which partition has which tenants. `all`: partition 0 has all of them. `bucket`: as the key-value bucket TENANT_PLACEMENT says. Or a list, `TENANT=PARTITION,…`; the default tenant is `_`.";
+    SubjectFilters = "subject_filters", READERS, Kind::List, "", "The subjects that the node reads, such as `tenant.acme.>`. Each filter names a tenant, which is then placed in the node's partition.";
     Adopt = "adopt", READERS, Kind::Switch, "false", "Takes over consumers that belong to another data directory.";
     Gateway = "gateway", RUNNER, Kind::Node, "http://127.0.0.1:8080", "The address of the gateway, which receives the commands of sagas.";
     Aggregate = "aggregate", GATEWAY, Kind::Node, "http://127.0.0.1:8081", "The address of the aggregate node.";
@@ -205,6 +214,7 @@ keys! {
     ShutdownDelayMs = "shutdown_delay_ms", GATEWAY, Kind::Number { min: 0, max: 600_000 }, "5000", "After SIGTERM the gateway continues to serve for this time, while `/ready` reports that it is draining. Load balancers need the time to react.";
     DrainDeadlineMs = "drain_deadline_ms", OWNERS, number((0, 3_600_000)), "15000", "When the node stops, work in flight may take this long.";
     GasMax = "gas_max", OWNERS, number((1_000, 1_000_000_000)), GAS_MAX_DEFAULT, "The gas limit of one program run.";
+    NativeTimeoutMs = "native_timeout_ms", RUNNER, number((10, 600_000)), time_limit::DEFAULT_MS, "The time limit of one run of a program in Rust. After it, the message becomes a dead letter.";
     DeadLettersMax = "dead_letters_max", READERS, number((1, 100_000_000)), defaults::DEAD_LETTERS_MAX, "The limit of stored dead letters. The node stops before it exceeds the limit; raise it and start the node again.";
     // One day longer than the workflow streams keep their messages, because these can be read again during that time.
     RetentionMs = "retention_ms", RUNNER, number((1_000, 315_360_000_000)), defaults::RETENTION_MS, "How long finished sagas and effects are kept. It must be longer than the maximum age of the workflow streams; otherwise `audit` reports removed effects as lost.";
@@ -213,6 +223,8 @@ keys! {
     ReadyLagMsMax = "ready.lag_ms_max", PROJECTION, number((0, 86_400_000)), "0", "The node is not ready while the lag of a view is longer. 0 turns this off.";
     ViewsRetentionMs = "views.retention_ms", PROJECTION, number((0, 315_360_000_000)), defaults::VIEW_RETENTION_MS, "How long the previous version of a view is kept and updated for a rollback.";
     ViewsAlwaysPromote = "views.always_promote", PROJECTION, Kind::Switch, "false", "Promote changed views even with `promote: manual` or with new dead letters, as `dev` does.";
+    ConsumerPrefix = "consumer.prefix", OWNERS, Kind::NatsName, "", "What the names of durable consumers begin with. The streams record it, so it cannot be changed later.";
+    ConsumerMaxDeliver = "consumer.max_deliver", READERS, number((0, 1_000)), defaults::CONSUMER.max_deliver, "A message that was delivered this often without being applied becomes a dead letter. 0 means no limit.";
     ConsumerBatch = "consumer.batch", READERS, number((1, 10_000)), defaults::CONSUMER.batch, "The number of messages in one pull request; 8192 for projection nodes. A request for more than 256 ends after 16 MiB.";
     ConsumerInFlightMax = "consumer.in_flight_max", READERS, number((1, 100_000)), defaults::CONSUMER.in_flight_max, "The number of messages in all open pull requests; the consumer's `max_ack_pending`. 16384 for projection nodes.";
     ConsumerAckWaitMs = "consumer.ack_wait_ms", READERS, number(WAIT_MS), defaults::CONSUMER.ack_wait_ms, "The consumer's `ack_wait`: a message without an acknowledgement is delivered again after this time.";
@@ -303,6 +315,13 @@ impl Key {
                 | Self::BrokerCertFile
                 | Self::BrokerKeyFile
                 | Self::BrokerInboxPrefix
+                | Self::BrokerDomain
+                | Self::BrokerApiPrefix
+                | Self::StreamsAggregateEvents
+                | Self::StreamsWorkflowCommands
+                | Self::StreamsWorkflowEvents
+                | Self::ConsumerPrefix
+                | Self::SubjectFilters
                 | Self::Data
                 | Self::Bootstrap
                 | Self::Replicas

@@ -1,6 +1,7 @@
 //! The types of settings: parses values, checks them, and hides secrets.
 
 use cloudlysis_core::wire::id::ReplicaName;
+use cloudlysis_core::wire::subject::Subject;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::servers;
 use reqwest::Url;
@@ -9,6 +10,9 @@ use std::fmt;
 
 /// Maximum length of a text in bytes.
 const TEXT_BYTES_MAX: usize = 4_096;
+
+/// With the longest name of a consumer, a prefix stays below the 255 bytes that NATS allows.
+const NAME_BYTES_MAX: usize = 64;
 
 /// The type of a setting, with the allowed values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,6 +37,10 @@ pub enum Kind {
     Secret,
     /// The name of a replica, or empty.
     Replica,
+    /// The name of a stream or a domain, or a part of one; or empty.
+    NatsName,
+    /// A subject without wildcards, or empty.
+    Subject,
     /// One of these words.
     Choice(&'static [&'static str]),
     /// A whole number between two limits.
@@ -53,6 +61,8 @@ impl fmt::Display for Kind {
             Self::List => f.write_str("names separated by commas, or nothing"),
             Self::Origins => f.write_str("origins such as https://shop.example, without a path, separated by commas; or nothing"),
             Self::Replica => f.write_str("at most 48 letters, digits, `_` and `-`, or nothing"),
+            Self::NatsName => write!(f, "at most {NAME_BYTES_MAX} letters, digits, `_` and `-`"),
+            Self::Subject => f.write_str("a subject without wildcards, or nothing"),
             Self::Secret => f.write_str("a secret string, or nothing"),
             Self::Choice(words) => {
                 let words: Vec<String> = words.iter().map(|word| format!("`{word}`")).collect();
@@ -79,6 +89,8 @@ impl Kind {
             | Self::List
             | Self::Origins
             | Self::Replica
+            | Self::NatsName
+            | Self::Subject
             | Self::Secret
             | Self::Choice(_) => Value::from(text),
         })
@@ -96,6 +108,10 @@ impl Kind {
             Self::Origins => bounded(value).is_some_and(|text| items(text).all(is_origin)),
             Self::Replica => {
                 value.as_str().is_some_and(|text| text.is_empty() || ReplicaName::parse(text).is_ok())
+            }
+            Self::NatsName => value.as_str().is_some_and(is_nats_name),
+            Self::Subject => {
+                bounded(value).is_some_and(|text| text.is_empty() || Subject::parse(text).is_ok())
             }
             Self::File | Self::List | Self::Secret => bounded(value).is_some(),
             Self::Choice(words) => value.as_str().is_some_and(|text| words.contains(&text)),
@@ -117,6 +133,8 @@ impl Kind {
             Self::Secret => Value::from(Address::HIDDEN),
             Self::Switch
             | Self::Replica
+            | Self::NatsName
+            | Self::Subject
             | Self::Text
             | Self::File
             | Self::List
@@ -135,6 +153,8 @@ impl Kind {
             Self::Secret => text == Address::HIDDEN,
             Self::Switch
             | Self::Replica
+            | Self::NatsName
+            | Self::Subject
             | Self::Text
             | Self::File
             | Self::List
@@ -148,6 +168,11 @@ impl Kind {
 /// The items of a list with commas, without empty ones.
 pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn is_nats_name(text: &str) -> bool {
+    text.len() <= NAME_BYTES_MAX
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
 }
 
 /// Whether it is written exactly as browsers send it.

@@ -186,8 +186,10 @@ pub fn environment() -> Vec<(String, String)> {
 fn is_setting(variable: &str, value: &str, node: NodeKind) -> bool {
     let Some(rest) = variable.strip_prefix(node.prefix()) else { return false };
 
-    // `CONFIG` names the file with the settings.
-    rest != "CONFIG" && !is_kubernetes_variable(rest, value) && !FOREIGN_VARIABLES.contains(&variable)
+    // `CONFIG` names the file with the settings. `TEST_NATS_URL` is for our tests.
+    !matches!(rest, "CONFIG" | "TEST_NATS_URL")
+        && !is_kubernetes_variable(rest, value)
+        && !FOREIGN_VARIABLES.contains(&variable)
 }
 
 /// Kubernetes sets variables for every service X: `X_SERVICE_HOST`, `X_SERVICE_PORT`, `X_SERVICE_PORT_WEB`,

@@ -76,7 +76,11 @@ impl Settings {
     /// The placement of the tenants.
     #[must_use]
     pub fn placement(&self) -> PlacementFrom {
-        PlacementFrom::parse(self.text(Key::Placement)).expect("checked when the settings were loaded")
+        const CHECKED: &str = "checked when the settings were loaded";
+        match self.placement_by_filters().expect(CHECKED) {
+            Some(placement) => PlacementFrom::Map(placement),
+            None => PlacementFrom::parse(self.text(Key::Placement)).expect(CHECKED),
+        }
     }
 
     /// What a runner does, and how it dispatches effects.
@@ -159,6 +163,7 @@ impl Settings {
             request_timeout_ms: self.number(Key::ConsumerRequestTimeoutMs),
             confirm_ms: self.number(Key::ConsumerConfirmMs),
             audit_ms: self.number(Key::ConsumerAuditMs),
+            max_deliver: self.number(Key::ConsumerMaxDeliver),
             rebind_ms: self.number(Key::ConsumerRebindMs),
             rebind_ms_max: self.number(Key::ConsumerRebindMsMax),
         }

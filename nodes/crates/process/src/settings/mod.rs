@@ -15,6 +15,7 @@
 //! | [`layers`] | reads and merges the sources |
 //! | [`diagnostic`] | errors |
 //! | [`limits`] | the limits for the machines |
+//! | [`names`] | names on the NATS server, and the single-tenant mode |
 //! | [`placed`] | the placement of tenants |
 //! | [`shown`] | the output of `--dump-config`, and the table in the documentation |
 
@@ -23,6 +24,7 @@ pub mod key;
 pub mod kind;
 pub mod layers;
 pub mod limits;
+pub mod names;
 pub mod placed;
 pub mod shown;
 #[cfg(test)]
@@ -31,6 +33,7 @@ mod tests;
 pub use diagnostic::SettingsError;
 pub use key::{Key, NodeKind};
 pub use layers::{Origin, SettingSources};
+pub use names::Tenancy;
 pub use placed::PlacementFrom;
 
 use crate::token::Token;
@@ -159,7 +162,14 @@ impl Settings {
         diagnostics.extend(self.duplicate_credentials());
         diagnostics.extend(self.incomplete());
         diagnostics.extend(self.invalid_placement());
+        diagnostics.extend(self.invalid_names());
         diagnostics
+    }
+
+    /// Reports that a setting breaks a rule, if the node has the setting.
+    fn conflict(&self, key: Key, rule: String) -> Option<Diagnostic> {
+        let (value, origin) = self.values.get(&key)?.clone();
+        Some(Diagnostic::Conflict { name: key.name(), value, origin, rule })
     }
 
     /// The token must not be set twice.
@@ -232,7 +242,7 @@ impl Settings {
         self.file(Key::AccessFile).is_some() && self.text(Key::AccessMode) == "enforce"
     }
 
-    /// Credentials, certificates and the inbox prefix for the connection to the broker.
+    /// Credentials, certificates and names for the connection to the broker.
     #[must_use]
     pub fn broker_access(&self) -> Access {
         let file = |key| self.file(key).map(Path::to_owned);
@@ -241,6 +251,7 @@ impl Settings {
             ca_file: file(Key::BrokerCaFile),
             certificate: file(Key::BrokerCertFile).zip(file(Key::BrokerKeyFile)),
             inbox_prefix: Some(self.text(Key::BrokerInboxPrefix).to_owned()),
+            names: self.names(),
         }
     }
 

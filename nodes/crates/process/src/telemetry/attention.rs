@@ -1,17 +1,21 @@
 //! Log lines for events that need manual action: dead letters, effects, ignored start events, messages out of
 //! order, and slow tenants.
 //!
-//! The line for a dead letter contains its position in the stream and the reason. For effects and for outbox entries that
+//! A line about one message has its tenant, correlation id and trace id. That of a dead letter also has its position in the
+//! stream and the reason. For parked effects and for outbox entries that
 //! could not be delivered, the log contains only their number. The details are in the store.
 
-use cloudlysis_core::consumer::Output;
 use cloudlysis_core::dead_letters::Subject;
+use cloudlysis_core::effect::NotSent;
 use cloudlysis_core::fairness::Fairness;
+use cloudlysis_core::manifest::UNAUTHORIZED_STATUSES;
 use cloudlysis_core::registry::marks;
 use cloudlysis_core::runner::KeyBlocked;
 use cloudlysis_core::saga::{IgnoredStart, OutOfOrder};
-use cloudlysis_core::wire::jetstream::AckSubject;
-use cloudlysis_core::{Mark, MarkCounts};
+use cloudlysis_core::wire::context::Context;
+use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::{Mark, MarkCounts, Outcome};
+use cloudlysis_io_nats::http::CallResult;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -46,29 +50,48 @@ pub(crate) fn slow_tenant(node: &'static str, fairness: &Fairness) {
     );
 }
 
-/// Logs a message that has become a dead letter. Later messages of the same key are not logged.
-pub fn message_terminated(node: &'static str, output: &Output) {
-    let (ack, reason) = match output {
-        Output::Term { ack, reason } => (ack, reason),
-        Output::Ack { .. }
-        | Output::Position { .. }
-        | Output::Remove { .. }
-        | Output::Inspect { .. }
-        | Output::Fetch { .. } => {
+/// The correlation id and the trace id.
+fn ids(context: Option<&Context>) -> (Option<&str>, Option<&str>) {
+    (context.map(|context| context.correlation_id.as_str()), context.and_then(Context::trace_id))
+}
+
+/// Logs a call that got no response, a server error, or whose credentials were not accepted.
+pub fn failed_call(
+    result: &CallResult,
+    tenant: &TenantId,
+    context: Option<&Context>,
+    effect: &Name,
+    key: &str,
+    attempt: u32,
+) {
+    let (correlation_id, trace_id) = ids(context);
+    let why = match &result.outcome {
+        Outcome::Done(answer) => {
+            if answer.status >= 500 {
+                tracing::warn!(
+                    tenant_id = %tenant, correlation_id, trace_id, %effect, key, attempt, status = answer.status,
+                    "a call got an error response"
+                );
+            } else if UNAUTHORIZED_STATUSES.contains(&answer.status) {
+                tracing::warn!(
+                    tenant_id = %tenant, correlation_id, trace_id, %effect, key, attempt, status = answer.status,
+                    "the credentials of a call were not accepted: check the secrets of the effect"
+                );
+            }
             return;
         }
+        Outcome::Refused(NotSent { detail, .. }) => Some(detail),
+        Outcome::Unknown => result.no_answer.as_ref(),
     };
 
-    let position = AckSubject::parse(ack);
-    let stream = position.as_ref().map(|position| &*position.stream);
-    let consumer = position.as_ref().map(|position| &*position.consumer);
-    let stream_seq = position.as_ref().map(|position| position.stream_seq);
-    tracing::warn!(node, stream, stream_seq, consumer, reason, "a message is a dead letter: see `dlq ls`");
+    let ended = super::call_outcome_name(&result.outcome);
+    tracing::warn!(tenant_id = %tenant, correlation_id, trace_id, %effect, key, attempt, ended, why, "a call failed");
 }
 
 /// Logs a message that blocks its key: its subject, its position in the stream and the reason.
 pub fn dead_letter(node: &'static str, blocked: &KeyBlocked) {
-    let KeyBlocked { key, cause, position } = blocked;
+    let KeyBlocked { key, cause, position, context } = blocked;
+    let (correlation_id, trace_id) = ids(context.as_ref());
     let subject = key.subject();
     let tenant_id = subject.as_ref().and_then(|subject| subject.tenant()).map(|tenant| tenant.to_string());
     let (saga, instance, consumer) = match &subject {
@@ -86,6 +109,8 @@ pub fn dead_letter(node: &'static str, blocked: &KeyBlocked) {
     tracing::warn!(
         node,
         tenant_id,
+        correlation_id,
+        trace_id,
         saga,
         instance,
         stream,
@@ -99,10 +124,12 @@ pub fn dead_letter(node: &'static str, blocked: &KeyBlocked) {
 
 /// Logs a start event that a finished instance has ignored.
 pub fn ignored_start(ignored: &IgnoredStart) {
-    let IgnoredStart { tenant, saga, correlation, trigger, stream_seq } = ignored;
+    let IgnoredStart { tenant, saga, correlation, trigger, stream_seq, context } = ignored;
     tracing::warn!(
         node = "runner",
         tenant_id = tenant.to_string(),
+        correlation_id = context.correlation_id,
+        trace_id = context.trace_id(),
         saga = saga.as_str(),
         instance = correlation.as_str(),
         trigger = trigger.to_string(),
@@ -113,10 +140,13 @@ pub fn ignored_start(ignored: &IgnoredStart) {
 
 /// Logs that an instance got a message too early.
 pub fn out_of_order(instance: &OutOfOrder) {
-    let OutOfOrder { tenant, saga, correlation } = instance;
+    let OutOfOrder { tenant, saga, correlation, context } = instance;
+    let (correlation_id, trace_id) = ids(context.as_ref());
     tracing::warn!(
         node = "runner",
         tenant_id = tenant.to_string(),
+        correlation_id,
+        trace_id,
         saga = saga.as_str(),
         instance = correlation.as_str(),
         "too many messages wait for this instance, so the oldest one is applied out of order: see `saga why`"
@@ -172,7 +202,7 @@ pub(crate) mod tests {
         let tenant = "acme".parse().expect("a tenant");
         let key = DeadLetterKey::instance(&tenant, &names.0, &names.1).expect("a key");
         let cause = Cause { kind: "program_failed".into(), detail: "no such field".into() };
-        let log = lines(|| dead_letter("runner", &KeyBlocked { key, cause, position: None }));
+        let log = lines(|| dead_letter("runner", &KeyBlocked { key, cause, position: None, context: None }));
         let [line] = &log[..] else { panic!("{log:?}") };
         for text in [
             "WARN",
@@ -180,26 +210,6 @@ pub(crate) mod tests {
             "saga=\"checkout\"",
             "instance=\"o-17\"",
             "reason=\"program_failed: no such field\"",
-        ] {
-            assert!(line.contains(text), "{text}: {line}");
-        }
-    }
-
-    #[test]
-    fn a_terminated_message_is_one_line_with_its_position_and_reason() {
-        let ack = "$JS.ACK.AGGREGATE_EVENTS.runner-0.1.42.7.1795231870594117302.0".to_owned();
-        let term = Output::Term { ack: ack.clone(), reason: "program: no such field".into() };
-        let log = lines(|| {
-            message_terminated("runner", &Output::Ack { ack });
-            message_terminated("runner", &term);
-        });
-        let [line] = &log[..] else { panic!("{log:?}") };
-        for text in [
-            "WARN",
-            "node=\"runner\"",
-            "stream=\"AGGREGATE_EVENTS\"",
-            "stream_seq=42",
-            "reason=\"program: no such field\"",
         ] {
             assert!(line.contains(text), "{text}: {line}");
         }

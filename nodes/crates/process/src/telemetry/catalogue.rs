@@ -175,6 +175,12 @@ pub const CATALOGUE: &[Metric] = &[
         &["node", "mark"],
         "How often a rare branch of the code was executed.",
     ),
+    metric(
+        "cloudlysis_nats_ack_failures_total",
+        Kind::Counter,
+        &[],
+        "Acknowledgements that could not be sent, because the broker was not connected.",
+    ),
     metric("cloudlysis_nats_connected", Kind::Gauge, &[], "1 while the broker is connected."),
     metric(
         "cloudlysis_nats_reconnects_total",
@@ -210,6 +216,12 @@ pub const CATALOGUE: &[Metric] = &[
         "How often a partition was recovered from its store after a failed commit.",
     ),
     metric(
+        "cloudlysis_runner_redeliveries_total",
+        Kind::Counter,
+        &[],
+        "Messages that a runner received again, for example after a failed commit.",
+    ),
+    metric(
         "cloudlysis_saga_starts_ignored_total",
         Kind::Counter,
         &["saga"],
@@ -220,6 +232,12 @@ pub const CATALOGUE: &[Metric] = &[
         Kind::Counter,
         &["saga", "outcome"],
         "Finished saga instances, by outcome.",
+    ),
+    metric(
+        "cloudlysis_schedule_due",
+        Kind::Gauge,
+        &[],
+        "Timers of sagas that are due and have not fired; at most 100,000 are counted.",
     ),
     metric(
         "cloudlysis_schedule_lag_seconds",
@@ -234,6 +252,12 @@ pub const CATALOGUE: &[Metric] = &[
         "Occurrences of a schedule, by outcome.",
     ),
     metric("cloudlysis_schedule_pending", Kind::Gauge, &[], "Pending timers of sagas."),
+    metric(
+        "cloudlysis_schedule_scan_seconds",
+        Kind::Gauge,
+        &[],
+        "The duration of the last step that searched for due timers.",
+    ),
     metric(
         "cloudlysis_storage_commit_duration_seconds",
         Kind::Histogram,

@@ -15,6 +15,7 @@ pub mod message_spans;
 #[cfg_attr(not(feature = "otlp"), path = "otlp_absent.rs")]
 mod otlp;
 pub mod partitions;
+pub mod redeliveries;
 pub mod samples;
 pub mod trace_headers;
 pub mod traces;
@@ -29,6 +30,7 @@ use cloudlysis_core::fairness::Fairness;
 use cloudlysis_core::outbox::{EntryStats, Load, Target};
 use cloudlysis_core::recurring::{Counts, Recurring};
 use cloudlysis_core::saga::{Ending, Finished};
+use cloudlysis_core::schedule::Timers;
 use cloudlysis_core::{MarkCounts, Outcome, registry};
 use metrics::{counter, gauge, histogram};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
@@ -261,11 +263,13 @@ pub fn deferred(node: &'static str, fairness: &Fairness) {
     attention::slow_tenant(node, fairness);
 }
 
-pub fn runner(effects: Durable, effects_in_flight: usize, timers_pending: u64) {
+pub fn runner(effects: Durable, effects_in_flight: usize, timers: &Timers) {
     gauge!("cloudlysis_effects_open").set(effects.open as f64);
     gauge!("cloudlysis_effects_parked").set(effects.parked as f64);
     gauge!("cloudlysis_effects_in_flight").set(effects_in_flight as f64);
-    gauge!("cloudlysis_schedule_pending").set(timers_pending as f64);
+    gauge!("cloudlysis_schedule_pending").set(timers.pending() as f64);
+    gauge!("cloudlysis_schedule_due").set(timers.due() as f64);
+    gauge!("cloudlysis_schedule_scan_seconds").set(Duration::from_nanos(timers.last_scan_ns()).as_secs_f64());
 }
 
 /// Records the occurrences of each schedule, summed over all tenants, and the delay of the latest ones.
@@ -415,7 +419,8 @@ pub fn commands(in_flight: usize) {
     gauge!("cloudlysis_commands_in_flight").set(in_flight as f64);
 }
 
-pub(crate) fn broker(connected: bool, reconnects: u64) {
+pub(crate) fn broker(connected: bool, reconnects: u64, failed_acks: u64) {
+    counter!("cloudlysis_nats_ack_failures_total").absolute(failed_acks);
     gauge!("cloudlysis_nats_connected").set(if connected { 1.0 } else { 0.0 });
     counter!("cloudlysis_nats_reconnects_total").absolute(reconnects);
 }

@@ -1,34 +1,37 @@
-//! Adds trace headers to the calls of effects, so that services can continue the trace.
+//! Adds the correlation id and the trace to the calls of effects, so that services can log the one and continue the other.
 //!
 //! If spans are exported (feature `otlp`), `traceparent` contains the span of the attempt. Otherwise it contains the parent
 //! from the context of the effect. `tracestate` is copied from the context. Headers with these names in the manifest are not
-//! changed, and effects without a trace get no headers.
-//!
-//! Other parts of the context are never added. To send the correlation id, add a header to the manifest.
+//! changed, and effects without a trace get only `x-correlation-id`.
 
 use super::otlp;
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::wire::context::Context;
-use cloudlysis_core::wire::headers::{TRACEPARENT, TRACESTATE};
+use cloudlysis_core::wire::headers::{TRACEPARENT, TRACESTATE, X_CORRELATION_ID};
 use tracing::Span;
 
-/// Adds `traceparent` and `tracestate` to a request.
-pub fn add_trace_headers(span: &Span, context: Option<&Context>, request: &mut EffectRequest) {
+/// Adds `x-correlation-id`, `traceparent` and `tracestate` to a request.
+pub fn add_context_headers(span: &Span, context: Option<&Context>, request: &mut EffectRequest) {
     let headers = match request {
         EffectRequest::Http(request) => &mut request.headers,
         EffectRequest::Nats(request) => &mut request.headers,
         EffectRequest::Builtin(_) => return,
     };
     let Some(context) = context else { return };
-    let Some(parent) = otlp::traceparent(span).or_else(|| context.traceparent.clone()) else { return };
+    let has = |headers: &[(String, String)], wanted| {
+        headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(wanted))
+    };
+    if !has(headers, X_CORRELATION_ID) {
+        headers.push((X_CORRELATION_ID.to_owned(), context.correlation_id.clone()));
+    }
 
-    // Headers from the manifest are not changed.
-    if headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(TRACEPARENT)) {
+    let Some(parent) = otlp::traceparent(span).or_else(|| context.traceparent.clone()) else { return };
+    if has(headers, TRACEPARENT) {
         return;
     }
     headers.push((TRACEPARENT.to_owned(), parent.as_str().to_owned()));
     if let Some(state) = &context.tracestate
-        && !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(TRACESTATE))
+        && !has(headers, TRACESTATE)
     {
         headers.push((TRACESTATE.to_owned(), state.clone()));
     }
@@ -60,7 +63,7 @@ mod tests {
     }
 
     fn sent(context: Option<&Context>, mut request: EffectRequest) -> Vec<(String, String)> {
-        add_trace_headers(&Span::none(), context, &mut request);
+        add_context_headers(&Span::none(), context, &mut request);
         match request {
             EffectRequest::Http(HttpRequest { headers, .. })
             | EffectRequest::Nats(NatsRequest { headers, .. }) => headers,
@@ -69,20 +72,21 @@ mod tests {
     }
 
     #[test]
-    fn calls_contain_the_trace_of_their_effect() {
-        let one = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
-        assert_eq!(sent(Some(&context(Some(PARENT))), http(&[])), one("traceparent", PARENT));
+    fn calls_contain_the_correlation_id_and_the_trace_of_their_effect() {
+        let header = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        let both = [header("x-correlation-id", &context(None).correlation_id), header("traceparent", PARENT)];
+        assert_eq!(sent(Some(&context(Some(PARENT))), http(&[])), both);
         let subject = "svc.charge".to_owned();
         let nats = NatsRequest { subject, headers: Vec::new(), secret_headers: [].into(), body: None };
-        assert_eq!(sent(Some(&context(Some(PARENT))), EffectRequest::Nats(nats)), one("traceparent", PARENT));
-        assert_eq!(sent(Some(&context(None)), http(&[])), []);
+        assert_eq!(sent(Some(&context(Some(PARENT))), EffectRequest::Nats(nats)), both);
+        assert_eq!(sent(Some(&context(None)), http(&[])), both[..1]);
         assert_eq!(sent(None, http(&[])), []);
     }
 
     #[test]
     fn headers_in_the_manifest_are_not_changed() {
-        let headers = [("Traceparent", "from the manifest")];
-        let expected = vec![("Traceparent".to_owned(), "from the manifest".to_owned())];
+        let headers = [("Traceparent", "from the manifest"), ("X-Correlation-Id", "mine")];
+        let expected = headers.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(sent(Some(&context(Some(PARENT))), http(&headers)), expected);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! All of them read the application anew at each use, because a reload can replace it.
 
-use super::{Common, NodeServices, names};
+use super::{Common, NodeServices, describe_consumer, names};
 use crate::node_store::seed;
 use axum::Router;
 use cloudlysis_backends::admin;
@@ -19,6 +19,7 @@ use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::{EffectDef, LimitScope};
 use cloudlysis_core::runner::{Config, Mode};
 use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
 use cloudlysis_process::partition::Reload;
 use cloudlysis_process::probes::Info;
@@ -26,7 +27,7 @@ use cloudlysis_process::settings::Key;
 use cloudlysis_process::{server, telemetry};
 use cloudlysis_proto::admin::runner_admin_server;
 use cloudlysis_proto::signal::signal_service_server::{self, SignalServiceServer};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -52,12 +53,30 @@ fn definitions_if<T: Clone>(is_run: bool, definitions: &BTreeMap<Name, T>) -> BT
     if is_run { definitions.clone() } else { BTreeMap::new() }
 }
 
+/// The durable consumers of the runner, with their streams.
+fn consumers(common: &Common) -> Vec<Value> {
+    let mode = common.settings.mode();
+    let roles = [
+        (ConsumerRole::SagaEvents, runs_sagas(mode)),
+        (ConsumerRole::SagaResults, runs_sagas(mode)),
+        (ConsumerRole::EffectCommands, runs_effects(mode)),
+    ];
+
+    let describe = |(role, _): (ConsumerRole, bool)| {
+        let name = ConsumerName::new(role, None, common.placed.partition());
+        describe_consumer(common.broker.names(), role.stream(), &name)
+    };
+    roles.into_iter().filter(|(_, is_used)| *is_used).map(describe).collect()
+}
+
 /// Returns the function that creates `/info`. It lists only the definitions that the runner uses in its mode.
 pub(super) fn info(common: &Common, store: &HeedStore, application: watch::Receiver<Application>) -> Info {
     let mode = common.settings.mode();
     let mode_name = common.settings.text(Key::Mode).to_owned();
     let store_id = store.store_id().to_owned();
     let partition = common.placed.partition();
+
+    let consumers = consumers(common);
 
     Arc::new(move || {
         let Application { app, fingerprint, .. } = &*application.borrow();
@@ -66,6 +85,7 @@ pub(super) fn info(common: &Common, store: &HeedStore, application: watch::Recei
             "manifests": fingerprint,
             "partition": partition,
             "mode": mode_name,
+            "consumers": consumers,
             "sagas": names(definitions_if(runs_sagas(mode), &app.sagas).keys()),
             "effects": names(definitions_if(runs_effects(mode), &app.effects).keys()),
             "schedules": names(definitions_if(runs_sagas(mode), &app.schedules).keys()),
@@ -212,6 +232,7 @@ pub(super) fn services(
     let names = service_names(common.settings.mode());
     let Some(sagas) = sagas else { return NodeServices { router: Router::new(), names } };
 
-    let signals = Signals { sagas, tenants: common.placed.tenants(), erased };
+    let signals =
+        Signals { sagas, tenants: common.placed.tenants(), erased, tenancy: common.settings.tenancy() };
     NodeServices { router: server::grpc(Routes::new(SignalServiceServer::new(signals))), names }
 }

@@ -67,6 +67,7 @@ const LIMITS: Limits = Limits {
     audit_ms: 3_600_000,
     rebind_ms: 100,
     rebind_ms_max: 1_000,
+    max_deliver: 0,
 };
 
 /// The body of a message that cannot be applied.

@@ -3,6 +3,7 @@
 mod deferred;
 mod erased;
 mod node;
+mod one_by_one;
 mod properties;
 mod queries;
 mod redrive;
@@ -62,6 +63,7 @@ const CONSUMER_LIMITS: consumer::Limits = consumer::Limits {
     audit_ms: 3_600_000,
     rebind_ms: 100,
     rebind_ms_max: 1_000,
+    max_deliver: 0,
 };
 
 /// A view that deletes rows, has no row for some events, and cannot apply others.

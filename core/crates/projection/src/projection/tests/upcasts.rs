@@ -141,7 +141,7 @@ proptest! {
                     node.deploy(EDITIONS[deployed].0.clone());
                 }
                 2 => node.harness.crash(),
-                3 => drop(node.ask(VERBS[choice % VERBS.len()])),
+                3 => drop(node.ask(VERBS[choice % VERBS.len()].clone())),
                 4 => {
                     node.add("a", json!({ "n": 1 }));
                     added += 1;

@@ -222,7 +222,7 @@ proptest! {
             match step {
                 0 => node.deploy(EDITIONS[choice % 3].clone()),
                 1 => node.harness.crash(),
-                2 | 3 => drop(node.ask([PROMOTE, ROLLBACK, Drop { version }, Rebuild { from_seq: 1, is_manual: false }][choice % 4])),
+                2 | 3 => drop(node.ask([PROMOTE, ROLLBACK, Drop { version }, Rebuild { from_seq: 1, is_manual: false }][choice % 4].clone())),
                 4 => node.settle(),
                 5..8 => last = node.add("a", json!({})),
                 _ => _ = node.deliver(&if version == 1 { "odd".to_owned() } else { format!("odd-v{version}") }),

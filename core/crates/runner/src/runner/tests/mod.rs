@@ -122,6 +122,7 @@ const CONSUMER_LIMITS: consumer::Limits = consumer::Limits {
     audit_ms: 3_600_000,
     rebind_ms: 100,
     rebind_ms_max: 1_000,
+    max_deliver: 0,
 };
 
 const OUTBOX_LIMITS: outbox::Limits = outbox::Limits {

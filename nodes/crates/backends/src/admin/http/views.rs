@@ -45,11 +45,15 @@ pub(super) async fn post_verb(
 
     // Each verb takes its fields out of the body. What remains belongs to another verb.
     let (verb, accepted) = match Object::View.operation(&name) {
+        Some(Operation::ViewRebuild) if body.tenant_id.is_some() => {
+            let tenant = fields::tenant(&body.tenant_id.take().unwrap_or_default())?;
+            (ViewVerb::RebuildTenant { tenant }, "`tenant_id`, without `from_seq` or `no_promote`,")
+        }
         Some(Operation::ViewRebuild) => {
             // By default a rebuild begins with the first event.
             let from_seq = body.from_seq.take().unwrap_or(1);
             let is_manual = take(&mut body.no_promote);
-            (ViewVerb::Rebuild { from_seq, is_manual }, "`from_seq`, `no_promote`")
+            (ViewVerb::Rebuild { from_seq, is_manual }, "`from_seq`, `no_promote`, `tenant_id`")
         }
         Some(Operation::ViewPromote) => (ViewVerb::Promote { force: take(&mut body.force) }, "`force`"),
         Some(Operation::ViewRollback) => (ViewVerb::Rollback { force: take(&mut body.force) }, "`force`"),

@@ -47,6 +47,9 @@ pub struct OperationBody {
     pub reason: Option<String>,
     pub from_seq: Option<u64>,
     pub no_promote: bool,
+    /// Only the rows of this tenant are rebuilt. Earlier releases do not know the field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant_id: Option<String>,
     pub force: bool,
     pub version: Option<u32>,
 }

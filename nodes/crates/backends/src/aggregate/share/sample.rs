@@ -95,7 +95,8 @@ impl Sample {
 /// The tenant of a message. The outer `None` means that the broker does not answer.
 async fn read_tenant(broker: &JetStreamClient, seq: u64) -> Option<Option<TenantId>> {
     let asked_at = Instant::now();
-    let answer = broker.message(PlatformStream::AggregateEvents.name(), MessageSelector::At(seq)).await;
+    let answer =
+        broker.message(broker.stream(PlatformStream::AggregateEvents), MessageSelector::At(seq)).await;
     let ApiAnswer::Ok(message) = answer else { return None };
 
     tokio::time::sleep(asked_at.elapsed() * PAUSE_FACTOR).await;
