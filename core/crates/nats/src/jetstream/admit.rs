@@ -377,7 +377,7 @@ pub(super) fn check_capacity(
 }
 
 /// The size that a message will have in the store, in bytes.
-fn stored_bytes(stream: &Stream, publish: &Publish) -> u64 {
+pub(super) fn stored_bytes(stream: &Stream, publish: &Publish) -> u64 {
     let Publish { subject, headers, payload, reply: _ } = publish;
     stream.log.bytes_of(Meta::new(subject, headers.len(), payload.len(), Wall::default()))
 }

@@ -11,8 +11,8 @@
 //! again.
 //!
 //! Limits: [`MESSAGES_MAX`] messages in a batch; [`OPEN_MAX`] open batches and [`STAGED_BYTES_MAX`] staged bytes in a
-//! stream; [`IDLE_MS`] between two messages. Not here: fast batches (`allow_batched`), whose messages are stored at
-//! once. Streams that allow them are refused.
+//! stream; [`IDLE_MS`] between two messages. Not here: [fast batches](super::fast_batch), whose messages are stored at
+//! once.
 
 use super::admit::{Admission, StagedMessages, admit_staged, check_sealed, check_sizes};
 use super::advisory::{AbandonReason, Event};
@@ -29,8 +29,8 @@ use std::sync::Arc;
 
 const MESSAGES_MAX: u64 = 1000;
 const OPEN_MAX: usize = 50;
-const ID_BYTES_MAX: usize = 64;
-const IDLE_MS: u64 = 10_000;
+pub(super) const ID_BYTES_MAX: usize = 64;
+pub(super) const IDLE_MS: u64 = 10_000;
 const STAGED_BYTES_MAX: usize = 64 << 20;
 
 /// An open batch. Not durable.
@@ -223,6 +223,10 @@ impl JetStream {
         mut staged: Vec<Publish>,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<Result<u64, ApiError>, Halt> {
+        if let Err(error) = self.check_space(&self.streams[name], &staged) {
+            return Ok(Err(error));
+        }
+
         // A batch is atomic, so no message is stored before all are admitted.
         let mut earlier = StagedMessages::default();
         let mut admissions = Vec::with_capacity(staged.len());
@@ -273,6 +277,8 @@ impl JetStream {
     /// Abandons the batches that were silent for too long.
     pub(super) fn end_idle_batches(&mut self, now: Now, name: &Arc<str>, cx: &mut Cx<'_, Input, Output>) {
         let Some(stream) = self.streams.get_mut(name) else { return };
+        stream.fast_batches.retain(|_, batch| batch.ends > now.mono);
+
         let idle = stream.batches.extract_if(.., |_, batch| batch.ends <= now.mono);
         for (id, _) in idle.collect::<Vec<_>>() {
             self.advise_abandoned(name, &id, AbandonReason::Timeout, cx);

@@ -4,7 +4,7 @@ use super::api::{AckPolicy, ApiError, ConsumerConfig, PriorityPolicy, StreamConf
 use super::error::{consumer_update, error, not_pedantic};
 use super::record::NAME_BYTES_MAX;
 use super::stream_config::{self, client_metadata_bytes, is_token};
-use super::{Limits, timestamp};
+use super::{Account, Limits, timestamp};
 use cloudlysis_machine::wire::subject::Filter;
 use cloudlysis_machine::wire::token;
 
@@ -42,6 +42,7 @@ pub(super) fn normalise(
     mut config: ConsumerConfig,
     stream: &StreamConfig,
     limits: &Limits,
+    account: &Account,
     pedantic: bool,
 ) -> Result<ConsumerConfig, ApiError> {
     for text in [
@@ -62,8 +63,8 @@ pub(super) fn normalise(
         config.name = Some(durable.clone());
     }
 
-    set_defaults(&mut config, stream, limits, pedantic)?;
-    check::check(&config, metadata_bytes, stream, limits)?;
+    set_defaults(&mut config, stream, limits, account, pedantic)?;
+    check::check(&config, metadata_bytes, stream, limits, account)?;
 
     if config.durable_name.is_none() && config.inactive_threshold_ns == 0 {
         config.inactive_threshold_ns = EPHEMERAL_INACTIVE_NS;
@@ -78,6 +79,7 @@ fn set_defaults(
     config: &mut ConsumerConfig,
     stream: &StreamConfig,
     server: &Limits,
+    account: &Account,
     pedantic: bool,
 ) -> Result<(), ApiError> {
     let refuse =
@@ -128,7 +130,8 @@ fn set_defaults(
     }
 
     if config.max_ack_pending == 0 && config.ack_policy != AckPolicy::None {
-        config.max_ack_pending = ACK_PENDING_DEFAULT;
+        let of_account = Some(account.limits.max_ack_pending).filter(|max| *max > 0);
+        config.max_ack_pending = of_account.map_or(ACK_PENDING_DEFAULT, |max| max.min(ACK_PENDING_DEFAULT));
     }
     if config.priority_policy == PriorityPolicy::PinnedClient && config.priority_timeout_ns == 0 {
         config.priority_timeout_ns = PRIORITY_TIMEOUT_DEFAULT_NS;

@@ -55,7 +55,8 @@ impl JetStream {
 
         let configured_threshold_ns =
             config.inactive_threshold_ns.max(stream.config.consumer_limits.inactive_threshold_ns);
-        let mut config = consumer_config::normalise(config, &stream.config, &self.limits, pedantic)?;
+        let mut config =
+            consumer_config::normalise(config, &stream.config, &self.limits, &self.account, pedantic)?;
         // An ephemeral consumer without a configured threshold gets a default one. A repeated request without a
         // threshold then differs from the existing consumer.
         let can_be_equal =
@@ -150,7 +151,7 @@ impl JetStream {
 
     fn check_consumer_count(&self, stream: &str) -> Result<(), ApiError> {
         let (_, stream) = self.stream_of(stream)?;
-        let max = usize::try_from(stream.config.max_consumers).unwrap_or(usize::MAX);
+        let max = self.account.consumers_max(&stream.config);
         if stream.consumers.len() >= max.min(self.limits.consumers_per_stream_max) {
             return Err(error(400, 10_026, "maximum consumers limit reached"));
         }

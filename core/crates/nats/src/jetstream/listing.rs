@@ -1,6 +1,6 @@
 //! Pages of streams and consumers, and the account information.
 
-use super::api::{AccountInfo, AccountLimits, Page, Paging, Storage, StreamInfo};
+use super::api::{AccountInfo, Page, Paging, Storage, StreamInfo};
 use super::requests::ApiResult;
 use super::stream::Stream;
 use super::{Answer, JetStream};
@@ -72,21 +72,14 @@ impl JetStream {
     }
 
     pub(super) fn account_info(&self) -> AccountInfo {
-        let streams_in =
-            |storage: Storage| self.streams.values().filter(move |stream| stream.config.storage == storage);
-        let used = |storage| streams_in(storage).map(|stream| stream.log.bytes()).sum();
-        let reserved = |storage| {
-            streams_in(storage).map(|stream| u64::try_from(stream.config.max_bytes).unwrap_or(0)).sum()
-        };
-
         AccountInfo {
-            memory: used(Storage::Memory),
-            storage: used(Storage::File),
-            reserved_memory: reserved(Storage::Memory),
-            reserved_storage: reserved(Storage::File),
+            memory: self.used_bytes(Storage::Memory),
+            storage: self.used_bytes(Storage::File),
+            reserved_memory: self.reserved_bytes(Storage::Memory),
+            reserved_storage: self.reserved_bytes(Storage::File),
             streams: self.streams.len() as u64,
             consumers: self.streams.values().map(|stream| stream.consumers.len() as u64).sum(),
-            limits: AccountLimits::NONE,
+            limits: self.account.limits,
             api: super::api::AccountApi { level: API_LEVEL, ..self.api },
         }
     }

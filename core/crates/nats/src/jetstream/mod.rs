@@ -44,6 +44,7 @@
 //! Not here: JSON, sockets, subscriptions (an adapter reports an inbox without a subscriber as [`Input::InboxInterestLost`]),
 //! and replication.
 
+mod account;
 mod ack;
 mod admit;
 mod advisories;
@@ -64,6 +65,7 @@ mod directives;
 mod duration;
 mod error;
 mod expiry;
+mod fast_batch;
 mod fault;
 mod groups;
 mod indexing;
@@ -102,6 +104,7 @@ mod timestamp;
 mod transform;
 mod upstream;
 
+pub(crate) use account::Account;
 pub use ack::AckKind;
 #[doc(hidden)]
 pub use archive::whole as whole_archive;
@@ -116,12 +119,14 @@ pub use outage_state::OutageState;
 pub use output::{Delivery, Output, StoredMessage};
 pub use publish::Publish;
 pub use pull_status::{PullStatus, UnservedRemainder};
+pub(crate) use record::ACCOUNT_MARK;
 pub use record::{ConsumerState, PendingState};
 pub use recover::{DurableConsumer, DurableState, DurableStream};
 pub use requests::{Answer, ConsumerAction, Request};
 pub use schedules::ScheduleEntry;
 pub use snapshot::{SnapshotEnd, SnapshotRequest};
 pub use upstream::Position as SourcePosition;
+pub(crate) use upstream::external::ExternalOrigin;
 
 use alarm::{Alarms, Owner};
 use api::{AccountApi, PullRequest};
@@ -287,6 +292,7 @@ struct ConsumerKey {
 #[derive(Clone, PartialEq, Debug)]
 pub struct JetStream {
     limits: Limits,
+    account: Account,
     /// The clocks as of the last input. Not durable; `None` until the first input.
     clock: Option<Now>,
     /// The last creation time that was assigned, in nanoseconds since 1970. Not durable. Streams and consumers that are
@@ -312,6 +318,8 @@ pub struct JetStream {
     downstreams: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// Streams that may have messages to copy. Not durable.
     copies_due: BTreeSet<Arc<str>>,
+    /// Whether mirrors or sources may have changed since the server last asked. Not durable.
+    have_origins_changed: bool,
     indexing: Indexing,
     /// Open snapshots and restores. Not durable.
     archives: Archives,

@@ -59,6 +59,11 @@ impl Nuid {
     }
 }
 
+/// The short hash by which the original server refers to a name.
+pub(super) fn hash_of(name: &str) -> String {
+    letters(Sha256::new_with_prefix(name), 8)
+}
+
 fn digit_of(number: u64) -> u8 {
     DIGITS[usize::try_from(number % 62).expect("below 62")]
 }

@@ -84,6 +84,7 @@ impl JetStream {
         for (name, stream) in self.streams.iter().filter(|(_, stream)| !stream.is_durable()) {
             let mut stream = stream.clone();
             stream.batches.clear();
+            stream.fast_batches.clear();
 
             // The consumers continue as after a restart, but from their current state.
             for (name, consumer) in &mut stream.consumers {

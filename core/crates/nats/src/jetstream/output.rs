@@ -28,13 +28,13 @@ pub enum Output {
         /// The status. It may have a [reply subject](PullStatus::reply).
         status: PullStatus,
     },
-    /// A chunk of a snapshot.
+    /// A chunk of a snapshot, or the flow control of a fast batch.
     Chunk {
-        /// The deliver subject of the snapshot.
+        /// The deliver subject of the snapshot, or the reply subject in the batch.
         to: String,
         /// Where the client acknowledges the chunk. `None` for a last chunk that is not full: its ack is not awaited.
         reply: Option<String>,
-        /// A part of the archive.
+        /// A part of the archive, or JSON.
         payload: Bytes,
     },
     /// A snapshot has ended.

@@ -10,10 +10,9 @@ use super::api::ApiError;
 use super::consumer::Purge;
 use super::counter::{self, Count};
 use super::directives::Directives;
-use super::error::error;
 use super::expiry::{Expiry, Ttl};
 use super::log::{Filters, Meta};
-use super::{Answer, Input, JetStream, Output, StoredMessage, keep, no_responders};
+use super::{Answer, Input, JetStream, Output, StoredMessage, fast_batch, keep, no_responders};
 use bytes::Bytes;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
@@ -22,9 +21,6 @@ use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::header_block::HeaderBlock;
 use cloudlysis_machine::wire::subject::Filter;
 use std::sync::Arc;
-
-/// The reply subjects of fast batches end with this token.
-const FAST_BATCH: &str = ".$FI";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Publish {
@@ -54,20 +50,14 @@ impl JetStream {
         }
 
         let name = name.clone();
-        if stream.config.no_ack {
-            publish.reply = None;
-        }
         if let Some(subject) = stream.rules.transformed(&publish.subject) {
             publish.subject = subject;
         }
-
-        // Fast batches are not supported, so no stream allows them.
-        if publish.reply.as_ref().is_some_and(|reply| reply.ends_with(FAST_BATCH)) {
-            let stream = name.to_string();
-            let to = publish.reply.unwrap_or_default();
-            let error = error(400, 10_205, "batch publish is disabled");
-            cx.emit(Output::Reply { to, answer: Answer::NotPublished { stream, error } });
-            return Ok(());
+        if let Some(reply) = publish.reply.take_if(|reply| reply.ends_with(fast_batch::SUFFIX)) {
+            return self.on_fast_batched(now, &name, reply, publish, cx);
+        }
+        if stream.config.no_ack {
+            publish.reply = None;
         }
 
         let headers = publish.headers.clone();
@@ -77,37 +67,57 @@ impl JetStream {
         }
 
         let reply = publish.reply.take();
-        let stream_name = name.to_string();
-        let published =
-            |seq, duplicate, val| Answer::Published { stream: stream_name.clone(), seq, duplicate, val };
-        let answer = match admit(cx.txn(), stream, &publish, &directives, now, &self.limits) {
-            Ok(Admission::Store(plan)) => {
-                plan.schedule.add_rollup_header(&mut publish);
-                match self.apply_increment(&name, &mut publish, plan.incr.as_ref(), None, cx.txn())? {
-                    Ok(val) => {
-                        let seq =
-                            self.store(&name, Arrival::published(publish, &directives, plan.ttl, now), cx);
-                        self.remove_displaced(now, &name, plan.rollup, seq, cx);
-                        self.cancel_requested_schedule(now, &name, &plan.schedule, cx);
-                        published(seq, false, val)
-                    }
-                    Err(error) => Answer::NotPublished { stream: stream_name, error },
-                }
-            }
-            Ok(Admission::Skip(plan)) => {
-                let seq = self.skip(now, &name, &publish, directives.msg_id, plan.rollup, cx);
-                self.cancel_requested_schedule(now, &name, &plan.schedule, cx);
-                published(seq, false, None)
-            }
-            // Nothing is stored. The ack has the sequence of the earlier message, and is marked as a duplicate.
-            Ok(Admission::Duplicate { seq }) => published(seq, true, None),
-            Err(error) => Answer::NotPublished { stream: stream_name, error },
-        };
-
+        let answer = self.publish_one(now, &name, publish, &directives, cx)?;
         if let Some(to) = reply {
             cx.emit(Output::Reply { to, answer });
         }
         Ok(())
+    }
+
+    /// Stores or refuses a message that belongs to no atomic batch. Returns the answer for its publisher.
+    pub(super) fn publish_one(
+        &mut self,
+        now: Now,
+        name: &Arc<str>,
+        mut publish: Publish,
+        directives: &Directives<'_>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Answer, Halt> {
+        let stream = &self.streams[name];
+        let admission =
+            admit(cx.txn(), stream, &publish, directives, now, &self.limits).and_then(|admission| {
+                if matches!(admission, Admission::Store(_)) {
+                    self.check_space(stream, std::slice::from_ref(&publish))?;
+                }
+                Ok(admission)
+            });
+
+        let published =
+            |seq, duplicate, val| Answer::Published { stream: name.to_string(), seq, duplicate, val };
+        let refused = |error| Answer::NotPublished { stream: name.to_string(), error };
+        Ok(match admission {
+            Ok(Admission::Store(plan)) => {
+                plan.schedule.add_rollup_header(&mut publish);
+                match self.apply_increment(name, &mut publish, plan.incr.as_ref(), None, cx.txn())? {
+                    Ok(val) => {
+                        let seq =
+                            self.store(name, Arrival::published(publish, directives, plan.ttl, now), cx);
+                        self.remove_displaced(now, name, plan.rollup, seq, cx);
+                        self.cancel_requested_schedule(now, name, &plan.schedule, cx);
+                        published(seq, false, val)
+                    }
+                    Err(error) => refused(error),
+                }
+            }
+            Ok(Admission::Skip(plan)) => {
+                let seq = self.skip(now, name, &publish, directives.msg_id, plan.rollup, cx);
+                self.cancel_requested_schedule(now, name, &plan.schedule, cx);
+                published(seq, false, None)
+            }
+            // Nothing is stored. The ack has the sequence of the earlier message, and is marked as a duplicate.
+            Ok(Admission::Duplicate { seq }) => published(seq, true, None),
+            Err(error) => refused(error),
+        })
     }
 
     /// Applies a counter increment: the new value becomes the body of the message. The last value may come from an

@@ -27,6 +27,9 @@ use std::ops::ControlFlow;
 /// Maximum length of an escaped stream or consumer name, in bytes. Two such names fit in one key.
 pub(super) const NAME_BYTES_MAX: usize = 255;
 
+/// The first byte of the keys of other accounts. It sorts after every byte of an escaped name.
+pub(crate) const ACCOUNT_MARK: u8 = b'~';
+
 /// A stream's row. It is written when the stream is created or updated, and when the last message is removed.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct StreamRow {
@@ -265,16 +268,21 @@ fn read_rows<T: for<'de> Deserialize<'de>>(
     prefix: &[u8],
 ) -> Result<Vec<T>, Halt> {
     let mut rows = Ok(Vec::new());
-    scan_prefix(txn, table, prefix, &mut |_, value| match (&mut rows, from_json(table, value)) {
-        (Ok(rows), Ok(row)) => {
-            rows.push(row);
-            ControlFlow::Continue(())
+    scan_prefix(txn, table, prefix, &mut |key, value| {
+        if key.first() == Some(&ACCOUNT_MARK) {
+            return ControlFlow::Break(());
         }
-        (Ok(_), Err(halt)) => {
-            rows = Err(halt);
-            ControlFlow::Break(())
+        match (&mut rows, from_json(table, value)) {
+            (Ok(rows), Ok(row)) => {
+                rows.push(row);
+                ControlFlow::Continue(())
+            }
+            (Ok(_), Err(halt)) => {
+                rows = Err(halt);
+                ControlFlow::Break(())
+            }
+            (Err(_), _) => ControlFlow::Break(()),
         }
-        (Err(_), _) => ControlFlow::Break(()),
     })?;
     rows
 }

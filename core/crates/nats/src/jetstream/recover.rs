@@ -19,7 +19,7 @@ use super::rules::Rules;
 use super::schedules::{ScheduleEntry, Schedules};
 use super::stream::Stream;
 use super::upstream::{self, Position, record_position};
-use super::{ConsumerKey, JetStream, Limits, alarm};
+use super::{Account, ConsumerKey, JetStream, Limits, alarm};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
@@ -72,6 +72,7 @@ impl JetStream {
     pub(super) fn from_tables(limits: Limits, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let mut machine = Self {
             limits,
+            account: Account::UNLIMITED,
             clock: None,
             created_last_ns: 0,
             nuid: Nuid::new(incarnation),
@@ -84,6 +85,7 @@ impl JetStream {
             api: AccountApi::default(),
             downstreams: BTreeMap::new(),
             copies_due: BTreeSet::new(),
+            have_origins_changed: false,
             indexing: Indexing::default(),
             archives: Archives::default(),
         };
@@ -233,6 +235,7 @@ fn recover_stream(row: StreamRow, limits: &Limits, txn: &dyn ReadTxn) -> Result<
         log,
         bodies: Bodies::new(),
         batches: BTreeMap::new(),
+        fast_batches: BTreeMap::new(),
         upstreams,
         expiries,
         schedules,

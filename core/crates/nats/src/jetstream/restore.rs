@@ -116,6 +116,7 @@ impl JetStream {
         if self.streams.contains_key(config.name.as_str()) {
             return Err(name_exists());
         }
+        self.check_new_stream(&config)?;
         if self.archives.is_full() {
             return Err(failed("too many snapshots and restores at a time"));
         }

@@ -382,6 +382,7 @@ impl JetStream {
         }
 
         check_memory(stream, &directives, &self.limits)?;
+        self.check_space(stream, std::slice::from_ref(&publish))?;
         check_capacity(cx.txn(), stream, &publish, rollup, &super::admit::StagedMessages::default())?;
         let seq = self.store(name, Arrival::published(publish, &directives, ttl, now), cx);
         self.remove_displaced(now, name, rollup, seq, cx);

@@ -6,6 +6,7 @@ use super::batch::Batch;
 use super::consumer::Consumer;
 use super::dedupe::MessageIds;
 use super::expiry::Expiries;
+use super::fast_batch::FastBatch;
 use super::keep::Bodies;
 use super::log::Log;
 use super::rules::Rules;
@@ -34,6 +35,8 @@ pub(super) struct Stream {
     pub(super) upstreams: Vec<Upstream>,
     /// By id. Not durable.
     pub(super) batches: BTreeMap<String, Batch>,
+    /// By id. Not durable.
+    pub(super) fast_batches: BTreeMap<String, FastBatch>,
     /// Rebuilt from the rows of its messages.
     pub(super) expiries: Expiries,
     /// Rebuilt from the rows of its messages. The next time of a repeated schedule is durable.
@@ -76,7 +79,9 @@ impl Stream {
         let by_wall_clock = [self.next_expiry(), window, self.next_schedule()].into_iter().flatten().min();
         let by_wall_clock = by_wall_clock
             .map(|(at, timer)| (now.mono.plus_ms(at.as_ms().saturating_sub(now.wall.as_ms())), timer));
-        let by_batches = self.batches.values().map(|batch| (batch.ends, Timer::BatchIdle)).min();
+        let batch_ends = self.batches.values().map(|batch| batch.ends);
+        let fast_batch_ends = self.fast_batches.values().map(|batch| batch.ends);
+        let by_batches = batch_ends.chain(fast_batch_ends).min().map(|at| (at, Timer::BatchIdle));
         [by_wall_clock, by_batches].into_iter().flatten().min()
     }
 

@@ -1,5 +1,6 @@
 //! Stream configurations: defaults, checks, and what an update may change. All rules are those of the original server.
 
+use super::Account;
 use super::api::{
     ApiError, Discard, PersistMode, Placement, Retention, Storage, StreamConfig, StreamSource,
     SubjectTransform,
@@ -11,7 +12,7 @@ use cloudlysis_machine::wire::subject::Filter;
 use cloudlysis_machine::wire::token;
 use std::collections::BTreeMap;
 
-mod origins;
+pub(super) mod origins;
 
 const MS_NS: u64 = 1_000_000;
 const DUPLICATE_WINDOW_DEFAULT_NS: u64 = 120_000 * MS_NS;
@@ -36,6 +37,7 @@ pub(super) fn normalise(
     mut config: StreamConfig,
     pedantic: bool,
     known: &KnownStreams<'_>,
+    account: &Account,
 ) -> Result<StreamConfig, ApiError> {
     if config.mirror_direct && config.mirror.is_none() {
         return Err(refused("stream has no mirror but does have mirror direct"));
@@ -69,13 +71,14 @@ pub(super) fn normalise(
         config.subjects = vec![config.name.clone()];
     }
     check_subjects(&config)?;
+    account.check_stream_size(&config)?;
     check_transforms(&mut config, pedantic)?;
 
     config.placement = config.placement.filter(|placement| *placement != Placement::default());
     if config.placement.as_ref().is_some_and(|placement| !placement.preferred.is_empty()) {
         return Err(refused("preferred server not permitted in placement"));
     }
-    check_supported(&config)?;
+    check_supported(&config, account)?;
     Ok(config)
 }
 
@@ -99,14 +102,13 @@ fn normalise_limits(config: &mut StreamConfig, pedantic: bool) -> Result<(), Api
 }
 
 /// Refuses features that this server does not support.
-fn check_supported(config: &StreamConfig) -> Result<(), ApiError> {
+fn check_supported(config: &StreamConfig, account: &Account) -> Result<(), ApiError> {
     let external = |source: &StreamSource| source.external.is_some();
     let through_consumer = |source: &StreamSource| source.consumer.is_some();
     let origins = || config.mirror.iter().chain(&config.sources);
     for (is_used, feature) in [
-        (config.allow_batched, "batch publishing"),
         (config.allow_msg_counter && !config.sources.is_empty(), "counting messages of other streams"),
-        (origins().any(external), "an external origin"),
+        (origins().any(external) && !account.allows_external_origins, "an external origin without imports"),
         (origins().any(through_consumer), "reading an origin through a consumer"),
     ] {
         if is_used {

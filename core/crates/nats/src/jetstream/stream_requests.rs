@@ -33,6 +33,7 @@ impl JetStream {
         cx: &mut Cx<'_, Input, Output>,
     ) -> ApiResult {
         stream_config::check_create(&config)?;
+        self.check_new_stream(&config)?;
         let config = self.normalise(config, pedantic)?;
         stream_config::check_replicas(&config, self.limits.replicas_max)?;
 
@@ -60,6 +61,7 @@ impl JetStream {
         if self.streams.len() >= self.limits.streams_max {
             return Err(error(400, 10_027, "maximum number of streams reached"));
         }
+        self.check_new_stream(&config)?;
         let rules = self.rules_without_conflicts(&config)?;
         let upstreams = upstream::upstreams(config.mirror.as_ref(), &config.sources).map_err(invalid)?;
 
@@ -75,6 +77,7 @@ impl JetStream {
             log,
             bodies: Bodies::new(),
             batches: BTreeMap::new(),
+            fast_batches: BTreeMap::new(),
             upstreams,
             expiries: Expiries::default(),
             schedules: Schedules::default(),
@@ -96,7 +99,7 @@ impl JetStream {
 
     pub(super) fn normalise(&self, config: StreamConfig, pedantic: bool) -> Result<StreamConfig, ApiError> {
         let known = |name: &str| self.streams.get(name).map(|stream| &stream.config);
-        stream_config::normalise(config, pedantic, &known)
+        stream_config::normalise(config, pedantic, &known, &self.account)
     }
 
     /// The parsed rules of a configuration. It is refused if another stream captures one of its subjects, or if
@@ -148,6 +151,7 @@ impl JetStream {
         let (name, stream) = self.stream_of(&config.name)?;
         stream_config::check_replicas(&config, self.limits.replicas_max)?;
         let config = stream_config::update(&stream.config, config)?;
+        self.check_changed_stream(&config)?;
         check_consumer_limits(stream, &config)?;
         let rules = self.rules_without_conflicts(&config)?;
         let upstreams = upstream::upstreams(config.mirror.as_ref(), &config.sources).map_err(invalid)?;
@@ -167,6 +171,9 @@ impl JetStream {
             stream.config = config;
             if !stream.config.allow_atomic {
                 stream.batches.clear();
+            }
+            if !stream.config.allow_batched {
+                stream.fast_batches.clear();
             }
             stream.ids.trim(now.wall, stream.config.duplicate_window_ns);
             stream.store_row(cx);

@@ -12,7 +12,9 @@
 //!
 //! So after a restart no message is copied twice or skipped. A position belongs to one origin: if the origin is deleted
 //! and created again, it is copied from its beginning. A copy that does not fit into the limits waits until there is
-//! free space. Not here: origins in other accounts; such configurations are refused.
+//! free space. Origins in other accounts are in [`external`].
+
+pub(super) mod external;
 
 use super::admit::{Rollup, StagedMessages, check_capacity, check_rollup};
 use super::api::{Retention, StreamSource, StreamSourceInfo};
@@ -23,7 +25,7 @@ use super::log::{Filters, Log};
 use super::publish::{Arrival, Publish};
 use super::stream::Stream;
 use super::transform::Transform;
-use super::{Input, JetStream, Output, StoredMessage, keep, record};
+use super::{Input, JetStream, Output, StoredMessage, keep, nuid, record};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
@@ -73,6 +75,8 @@ pub(super) struct Upstream {
     scanned: Scanned,
     /// When messages were last copied, or looked for. Not durable.
     last_active: Option<Mono>,
+    /// For an origin in another account. Not durable.
+    remote: external::Remote,
 }
 
 /// The origins in a configuration, without positions.
@@ -103,8 +107,12 @@ impl Upstream {
             .iter()
             .map(|transform| Transform::parse(&transform.src, &transform.dest));
 
+        let name = match &source.external {
+            None => source.name.clone(),
+            Some(external) => format!("{}:{}", source.name, nuid::hash_of(&external.api)),
+        };
         Ok(Self {
-            key: format!("{} {} {}", source.name, sources.join(SEPARATOR), destinations.join(SEPARATOR)),
+            key: format!("{name} {} {}", sources.join(SEPARATOR), destinations.join(SEPARATOR)),
             source: source.clone(),
             is_mirror,
             filters,
@@ -112,13 +120,14 @@ impl Upstream {
             position: Position::default(),
             scanned: Scanned::default(),
             last_active: None,
+            remote: external::Remote::default(),
         })
     }
 
     /// The value of the `Nats-Stream-Source` header of a copy.
-    fn header(&self, origin: &Stream, message: &StoredMessage) -> String {
+    fn header(&self, identity: &str, message: &StoredMessage) -> String {
         let (name, rest) = self.key.split_once(' ').unwrap_or((&self.key, ""));
-        format!("{name} {} {rest} {} {}", message.seq, message.subject, origin.identity())
+        format!("{name} {} {rest} {} {identity}", message.seq, message.subject)
     }
 
     /// The next sequence to copy from an origin.
@@ -148,14 +157,18 @@ impl Upstream {
     /// `active_ns` is -1 if the time of the last activity is not known.
     fn info(&self, log: &Log, origin: Option<&Stream>, now: Option<Now>) -> StreamSourceInfo {
         let elapsed = self.last_active.zip(now).map(|(at, now)| now.mono.as_ns().saturating_sub(at.as_ns()));
+        let (lag, error) = match origin {
+            _ if self.source.external.is_some() => (self.remote.lag, self.remote.error.clone()),
+            Some(origin) => (origin.log.count_matching_at_most(&self.filters, self.next(log, origin)), None),
+            None => (0, Some(stream_not_found())),
+        };
         StreamSourceInfo {
             name: self.source.name.clone(),
-            external: None,
-            lag: origin
-                .map_or(0, |origin| origin.log.count_matching_at_most(&self.filters, self.next(log, origin))),
+            external: self.source.external.clone(),
+            lag,
             seq: self.position.seq,
             active_ns: elapsed.map_or(-1, |ns| i64::try_from(ns).unwrap_or(i64::MAX)),
-            error: origin.is_none().then(stream_not_found),
+            error,
             filter_subject: self.source.filter_subject.clone(),
             subject_transforms: self.source.subject_transforms.clone(),
         }
@@ -255,8 +268,9 @@ impl JetStream {
     /// Finds out which streams copy from which, and marks all copying streams as due.
     pub(super) fn rebuild_downstreams(&mut self) {
         self.downstreams.clear();
+        self.have_origins_changed = true;
         for (name, stream) in &self.streams {
-            for upstream in &stream.upstreams {
+            for upstream in stream.upstreams.iter().filter(|upstream| upstream.source.external.is_none()) {
                 self.downstreams
                     .entry(upstream.source.name.as_str().into())
                     .or_default()
@@ -313,7 +327,12 @@ impl JetStream {
         changed_streams: &mut BTreeSet<Arc<str>>,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        let origin_name = self.streams[name].upstreams[index].source.name.clone();
+        let source = &self.streams[name].upstreams[index].source;
+        if source.external.is_some() {
+            return Ok(());
+        }
+
+        let origin_name = source.name.clone();
         loop {
             let Some((origin_name, origin)) = self.streams.get_key_value(origin_name.as_str()) else {
                 return Ok(());
@@ -342,7 +361,8 @@ impl JetStream {
             *budget -= 1;
             let message = keep::read_message(&origin.config, &origin.bodies, cx.txn(), seq)?;
             let is_queue = origin.config.retention == Retention::Workqueue;
-            if matches!(self.copy(now, name, index, message, cx), CopyOutcome::NoCapacity) {
+            let identity = origin.identity();
+            if matches!(self.copy(now, name, index, identity, message, cx), CopyOutcome::NoCapacity) {
                 return Ok(());
             }
             changed_streams.insert(name.clone());
@@ -377,21 +397,21 @@ impl JetStream {
     }
 
     /// Stores or drops the copy of one message, and moves the position in the origin at `index` past it.
+    /// `identity` is that of the origin.
     fn copy(
         &mut self,
         now: Now,
         name: &Arc<str>,
         index: usize,
+        identity: String,
         message: StoredMessage,
         cx: &mut Cx<'_, Input, Output>,
     ) -> CopyOutcome {
         let stream = &self.streams[name];
         let upstream = &stream.upstreams[index];
-        let origin = &self.streams[upstream.source.name.as_str()];
         let is_mirror = upstream.is_mirror;
         let seq = message.seq;
-        let identity = origin.identity();
-        let header = upstream.header(origin, &message);
+        let header = upstream.header(&identity, &message);
 
         let mut subject = upstream.rewritten(&message.subject);
         if let Some(transformed) = stream.rules.transformed(&subject) {
@@ -408,6 +428,11 @@ impl JetStream {
         let directives = Directives::of(&copy_headers);
         let publish = Publish { subject, reply: None, headers, payload: message.payload };
         let result = check_copy(cx.txn(), stream, &publish, &directives, is_mirror, now);
+        let is_stored = matches!(result, CopyOutcome::Stored { .. });
+        if is_stored && self.check_space(stream, std::slice::from_ref(&publish)).is_err() {
+            return CopyOutcome::NoCapacity;
+        }
+
         let stored_at = if is_mirror { message.stored_at } else { now.wall };
         match result {
             CopyOutcome::NoCapacity => return CopyOutcome::NoCapacity,

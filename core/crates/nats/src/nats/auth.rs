@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  CONNECT ──► nkey and signature ─► known key?    ─┐
+//!         ├──► `verify_and_map` ───► certificate?  ─┤
 //!         ├──► user and pass ──────► both correct? ─┼─► Grant: account, permissions
 //!         ├──► auth_token ─────────► correct?      ─┤
 //!         └──► no credentials ─────► no_auth_user? ─┘
@@ -12,6 +13,8 @@
 //! Not supported: JWT, and hashed passwords, because each check would take a tenth of a second.
 
 use super::Connect;
+use super::accounts::Accounts;
+use super::certificate::Certificate;
 use super::nkey::PublicKey;
 use super::permissions::Permissions;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,12 +89,15 @@ pub enum UsersError {
     UnknownNoAuthUser(String),
 }
 
-/// All users. See the module documentation.
+/// All users, and the settings of their accounts. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Users {
     by_name: BTreeMap<String, (Secret, Arc<Grant>)>,
     by_key: BTreeMap<PublicKey, Arc<Grant>>,
-    no_auth_grant: Option<Arc<Grant>>,
+    no_auth_user: Option<String>,
+    /// Whether the certificate of a client selects its user, instead of a name and a password.
+    maps_certificates: bool,
+    accounts: Arc<Accounts>,
 }
 
 impl Users {
@@ -120,33 +126,76 @@ impl Users {
             }
         }
 
-        if let Some(name) = no_auth_user {
-            let grant = out.by_name.get(name).map(|(_, grant)| grant.clone());
-            out.no_auth_grant = Some(grant.ok_or_else(|| UsersError::UnknownNoAuthUser(name.to_owned()))?);
+        if let Some(name) = no_auth_user.filter(|name| !out.by_name.contains_key(*name)) {
+            return Err(UsersError::UnknownNoAuthUser(name.to_owned()));
         }
+        out.no_auth_user = no_auth_user.map(str::to_owned);
         Ok(out)
     }
 
-    /// The rights for a client's credentials; `None` if they are refused. A client with a key must have signed `nonce`.
-    fn authenticate(&self, connect: &Connect, nonce: Option<&str>) -> Option<Arc<Grant>> {
+    /// Sets what the accounts of the users have and share.
+    #[must_use]
+    pub fn with_accounts(self, accounts: Accounts) -> Self {
+        Self { accounts: Arc::new(accounts), ..self }
+    }
+
+    /// Sets whether the certificate of a client selects its user.
+    #[must_use]
+    pub fn with_certificate_mapping(self, maps_certificates: bool) -> Self {
+        Self { maps_certificates, ..self }
+    }
+
+    /// Returns `None` if the credentials are refused. A client with a key must have signed the nonce.
+    fn authenticate(&self, connect: &Connect, proof: Proof<'_>) -> Option<Login> {
         // Without configured keys, a key in `CONNECT` is ignored, as in the original server.
         if !self.by_key.is_empty()
-            && let Some(key) = &connect.nkey
+            && let Some(encoded) = &connect.nkey
         {
-            let key = PublicKey::decode(key).ok()?;
+            let key = PublicKey::decode(encoded).ok()?;
             let grant = self.by_key.get(&key)?;
-            let has_signed = key.has_signed(nonce?, connect.sig.as_deref()?);
-            return has_signed.then(|| grant.clone());
+            let has_signed = key.has_signed(proof.nonce?, connect.sig.as_deref()?);
+            return has_signed.then(|| Login { user: Some(encoded.clone()), grant: grant.clone() });
+        }
+
+        if self.maps_certificates {
+            let user = proof.certificate?.select(self.by_name.keys().map(String::as_str))?;
+            return self.login_of(user);
         }
 
         let no_credentials = connect.user.is_none() && connect.pass.is_none() && connect.auth_token.is_none();
-        if no_credentials && let Some(grant) = &self.no_auth_grant {
-            return Some(grant.clone());
+        if no_credentials && let Some(login) = self.anonymous_login() {
+            return Some(login);
         }
 
-        let (password, grant) = self.by_name.get(connect.user.as_deref()?)?;
-        password.matches(connect.pass.as_deref()).then(|| grant.clone())
+        let user = connect.user.as_deref()?;
+        let (password, _) = self.by_name.get(user)?;
+        self.login_of(user).filter(|_| password.matches(connect.pass.as_deref()))
     }
+
+    fn anonymous_login(&self) -> Option<Login> {
+        self.login_of(self.no_auth_user.as_deref().filter(|_| !self.maps_certificates)?)
+    }
+
+    fn login_of(&self, user: &str) -> Option<Login> {
+        let (_, grant) = self.by_name.get(user)?;
+        Some(Login { user: Some(user.to_owned()), grant: grant.clone() })
+    }
+}
+
+/// What the server knows about a client besides its `CONNECT`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Proof<'p> {
+    /// The nonce that the client was sent.
+    pub(super) nonce: Option<&'p str>,
+    pub(super) certificate: Option<&'p Certificate>,
+}
+
+/// An authenticated client.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Login {
+    /// The name or the key of its user, if the server has users.
+    pub(super) user: Option<String>,
+    pub(super) grant: Arc<Grant>,
 }
 
 /// The authentication rules of a server.
@@ -187,20 +236,29 @@ impl Auth {
         }
     }
 
-    /// The rights of a client that has not sent `CONNECT` yet; `None` if it must authenticate.
-    pub(super) fn anonymous_grant(&self) -> Option<Arc<Grant>> {
+    /// The settings of the accounts. Without users, all clients are in the global account, which has none.
+    #[must_use]
+    pub fn account_settings(&self) -> Arc<Accounts> {
         match self {
-            Self::Open => Some(Arc::default()),
-            Self::Token(_) => None,
-            Self::Users(users) => users.no_auth_grant.clone(),
+            Self::Open | Self::Token(_) => Arc::default(),
+            Self::Users(users) => users.accounts.clone(),
         }
     }
 
-    pub(super) fn authenticate(&self, connect: &Connect, nonce: Option<&str>) -> Option<Arc<Grant>> {
+    /// The login of a client that has not sent `CONNECT` yet; `None` if it must authenticate.
+    pub(super) fn anonymous_login(&self) -> Option<Login> {
         match self {
-            Self::Open => Some(Arc::default()),
-            Self::Token(token) => token.matches(connect.auth_token.as_deref()).then(Arc::default),
-            Self::Users(users) => users.authenticate(connect, nonce),
+            Self::Open => Some(Login::default()),
+            Self::Token(_) => None,
+            Self::Users(users) => users.anonymous_login(),
+        }
+    }
+
+    pub(super) fn authenticate(&self, connect: &Connect, proof: Proof<'_>) -> Option<Login> {
+        match self {
+            Self::Open => Some(Login::default()),
+            Self::Token(token) => token.matches(connect.auth_token.as_deref()).then(Login::default),
+            Self::Users(users) => users.authenticate(connect, proof),
         }
     }
 

@@ -1,12 +1,13 @@
 //! The state of one client connection: its parser, its identity and rights, and the times of its health checks.
 
-use super::auth::{Auth, Grant};
+use super::auth::{Auth, Login, Proof};
+use super::certificate::Certificate;
 use super::permissions::{AllowedResponses, Permissions};
 use super::queries::Traffic;
-use super::{Connect, Limits, Parser};
+use super::{Connect, ConnectionId, Limits, Parser};
 use cloudlysis_machine::time::{Mono, Now, Wall};
+use serde_json::{Value, json};
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 /// The address of a new connection, and the nonce that it was sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -15,6 +16,8 @@ pub(super) struct Peer {
     pub(super) address: String,
     /// The nonce that the client may sign.
     pub(super) nonce: Option<String>,
+    /// The certificate that the client presented in the TLS handshake.
+    pub(super) certificate: Option<Box<Certificate>>,
 }
 
 impl Peer {
@@ -33,7 +36,7 @@ pub(super) struct Connection {
     /// The merged fields of all `CONNECT`s so far; `None` before the first one.
     connect: Option<Connect>,
     /// `None` until the client is authenticated.
-    grant: Option<Arc<Grant>>,
+    login: Option<Login>,
     /// The reply subjects on which the client may still respond.
     allowed_responses: AllowedResponses,
     /// Whether the client was sent an `INFO` with its account. After that, it may be sent an `INFO` at any time.
@@ -59,13 +62,13 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn new(now: Now, limits: &Limits, auth: &Auth, peer: Peer) -> Self {
         // Without anonymous rights, the client must send `CONNECT` first, before the authentication timeout.
-        let grant = auth.anonymous_grant();
-        let wait_ms = if grant.is_none() { limits.auth_timeout_ms } else { limits.ping_interval_ms };
+        let login = auth.anonymous_login();
+        let wait_ms = if login.is_none() { limits.auth_timeout_ms } else { limits.ping_interval_ms };
         Self {
-            parser: Parser::new(limits, grant.is_none()),
+            parser: Parser::new(limits, login.is_none()),
             peer,
             connect: None,
-            grant,
+            login,
             allowed_responses: AllowedResponses::default(),
             account_info_sent: false,
             last_received: now.mono,
@@ -89,12 +92,35 @@ impl Connection {
     /// Authenticates the client by its last `CONNECT` and the given rules. Returns whether it may connect, or stay
     /// connected.
     pub(super) fn authenticate(&mut self, auth: &Auth) -> bool {
-        let nonce = self.peer.nonce.as_deref();
-        self.grant = self
-            .connect
-            .as_ref()
-            .map_or_else(|| auth.anonymous_grant(), |connect| auth.authenticate(connect, nonce));
-        self.grant.is_some()
+        let proof =
+            Proof { nonce: self.peer.nonce.as_deref(), certificate: self.peer.certificate.as_deref() };
+        self.login = match &self.connect {
+            Some(connect) => auth.authenticate(connect, proof),
+            None => auth.anonymous_login(),
+        };
+        self.login.is_some()
+    }
+
+    /// The client, as events and the headers of requests describe it.
+    pub(super) fn describe(&self, id: ConnectionId) -> Value {
+        let connect = self.connect.as_ref();
+        let mut client = json!({
+            "start": self.since.rfc3339(),
+            "host": self.peer.ip(),
+            "id": id.0,
+            "acc": self.account(),
+            "user": self.login.as_ref().and_then(|login| login.user.as_ref()),
+            "name": connect.and_then(|connect| connect.name.as_ref()),
+            "lang": connect.and_then(|connect| connect.lang.as_ref()),
+            "ver": connect.and_then(|connect| connect.version.as_ref()),
+            "kind": "Client",
+            "client_type": "nats",
+        });
+
+        if let Some(fields) = client.as_object_mut() {
+            fields.retain(|_, value| !value.is_null());
+        }
+        client
     }
 
     pub(super) const fn connect(&self) -> Option<&Connect> {
@@ -102,15 +128,15 @@ impl Connection {
     }
 
     pub(super) const fn is_admitted(&self) -> bool {
-        self.grant.is_some()
+        self.login.is_some()
     }
 
     pub(super) fn account(&self) -> Option<&str> {
-        self.grant.as_deref().map(|grant| grant.account.as_str())
+        self.login.as_ref().map(|login| login.grant.account.as_str())
     }
 
     fn permissions(&self) -> Option<&Permissions> {
-        self.grant.as_deref().and_then(|grant| grant.permissions.as_ref())
+        self.login.as_ref().and_then(|login| login.grant.permissions.as_ref())
     }
 
     /// Returns whether the client may publish to a subject now. An allowed response is counted.

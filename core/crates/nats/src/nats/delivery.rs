@@ -4,6 +4,7 @@ use super::connection::Connection;
 use super::host::{Answers, Host, HostMessage};
 use super::routes::Receiver;
 use super::server::Server;
+use super::sharing::{HopKind, Passage, is_reserved_reply};
 use super::trace::{Trace, TraceContext};
 use super::write::Message;
 use super::{ConnectionId, Publish, Violation, subject};
@@ -11,7 +12,8 @@ use bytes::Bytes;
 use cloudlysis_machine::backoff::mix;
 
 impl Server {
-    /// Delivers a client's message to the subscribers in its account, and then offers it to the host.
+    /// Delivers a client's message to the subscribers in its account, offers it to the host, and passes it on to
+    /// other accounts.
     pub(super) fn publish(
         &mut self,
         id: ConnectionId,
@@ -34,6 +36,12 @@ impl Server {
         if !connection.may_publish(subject, self.now.mono) {
             return answers.to(id).publish_denied(subject);
         }
+        // With such a reply subject, a client could make another one respond to a request that is not its own.
+        if !self.accounts.imports.is_empty()
+            && let Some(reply) = reply.as_deref().filter(|reply| is_reserved_reply(reply))
+        {
+            return answers.to(id).reply_denied(reply);
+        }
         if let Some(trace) = Trace::from_headers(headers) {
             if !connection.may_publish(&trace.dest, self.now.mono) {
                 return answers.to(id).publish_denied(&trace.dest);
@@ -47,7 +55,6 @@ impl Server {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let except = (!connection.echo()).then_some(id);
         let account = connection.account().unwrap_or_default();
-        let for_host = account == self.config.host_account;
         let draw = draw(self.config.seed, &mut self.published);
         let receivers = match self.routes.get_mut(account) {
             Some(routes) if subject::is_routable(subject) => routes.route(subject, except, draw),
@@ -68,11 +75,31 @@ impl Server {
             }
         }
 
-        let is_accepted =
-            if for_host { host.offer(id, publish) } else { host.offer_from_other_account(id, publish) };
+        let is_accepted = self.pass_on(id, publish, host, answers);
         if !is_accepted && receivers.is_empty() {
             self.report_no_responders(id, publish, answers);
         }
+    }
+
+    /// Offers a client's message to everyone but the subscribers in its account. Returns whether someone takes it.
+    fn pass_on(
+        &mut self,
+        id: ConnectionId,
+        publish: &Publish,
+        host: &mut dyn Host,
+        answers: &mut Answers,
+    ) -> bool {
+        let Some(account) = self.connections.get(&id).and_then(Connection::account) else { return false };
+        let mut is_accepted = host.offer(account, Some(id), publish);
+        is_accepted |= self.offer_to_system(account, publish, answers);
+
+        if self.has_imports() {
+            let account = account.to_owned();
+            let Publish { subject, reply, headers, payload } = publish;
+            let message = HostMessage { subject, reply: reply.as_deref(), headers, payload };
+            is_accepted |= self.share(Passage::new(&account, subject, message, Some(id)), host, answers);
+        }
+        is_accepted
     }
 
     /// Publishes the trace of a message: where it is delivered and stored, or would be.
@@ -96,8 +123,7 @@ impl Server {
             _ => Vec::new(),
         };
 
-        let for_host = account == self.config.host_account;
-        let stream = if for_host { host.stream_of(publish) } else { None };
+        let stream = host.stream_of(&account, publish);
         let context = TraceContext {
             info: &self.config.info,
             connection: id,
@@ -114,51 +140,43 @@ impl Server {
         }
         let Publish { subject, reply: _, headers, payload } = &event;
         self.send_in(&account, subject, HostMessage { subject, reply: None, headers, payload }, answers);
-        if for_host {
-            host.offer(id, &event);
-        }
-    }
-
-    /// Answers a client, in the account of that client.
-    pub(crate) fn answer_to(&mut self, id: ConnectionId, message: HostMessage<'_>, answers: &mut Answers) {
-        let account = self.connections.get(&id).and_then(Connection::account).map(str::to_owned);
-        if let Some(account) = account {
-            self.send_in(&account, message.subject, message, answers);
-        }
-    }
-
-    /// Sends a message of the host to all subscribers of its subject. Returns whether there are any.
-    pub(crate) fn send(&mut self, message: HostMessage<'_>, answers: &mut Answers) -> bool {
-        self.send_to(message.subject, message, answers)
-    }
-
-    /// Sends a message to all subscribers of an inbox, which can differ from the message's subject. Returns whether
-    /// there are any.
-    pub(crate) fn send_to(&mut self, inbox: &[u8], message: HostMessage<'_>, answers: &mut Answers) -> bool {
-        // The name is moved out and back, because `send_in` borrows the whole server and a clone would allocate.
-        let account = std::mem::take(&mut self.config.host_account);
-        let is_received = self.send_in(&account, inbox, message, answers);
-        self.config.host_account = account;
-        is_received
+        host.offer(&account, Some(id), &event);
     }
 
     /// Sends a message of the server or the host to the subscribers of `inbox` in `account`. They see the message's own
     /// subject, which can differ from `inbox`. Returns whether there are any, even if their permissions deny the message.
-    fn send_in(
+    pub(crate) fn send_in(
         &mut self,
         account: &str,
         inbox: &[u8],
         message: HostMessage<'_>,
         answers: &mut Answers,
     ) -> bool {
+        self.send_from(None, account, inbox, message, answers)
+    }
+
+    /// Like [`send_in`](Self::send_in), for a message that a client may have published in another account.
+    pub(super) fn send_from(
+        &mut self,
+        publisher: Option<ConnectionId>,
+        account: &str,
+        inbox: &[u8],
+        message: HostMessage<'_>,
+        answers: &mut Answers,
+    ) -> bool {
         let HostMessage { subject, reply, headers, payload } = message;
+        let except =
+            publisher.filter(|id| self.connections.get(id).is_some_and(|connection| !connection.echo()));
         let draw = draw(self.config.seed, &mut self.published);
         let Some(routes) = self.routes.get_mut(account) else { return false };
-        // No client sent the message, so no connection is left out. `draw` selects one member of each queue group.
-        let receivers = routes.route(inbox, None, draw);
+
+        let receivers = routes.route(inbox, except, draw);
         for receiver in &receivers {
             let sid = &receiver.sid[..];
             self.deliver(receiver, inbox, Message { subject, sid, reply, headers, payload }, answers);
+            if let Some(id) = publisher.filter(|_| self.congested.contains(&receiver.connection)) {
+                answers.stalled.insert(id);
+            }
         }
         !receivers.is_empty()
     }
@@ -188,14 +206,34 @@ impl Server {
         }
     }
 
-    /// Tells a client that a request has no responders, if the client wants to know.
-    pub(crate) fn refuse_request(
+    /// Tells a client that the host does not respond to its request, unless someone else may. `account` is where the
+    /// request has arrived. `is_for_host` says whether the host takes a subject in an account.
+    pub(crate) fn refuse_arrived(
         &self,
         id: ConnectionId,
-        subject: &[u8],
-        reply: &[u8],
+        account: &str,
+        publish: &Publish,
+        is_for_host: impl Fn(&str, &[u8]) -> bool,
         answers: &mut Answers,
     ) {
+        let Some(origin) = self.connections.get(&id).and_then(Connection::account) else { return };
+        let Some(reply) = &publish.reply else { return };
+        let (subject, reply) = self
+            .original_request(origin, account, reply)
+            .unwrap_or_else(|| (publish.subject.clone(), reply.clone()));
+
+        // An ack goes to the JetStream of both accounts, if one of them imports the acks of the other.
+        let hops = self.destinations(origin, &subject);
+        let imported =
+            hops.iter().filter(|hop| hop.kind != HopKind::Stream && is_for_host(&hop.account, &hop.subject));
+        let hosts = usize::from(is_for_host(origin, &subject)) + imported.count();
+        if hosts <= 1 {
+            self.refuse_request(id, &subject, &reply, answers);
+        }
+    }
+
+    /// Tells a client that a request has no responders, if the client wants to know.
+    fn refuse_request(&self, id: ConnectionId, subject: &[u8], reply: &[u8], answers: &mut Answers) {
         if let Some(connection) =
             self.connections.get(&id).filter(|connection| Connection::no_responders(connection))
             && subject::is_routable(reply)

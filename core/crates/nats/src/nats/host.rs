@@ -1,7 +1,7 @@
 //! The interface to the host of a [`Server`](super::Server), such as JetStream, and the collected output of the server.
 
 use super::server::Output;
-use super::{ConnectionId, Outgoing, Publish};
+use super::{ConnectionId, Outgoing, Publish, system};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +11,7 @@ pub(crate) struct Answers {
     outgoing: BTreeMap<ConnectionId, Outgoing>,
     pub(super) stalled: BTreeSet<ConnectionId>,
     pub(super) closed: Vec<ConnectionId>,
+    pub(super) requests: Vec<system::Request>,
 }
 
 impl Answers {
@@ -19,7 +20,10 @@ impl Answers {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.outgoing.is_empty() && self.stalled.is_empty() && self.closed.is_empty()
+        self.outgoing.is_empty()
+            && self.stalled.is_empty()
+            && self.closed.is_empty()
+            && self.requests.is_empty()
     }
 
     pub(crate) fn into_outputs(self) -> impl Iterator<Item = Output> {
@@ -28,36 +32,37 @@ impl Answers {
         });
         let closes = self.closed.into_iter().map(|connection| Output::Close { connection });
         let stalls = self.stalled.into_iter().map(|connection| Output::Stall { connection });
-        sends.chain(stalls).chain(closes)
+        let requests = self.requests.into_iter().map(|request| Output::AskSystem(Box::new(request)));
+        sends.chain(stalls).chain(closes).chain(requests)
     }
 }
 
 /// A receiver of published messages besides the clients: JetStream.
 pub(crate) trait Host {
-    /// Offers a message of a client. Returns whether the host accepts it: then the client is not told that there are no
+    /// Offers a message in an account. Returns whether the host accepts it: then the client is not told that there are no
     /// responders.
-    fn offer(&mut self, from: ConnectionId, publish: &Publish) -> bool;
+    fn offer(&mut self, account: &str, from: Option<ConnectionId>, publish: &Publish) -> bool;
 
-    /// Offers a message of a client in another account. The host stores nothing, but it may answer.
-    fn offer_from_other_account(&mut self, from: ConnectionId, publish: &Publish) -> bool;
+    /// Offers a message that a stream may store, but that is no request to the host.
+    fn offer_to_stream(&mut self, account: &str, publish: &Publish) -> bool;
 
     /// The name of the stream that would store a message.
-    fn stream_of(&self, publish: &Publish) -> Option<String>;
+    fn stream_of(&self, account: &str, publish: &Publish) -> Option<String>;
 }
 
 /// The host of a server without JetStream.
-pub(super) struct NoHost;
+pub(crate) struct NoHost;
 
 impl Host for NoHost {
-    fn offer(&mut self, _: ConnectionId, _: &Publish) -> bool {
+    fn offer(&mut self, _: &str, _: Option<ConnectionId>, _: &Publish) -> bool {
         false
     }
 
-    fn offer_from_other_account(&mut self, _: ConnectionId, _: &Publish) -> bool {
+    fn offer_to_stream(&mut self, _: &str, _: &Publish) -> bool {
         false
     }
 
-    fn stream_of(&self, _: &Publish) -> Option<String> {
+    fn stream_of(&self, _: &str, _: &Publish) -> Option<String> {
         None
     }
 }

@@ -9,20 +9,26 @@
 //! The answers of the original server 2.15.1 were recorded byte by byte, and the scripts in `tests` compare ours with
 //! them. Each module documents its intended differences.
 //!
-//! Not here: sockets, TLS. Not supported: clustering, and subjects that are shared between accounts.
+//! Not here: sockets, TLS. Not supported: clustering.
 
+pub mod accounts;
 pub mod auth;
+pub mod certificate;
 pub mod connect;
 mod connection;
 mod delivery;
 pub(crate) mod host;
+pub mod mapping;
 pub mod nkey;
 pub mod parse;
 pub mod permissions;
 pub mod queries;
+mod replies;
 pub mod routes;
 pub mod server;
+pub(crate) mod sharing;
 pub mod subject;
+pub mod system;
 #[cfg(test)]
 mod tests;
 mod trace;

@@ -22,20 +22,23 @@
 //!   `CONNECT`. The output of one `Received` is limited only by its length times the number of subscriptions, but
 //!   payloads are shared. The caller that performs the outputs must limit the unsent bytes of each connection, and
 //!   disconnect slow clients.
-//! - Each account has its own subjects. The host belongs to one account and exchanges messages only with the clients of
-//!   that account.
+//! - Each account has its own subjects. Messages reach other accounts only through imports.
 //! - Difference from the original server: timers have no jitter.
 //! - Not here: TLS, JetStream.
 
+use super::accounts::Accounts;
 use super::auth::Auth;
+use super::certificate::Certificate;
 use super::connection::{Connection, Peer};
 use super::host::{Answers, Host, NoHost};
 use super::queries::Traffic;
+use super::replies::Replies;
 use super::routes::{InterestChange, Routes};
-use super::{ConnectionId, Info, Limits, Operation, Violation, subject};
+use super::{ConnectionId, Info, Limits, Operation, Violation, subject, system};
 use bytes::Bytes;
 use cloudlysis_machine::time::{Mono, Now};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The time until the first ping of a client, in milliseconds.
 const FIRST_PING_MS: u64 = 2_000;
@@ -47,7 +50,7 @@ pub struct Config {
     pub info: Info,
     pub auth: Auth,
     pub limits: Limits,
-    /// The account of the host.
+    /// The first account with JetStream. The others are in the [`Accounts`] of `auth`.
     pub host_account: String,
     /// The seed of the random numbers that select the members of queue groups.
     pub seed: u64,
@@ -65,6 +68,8 @@ pub enum Input {
         /// The nonce that the client may sign to authenticate, never used before.
         nonce: Option<String>,
     },
+    /// A client presented a valid certificate, before it sent anything else.
+    Certified { connection: ConnectionId, certificate: Box<Certificate> },
     /// A client sent bytes.
     Received { connection: ConnectionId, bytes: Bytes },
     /// A client disconnected.
@@ -80,11 +85,13 @@ pub enum Input {
     },
     /// The configuration changed.
     Reconfigured {
-        /// The new authentication rules. They also apply to connected clients.
+        /// The new authentication rules. They also apply to connected clients. The settings of accounts do not change.
         auth: Auth,
         /// The new limits. They apply to new connections and subscriptions.
         limits: Limits,
     },
+    /// The response to [`Output::AskSystem`] is ready.
+    SystemResponded(Box<system::Response>),
     /// The time advanced.
     Tick,
 }
@@ -98,6 +105,8 @@ pub enum Output {
     Stall { connection: ConnectionId },
     /// Close the connection after all previous bytes are sent.
     Close { connection: ConnectionId },
+    /// Find the data for a request in the system account.
+    AskSystem(Box<system::Request>),
 }
 
 /// A core NATS server. See the module documentation.
@@ -107,6 +116,15 @@ pub struct Server {
     pub(super) connections: BTreeMap<ConnectionId, Connection>,
     /// The subscriptions of each account. An entry exists from the first subscription on.
     pub(super) routes: BTreeMap<String, Routes>,
+    pub(super) accounts: Arc<Accounts>,
+    /// The open requests from other accounts, by the account of the service.
+    pub(super) replies: BTreeMap<Arc<str>, Replies>,
+    /// Whether a host wants to know the changes of interest.
+    records_interest: bool,
+    /// The subjects and payloads that wait to be published in the system account; empty between inputs.
+    pub(super) system_messages: Vec<(Bytes, Bytes)>,
+    /// The number of messages that the server has published in the system account.
+    pub(super) system_seq: u64,
     /// The `due` time of every connection.
     alarms: BTreeSet<(Mono, ConnectionId)>,
     /// The number of published messages: each message gets another random number for its queue groups.
@@ -124,7 +142,12 @@ impl Server {
         config.info.auth_required = !config.auth.is_open();
         config.info.max_payload = config.limits.payload_bytes_max;
         Self {
-            routes: [(config.host_account.clone(), Routes::new(&config.limits))].into(),
+            routes: BTreeMap::new(),
+            accounts: config.auth.account_settings(),
+            replies: BTreeMap::new(),
+            records_interest: false,
+            system_messages: Vec::new(),
+            system_seq: 0,
             config,
             connections: BTreeMap::new(),
             alarms: BTreeSet::new(),
@@ -165,10 +188,15 @@ impl Server {
         self.now = now;
         match input {
             Input::Connected { connection, address, nonce } => {
-                self.on_connected(now, connection, Peer { address, nonce }, answers);
+                self.on_connected(now, connection, Peer { address, nonce, certificate: None }, answers);
+            }
+            Input::Certified { connection, certificate } => {
+                if let Some(connection) = self.connections.get_mut(&connection) {
+                    connection.peer.certificate = Some(certificate);
+                }
             }
             Input::Received { connection, bytes } => self.on_received(now, connection, bytes, host, answers),
-            Input::Disconnected { connection } => self.remove_connection(connection),
+            Input::Disconnected { connection } => self.remove_connection(connection, None),
             Input::LameDuckBegan => self.on_lame_duck_began(answers),
             Input::Congested { connection, is_congested: true } => {
                 if self.connections.contains_key(&connection) {
@@ -179,43 +207,62 @@ impl Server {
                 self.congested.remove(&connection);
             }
             Input::Reconfigured { auth, limits } => self.on_reconfigured(auth, limits, answers),
+            Input::SystemResponded(response) => self.on_system_response(*response),
             Input::Tick => self.on_tick(now, answers),
         }
+        self.send_system_messages(host, answers);
     }
 
     pub(crate) const fn info(&self) -> &Info {
         &self.config.info
     }
 
-    /// Returns whether a client of the host's account subscribes to a subject.
-    pub(crate) fn has_listener(&self, subject: &[u8]) -> bool {
-        self.routes.get(&self.config.host_account).is_some_and(|routes| routes.has_listener(subject))
+    pub(crate) fn host_account(&self) -> &str {
+        &self.config.host_account
     }
 
-    /// Returns whether a client of the host's account subscribes to a subject in the given queue group, or without a
-    /// group if `queue` is `None`.
-    pub(crate) fn has_member(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
-        let routes = self.routes.get(&self.config.host_account);
-        routes.is_some_and(|routes| routes.has_member(subject, queue))
+    /// Tells the server the time, before the host sends something by itself.
+    pub(crate) const fn advance(&mut self, now: Now) {
+        self.now = now;
     }
 
-    /// The filters that got their first subscription or lost their last one since the last call, in order.
-    pub(crate) fn take_interest_changes(&mut self) -> Vec<InterestChange> {
-        self.routes.get_mut(&self.config.host_account).map(Routes::take_changes).unwrap_or_default()
+    /// Returns whether a subject has a subscriber, in its account or in one that its messages reach.
+    pub(crate) fn has_listener(&self, account: &str, subject: &[u8]) -> bool {
+        self.is_true_anywhere(account, subject, Routes::has_listener)
+    }
+
+    /// Like [`has_listener`](Self::has_listener), for the given queue group, or without a group if `queue` is `None`.
+    pub(crate) fn has_member(&self, account: &str, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        self.is_true_anywhere(account, subject, |routes, subject| routes.has_member(subject, queue))
+    }
+
+    fn is_true_anywhere(&self, account: &str, subject: &[u8], test: impl Fn(&Routes, &[u8]) -> bool) -> bool {
+        let is_true = |account: &str, subject: &[u8]| {
+            self.routes.get(account).is_some_and(|routes| test(routes, subject))
+        };
+        is_true(account, subject)
+            || self.destinations(account, subject).iter().any(|hop| is_true(&hop.account, &hop.subject))
+    }
+
+    /// The filters that got their first subscription or lost their last one since the last call, with their accounts.
+    /// They are recorded from the first call on.
+    pub(crate) fn take_interest_changes(&mut self) -> Vec<(String, InterestChange)> {
+        self.records_interest = true;
+        let mut changes = Vec::new();
+        for (account, routes) in &mut self.routes {
+            changes.extend(routes.take_changes().into_iter().map(|change| (account.clone(), change)));
+        }
+        changes
     }
 
     /// All messages so far were sent.
     pub(crate) fn confirm_sent(&mut self) {
-        if let Some(routes) = self.routes.get_mut(&self.config.host_account) {
-            routes.confirm_sent();
-        }
+        self.routes.values_mut().for_each(Routes::confirm_sent);
     }
 
     /// The messages of the host since the last [`confirm_sent`](Self::confirm_sent) were not sent.
     pub(crate) fn undo_unsent(&mut self) {
-        if let Some(routes) = self.routes.get_mut(&self.config.host_account) {
-            routes.undo_unsent();
-        }
+        self.routes.values_mut().for_each(Routes::undo_unsent);
     }
 
     fn on_connected(&mut self, now: Now, id: ConnectionId, peer: Peer, answers: &mut Answers) {
@@ -224,7 +271,7 @@ impl Server {
             client_id: id.0,
             client_ip: peer.ip(),
             // Authentication is required only if the client has no rights without it.
-            auth_required: auth.anonymous_grant().is_none(),
+            auth_required: auth.anonymous_login().is_none(),
             nonce: if auth.has_keys() { peer.nonce.clone() } else { None },
             ..self.config.info.clone()
         });
@@ -323,6 +370,7 @@ impl Server {
 
         connection.parser.accept(connection.headers());
         self.acknowledge(id, answers);
+        self.report_connect(id);
 
         // The client has just authenticated: the first ping replaces the authentication timeout.
         if previous_account.is_none() {
@@ -397,7 +445,11 @@ impl Server {
         let is_full = self.subscriptions() >= limits.subscriptions_max;
         let Some(account) = self.connections.get(&id).and_then(Connection::account) else { return false };
         if !self.routes.contains_key(account) {
-            self.routes.insert(account.to_owned(), Routes::new(&limits));
+            let mut routes = Routes::new(&limits);
+            if self.records_interest {
+                routes.take_changes();
+            }
+            self.routes.insert(account.to_owned(), routes);
         }
         let Some(routes) = self.routes.get_mut(account) else { return false };
 
@@ -449,7 +501,7 @@ impl Server {
     fn refuse(&mut self, id: ConnectionId, violation: Violation, answers: &mut Answers) {
         answers.to(id).violation(violation);
         if violation.closes() {
-            self.remove_connection(id);
+            self.remove_connection(id, Some(violation));
             answers.closed.push(id);
         }
     }
@@ -462,11 +514,13 @@ impl Server {
         }
     }
 
-    fn remove_connection(&mut self, id: ConnectionId) {
+    /// `violation` is the reason, unless the connection was closed.
+    fn remove_connection(&mut self, id: ConnectionId, violation: Option<Violation>) {
         self.congested.remove(&id);
         if let Some(connection) = self.connections.remove(&id) {
             self.alarms.remove(&(connection.due, id));
             self.routes.values_mut().for_each(|routes| routes.remove(id));
+            self.report_disconnect(id, &connection, violation);
         }
     }
 }

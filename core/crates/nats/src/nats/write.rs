@@ -127,6 +127,11 @@ impl Outgoing {
         self.write(&[b"-ERR 'Permissions Violation for Publish to \"", subject, b"\"'\r\n"]);
     }
 
+    /// `-ERR`: only the server may use this reply subject.
+    pub fn reply_denied(&mut self, reply: &[u8]) {
+        self.write(&[b"-ERR 'Permissions Violation for Publish with Reply of \"", reply, b"\"'\r\n"]);
+    }
+
     /// `-ERR`: the client may not create this subscription.
     pub fn subscription_denied(&mut self, subject: &[u8], queue: Option<&[u8]>) {
         self.write(&[b"-ERR 'Permissions Violation for Subscription to \"", subject, b"\""]);

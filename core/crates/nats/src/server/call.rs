@@ -62,7 +62,7 @@ const FLOW_CONTROL: &str = "$JS.FC.";
 const SNAPSHOT: &str = "$JS.SNAPSHOT.";
 
 /// Returns the part of an API subject after its prefix.
-fn api_of<'s>(domain: Option<&str>, subject: &'s str) -> Option<&'s str> {
+pub(super) fn api_of<'s>(domain: Option<&str>, subject: &'s str) -> Option<&'s str> {
     subject.strip_prefix(API).or_else(|| {
         let api = subject.strip_prefix("$JS.")?.strip_prefix(domain?)?;
         api.strip_prefix(".API.")
@@ -80,19 +80,13 @@ pub(super) fn deliver_subject(input: &jetstream::Input) -> Option<(String, Optio
     config.deliver_subject.clone().map(|subject| (subject, group))
 }
 
-/// Returns whether a message on this subject is for JetStream.
-pub(super) fn is_for_jetstream(
-    captures: &dyn Fn(&str) -> bool,
-    domain: Option<&str>,
-    subject: &[u8],
-) -> bool {
-    let Ok(subject) = std::str::from_utf8(subject) else { return false };
-    let is_request = subject.starts_with("$JS.")
+/// Returns whether a message on this subject is for JetStream itself, and not for a stream.
+pub(super) fn is_call(domain: Option<&str>, subject: &str) -> bool {
+    subject.starts_with("$JS.")
         && (subject.starts_with(ACK)
             || subject.starts_with(FLOW_CONTROL)
             || archive_of(subject).is_some()
-            || api_of(domain, subject).is_some());
-    is_request || captures(subject)
+            || api_of(domain, subject).is_some())
 }
 
 /// Returns whether a message is an API request whose response has an envelope.

@@ -17,33 +17,42 @@
 //! and return as [`Input::WithStore`], in a turn with the store. If the store fails, this only affects clients that use
 //! JetStream (see `outage`).
 //!
+//! Each account with JetStream has a machine of its own (`accounts`), and its own rows in the one store (`rows`).
+//!
 //! The connections are not durable: clients reconnect after a restart. Only the state of JetStream is durable.
 //!
 //! - Limits: those of [`nats::Limits`](crate::nats::Limits) and [`jetstream::Limits`], and [`RECEIVED_BYTES_MAX`] bytes
 //!   in one `Received`.
 //! - Not here: sockets, TLS, files. Not supported: replication.
 
+mod accounts;
 mod call;
+mod copies;
 mod decode;
 mod encode;
 mod interest;
 mod outage;
+mod rows;
 mod send;
 #[cfg(test)]
 mod tests;
 
 use crate::jetstream::{self, JetStream};
-use crate::nats::host::{Answers, Host};
+use crate::nats::host::Answers;
 use crate::nats::server::{self, Server};
 use crate::nats::{ConnectionId, Publish};
+pub use accounts::AccountId;
+use accounts::{Accounts, CapturingHost};
 use bytes::Bytes;
 use call::Call;
 use cloudlysis_machine::cx::{ChangedRows, Cx, Machine, Tick};
 use cloudlysis_machine::halt::{Halt, StoreError};
-use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Mono, Now};
+use copies::Links;
 pub use outage::Handover;
-use outage::Outage;
+pub use rows::has_streams_without_account;
+use std::collections::VecDeque;
 
 /// Maximum number of bytes in one [`server::Input::Received`]. It limits the number of steps of one input.
 pub const RECEIVED_BYTES_MAX: usize = 64 * 1024;
@@ -51,12 +60,21 @@ pub const RECEIVED_BYTES_MAX: usize = 64 * 1024;
 /// The length of the shortest operation for JetStream: `PUB a 0` with its line breaks.
 const OPERATION_BYTES_MIN: usize = 11;
 
+/// Maximum number of inputs in one [`StoreWork`]. With imports, one operation can be a message for several accounts.
+const WORK_INPUTS_MAX: usize = RECEIVED_BYTES_MAX / OPERATION_BYTES_MIN;
+
+/// Maximum number of accounts whose timers are served in one tick. The others follow in the next turn.
+const ACCOUNTS_PER_TICK_MAX: usize = 4;
+
+/// Maximum number of messages from the JetStream of other accounts that are stored in one tick.
+const SHARED_PER_TICK_MAX: usize = 2048;
+
 /// The configuration of a broker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     /// The configuration of the core server.
     pub server: server::Config,
-    /// The limits of JetStream; it is disabled if they are absent.
+    /// The limits of JetStream in each account; it is disabled if they are absent.
     pub jetstream: Option<jetstream::Limits>,
     /// The JetStream domain: a second prefix for the subjects of the API.
     pub domain: Option<String>,
@@ -83,7 +101,12 @@ pub enum Input {
     /// A client published a message for JetStream. The broker creates this input itself.
     Captured(Captured),
     /// An input for JetStream alone. The broker creates this input itself.
-    Engine(Box<jetstream::Input>),
+    Engine(AccountId, Box<jetstream::Input>),
+    /// Streams may have messages to copy from other accounts. The broker creates this input itself.
+    CopiesDue {
+        /// The number of such steps before this one, in the same tick.
+        step: usize,
+    },
     /// The output of the previous steps is complete and can be sent. The broker creates this input itself.
     Gathered,
     /// The process will stop in an orderly way.
@@ -114,6 +137,7 @@ pub struct StoreWork(Vec<Input>);
 /// A message for JetStream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Captured {
+    account: AccountId,
     /// The connection that sent it; `None` for messages of the broker itself.
     from: Option<ConnectionId>,
     publish: Publish,
@@ -126,15 +150,23 @@ pub enum Timer {
     Connection,
     /// A timer of JetStream.
     Engine(jetstream::Timer),
+    /// Messages wait to enter the streams of another account.
+    Sharing,
 }
 
 /// The broker. See the module documentation.
 #[derive(Clone, PartialEq, Debug)]
 pub struct NatsServer {
     server: Server,
-    engine: Option<JetStream>,
+    accounts: Accounts,
+    /// The account whose rows have no prefix, until the store names it.
+    unrecorded_first: Option<String>,
+    links: Links,
+    /// What JetStream sent to the JetStream of other accounts. It waits for a tick, because it can cause more such
+    /// messages without end.
+    shared: VecDeque<Captured>,
     /// Set while JetStream does not work because its store failed.
-    outage: Option<Outage>,
+    outage: Option<StoreError>,
     domain: Option<String>,
     /// The name of the server.
     name: String,
@@ -143,42 +175,7 @@ pub struct NatsServer {
     /// Whether an [`Input::Gathered`] is already scheduled.
     gathering: bool,
     /// Inboxes to which JetStream sent something in this turn; empty between turns.
-    served_inboxes: Vec<String>,
-}
-
-/// The host of the core server: it collects the messages for JetStream.
-struct CapturingHost<'b> {
-    /// Whether JetStream is enabled.
-    is_enabled: bool,
-    captures: &'b dyn Fn(&str) -> bool,
-    stream_of: &'b dyn Fn(&str) -> Option<String>,
-    domain: Option<&'b str>,
-    captured: Vec<Captured>,
-    /// API requests of clients in other accounts, which have no JetStream.
-    from_other_accounts: Vec<(ConnectionId, Publish)>,
-}
-
-impl Host for CapturingHost<'_> {
-    fn offer(&mut self, from: ConnectionId, publish: &Publish) -> bool {
-        let is_wanted =
-            self.is_enabled && call::is_for_jetstream(self.captures, self.domain, &publish.subject);
-        if is_wanted {
-            self.captured.push(Captured { from: Some(from), publish: publish.clone() });
-        }
-        is_wanted
-    }
-
-    fn offer_from_other_account(&mut self, from: ConnectionId, publish: &Publish) -> bool {
-        let is_request = self.is_enabled && call::is_request(self.domain, publish);
-        if is_request {
-            self.from_other_accounts.push((from, publish.clone()));
-        }
-        is_request
-    }
-
-    fn stream_of(&self, publish: &Publish) -> Option<String> {
-        std::str::from_utf8(&publish.subject).ok().and_then(self.stream_of)
-    }
+    served_inboxes: Vec<(AccountId, String)>,
 }
 
 impl Machine for NatsServer {
@@ -186,7 +183,7 @@ impl Machine for NatsServer {
     type Input = Input;
     type Output = Output;
     type Timer = Timer;
-    type Durable = Option<jetstream::DurableState>;
+    type Durable = Vec<jetstream::DurableState>;
 
     // Each operation is a step. It can wake consumers, which is another step. Then the output is sent.
     const CASCADE_STEPS_MAX: usize = 4 * RECEIVED_BYTES_MAX / OPERATION_BYTES_MIN;
@@ -195,7 +192,14 @@ impl Machine for NatsServer {
         let Config { mut server, jetstream, domain } = config;
         server.info.jetstream = jetstream.is_some();
         let name = server.info.server_name.clone();
-        let engine = jetstream.map(|limits| JetStream::recover(limits, incarnation, txn)).transpose()?;
+
+        let recorded_first = rows::first_account(txn)?;
+        let unrecorded_first = recorded_first.is_none().then(|| server.host_account.clone());
+        let first = recorded_first.as_ref().unwrap_or(&server.host_account);
+        let accounts = match jetstream {
+            Some(limits) => Accounts::recover(&server, first, limits, incarnation, txn)?,
+            None => Accounts::default(),
+        };
 
         let mut server = Server::new(server);
 
@@ -203,7 +207,10 @@ impl Machine for NatsServer {
         server.take_interest_changes();
         Ok(Self {
             server,
-            engine,
+            accounts,
+            unrecorded_first,
+            links: Links::default(),
+            shared: VecDeque::new(),
             outage: None,
             domain,
             name,
@@ -214,15 +221,21 @@ impl Machine for NatsServer {
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        self.server.advance(now);
         match input {
             Input::Client(input) => self.on_client(now, input, cx),
             Input::WithStore(StoreWork(inputs)) => inputs.into_iter().for_each(|input| cx.then(input)),
             Input::StoreFailed { before, error } => self.on_store_failed(*before, error),
             Input::StoreRecovered { before } => self.on_store_recovered(*before, cx),
             Input::Captured(captured) => self.on_captured(now, captured, cx)?,
-            Input::Engine(input) => self.run_engine(now, *input, None, cx)?,
+            Input::Engine(account, input) => self.run_engine(now, account, *input, None, cx)?,
+            Input::CopiesDue { step } => self.on_copies_due(now, step, cx)?,
             Input::Gathered => self.on_gathered(cx),
-            Input::Stopping => self.run_engine(now, jetstream::Input::Stopping, None, cx)?,
+            Input::Stopping => {
+                for account in self.accounts.ids() {
+                    self.run_engine(now, account, jetstream::Input::Stopping, None, cx)?;
+                }
+            }
             Input::Tick(Tick) => self.on_tick(now, cx)?,
         }
 
@@ -240,22 +253,24 @@ impl Machine for NatsServer {
     }
 
     fn deadline(&self) -> Option<(Mono, Timer)> {
-        let engine = self.engine.as_ref().and_then(JetStream::deadline);
+        let engine = self.accounts.engines().filter_map(|(_, engine)| engine.deadline()).min();
         let engine = engine.map(|(at, timer)| (at, Timer::Engine(timer)));
         let connection = self.server.deadline().map(|at| (at, Timer::Connection));
-        [engine, connection].into_iter().flatten().min()
+        let sharing =
+            (self.links.is_due() || !self.shared.is_empty()).then_some((Mono::ZERO, Timer::Sharing));
+        [engine, connection, sharing].into_iter().flatten().min()
     }
 
     fn durable(&self) -> Self::Durable {
-        self.engine.as_ref().map(JetStream::durable)
+        self.accounts.engines().map(|(_, engine)| engine.durable()).collect()
     }
 
     fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
-        self.engine.as_ref().map_or(Ok(()), |engine| engine.check(txn))
+        self.accounts.check_each(txn, JetStream::check)
     }
 
     fn check_changes(&self, txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<(), Halt> {
-        self.engine.as_ref().map_or(Ok(()), |engine| engine.check_changes(txn, changed))
+        self.accounts.check_each(txn, |engine, txn| engine.check_changes(txn, changed))
     }
 }
 
@@ -266,34 +281,23 @@ impl NatsServer {
         &self.server
     }
 
-    /// JetStream, for reading.
+    /// The JetStream of the first account that has it, for reading.
     #[must_use]
-    pub const fn jetstream(&self) -> Option<&JetStream> {
-        self.engine.as_ref()
+    pub fn jetstream(&self) -> Option<&JetStream> {
+        self.accounts[self.accounts.find(self.server.host_account())?].engine.as_ref()
+    }
+
+    /// Each account with JetStream, in the order of their names. There is none during an outage of the store.
+    pub fn jetstream_accounts(&self) -> impl Iterator<Item = (&str, &JetStream)> {
+        self.accounts.engines().map(|(id, engine)| (self.accounts[id].name.as_str(), engine))
     }
 
     /// Lets the core server handle a client's input, and passes on the part for JetStream as work that needs the store.
     fn on_client(&mut self, now: Now, input: server::Input, cx: &mut Cx<'_, Input, Output>) {
-        let engine = self.engine.as_ref();
-        let outage = self.outage.as_ref();
-        let captures = |subject: &str| match (engine, outage) {
-            (Some(engine), _) => engine.captures(subject),
-            (None, outage) => outage.is_some_and(|outage| outage.captures(subject)),
-        };
-        let stream_of =
-            |subject: &str| engine.and_then(|engine| engine.stream_of_subject(subject)).map(str::to_owned);
-        let mut host = CapturingHost {
-            is_enabled: engine.is_some() || outage.is_some(),
-            captures: &captures,
-            stream_of: &stream_of,
-            domain: self.domain.as_deref(),
-            captured: Vec::new(),
-            from_other_accounts: Vec::new(),
-        };
-
+        let mut host = CapturingHost::new(&self.accounts, self.domain.as_deref());
         self.server.handle_with(now, input, &mut host, &mut self.answers);
-        let CapturingHost { captured, from_other_accounts, .. } = host;
-        from_other_accounts.iter().for_each(|(from, publish)| self.refuse_other_account(*from, publish));
+        let CapturingHost { captured, refused, .. } = host;
+        refused.iter().for_each(|(account, publish)| self.refuse_other_account(account, publish));
 
         let interest_changes = self.interest_changes();
         if self.outage.is_some() {
@@ -301,9 +305,10 @@ impl NatsServer {
             captured.iter().for_each(|captured| self.answer_unavailable(captured, false));
             return;
         }
-        let inputs: Vec<Input> = captured.into_iter().map(Input::Captured).chain(interest_changes).collect();
-        if !inputs.is_empty() {
-            cx.emit(Output::NeedsStore(StoreWork(inputs)));
+
+        let mut inputs = captured.into_iter().map(Input::Captured).chain(interest_changes).peekable();
+        while inputs.peek().is_some() {
+            cx.emit(Output::NeedsStore(StoreWork(inputs.by_ref().take(WORK_INPUTS_MAX).collect())));
         }
     }
 
@@ -319,34 +324,32 @@ impl NatsServer {
             return Ok(());
         }
 
-        let Captured { from, publish } = captured;
+        let Captured { account, from, publish } = captured;
         match call::read(self.domain.as_deref(), &publish) {
             Call::Engine(input) => {
                 let cause = Cause { from, publish: &publish, api: None };
-                self.run_engine(now, input, Some(cause), cx)
+                self.run_engine(now, account, input, Some(cause), cx)
             }
             Call::Api { api, request: Ok(mut input) } => {
-                // A stream that captures the inbox counts as a subscriber.
                 if let jetstream::Input::Pulled { inbox, has_interest, .. } = &mut input {
-                    *has_interest = self.server.has_listener(inbox.as_bytes()) || self.captures(inbox);
+                    *has_interest = self.has_receiver(account, inbox);
                 }
                 let deliver_subject = call::deliver_subject(&input);
                 let cause = Cause { from, publish: &publish, api: Some(api) };
-                self.run_engine(now, input, Some(cause), cx)?;
+                self.run_engine(now, account, input, Some(cause), cx)?;
 
                 // The new consumer is served immediately, because the next request may depend on its state.
-                match self.existing_interest(deliver_subject) {
-                    Some(gained) => self.run_engine(now, gained, None, cx),
+                match self.existing_interest(account, deliver_subject) {
+                    Some(gained) => self.run_engine(now, account, gained, None, cx),
                     None => Ok(()),
                 }
             }
             Call::Api { api, request: Err(error) } => {
-                let cause = Cause { from, publish: &publish, api: Some(api) };
-                self.refuse(&cause, api, error);
+                self.answer(account, &publish, api, jetstream::Answer::Failed(error));
                 Ok(())
             }
             Call::Malformed { stream } => {
-                self.refuse_direct_get(from, &publish, &stream);
+                self.refuse_direct_get(account, from, &publish, &stream);
                 Ok(())
             }
             Call::Ignored => Ok(()),
@@ -364,37 +367,61 @@ impl NatsServer {
         if self.server.deadline().is_some_and(|at| at <= now.mono) {
             self.on_client(now, server::Input::Tick, cx);
         }
-        if self.engine.as_ref().and_then(JetStream::deadline).is_some_and(|(at, _)| at <= now.mono) {
-            self.run_engine(now, Tick.into(), None, cx)?;
+
+        let deadlines = self.accounts.engines().filter_map(|(id, engine)| Some((engine.deadline()?.0, id)));
+        let mut due: Vec<(Mono, AccountId)> = deadlines.filter(|(at, _)| *at <= now.mono).collect();
+        due.sort_unstable();
+        for (_, account) in due.into_iter().take(ACCOUNTS_PER_TICK_MAX) {
+            self.run_engine(now, account, Tick.into(), None, cx)?;
+        }
+
+        let count = self.shared.len().min(SHARED_PER_TICK_MAX);
+        self.shared.drain(..count).for_each(|captured| cx.then(Input::Captured(captured)));
+        if self.links.is_due() {
+            cx.then(Input::CopiesDue { step: 0 });
         }
         Ok(())
     }
 
-    /// Lets JetStream process an input, and sends its output.
+    /// Lets the JetStream of an account process an input, and sends its output.
     fn run_engine(
         &mut self,
         now: Now,
+        account: AccountId,
         input: jetstream::Input,
         cause: Option<Cause<'_>>,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        let Some(engine) = &mut self.engine else { return Ok(()) };
-        let mut outputs = Vec::new();
-        cx.within(|input| Input::Engine(Box::new(input)), &mut outputs, |cx| engine.handle(now, input, cx))?;
+        self.with_engine(account, cause, cx, |engine, cx| engine.handle(now, input, cx))?;
+        self.update_links(account);
+        Ok(())
+    }
 
+    /// Runs a step of the JetStream of an account, and sends its output. Returns `None` during an outage.
+    fn with_engine<R>(
+        &mut self,
+        account: AccountId,
+        cause: Option<Cause<'_>>,
+        cx: &mut Cx<'_, Input, Output>,
+        step: impl FnOnce(&mut JetStream, &mut Cx<'_, jetstream::Input, jetstream::Output>) -> Result<R, Halt>,
+    ) -> Result<Option<R>, Halt> {
+        let accounts::Account { engine: Some(engine), prefix, .. } = &mut self.accounts[account] else {
+            return Ok(None);
+        };
+        if let Some(first) = self.unrecorded_first.take() {
+            cx.put(Table::Meta, rows::FIRST_ACCOUNT, first.as_bytes());
+        }
+
+        let mut outputs = Vec::new();
+        let wrap = |input| Input::Engine(account, Box::new(input));
+        let result = prefix.within(cx, wrap, &mut outputs, |cx| step(engine, cx))?;
         for output in outputs {
-            self.send_output(output, cause.as_ref(), cx);
+            self.send_output(account, output, cause.as_ref(), cx);
         }
 
         // A delivery can end a subscription that has a maximum.
         self.interest_changes().into_iter().for_each(|input| cx.then(input));
-        Ok(())
-    }
-
-    fn report_no_responders(&mut self, from: Option<ConnectionId>, publish: &Publish) {
-        if let (Some(from), Some(reply)) = (from, &publish.reply) {
-            self.server.refuse_request(from, &publish.subject, reply, &mut self.answers);
-        }
+        Ok(Some(result))
     }
 }
 

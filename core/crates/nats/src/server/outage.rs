@@ -11,6 +11,7 @@
 //! - A pull request gets no response during the outage, because the client would only repeat it immediately.
 //! - An ack is not confirmed, and its message is delivered again.
 
+use super::accounts::{Account, Accounts};
 use super::call::{self, Api, Call};
 use super::{Captured, Input, NatsServer, Output};
 use crate::jetstream::{self, Answer, OutageState, PullStatus};
@@ -22,20 +23,8 @@ use cloudlysis_machine::halt::StoreError;
 #[derive(Clone, PartialEq, Debug)]
 pub struct Handover {
     server: Server,
-    remains: OutageState,
-}
-
-/// The state of the broker during the outage.
-#[derive(Clone, PartialEq, Debug)]
-pub(super) struct Outage {
-    remains: OutageState,
-    error: StoreError,
-}
-
-impl Outage {
-    pub(super) fn captures(&self, subject: &str) -> bool {
-        self.remains.captures(subject)
-    }
+    /// The accounts without their machines.
+    accounts: Accounts,
 }
 
 impl NatsServer {
@@ -44,45 +33,55 @@ impl NatsServer {
     pub fn hand_over(&self) -> Handover {
         let mut server = self.server.clone();
         server.undo_unsent();
-        let remains = match (&self.engine, &self.outage) {
-            (Some(engine), _) => engine.outage_state(&self.served_inboxes),
-            (None, Some(outage)) => outage.remains.clone(),
-            (None, None) => OutageState::default(),
-        };
-        Handover { server, remains }
+
+        let accounts = self.accounts.ids().map(|id| {
+            let Account { name, prefix, engine, remains } = &self.accounts[id];
+            let served = self.served_inboxes.iter().filter(|(account, _)| *account == id);
+            let unanswered: Vec<String> = served.map(|(_, inbox)| inbox.clone()).collect();
+            let remains =
+                engine.as_ref().map_or_else(|| remains.clone(), |engine| engine.outage_state(&unanswered));
+            Account { name: name.clone(), prefix: prefix.clone(), engine: None, remains }
+        });
+        Handover { server, accounts: Accounts(accounts.collect()) }
     }
 
-    pub(super) fn on_store_failed(&mut self, Handover { server, remains }: Handover, error: StoreError) {
+    pub(super) fn on_store_failed(&mut self, Handover { server, accounts }: Handover, error: StoreError) {
         self.server = server;
-        self.outage = Some(Outage { remains, error });
+        self.accounts = accounts;
+        self.outage = Some(error);
     }
 
     pub(super) fn on_store_recovered(
         &mut self,
-        Handover { server, remains }: Handover,
+        Handover { server, accounts }: Handover,
         cx: &mut Cx<'_, Input, Output>,
     ) {
         self.server = server;
         // `check_all_interest` below checks all subscriptions.
         self.server.take_interest_changes();
-        for inbox in remains.inboxes() {
-            self.send_status(inbox, &PullStatus::LeadershipChange, None);
+
+        for Account { name, remains, .. } in accounts.0 {
+            let Some(account) = self.accounts.find(&name) else { continue };
+            for inbox in remains.inboxes() {
+                self.send_status(account, inbox, &PullStatus::LeadershipChange, None);
+            }
+            if let Some(engine) = &mut self.accounts[account].engine {
+                engine.restore_outage_state(remains);
+            }
+            self.check_all_interest(account, cx);
         }
-        if let Some(engine) = &mut self.engine {
-            engine.restore_outage_state(remains);
-        }
-        self.check_all_interest(cx);
     }
 
     /// Refuses a request while the store is not available. `was_tried` means that the request may have been committed
     /// in the failed turn.
     pub(super) fn answer_unavailable(&mut self, captured: &Captured, was_tried: bool) {
-        let Some(Outage { remains, error }) = &mut self.outage else { return };
+        let Some(error) = self.outage else { return };
+        let remains = &mut self.accounts[captured.account].remains;
         let publish = &captured.publish;
         let (api, answer) = match call::read(self.domain.as_deref(), publish) {
             Call::Engine(input) => {
                 let jetstream::Input::Published(message) = input else { return };
-                let Some(answer) = remains.publish_answer(&message, *error, was_tried) else { return };
+                let Some(answer) = remains.publish_answer(&message, error, was_tried) else { return };
                 (Api::Bare, answer)
             }
             Call::Api { api, request: Ok(input) } => {
@@ -95,6 +94,6 @@ impl NatsServer {
             Call::Malformed { .. } => (Api::Bare, Answer::Failed(OutageState::unavailable())),
             Call::Ignored => return,
         };
-        self.answer(publish, api, answer);
+        self.answer(captured.account, publish, api, answer);
     }
 }

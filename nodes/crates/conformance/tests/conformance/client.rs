@@ -33,6 +33,16 @@ pub(crate) struct Client {
 impl Client {
     /// Connects with support for headers and for "no responders" statuses.
     pub(crate) async fn connect(port: u16) -> Self {
+        Self::connect_with(port, "").await
+    }
+
+    /// Connects as a user whose password is its name.
+    pub(crate) async fn log_in(port: u16, user: &str) -> Self {
+        Self::connect_with(port, &format!(r#","user":"{user}","pass":"{user}""#)).await
+    }
+
+    /// `more_options` are further fields of `CONNECT`, each with a comma before it.
+    async fn connect_with(port: u16, more_options: &str) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the server listens");
         stream.set_nodelay(true).expect("a socket");
         let mut client = Self {
@@ -43,8 +53,8 @@ impl Client {
             errors: Vec::new(),
             last_sid: 0,
         };
-        let options = r#"{"verbose":false,"pedantic":false,"headers":true,"no_responders":true,"protocol":1,"lang":"test","version":"0"}"#;
-        client.send(format!("CONNECT {options}\r\n").as_bytes()).await;
+        let options = r#""verbose":false,"pedantic":false,"headers":true,"no_responders":true,"protocol":1,"lang":"test","version":"0""#;
+        client.send(format!("CONNECT {{{options}{more_options}}}\r\n").as_bytes()).await;
         client.flush().await;
         client
     }

@@ -18,6 +18,7 @@ mod reload;
 mod run;
 pub mod settings;
 pub mod signals;
+mod system;
 mod usage;
 
 use flags::{FlagError, Flags, Task};

@@ -16,6 +16,7 @@ pub(super) fn is_possible(old: &Settings, new: &Settings) -> Result<(), String> 
         ("max_pending", old_options.pending_bytes_max == new_options.pending_bytes_max),
         ("write_deadline", old_options.write_deadline == new_options.write_deadline),
         ("jetstream", old_options.jetstream == new_options.jetstream),
+        ("accounts", old_options.auth.account_settings() == new_options.auth.account_settings()),
         ("tls", old_options.tls == new_options.tls),
         ("websocket", old_options.websocket == new_options.websocket),
         ("http", old_options.monitor == new_options.monitor),

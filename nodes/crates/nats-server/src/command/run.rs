@@ -6,7 +6,7 @@ use super::logging::{self, LogOutput};
 use super::monitor::Monitor;
 use super::settings::Settings;
 use super::signals::{SignalAction, Signals};
-use super::{digest, reload};
+use super::{digest, reload, system};
 use crate::server::options::{JetStream, Listen, Options, Store};
 use crate::server::{self, Handle, PROTOCOL_VERSION, Running, StartError};
 use cloudlysis_nats_core::nats::Auth;
@@ -35,6 +35,8 @@ pub(super) async fn run(flags: &Flags, mut settings: Settings, program: &str) ->
         None => None,
         Some(listen) => Some(start_monitor(listen, &settings.options, &server_id, &running).await?),
     };
+
+    system::start(&settings.options, &server_id, &running).await;
 
     let mut process_files = ProcessFiles::default();
     write_process_files(&mut process_files, &settings, &running, monitoring, program)?;

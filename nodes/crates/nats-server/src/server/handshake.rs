@@ -17,6 +17,7 @@ use super::websocket::WebSocketBytes;
 use super::{connection, identity};
 use cloudlysis_local::pem::TlsError;
 use cloudlysis_nats_core::nats::ConnectionId;
+use cloudlysis_nats_core::nats::certificate::Certificate;
 use cloudlysis_nats_core::nats::server::Input;
 use std::io;
 use std::net::SocketAddr;
@@ -151,6 +152,8 @@ impl PendingConnection {
         if is_tls_first {
             self.report_connected();
         }
+        self.report_certificate(&stream);
+
         let (reader, writer) = tokio::io::split(stream);
         self.serve(reader, writer).await;
         Ok(())
@@ -172,6 +175,15 @@ impl PendingConnection {
         let address = self.address.to_string();
         let nonce = Some(identity::nonce());
         self.inbox.push(Input::Connected { connection: self.id, address, nonce });
+    }
+
+    /// A client has a certificate only if the listener asks for one, and then the handshake has verified it.
+    fn report_certificate(&self, stream: &TlsStream<TcpStream>) {
+        let (_, session) = stream.get_ref();
+        let presented = session.peer_certificates().and_then(<[_]>::first);
+        if let Some(certificate) = presented.and_then(|der| Certificate::parse(der)) {
+            self.inbox.push(Input::Certified { connection: self.id, certificate: Box::new(certificate) });
+        }
     }
 
     async fn serve(&self, reader: impl AsyncRead + Unpin, writer: impl AsyncWrite + Unpin) {

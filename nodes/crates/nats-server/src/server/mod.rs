@@ -24,6 +24,8 @@ mod outage;
 mod outbox;
 mod shell;
 pub mod statistics;
+#[cfg(test)]
+mod tests;
 pub mod tls;
 pub mod websocket;
 
@@ -36,8 +38,8 @@ use cloudlysis_log_store::{LogStore, OpenError, SyncCount};
 use cloudlysis_machine::Halt;
 use cloudlysis_nats_core::jetstream;
 use cloudlysis_nats_core::nats::auth::GLOBAL_ACCOUNT;
-use cloudlysis_nats_core::nats::{Auth, Info, Limits, server};
-use cloudlysis_nats_core::server::Config;
+use cloudlysis_nats_core::nats::{Auth, Info, Limits, server, system};
+use cloudlysis_nats_core::server::{Config, has_streams_without_account};
 use listener::{Addresses, Listeners};
 use memory::MemoryStore;
 use options::{Store, SyncPolicy};
@@ -90,6 +92,9 @@ pub enum StartError {
 /// Maximum number of commands that wait for the thread of the broker.
 const COMMANDS_MAX: usize = 16;
 
+/// Maximum number of requests of the system account that wait for their response.
+const SYSTEM_REQUESTS_MAX: usize = 256;
+
 /// A command for a running broker.
 #[derive(Debug)]
 pub(crate) enum Command {
@@ -99,6 +104,10 @@ pub(crate) enum Command {
     EnterLameDuckMode,
     /// Apply new authentication rules and limits.
     Reconfigure(Box<(Auth, Limits)>),
+    /// Pass the requests of the system account to this channel.
+    ForwardSystemRequests(mpsc::Sender<system::Request>),
+    /// Send the response to such a request.
+    Respond(Box<system::Response>),
     /// Return statistics.
     GetStatistics {
         /// Whether the statistics include every stream.
@@ -134,6 +143,17 @@ impl Handle {
     /// Applies new authentication rules and limits. Clients that are no longer authorized are disconnected.
     pub async fn reconfigure(&self, auth: Auth, limits: Limits) {
         self.0.send(Command::Reconfigure(Box::new((auth, limits)))).await.ok();
+    }
+
+    /// The requests of the system account from now on. The channel ends when the broker stops.
+    pub(crate) async fn system_requests(&self) -> mpsc::Receiver<system::Request> {
+        let (sender, receiver) = mpsc::channel(SYSTEM_REQUESTS_MAX);
+        self.0.send(Command::ForwardSystemRequests(sender)).await.ok();
+        receiver
+    }
+
+    pub(crate) async fn respond(&self, response: system::Response) {
+        self.0.send(Command::Respond(Box::new(response))).await.ok();
     }
 
     /// Starts the lame duck mode: the broker disconnects its clients gradually, and stops.
@@ -274,8 +294,32 @@ async fn prepare<S: Revive>(
 ) -> Result<(Listeners, shell::Shell<S>), StartError> {
     let listeners = Listeners::open(options).await?;
     let config = config(options, listeners.addresses().clients);
-    let shell = shell::Shell::recover(config, store?, options).map_err(StartError::Recovery)?;
+    let mut store = store?;
+    check_accounts(options, &mut store)?;
+    let shell = shell::Shell::recover(config, store, options).map_err(StartError::Recovery)?;
     Ok((listeners, shell))
+}
+
+/// Refuses to guess which of several accounts owns the streams that an earlier release wrote.
+fn check_accounts(options: &Options, store: &mut impl Revive) -> Result<(), StartError> {
+    let Some(Store::Directory { directory, .. }) =
+        options.jetstream.as_ref().map(|jetstream| &jetstream.store)
+    else {
+        return Ok(());
+    };
+    if options.auth.account_settings().jetstream.len() < 2 {
+        return Ok(());
+    }
+
+    let is_unknown = store.begin().and_then(|txn| has_streams_without_account(&txn));
+    if is_unknown.map_err(|error| StartError::Recovery(error.into()))? {
+        let source = std::io::Error::other(
+            "an earlier release wrote these streams, and did not record their account; start the server once with \
+             `jetstream` only in the account that owns them, then add the other accounts",
+        );
+        return Err(OpenError::Io { path: directory.clone(), source }.into());
+    }
+    Ok(())
 }
 
 /// The configuration of the broker machine. `address` is the bound one, so `INFO` has the real port even for port 0.

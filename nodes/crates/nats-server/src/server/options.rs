@@ -83,7 +83,7 @@ impl Listen {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JetStream {
     pub store: Store,
-    /// The account that has JetStream.
+    /// The first account that has JetStream. The others are in the account settings of [`Options::auth`].
     pub account: String,
     /// The JetStream domain: a second prefix for the subjects of the API.
     pub domain: Option<String>,

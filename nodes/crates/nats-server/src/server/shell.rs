@@ -16,7 +16,7 @@ use super::{Command, Statistics};
 use bytes::Bytes;
 use cloudlysis_local::clock::Clock;
 use cloudlysis_machine::{Checks, Driver, Halt, InjectedFaults, Mono, Released};
-use cloudlysis_nats_core::nats::{ConnectionId, server};
+use cloudlysis_nats_core::nats::{ConnectionId, server, system};
 use cloudlysis_nats_core::server::{Config, Input, NatsServer, Output, StoreWork};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -87,6 +87,8 @@ pub(super) struct Shell<S> {
     shutdown: Option<Shutdown>,
     pending_bytes_max: usize,
     write_deadline: Duration,
+    /// Where the requests of the system account go.
+    system_requests: Option<mpsc::Sender<system::Request>>,
 }
 
 pub(super) const fn checks() -> Checks {
@@ -110,6 +112,7 @@ impl<S: Revive> Shell<S> {
             shutdown: None,
             pending_bytes_max: options.pending_bytes_max,
             write_deadline: options.write_deadline,
+            system_requests: None,
         })
     }
 
@@ -138,6 +141,8 @@ impl<S: Revive> Shell<S> {
                             self.config.server.limits = limits;
                             self.inbox.push(server::Input::Reconfigured { auth, limits });
                         }
+                        Some(Command::ForwardSystemRequests(sender)) => self.system_requests = Some(sender),
+                        Some(Command::Respond(response)) => self.inbox.push(server::Input::SystemResponded(response)),
                         // The caller may no longer wait for the result.
                         Some(Command::GetStatistics { has_streams, reply }) => {
                             drop(reply.send(self.statistics(has_streams)));
@@ -155,7 +160,7 @@ impl<S: Revive> Shell<S> {
                 () = &mut maintenance => {
                     self.store.maintain();
                     // All streams share one log.
-                    if self.driver.machine().jetstream().is_some_and(|streams| streams.has_compressed_stream()) {
+                    if self.driver.machine().jetstream_accounts().any(|(_, streams)| streams.has_compressed_stream()) {
                         self.store.compress();
                     }
                     maintenance = Box::pin(tokio::time::sleep(MAINTAIN_EVERY));
@@ -251,6 +256,8 @@ impl<S: Revive> Shell<S> {
                     self.outboxes.remove(connection);
                 }
                 server::Input::Connected { .. }
+                | server::Input::Certified { .. }
+                | server::Input::SystemResponded(_)
                 | server::Input::Congested { .. }
                 | server::Input::LameDuckBegan
                 | server::Input::Reconfigured { .. }
@@ -301,6 +308,12 @@ impl<S: Revive> Shell<S> {
             match output {
                 Output::NeedsStore(store_work) => work.push(store_work),
                 Output::Client(server::Output::Send { connection, bytes }) => self.send(connection, bytes),
+                Output::Client(server::Output::AskSystem(request)) => {
+                    // If too many requests wait, this one gets no response.
+                    if let Some(sender) = &self.system_requests {
+                        sender.try_send(*request).ok();
+                    }
+                }
                 Output::Client(server::Output::Stall { connection }) => {
                     if let Some(outbox) = self.outboxes.get(&connection) {
                         outbox.stall();

@@ -8,6 +8,7 @@ use super::super::error::error;
 use super::super::stream_config::{DESCRIPTION_BYTES_MAX, METADATA_BYTES_MAX};
 use super::super::{Limits, duration, timestamp};
 use super::filters;
+use crate::jetstream::Account;
 use cloudlysis_machine::wire::subject::Filter;
 
 const MS_NS: u64 = 1_000_000;
@@ -21,6 +22,7 @@ pub(super) fn check(
     metadata_bytes: usize,
     stream: &StreamConfig,
     server: &Limits,
+    account: &Account,
 ) -> Result<(), ApiError> {
     check_replicas(config, stream)?;
 
@@ -39,6 +41,7 @@ pub(super) fn check(
         None => check_pull(config, stream, server)?,
     }
 
+    check_ack_pending(config, account.limits.max_ack_pending)?;
     check_stream_limits(config, stream)?;
     check_filters(config)?;
     check_start(config)?;
@@ -74,13 +77,18 @@ fn check_replicas(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), 
     Ok(())
 }
 
+/// A `max` that is not positive is no limit.
+fn check_ack_pending(config: &ConsumerConfig, max: i64) -> Result<(), ApiError> {
+    if max > 0 && config.max_ack_pending > max {
+        return Err(error(400, 10_121, format!("consumer max ack pending exceeds system limit of {max}")));
+    }
+    Ok(())
+}
+
 /// Checks the limits that a stream sets for its consumers.
 fn check_stream_limits(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), ApiError> {
     let limits = &stream.consumer_limits;
-    if limits.max_ack_pending > 0 && config.max_ack_pending > limits.max_ack_pending {
-        let why = format!("consumer max ack pending exceeds system limit of {}", limits.max_ack_pending);
-        return Err(error(400, 10_121, why));
-    }
+    check_ack_pending(config, limits.max_ack_pending)?;
     if limits.inactive_threshold_ns > 0 && config.inactive_threshold_ns > limits.inactive_threshold_ns {
         let limit = duration::format_ns(limits.inactive_threshold_ns);
         let why = format!("consumer inactive threshold exceeds system limit of {limit}");

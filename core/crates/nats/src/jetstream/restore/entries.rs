@@ -139,10 +139,10 @@ impl JetStream {
         let (config, mut state) = consumers::read(name, body).map_err(failed)?;
         let add_error = |why: ApiError| failed_because(&format!("failed to add consumer {name:?}"), &why);
         let name_in_config = consumer_config::name(&config).map_err(add_error)?.unwrap_or(name).to_owned();
-        let config =
-            consumer_config::normalise(config, &restore.config, &self.limits, false).map_err(add_error)?;
+        let config = consumer_config::normalise(config, &restore.config, &self.limits, &self.account, false)
+            .map_err(add_error)?;
 
-        let max = usize::try_from(restore.config.max_consumers).unwrap_or(usize::MAX);
+        let max = self.account.consumers_max(&restore.config);
         if restore.consumers.len() >= max.min(self.limits.consumers_per_stream_max) {
             return Err(add_error(error(400, 10_026, "maximum consumers limit reached")));
         }
@@ -205,6 +205,12 @@ impl JetStream {
     ) -> Result<(), ApiError> {
         let Head { seq, header_bytes, timestamp_ns, .. } = *head;
         let Some(target) = &mut restore.target else { return Ok(()) };
+        let meta = Meta::new(&head.name, header_bytes, head.payload_bytes, Wall::default());
+        let bytes = || self.streams.get(&target.name).map_or(0, |stream| stream.log.bytes_of(meta));
+        if !self.has_space(restore.config.storage, bytes) {
+            return Err(failed("resource limits exceeded for account (10002)"));
+        }
+
         let messages_max = self.limits.messages_per_stream_max;
         let stream =
             self.streams.get_mut(&target.name).filter(|stream| stream.created_ns == target.created_ns);

@@ -1,10 +1,10 @@
 //! Checks the mirror and the sources in a stream configuration.
 
-use super::super::api::{ApiError, Retention, StreamConfig, StreamSource};
+use super::super::api::{ApiError, External, Retention, StreamConfig, StreamSource};
 use super::super::error::{error, not_pedantic, stream_config as refused};
 use super::super::transform::Transform;
 use super::{KnownStreams, is_token};
-use cloudlysis_machine::wire::subject::Filter;
+use cloudlysis_machine::wire::subject::{Filter, Subject};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The error numbers and texts for an invalid origin. They differ between mirrors and sources.
@@ -63,11 +63,39 @@ pub(super) fn check(
         check_origin(config, source, &SOURCE, known)?;
     }
 
+    check_prefixes(config)?;
     check_cycles(config, known)
 }
 
+/// Checks the prefixes of the origins in other accounts.
+fn check_prefixes(config: &StreamConfig) -> Result<(), ApiError> {
+    let is_valid = |prefix: &str| prefix.is_empty() || Subject::parse(prefix).is_ok();
+    let externals =
+        || config.mirror.iter().chain(&config.sources).filter_map(|origin| origin.external.as_ref());
+
+    if let Some(External { deliver, .. }) = externals().find(|external| !is_valid(&external.deliver)) {
+        let why = format!("stream external delivery prefix {deliver} must not contain wildcards");
+        return Err(error(400, 10_024, why));
+    }
+
+    for External { api, .. } in externals() {
+        if !is_valid(api) {
+            let why = format!("stream external api prefix {api:?} must be a valid subject without wildcards");
+            return Err(refused(why));
+        }
+        if api == "$JS.API" {
+            return Err(error(
+                400,
+                10_021,
+                format!("stream external api prefix {api} must not overlap with {api}"),
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// What distinguishes two sources of one stream.
-fn identity(source: &StreamSource) -> (&str, Vec<(&str, &str)>) {
+fn identity(source: &StreamSource) -> (&str, Option<&str>, Vec<(&str, &str)>) {
     let mut filters: Vec<(&str, &str)> = Vec::new();
     if source.subject_transforms.is_empty() {
         filters.push((source.filter_subject.as_str(), ""));
@@ -75,7 +103,8 @@ fn identity(source: &StreamSource) -> (&str, Vec<(&str, &str)>) {
     for transform in &source.subject_transforms {
         filters.push((transform.src.as_str(), transform.dest.as_str()));
     }
-    (&source.name, filters)
+    let api = source.external.as_ref().map(|external| external.api.as_str());
+    (&source.name, api, filters)
 }
 
 fn check_mirror(config: &mut StreamConfig, pedantic: bool, known: &KnownStreams<'_>) -> Result<(), ApiError> {
@@ -150,12 +179,18 @@ fn check_origin(
         return Err(error(500, 10_049, why));
     }
 
-    if known(&source.name).is_some_and(|origin| origin.retention == Retention::Interest) {
-        return Err(refused("copying from a stream of interest retention is not supported by this broker"));
-    }
-    let origin_max = known(&source.name).map_or(-1, |origin| origin.max_msg_size);
-    if source.external.is_none() && config.max_msg_size > 0 && origin_max > config.max_msg_size {
+    let Some(origin) = known(&source.name).filter(|_| source.external.is_none()) else { return Ok(()) };
+    check_retention(origin)?;
+    if config.max_msg_size > 0 && origin.max_msg_size > config.max_msg_size {
         return Err(invalid_origin(errors.size));
+    }
+    Ok(())
+}
+
+/// Whether this server can copy from a stream with such a retention policy.
+pub(in crate::jetstream) fn check_retention(origin: &StreamConfig) -> Result<(), ApiError> {
+    if origin.retention == Retention::Interest {
+        return Err(refused("copying from a stream of interest retention is not supported by this broker"));
     }
     Ok(())
 }

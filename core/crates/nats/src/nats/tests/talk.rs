@@ -59,7 +59,7 @@ impl Harness {
                     assert!(!self.closed.contains(&connection.0), "nothing is sent behind the end");
                     self.received.entry(connection.0).or_default().extend_from_slice(&bytes);
                 }
-                Output::Stall { .. } => {}
+                Output::Stall { .. } | Output::AskSystem(_) => {}
                 Output::Close { connection } => assert!(self.closed.insert(connection.0), "closed once"),
             }
         }

@@ -1,5 +1,6 @@
 //! A test harness: a broker and its clients, which send and receive bytes.
 
+mod accounts;
 mod archives;
 mod asking;
 mod consuming;
@@ -66,23 +67,24 @@ fn config() -> Config {
 }
 
 struct Harness {
+    config: Config,
     store: MemoryStore,
     broker: Driver<NatsServer>,
     now: Now,
     received: BTreeMap<u64, Vec<u8>>,
 }
 
-fn boot(store: &mut MemoryStore) -> Driver<NatsServer> {
-    Driver::recover(config(), store, Checks::EveryTurn, InjectedFaults::NONE).expect("recovers")
+fn boot(config: &Config, store: &mut MemoryStore) -> Driver<NatsServer> {
+    Driver::recover(config.clone(), store, Checks::EveryTurn, InjectedFaults::NONE).expect("recovers")
 }
 
 impl Harness {
     /// A harness with one connected client.
     fn new() -> Self {
         let mut store = MemoryStore::default();
-        let broker = boot(&mut store);
+        let broker = boot(&config(), &mut store);
         let now = Now { mono: Mono::ZERO, wall: Wall::from_ms(1_795_231_870_000) };
-        let mut harness = Self { store, broker, now, received: BTreeMap::new() };
+        let mut harness = Self { config: config(), store, broker, now, received: BTreeMap::new() };
         harness.connect(1);
         harness
     }
@@ -94,8 +96,11 @@ impl Harness {
             address: "127.0.0.1".into(),
             nonce: None,
         }));
-        let options = r#"{"verbose":false,"pedantic":false,"headers":true,"no_responders":true}"#;
-        self.send(client, &format!("CONNECT {options}\r\nSUB _INBOX.{client}.> 1\r\nPING\r\n"));
+        let options = r#""verbose":false,"pedantic":false,"headers":true,"no_responders":true"#;
+        self.send(
+            client,
+            &format!("CONNECT {{{options},\"user\":\"{client}\"}}\r\nSUB _INBOX.{client}.> 1\r\nPING\r\n"),
+        );
     }
 
     /// Processes an input like the shell of the broker: first without the store, then the remaining inputs with it.
@@ -120,7 +125,7 @@ impl Harness {
                     self.received.entry(connection.0).or_default().extend_from_slice(&bytes);
                 }
                 Output::Client(server::Output::Stall { .. }) => {}
-                Output::Client(server::Output::Close { .. }) => {}
+                Output::Client(server::Output::Close { .. } | server::Output::AskSystem(_)) => {}
                 Output::NeedsStore(work) => store_inputs.push(Input::WithStore(work)),
             }
         }
@@ -158,7 +163,7 @@ impl Harness {
     }
 
     fn crash(&mut self) {
-        self.broker = boot(&mut self.store);
+        self.broker = boot(&self.config, &mut self.store);
         self.now.mono = Mono::ZERO;
         self.received.clear();
     }

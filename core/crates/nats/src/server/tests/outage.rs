@@ -43,7 +43,7 @@ impl<T: Txn> Txn for FailingTxn<T> {
 
 impl Harness {
     /// A client sends a text, and the store fails during the turn.
-    fn send_with_failing_store(&mut self, client: u64, text: &str, error: StoreError) -> String {
+    pub(super) fn send_with_failing_store(&mut self, client: u64, text: &str, error: StoreError) -> String {
         let bytes = Bytes::copy_from_slice(text.as_bytes());
         let input = Input::Client(server::Input::Received { connection: ConnectionId(client), bytes });
         let released = self.broker.turn_without_store(self.now, [input]).expect("no store is needed");
@@ -52,7 +52,7 @@ impl Harness {
         let halt = self.broker.turn(&mut store, self.now, store_inputs.clone()).expect_err("the store fails");
         assert_eq!(halt, Halt::Store(error));
         let before = Box::new(self.broker.machine().hand_over());
-        let config = Config { jetstream: None, ..config() };
+        let config = Config { jetstream: None, ..self.config.clone() };
         let mut empty_store = MemoryStore::default();
         self.broker = Driver::recover(config, &mut empty_store, Checks::EveryTurn, InjectedFaults::NONE)
             .expect("recovers");
@@ -62,9 +62,9 @@ impl Harness {
         self.received(client)
     }
 
-    fn recover(&mut self) {
+    pub(super) fn recover(&mut self) {
         let before = Box::new(self.broker.machine().hand_over());
-        self.broker = boot(&mut self.store);
+        self.broker = boot(&self.config, &mut self.store);
         self.turn(Input::StoreRecovered { before });
     }
 }

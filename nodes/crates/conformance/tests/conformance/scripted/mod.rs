@@ -5,17 +5,24 @@
 //! status that a pull request gets, in order. Not compared are timestamps, the metadata that a server adds about itself, and
 //! fields of the real server that the engine does not have. [`deliberate`] lists the intended differences. A listed
 //! difference that no longer exists is a failure too.
+//!
+//! Scripts that need a configuration file or several clients run on both programs: see [`session`].
 
+mod accounts;
 mod acks;
 mod batches;
+mod certificates;
 mod configurations;
 mod consumers;
 mod copies;
 mod deliberate;
 mod direct;
 mod engine;
+mod external;
+mod fast_batches;
 mod features;
 mod groups;
+mod imports;
 mod listen;
 mod memory;
 mod order;
@@ -28,9 +35,11 @@ mod retention;
 mod schedules;
 mod script;
 mod server;
+mod session;
 mod setting;
 mod side;
 mod streams;
+mod system;
 
 use engine::Engine;
 use script::{Script, Step};

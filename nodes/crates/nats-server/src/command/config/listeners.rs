@@ -38,11 +38,13 @@ pub(super) fn address(node: &Node, listen: &mut Listen) -> Result<(), Problem> {
 }
 
 /// Reads a `tls` map. Errors of single fields go to `problems`; a missing certificate or key is returned as the error.
-pub(super) fn tls(node: &Node, problems: &mut Vec<Problem>) -> Result<TlsOptions, Problem> {
+/// It also returns whether the certificate of a client selects its user.
+pub(super) fn tls(node: &Node, problems: &mut Vec<Problem>) -> Result<(TlsOptions, bool), Problem> {
     let mut certificates = None;
     let mut key_file = None;
     let mut authorities = None;
     let mut verify = false;
+    let mut maps_certificates = false;
     let mut timeout = TLS_TIMEOUT_DEFAULT;
     let mut first = HandshakeFirst::No;
 
@@ -53,6 +55,7 @@ pub(super) fn tls(node: &Node, problems: &mut Vec<Problem>) -> Result<TlsOptions
             "key_file" => key_file = path()?,
             "ca_file" => authorities = path()?,
             "verify" => verify = node.bool()?,
+            "verify_and_map" => maps_certificates = node.bool()?,
             "timeout" => timeout = node.duration()?,
             "handshake_first" | "first" | "immediate" => first = handshake_first(node)?,
             // This server supports only TLS 1.2 and 1.3.
@@ -61,7 +64,6 @@ pub(super) fn tls(node: &Node, problems: &mut Vec<Problem>) -> Result<TlsOptions
             | "cipher_suites"
             | "curve_preferences"
             | "min_version"
-            | "verify_and_map"
             | "verify_cert_and_check_known_urls"
             | "connection_rate_limit"
             | "pinned_certs"
@@ -79,15 +81,16 @@ pub(super) fn tls(node: &Node, problems: &mut Vec<Problem>) -> Result<TlsOptions
     });
 
     let missing = |field: &str| node.problem(format!("missing '{field}' in TLS configuration"));
-    Ok(TlsOptions {
+    let options = TlsOptions {
         certificates: certificates.ok_or_else(|| missing("cert_file"))?,
         key: key_file.ok_or_else(|| missing("key_file"))?,
         authorities,
-        verify,
+        verify: verify || maps_certificates,
         timeout,
         first,
         optional: false,
-    })
+    };
+    Ok((options, maps_certificates))
 }
 
 /// Reads whether the TLS handshake comes before `INFO`: a switch, or how long to wait for the client to begin it.
@@ -128,7 +131,12 @@ pub(super) fn websocket(
                 has_port = node.integer()? != 0;
             }
             "host" | "net" => listen.host = node.text()?,
-            "tls" => encryption = Some(tls(node, problems)?),
+            "tls" => match tls(node, problems)? {
+                (options, false) => encryption = Some(options),
+                (_, true) => {
+                    return Err(node.problem("verify_and_map in websocket is not supported by this server"));
+                }
+            },
             "no_tls" => no_tls = node.bool()?,
             "handshake_timeout" => handshake_timeout = node.duration()?,
             // Compression is optional for a server, so the value is only checked.

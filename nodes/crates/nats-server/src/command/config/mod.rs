@@ -1,13 +1,14 @@
 //! The configuration file of the command.
 //!
 //! ```text
-//!  text ──[parse]──► values with their positions ──[schema, users, listeners]──► Settings, or problems
+//!  text ──[parse]──► values with their positions ──[schema, users, accounts, listeners]──► Settings, or problems
 //! ```
 //!
 //! A setting without effect is worse than an error. So settings of the original server that this server does not
 //! support are refused by name, and unknown settings are refused, too. Only settings for the internal tuning of the
 //! original server are accepted and ignored.
 
+mod accounts;
 mod fields;
 mod listeners;
 mod parse;

@@ -20,7 +20,6 @@ const TUNING_FIELDS: &[&str] = &[
     "disable_sublist_cache",
     "max_traced_msg_len",
     "connect_error_reports",
-    "no_system_account",
     "reconnect_error_reports",
     "max_closed_clients",
     "no_fast_producer_stall",
@@ -144,8 +143,13 @@ impl Schema {
             "authorization" => users::authorization(node, &mut self.users, problems)?,
             "accounts" => users::accounts(node, &mut self.users, problems)?,
             "no_auth_user" => self.users.no_auth_user = Some((node.clone(), node.text()?)),
-            "system_account" | "system" => self.users.system_account = Some((node.clone(), node.text()?)),
-            "tls" => options.tls = Some(listeners::tls(node, problems)?),
+            "system_account" | "system" => self.users.accounts.system = Some((node.clone(), node.text()?)),
+            "no_system_account" => self.users.accounts.has_no_default_system = node.bool()?,
+            "tls" => {
+                let (tls, maps_certificates) = listeners::tls(node, problems)?;
+                options.tls = Some(tls);
+                self.users.certificate_mapping = maps_certificates.then(|| node.clone());
+            }
             "allow_non_tls" => self.users.allow_non_tls = node.bool()?,
             "websocket" | "ws" => options.websocket = listeners::websocket(node, problems)?,
             "max_payload" => options.limits.payload_bytes_max = bytes(node)?,
@@ -259,6 +263,12 @@ impl Schema {
         settings.allow_non_tls = users.allow_non_tls;
         if let Some(tls) = &mut options.tls {
             tls.optional = users.allow_non_tls;
+        }
+
+        // Users with certificates have no passwords, so anybody could log in as them on the other listener.
+        if let Some(at) = users.certificate_mapping.as_ref().filter(|_| options.websocket.is_some()) {
+            problems
+                .push(at.problem("verify_and_map together with websocket is not supported by this server"));
         }
 
         let grace = options.lame_duck.grace;

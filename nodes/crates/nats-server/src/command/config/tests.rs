@@ -160,6 +160,40 @@ fn errors_contain_their_position() {
 }
 
 #[test]
+fn account_settings_without_effect_are_refused_by_name() {
+    let tls = "tls { cert_file: c, key_file: k, verify_and_map: true }";
+    let account = |fields: &str| format!("accounts {{ A {{ {fields} }} }}");
+    for (text, expected) in [
+        (account("exports: [{service: a, latency: b}]"), "\"latency\" is not supported"),
+        (
+            account("imports: [{stream: {account: A, subject: a}, allow_trace: true}]"),
+            "\"allow_trace\" is not",
+        ),
+        (
+            account("imports: [{service: {account: A, subject: a}, prefix: b}]"),
+            "only a stream import has a `prefix`",
+        ),
+        (
+            account("imports: [{stream: {account: A, subject: a}, share: true}]"),
+            "only a service import has `share`",
+        ),
+        (
+            account("imports: [{stream: {account: A, subject: a}}]"),
+            "stream import \"a\": import not authorized",
+        ),
+        (account("exports: [{accounts: [A]}]"), "either `stream` or `service`"),
+        (account("jetstream { cluster_traffic: owner }"), "\"cluster_traffic\" is not supported"),
+        (account("jetstream: true") + "\nsystem_account: A", "JetStream on the system account"),
+        (tls.to_owned(), "verify_and_map requires a list of users"),
+        (format!("{tls}\nwebsocket {{ port: 1, no_tls: true }}"), "verify_and_map together with websocket"),
+        (format!("websocket {{ port: 1, {tls} }}"), "verify_and_map in websocket"),
+    ] {
+        let problems = problems(&text);
+        assert!(problems.contains(expected), "{text}: {problems}");
+    }
+}
+
+#[test]
 fn fields_have_the_same_meaning_as_in_the_original_server() {
     let settings = valid_settings(
         r#"
@@ -221,7 +255,7 @@ fn the_recorded_configuration_can_be_read() {
     let text = recorded.split_once("\n\n").and_then(|(_, rest)| rest.split_once("\n== ")).expect("parts").0;
     let Auth::Users(users) = valid_settings(text).options.auth else { panic!("users") };
     let text = format!("{users:?}");
-    assert_eq!(text.matches("Grant {").count(), 12, "eleven users, one of them twice");
+    assert_eq!(text.matches("Grant {").count(), 11);
     assert!(text.contains(r#"groups: [(b"al.x", b"q"), (b"qs", b"q"), (b"qw", b"q.*")]"#), "{text}");
     assert!(text.contains("answering: Some(Answering { count_max: Some(2), ttl_ms: Some(60000) })"));
 }

@@ -1,5 +1,6 @@
 //! Reads users, accounts and permissions from the configuration.
 
+use super::accounts::AccountSettings;
 use super::fields::{Field, read_fields};
 use super::value::{Node, Problem, Value};
 use cloudlysis_nats_core::nats::Auth;
@@ -15,10 +16,10 @@ pub(super) struct UserSettings {
     users: Vec<User>,
     /// Whether there is a list of users, even an empty one: then clients must authenticate.
     restricted: bool,
-    accounts: Vec<String>,
-    jetstream_accounts: Vec<(Node, String)>,
+    pub(super) accounts: AccountSettings,
     pub(super) no_auth_user: Option<(Node, String)>,
-    pub(super) system_account: Option<(Node, String)>,
+    /// The `tls` map, if it has `verify_and_map`.
+    pub(super) certificate_mapping: Option<Node>,
     pub(super) timeout: Option<Duration>,
     pub(super) allow_non_tls: bool,
 }
@@ -38,21 +39,13 @@ struct User {
 }
 
 impl UserSettings {
-    /// Returns the authentication rules, and the account that has JetStream.
+    /// Returns the authentication rules, and the first account that has JetStream.
     pub(super) fn into_auth(self) -> Result<(Auth, String), Problem> {
-        if let Some((at, name)) = &self.system_account
-            && !self.accounts.contains(name)
-            && name != "$SYS"
-        {
-            return Err(at.problem(format!("system account {name:?} is not defined in `accounts`")));
+        let accounts = self.accounts.finish()?;
+        let jetstream_account = self.accounts.first_with_jetstream().unwrap_or(GLOBAL_ACCOUNT).to_owned();
+        if let Some(at) = self.certificate_mapping.as_ref().filter(|_| !self.restricted) {
+            return Err(at.problem("verify_and_map requires a list of users"));
         }
-        let jetstream_account = match &self.jetstream_accounts[..] {
-            [] => GLOBAL_ACCOUNT.to_owned(),
-            [(_, only)] => only.clone(),
-            [_, (at, _), ..] => {
-                return Err(at.problem("JetStream in several accounts is not supported by this server"));
-            }
-        };
 
         // There are three cases: a single user or token, no authentication, or a list of users.
         let no_auth_user = self.no_auth_user.as_ref();
@@ -88,7 +81,12 @@ impl UserSettings {
             .map(|user| (user.credentials, Grant { account: user.account, permissions: user.permissions }));
         let name = no_auth_user.map(|(_, name)| name.as_str());
         match (Users::new(users, name), problem_node) {
-            (Ok(users), _) => Ok((Auth::Users(users), jetstream_account)),
+            (Ok(users), _) => {
+                let users = users
+                    .with_accounts(accounts)
+                    .with_certificate_mapping(self.certificate_mapping.is_some());
+                Ok((Auth::Users(users), jetstream_account))
+            }
             (Err(error), Some(at)) => Err(at.problem(error.to_string())),
             (Err(error), None) => unreachable!("an error without users: {error}"),
         }
@@ -143,7 +141,7 @@ pub(super) fn accounts(
 ) -> Result<(), Problem> {
     if let Value::List(nodes) = &node.value {
         for node in nodes {
-            out.accounts.push(node.text()?);
+            out.accounts.names.push(node.text()?);
         }
         return Ok(());
     }
@@ -154,7 +152,7 @@ pub(super) fn accounts(
             problems
                 .push(Problem { at: account.at.clone(), text: format!("{name:?} is a Reserved Account") });
         }
-        out.accounts.push(name.clone());
+        out.accounts.names.push(name.clone());
 
         let mut users = None;
         let mut default = None;
@@ -170,12 +168,12 @@ pub(super) fn accounts(
             match key {
                 "users" => users = Some(node.clone()),
                 "default_permissions" => default = Some(permissions(node, problems)?),
-                "jetstream" if has_jetstream(node)? => {
-                    out.jetstream_accounts.push((node.clone(), name.clone()))
+                "jetstream" => out.accounts.read_jetstream(name, node, problems)?,
+                "exports" => out.accounts.read_exports(name, node, problems)?,
+                "imports" => out.accounts.read_imports(name, node, problems)?,
+                "nkey" | "limits" | "mappings" | "maps" | "msg_trace" | "trace_dest" | "cluster_traffic" => {
+                    return Ok(Field::Unsupported);
                 }
-                "jetstream" => {}
-                "imports" | "exports" | "nkey" | "limits" | "mappings" | "maps" | "msg_trace"
-                | "trace_dest" | "cluster_traffic" => return Ok(Field::Unsupported),
                 _ => return Ok(Field::Unknown),
             }
             Ok(Field::Read)
@@ -187,19 +185,6 @@ pub(super) fn accounts(
         }
     }
     Ok(())
-}
-
-/// Reads the field `jetstream` of an account: whether JetStream is enabled for it.
-fn has_jetstream(node: &Node) -> Result<bool, Problem> {
-    match &node.value {
-        Value::Bool(on) => Ok(*on),
-        Value::Text(word) if matches!(word.as_str(), "enabled" | "enable") => Ok(true),
-        Value::Text(word) if matches!(word.as_str(), "disabled" | "disable") => Ok(false),
-        Value::Map(_) => Err(node.problem("JetStream limits of an account are not supported by this server")),
-        Value::Text(_) | Value::Integer(_) | Value::Float(_) | Value::List(_) => {
-            Err(node.problem("expected map, bool or string to define JetStream"))
-        }
-    }
 }
 
 /// Reads the users of an account. A user without permissions of its own gets `default`.
