@@ -7,17 +7,17 @@
 //! The segment header is the one that the first segment of this store would get. It has the format version, the id of the
 //! store and the names of the tables.
 //!
-//! A checkpoint is only a cache. If it is missing or damaged, or does not fit the log or this version, recovery reads the
-//! whole log. See [`checkpointer`](super::checkpointer) for when it is written.
+//! A checkpoint is only a cache. If it is missing or damaged, or does not fit the log, this version or the current key,
+//! recovery reads the whole log. See [`checkpointer`](super::checkpointer) for when it is written.
 
 use super::LogStore;
+use super::directory::Directory;
 use super::fields::{Fields, put_u32s};
 use super::format::{self, Position, StoreId};
 use super::index::Index;
-use super::segment_file::SegmentFile;
-use super::segments::{self, Segments};
+use super::segments::Segments;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
 pub(super) const FILE: &str = "checkpoint";
@@ -43,11 +43,10 @@ fn identity(store_id: StoreId) -> Vec<u8> {
 }
 
 /// The crc of the last [`END_BYTES`] before a position, within its segment.
-fn crc_before(directory: &Path, end: Position) -> io::Result<u32> {
+fn crc_before(directory: &Directory, end: Position) -> io::Result<u32> {
     let len = end.offset.min(END_BYTES);
     let mut bytes = vec![0; len as usize];
-    SegmentFile::open(&segments::path(directory, end.segment))?
-        .read_exact_at(&mut bytes, u64::from(end.offset - len))?;
+    directory.open_segment(end.segment)?.read_exact_at(&mut bytes, u64::from(end.offset - len))?;
     Ok(crc32fast::hash(&bytes))
 }
 
@@ -67,13 +66,13 @@ impl LogStore {
 }
 
 /// Replaces the checkpoint. The log must be on disk up to its end.
-pub(super) fn write(directory: &Path, content: &[u8]) -> io::Result<()> {
-    let partial = directory.join(PARTIAL_FILE);
-    let written = File::create(&partial).and_then(|mut file| {
-        file.write_all(&crc32fast::hash(content).to_le_bytes())?;
-        file.write_all(content)?;
-        file.sync_data()?;
-        std::fs::rename(&partial, directory.join(FILE))
+pub(super) fn write(directory: &Directory, content: &[u8]) -> io::Result<()> {
+    let partial = directory.path().join(PARTIAL_FILE);
+    let written = directory.create(&partial).and_then(|mut writer| {
+        writer.append(&crc32fast::hash(content).to_le_bytes())?;
+        writer.append(content)?;
+        writer.file.sync_data()?;
+        std::fs::rename(&partial, directory.path().join(FILE))
     });
     // A full disk gets its space back.
     written.inspect_err(|_| drop(std::fs::remove_file(&partial)))
@@ -81,8 +80,8 @@ pub(super) fn write(directory: &Path, content: &[u8]) -> io::Result<()> {
 
 /// The state of a replay that has reached the checkpoint, and the size of the file.
 /// `None` if the checkpoint is missing or damaged, or does not fit this log or this version.
-pub(super) fn read(directory: &Path, store_id: StoreId) -> Option<(Replay, u64)> {
-    let file = std::fs::read(directory.join(FILE)).ok()?;
+pub(super) fn read(directory: &Directory, store_id: StoreId) -> Option<(Replay, u64)> {
+    let file = read_file(directory)?;
     let mut fields = Fields(&file);
     let crc = fields.u32()?;
     let Fields(content) = fields;
@@ -95,7 +94,7 @@ pub(super) fn read(directory: &Path, store_id: StoreId) -> Option<(Replay, u64)>
     let first = fields.u32()?;
     let synced = fields.position()?;
     let content_end = fields.position()?;
-    let segments = Segments::read(directory.to_owned(), &mut fields)?;
+    let segments = Segments::read(directory.clone(), &mut fields)?;
 
     // The log must be the one that the checkpoint was made of.
     if crc_before(directory, segments.end()).ok()? != end_crc {
@@ -104,6 +103,31 @@ pub(super) fn read(directory: &Path, store_id: StoreId) -> Option<(Replay, u64)>
 
     let replay = Replay { index: Index::read(&mut fields)?, segments, first, synced, content_end };
     Some((replay, file.len() as u64))
+}
+
+/// A checkpoint from before a change of the key is ignored. So every record is verified before it is encrypted again.
+fn read_file(directory: &Directory) -> Option<Vec<u8>> {
+    let path = directory.path().join(FILE);
+    if !directory.is_current(&path).ok()? {
+        return None;
+    }
+
+    let file = directory.open(&path).ok()?;
+    let mut content = vec![0; file.bytes().ok()? as usize];
+    file.read_exact_at(&mut content, 0).ok()?;
+    Some(content)
+}
+
+/// Removes a checkpoint, also an incomplete one, unless it has the current key and cipher.
+pub(super) fn remove_outdated(directory: &Directory) -> io::Result<()> {
+    for name in [FILE, PARTIAL_FILE] {
+        let path = directory.path().join(name);
+        if path.try_exists()? && !directory.is_current(&path)? {
+            std::fs::remove_file(path)?;
+            directory.sync()?;
+        }
+    }
+    Ok(())
 }
 
 /// Removes the checkpoint durably, so that it does not reappear after a power cut.

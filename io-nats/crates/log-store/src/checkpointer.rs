@@ -10,13 +10,12 @@
 //!
 //! Cost: between two checkpoints, at least eight times the size of one is appended.
 
+use super::directory::Directory;
 use super::format::{Position, Seal};
 use super::reader::{RecordReader, Step};
-use super::segment_file::SegmentFile;
-use super::{LogStore, checkpoint, segments};
+use super::{LogStore, checkpoint};
 use cloudlysis_machine::StoreError;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{Builder, JoinHandle};
@@ -41,7 +40,7 @@ struct Flags {
 
 #[derive(Debug)]
 pub(super) struct Checkpointer {
-    directory: PathBuf,
+    directory: Directory,
     /// The bytes of the log after the last checkpoint.
     pub(super) appended: u64,
     last_bytes: u64,
@@ -54,17 +53,17 @@ pub(super) struct Checkpointer {
 
 impl Checkpointer {
     /// Starts the thread that verifies the skipped records, if there are any.
-    pub(super) fn start(directory: &Path, seal: Seal, skipped: Skipped) -> io::Result<Self> {
+    pub(super) fn start(directory: &Directory, seal: Seal, skipped: Skipped) -> io::Result<Self> {
         let Skipped { records, checkpoint_bytes: last_bytes, replayed_bytes: appended } = skipped;
         let flags = Arc::<Flags>::default();
-        let path = directory.to_owned();
+        let verified = directory.clone();
         let shared = Arc::clone(&flags);
 
         let has_records = !records.is_empty();
         let verify_all = move || {
             // The newest records are the most likely to be read.
             for (from, end) in records.into_iter().rev() {
-                if let Err(error) = verify(&path, &seal, from, end, &shared) {
+                if let Err(error) = verify(&verified, &seal, from, end, &shared) {
                     tracing::error!(%error, segment = from.segment, "the broker's log is damaged");
                     shared.has_damage.store(true, Relaxed);
                     return;
@@ -78,7 +77,7 @@ impl Checkpointer {
         };
 
         Ok(Self {
-            directory: directory.to_owned(),
+            directory: directory.clone(),
             appended,
             last_bytes,
             waiting: None,
@@ -101,7 +100,7 @@ impl Checkpointer {
         self.flags.is_stopping.store(true, Relaxed);
         self.join();
         if self.flags.has_damage.swap(false, Relaxed)
-            && let Err(error) = checkpoint::remove(&self.directory)
+            && let Err(error) = checkpoint::remove(self.directory.path())
         {
             tracing::error!(%error, "cannot remove the checkpoint of the broker's log");
         }
@@ -125,8 +124,8 @@ impl Drop for Checkpointer {
 }
 
 /// Reads the records of one segment up to the offset `end`. It is an error if one of them is damaged.
-fn verify(directory: &Path, seal: &Seal, from: Position, end: u32, flags: &Flags) -> io::Result<()> {
-    let file = match SegmentFile::open(&segments::path(directory, from.segment)) {
+fn verify(directory: &Directory, seal: &Seal, from: Position, end: u32, flags: &Flags) -> io::Result<()> {
+    let file = match directory.open_segment(from.segment) {
         // The store has removed the segment in the meantime.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file?,

@@ -7,19 +7,18 @@
 //! After a crash a segment is plain or compressed, and has the same content in both forms. A segment that cannot be
 //! compressed stays plain until the next start.
 
+use super::LogStore;
+use super::directory::{Directory, TEMPORARY};
 use super::segment_file::SegmentFile;
-use super::{LogStore, segments};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{Builder, JoinHandle};
 
-/// The name of the file in which the new form of a segment is written.
-pub(super) const TEMPORARY: &str = "segment.new";
-
 #[derive(Debug)]
 pub(super) struct Compressor {
+    directory: Directory,
     temporary: PathBuf,
     /// The segments before this one need no compression.
     next: u32,
@@ -29,17 +28,18 @@ pub(super) struct Compressor {
 }
 
 impl Compressor {
-    pub(super) fn new(directory: &Path) -> Self {
-        let temporary = directory.join(TEMPORARY);
+    pub(super) fn new(directory: &Directory) -> Self {
+        let temporary = directory.path().join(TEMPORARY);
         // A crash may have left it.
         drop(std::fs::remove_file(&temporary));
-        Self { temporary, next: 0, job: None, is_stopping: Arc::default() }
+        Self { directory: directory.clone(), temporary, next: 0, job: None, is_stopping: Arc::default() }
     }
 
     fn spawn(&mut self, segment: u32, file: SegmentFile, bytes: u32) -> io::Result<()> {
+        let directory = self.directory.clone();
         let temporary = self.temporary.clone();
         let is_stopping = Arc::clone(&self.is_stopping);
-        let compress = move || file.compress_to(&temporary, bytes, &is_stopping);
+        let compress = move || file.compress_to(directory.create(&temporary)?, bytes, &is_stopping);
         self.job = Some((segment, Builder::new().name("log-compress".into()).spawn(compress)?));
         Ok(())
     }
@@ -82,7 +82,7 @@ impl LogStore {
             let Some(bytes) = bytes else { break };
             self.compressor.next = segment + 1;
 
-            let file = SegmentFile::open(&segments::path(self.segments.directory(), segment))?;
+            let file = self.segments.directory().open_segment(segment)?;
             if !file.is_compressed() {
                 self.compressor.spawn(segment, file, bytes)?;
             }
@@ -93,7 +93,7 @@ impl LogStore {
     fn replace_by_compressed(&self, segment: u32) -> io::Result<()> {
         // The segment may have been removed in the meantime.
         if segment >= self.segments.first() {
-            std::fs::rename(&self.compressor.temporary, segments::path(self.segments.directory(), segment))?;
+            std::fs::rename(&self.compressor.temporary, self.segments.directory().segment_path(segment))?;
             self.segments.close(segment);
         }
         Ok(())

@@ -51,7 +51,7 @@ impl LogStore {
             self.syncer.sync_soon();
         } else if let Some(Pass { began_at, stamp, .. }) = self.erased.pass.take() {
             self.erased.paused_until = Some(Instant::now() + began_at.elapsed() * PAUSE_FACTOR);
-            match std::fs::write(self.segments.directory().join(FILE), stamp) {
+            match std::fs::write(self.segments.directory().path().join(FILE), stamp) {
                 Ok(()) => tracing::info!("the broker's log contains no copies of deleted messages"),
                 Err(error) => tracing::warn!(%error, "cannot record that the broker's log was rewritten"),
             }
@@ -65,7 +65,7 @@ impl LogStore {
         let Some(stamp) = self.begin()?.get(Table::Meta, ERASED_AT)?.map(<[u8]>::to_vec) else {
             return Ok(());
         };
-        if std::fs::read(self.segments.directory().join(FILE)).is_ok_and(|done| done == stamp) {
+        if std::fs::read(self.segments.directory().path().join(FILE)).is_ok_and(|done| done == stamp) {
             return Ok(());
         }
 

@@ -5,10 +5,9 @@
 //! a valid header after the damage is evidence, even if its body is damaged. The chain of lengths is broken by the
 //! damage. Therefore every position where a record could begin is examined.
 
+use super::directory::Directory;
 use super::format::{self, ALIGN, Position, Seal};
-use super::{segment_file, segments};
 use std::io;
-use std::path::Path;
 
 /// The evidence after a position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -25,14 +24,14 @@ pub(super) struct Evidence {
 
 /// Examines everything from a position on, in the existing segments. An error comes with the number of its segment.
 pub(super) fn collect(
-    directory: &Path,
+    directory: &Directory,
     present: &[u32],
     seal: &Seal,
     from: Position,
 ) -> Result<Evidence, (io::Error, u32)> {
     let mut evidence = Evidence::default();
     for segment in present.iter().copied().filter(|segment| *segment >= from.segment) {
-        let bytes = segment_file::read(&segments::path(directory, segment), u64::MAX);
+        let bytes = directory.read_segment(segment, u64::MAX);
         let bytes = bytes.map_err(|error| (error, segment))?;
         let start = if segment == from.segment { from.offset as usize } else { 0 };
         evidence.bytes += bytes.len().saturating_sub(start) as u64;

@@ -17,16 +17,21 @@
 //! - Records contain table numbers, and each segment maps these numbers to table names. So the list of tables can
 //!   change.
 //! - The file of a compressed segment begins with magic, version, header bytes and crc, and the length of the segment.
+//! - An encrypted file begins with magic, version, header bytes and crc, and cipher 4, salt 32 and check value 32. All of the
+//!   above is its content ([`pieces`](super::pieces)).
 //! - Magic, version, header bytes and crc of a segment keep their positions in all future versions.
 
+use super::encryption::Cipher;
 use cloudlysis_machine::Table;
 use std::fmt;
 use std::ops::Range;
 
-/// The newest version of the format that this code reads. It is that of compressed segments.
-pub(super) const VERSION: u32 = 2;
+/// The newest version of the format that this code reads. It is that of encrypted files.
+pub(super) const VERSION: u32 = 3;
+const COMPRESSED_VERSION: u32 = 2;
 const PLAIN_VERSION: u32 = 1;
 pub(super) const COMPRESSED_HEADER_BYTES: usize = FIXED_BYTES;
+pub(super) const ENCRYPTION_HEADER_BYTES: usize = 88;
 const MAGIC: [u8; 8] = *b"CLDLYLOG";
 /// The length of a segment header without the table names.
 const FIXED_BYTES: usize = 48;
@@ -41,6 +46,9 @@ pub(super) const ALIGN: usize = 8;
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
+
+const CHACHA20_POLY1305: u32 = 1;
+const AES_GCM: u32 = 2;
 
 /// A position in the log, in the order of the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -111,7 +119,7 @@ pub(super) fn segment_header(store_id: StoreId, segment: u32, first: u32, previo
 /// The header of the file of a compressed segment that has this length.
 pub(super) fn compressed_header(content_bytes: u32) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
-    for number in [VERSION, to_u32(COMPRESSED_HEADER_BYTES), 0, content_bytes] {
+    for number in [COMPRESSED_VERSION, to_u32(COMPRESSED_HEADER_BYTES), 0, content_bytes] {
         out.extend_from_slice(&number.to_le_bytes());
     }
     out.resize(COMPRESSED_HEADER_BYTES, 0);
@@ -125,6 +133,52 @@ pub(super) fn compressed_header(content_bytes: u32) -> Vec<u8> {
 pub(super) fn parse_compressed_header(header: &[u8]) -> Option<u32> {
     let content_bytes = u32::from_le_bytes(header.get(20..24)?.try_into().ok()?);
     (header == compressed_header(content_bytes)).then_some(content_bytes)
+}
+
+/// What is needed to find the key of an encrypted file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct EncryptionHeader {
+    pub(super) cipher: Cipher,
+    pub(super) salt: [u8; 32],
+    /// Shows whether a key is the right one.
+    pub(super) check: [u8; 32],
+}
+
+/// The beginning of an encrypted file.
+pub(super) fn encryption_header(header: &EncryptionHeader) -> Vec<u8> {
+    let cipher = match header.cipher {
+        Cipher::ChaCha20Poly1305 => CHACHA20_POLY1305,
+        Cipher::AesGcm => AES_GCM,
+    };
+
+    let mut out = MAGIC.to_vec();
+    for number in [VERSION, to_u32(ENCRYPTION_HEADER_BYTES), 0, cipher] {
+        out.extend_from_slice(&number.to_le_bytes());
+    }
+    out.extend_from_slice(&header.salt);
+    out.extend_from_slice(&header.check);
+
+    let crc = segment_crc(&out);
+    out[16..20].copy_from_slice(&crc.to_le_bytes());
+    out
+}
+
+/// Returns `None` unless these bytes are the valid header of an encrypted file.
+pub(super) fn parse_encryption_header(bytes: &[u8]) -> Option<EncryptionHeader> {
+    if bytes.len() != ENCRYPTION_HEADER_BYTES {
+        return None;
+    }
+
+    let cipher = match number(bytes, 20) {
+        CHACHA20_POLY1305 => Cipher::ChaCha20Poly1305,
+        AES_GCM => Cipher::AesGcm,
+        _ => return None,
+    };
+    let salt = bytes[24..56].try_into().ok()?;
+    let check = bytes[56..].try_into().ok()?;
+
+    let header = EncryptionHeader { cipher, salt, check };
+    (bytes == encryption_header(&header)).then_some(header)
 }
 
 /// The crc of a segment header, without the field that holds it.
@@ -302,7 +356,7 @@ fn parse_write(body: &[u8], offset: usize) -> Option<WriteAt> {
     (end <= body.len()).then_some(WriteAt { table, key, value })
 }
 
-fn number(bytes: &[u8], offset: usize) -> u32 {
+pub(super) fn number(bytes: &[u8], offset: usize) -> u32 {
     u32::from_le_bytes([bytes[offset], bytes[offset + 1], bytes[offset + 2], bytes[offset + 3]])
 }
 
@@ -390,7 +444,7 @@ mod tests {
             header[16..20].copy_from_slice(&crc.to_le_bytes());
             parse_segment_header(&header)
         };
-        assert_eq!(parse_changed(&|header| header[8] = 3), Err(HeaderError::Newer(3)));
+        assert_eq!(parse_changed(&|header| header[8] = 4), Err(HeaderError::Newer(4)));
         let unknown = parse_changed(&|header| header[FIXED_BYTES] = b'x');
         assert_eq!(unknown, Err(HeaderError::UnknownTable("xeta".into())));
     }

@@ -19,6 +19,8 @@
 //! - Writes change the index immediately, and are undone when their transaction is dropped. So a transaction reads its
 //!   own writes.
 //! - Full segments can be compressed in the background (`compressor`). Positions in the log stay the same.
+//! - With a key, all files with rows are encrypted (`pieces`). Positions stay the same here too. A new key or cipher is
+//!   applied to all files when the store is opened (`rekey`).
 //! - `reclaim` limits the disk space. Space can be preallocated, so that a sync does not need the journal of the file
 //!   system.
 //! - The bytes of erased rows are removed in the background (`erased`).
@@ -34,24 +36,31 @@ mod cache;
 mod checkpoint;
 mod checkpointer;
 mod compressor;
+mod decryptor;
+mod directory;
+mod encryption;
 mod erased;
 mod evidence;
 mod fields;
 mod format;
 mod index;
 mod opened;
+mod pieces;
 mod reader;
 mod reclaim;
 mod recover;
+mod rekey;
 mod revive;
 mod segment_file;
 mod segments;
 mod set_aside;
+mod stored_file;
 mod sync;
 #[cfg(test)]
 mod tests;
 mod txn;
 
+pub use encryption::{Cipher, Encryption, Key};
 pub use format::Position;
 pub use opened::{Dropped, Limits, OpenError, Options, Repair, SyncPolicy};
 pub use txn::LogTxn;
@@ -62,6 +71,7 @@ use checkpointer::{Checkpointer, Skipped};
 use cloudlysis_local::store;
 use cloudlysis_machine::{Store, StoreError};
 use compressor::Compressor;
+use directory::Directory;
 use erased::Erased;
 use format::{Seal, StoreId};
 use index::Index;
@@ -71,7 +81,6 @@ use segments::Segments;
 use std::cell::RefCell;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 pub use sync::SyncCount;
@@ -106,7 +115,7 @@ pub struct LogStore {
 /// The disk usage, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Usage {
-    /// The space on disk before compression, in bytes.
+    /// The space on disk before compression and encryption, in bytes.
     pub disk_bytes: u64,
     /// The part of it that existing rows need, in bytes.
     pub live_bytes: u64,
@@ -118,19 +127,46 @@ impl LogStore {
     /// # Errors
     /// [`OpenError`]. Then nothing was changed.
     pub fn open(path: &Path, options: Options) -> Result<(Self, Option<Dropped>), OpenError> {
+        Self::open_with_encryption(path, options, None)
+    }
+
+    /// Like [`open`](Self::open), for a store that is encrypted if `encryption` is given. Files that are clear, or have the
+    /// previous key or the other cipher, are encrypted again before this function returns.
+    ///
+    /// # Errors
+    /// [`OpenError`]. Then no row was changed. If the disk failed during a change of the key, both keys are still needed.
+    pub fn open_with_encryption(
+        path: &Path,
+        options: Options,
+        encryption: Option<Encryption>,
+    ) -> Result<(Self, Option<Dropped>), OpenError> {
         let io_error = |source| OpenError::Io { path: path.to_owned(), source };
         std::fs::create_dir_all(path).map_err(io_error)?;
         let lock = store::lock(path)?;
 
-        let (recovered, dropped) = recover::recover(path, options.repair)?;
+        let directory = Directory::new(path, encryption);
+        let (recovered, dropped) = recover::recover(&directory, options.repair)?;
         let recovered = match recovered {
             Some(recovered) => recovered,
-            None => create_empty(path).map_err(io_error)?,
+            None => create_empty(&directory).map_err(io_error)?,
         };
 
-        let store = Self::start(recovered, options, lock, SyncCount::default()).map_err(io_error)?;
         log_dropped(dropped.as_ref());
+
+        let is_rewritten = rekey::replace_outdated_files(&recovered.segments)?;
+        let mut store = Self::start(recovered, options, lock, SyncCount::default()).map_err(io_error)?;
+        if is_rewritten {
+            // The last sync mark now shares an encrypted piece with other records, and damage would take both.
+            store.sync_with_mark().map_err(|error| io_error(io::Error::other(error.to_string())))?;
+        }
         Ok((store, dropped))
+    }
+
+    /// Syncs the log, and a mark that proves it.
+    fn sync_with_mark(&mut self) -> Result<(), StoreError> {
+        self.sync()?;
+        self.write_mark()?;
+        self.sync()
     }
 
     /// The counter of synced files. It can be read while the store is in use.
@@ -151,9 +187,9 @@ impl LogStore {
 
         // No sync mark proves that these segments are on disk, so the first sync includes them.
         let unsynced = (synced.segment.max(segments.first())..=segments.last())
-            .map(|segment| Ok((segment, Arc::clone(&segments.file(segment)?.file))))
+            .map(|segment| Ok((segment, Arc::clone(segments.file(segment)?.file()))))
             .collect::<io::Result<_>>()?;
-        let directory = File::open(segments.directory())?;
+        let directory = File::open(segments.directory().path())?;
         let end = segments.end();
         let syncer = Syncer::start(options.sync, directory, unsynced, synced, end, count)?;
 
@@ -246,8 +282,7 @@ impl LogStore {
         let position = self.segments.end();
         self.seal.seal(record, position, self.reclaim.announce(synced), synced);
 
-        let tail = Arc::clone(self.segments.tail());
-        if let Err(error) = tail.write_all_at(record, u64::from(position.offset)) {
+        if let Err(error) = self.segments.append(record) {
             tracing::error!(%error, "cannot write to the broker's log");
 
             // A part of the record may be in the file. After a full disk, the store stays usable if it can be cut off.
@@ -255,12 +290,11 @@ impl LogStore {
             return Err(if is_truncated && is_full(&error) { StoreError::Full } else { self.poison() });
         }
 
-        self.segments.extend_tail(format::to_u32(record.len()));
         self.segments.preallocate(self.options.limits.preallocate_bytes);
 
         // Syncs, reclaiming and checkpoints all depend on how much was appended.
         let end = self.segments.end();
-        self.syncer.written(end.segment, &tail, end);
+        self.syncer.written(end.segment, self.segments.tail(), end);
         self.reclaim.appended(record.len(), end);
         self.checkpointer.appended += record.len() as u64;
         self.last_mark = synced;
@@ -317,12 +351,12 @@ fn is_full(error: &io::Error) -> bool {
 }
 
 /// Creates an empty store. Its header is on disk before anything else is written.
-fn create_empty(path: &Path) -> io::Result<Recovered> {
+fn create_empty(directory: &Directory) -> io::Result<Recovered> {
     let store_id = uuid::Uuid::now_v7().into_bytes();
-    let mut segments = Segments::new(path.to_owned(), 1);
+    let mut segments = Segments::new(directory.clone(), 1);
     segments.create(store_id, 1)?;
     segments.tail().sync_all()?;
-    File::open(path)?.sync_all()?;
+    directory.sync()?;
     let end = segments.end();
     let index = Index::default();
     Ok(Recovered {

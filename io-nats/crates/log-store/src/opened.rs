@@ -111,6 +111,15 @@ pub enum OpenError {
         /// The newest missing segment.
         file: PathBuf,
     },
+    /// The log is encrypted, and no key is given. Nothing was changed.
+    #[error("{} is encrypted, but no key is given: set `key` in the `jetstream` block", file.display())]
+    MissingKey { file: PathBuf },
+    /// The log is encrypted with neither the key nor the previous key. Nothing was changed.
+    #[error(
+        "{} is encrypted with another key: correct `key` in the `jetstream` block, or give the old key as `prev_key` to \
+         change it", file.display()
+    )]
+    WrongKey { file: PathBuf },
     /// The log was written by a newer version.
     #[error(
         "{} was written by a newer version of Cloudlysis ({found} is unknown; supported: {known}): use that version or \

@@ -20,12 +20,11 @@
 //! is appended in the meantime. So the log needs at most twice the space of its live rows, plus [`SLACK_SEGMENTS`] and
 //! the segments that wait for a sync.
 
+use super::LogStore;
 use super::bulk::LogPosition;
 use super::format::{self, Position, RECORD_HEADER_BYTES};
 use super::opened::SyncPolicy;
 use super::reader::{RecordReader, Step};
-use super::segment_file::{self, SegmentFile};
-use super::{LogStore, segments};
 use cloudlysis_machine::{StoreError, Table};
 use std::collections::VecDeque;
 use std::io;
@@ -280,13 +279,13 @@ impl LogStore {
 
     /// Opens a segment at its first record, to move its live rows. Its header says which table each number stands for.
     fn start_scan(&self, segment: u32) -> io::Result<SegmentScan> {
-        let path = segments::path(self.segments.directory(), segment);
-        let header_bytes = segment_file::read(&path, format::SEGMENT_HEADER_BYTES_MAX as u64)?;
+        let directory = self.segments.directory();
+        let header_bytes = directory.read_segment(segment, format::SEGMENT_HEADER_BYTES_MAX as u64)?;
         let header = format::parse_segment_header(&header_bytes).map_err(|_| damaged())?;
 
         let position = Position { segment, offset: header.header_bytes };
         let end = self.segments.end_of(segment).unwrap_or(0);
-        let reader = RecordReader::new(SegmentFile::open(&path)?, self.seal.clone(), position, end);
+        let reader = RecordReader::new(directory.open_segment(segment)?, self.seal.clone(), position, end);
         Ok(SegmentScan { segment, reader, tables: header.tables })
     }
 

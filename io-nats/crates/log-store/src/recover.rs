@@ -21,12 +21,15 @@
 use super::bulk::LogPosition;
 use super::checkpoint::{self, Replay};
 use super::checkpointer::Skipped;
+use super::directory::{self, Directory};
 use super::evidence::{self, Evidence};
-use super::format::{self, HeaderError, Position, RECORD_HEADER_BYTES, Seal, SegmentHeader, StoreId};
+use super::format::{
+    self, ENCRYPTION_HEADER_BYTES, HeaderError, Position, RECORD_HEADER_BYTES, Seal, SegmentHeader, StoreId,
+};
 use super::index::Index;
 use super::opened::{Dropped, OpenError, Repair};
+use super::pieces;
 use super::reader::{RecordReader, Step};
-use super::segment_file::{self, SegmentFile};
 use super::segments::{self, Segments};
 use super::set_aside;
 use cloudlysis_machine::Table;
@@ -57,13 +60,15 @@ type Outcome = (Option<Recovered>, Option<Dropped>);
 /// The header of each segment; `None` if it is damaged or belongs to another segment.
 type Headers = BTreeMap<u32, Option<SegmentHeader>>;
 
-fn io_error(path: PathBuf) -> impl FnOnce(io::Error) -> OpenError {
-    move |source| OpenError::Io { path, source }
+fn io_error(path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> OpenError {
+    move |source| OpenError::Io { path: path.into(), source }
 }
 
 /// Recovers the log in a directory. Returns no log if there is none, or only one whose creation was interrupted.
-pub(super) fn recover(directory: &Path, repair: Repair) -> Result<Outcome, OpenError> {
-    let present = list(directory).map_err(io_error(directory.to_owned()))?;
+pub(super) fn recover(directory: &Directory, repair: Repair) -> Result<Outcome, OpenError> {
+    let present = list(directory.path()).map_err(io_error(directory.path()))?;
+    check_keys(directory, &present)?;
+
     let headers = read_headers(directory, &present)?;
     let Some(store_id) = headers.values().flatten().map(|header| header.store_id).next() else {
         return recover_without_headers(directory, &present, repair).map(|dropped| (None, dropped));
@@ -76,7 +81,7 @@ pub(super) fn recover(directory: &Path, repair: Repair) -> Result<Outcome, OpenE
 
     let recovered = log.recover()?;
     // The log may continue differently from what the checkpoint knows.
-    checkpoint::remove(directory).map_err(io_error(directory.to_owned()))?;
+    checkpoint::remove(directory.path()).map_err(io_error(directory.path()))?;
     Ok(recovered)
 }
 
@@ -90,11 +95,25 @@ fn list(directory: &Path) -> io::Result<Vec<u32>> {
     Ok(present)
 }
 
+/// Fails if the key of a segment is not given.
+fn check_keys(directory: &Directory, present: &[u32]) -> Result<(), OpenError> {
+    for segment in present {
+        let file = directory.segment_path(*segment);
+        if !directory.has_key_for(&file).map_err(io_error(&file))? {
+            return Err(match directory.encryption() {
+                Some(_) => OpenError::WrongKey { file },
+                None => OpenError::MissingKey { file },
+            });
+        }
+    }
+    Ok(())
+}
+
 /// Reads the header of each segment in `present`. Accepts a damaged header. Fails on a newer format.
-fn read_headers(directory: &Path, present: &[u32]) -> Result<Headers, OpenError> {
+fn read_headers(directory: &Directory, present: &[u32]) -> Result<Headers, OpenError> {
     let read = |segment: u32| {
-        let file = segments::path(directory, segment);
-        let bytes = segment_file::read(&file, format::SEGMENT_HEADER_BYTES_MAX as u64);
+        let file = directory.segment_path(segment);
+        let bytes = directory.read_segment(segment, format::SEGMENT_HEADER_BYTES_MAX as u64);
         let bytes = bytes.map_err(io_error(file.clone()))?;
 
         let newer = |found: String, known: String| OpenError::Newer { file, found, known };
@@ -115,16 +134,19 @@ fn read_headers(directory: &Path, present: &[u32]) -> Result<Headers, OpenError>
 /// Handles a log without any valid segment header. The first header of a store is on disk before anything else is
 /// written. So only a file that contains at most a header can be the result of an interrupted creation.
 fn recover_without_headers(
-    directory: &Path,
+    directory: &Directory,
     present: &[u32],
     repair: Repair,
 ) -> Result<Option<Dropped>, OpenError> {
     let Some(segment) = present.first().copied() else { return Ok(None) };
-    let file = segments::path(directory, segment);
+    let file = directory.segment_path(segment);
     let bytes = std::fs::metadata(&file).map_err(io_error(file.clone()))?.len();
     // Only the length of this header matters, and it does not depend on the arguments.
     let header_bytes = format::segment_header([0; 16], 1, 1, 0).len() as u64;
-    let was_creation_interrupted = present.len() == 1 && bytes <= header_bytes;
+    let is_encrypted = directory::encryption_header(&file).map_err(io_error(&file))?.is_some();
+    let overhead_bytes = if is_encrypted { ENCRYPTION_HEADER_BYTES + pieces::OVERHEAD_BYTES } else { 0 };
+
+    let was_creation_interrupted = present.len() == 1 && bytes <= header_bytes + overhead_bytes as u64;
     if was_creation_interrupted {
         std::fs::remove_file(&file).map_err(io_error(file.clone()))?;
         return Ok(None);
@@ -133,7 +155,7 @@ fn recover_without_headers(
     let from = Position { segment, offset: 0 };
     if repair == Repair::DropFrom(from) {
         // Offset 0 is inside the header, whatever its length, so all segments are moved whole.
-        let files = set_aside::from(directory, present, from, 1).map_err(io_error(directory.to_owned()))?;
+        let files = set_aside::from(directory, present, from, 1).map_err(io_error(directory.path()))?;
         return Ok(Some(Dropped { from, bytes, records: 0, files }));
     }
     Err(OpenError::Corrupt { file, at: from, proof: "the first header of a log is always synced".to_owned() })
@@ -141,7 +163,7 @@ fn recover_without_headers(
 
 /// A directory with at least one valid segment header.
 struct Log<'d> {
-    directory: &'d Path,
+    directory: &'d Directory,
     present: Vec<u32>,
     headers: Headers,
     store_id: StoreId,
@@ -151,7 +173,7 @@ struct Log<'d> {
 
 impl Log<'_> {
     fn path(&self, segment: u32) -> PathBuf {
-        segments::path(self.directory, segment)
+        self.directory.segment_path(segment)
     }
 
     /// The header of a segment, if it is valid and belongs to this store.
@@ -212,7 +234,7 @@ impl Log<'_> {
         let records_of = |segment: u32| {
             let from = Position { segment, offset: self.header(segment)?.header_bytes };
             let known_end = known.end_of(segment)?;
-            let file_bytes = SegmentFile::open(&self.path(segment)).ok()?.bytes().ok()?;
+            let file_bytes = self.directory.open_segment(segment).ok()?.bytes().ok()?;
             (file_bytes >= u64::from(known_end)).then_some((from, known_end))
         };
         (start..=known.last()).map(records_of).collect()
@@ -230,7 +252,7 @@ impl Log<'_> {
         loop {
             let mut replay = Replay {
                 index: Index::default(),
-                segments: Segments::new(self.directory.to_owned(), start),
+                segments: Segments::new(self.directory.clone(), start),
                 first: 1,
                 synced: Position::default(),
                 content_end: Position::default(),
@@ -260,6 +282,8 @@ impl Log<'_> {
             format!("a later record confirms that everything before {} was synced", evidence.synced)
         } else if is_oldest_header {
             "the header of the oldest segment is always synced".to_owned()
+        } else if self.has_lost_encryption_header(damage.segment) {
+            "the header of an encrypted segment is synced before its content".to_owned()
         } else {
             return Ok(());
         };
@@ -268,6 +292,17 @@ impl Log<'_> {
             return Ok(());
         }
         Err(OpenError::Corrupt { file: self.path(damage.segment), at: damage, proof })
+    }
+
+    /// Whether a segment of an encrypted log has content, but no valid header to decrypt it.
+    fn has_lost_encryption_header(&self, segment: u32) -> bool {
+        let is_encrypted =
+            |segment| directory::encryption_header(&self.path(segment)).is_ok_and(|header| header.is_some());
+        let file_bytes = std::fs::metadata(self.path(segment)).map_or(0, |metadata| metadata.len());
+
+        let has_content = file_bytes > ENCRYPTION_HEADER_BYTES as u64;
+        let is_unreadable = self.header(segment).is_none() && !is_encrypted(segment);
+        has_content && is_unreadable && self.present.iter().copied().any(is_encrypted)
     }
 
     /// Replays the log after what `replay` knows, and returns the first damaged position, if any.
@@ -279,7 +314,7 @@ impl Log<'_> {
             };
 
             let path = self.path(segment);
-            let file = SegmentFile::open(&path).map_err(io_error(path.clone()))?;
+            let file = self.directory.open_segment(segment).map_err(io_error(path.clone()))?;
             let file_bytes = file.bytes().map_err(io_error(path.clone()))?;
             let file_end = u32::try_from(file_bytes).unwrap_or(u32::MAX);
 
@@ -366,7 +401,7 @@ impl Log<'_> {
         // A segment without a valid header is set aside whole.
         let header_bytes = self.header(damage.segment).map_or(u32::MAX, |header| header.header_bytes);
         let files = set_aside::from(self.directory, &self.present, damage, header_bytes)
-            .map_err(io_error(self.directory.to_owned()))?;
+            .map_err(io_error(self.directory.path()))?;
         let Evidence { records, bytes, .. } = evidence;
         let dropped = Dropped { from: damage, bytes, records, files };
 
@@ -396,7 +431,7 @@ impl Log<'_> {
         // Records contain table numbers. So a segment whose header lists other tables cannot be continued.
         let last = segments.last();
         let has_current_tables = self.header(last).is_some_and(|header| header.tables == Table::ALL);
-        let is_plain = SegmentFile::open(&self.path(last)).is_ok_and(|file| !file.is_compressed());
+        let is_plain = self.directory.open_segment(last).is_ok_and(|file| !file.is_compressed());
         let is_continued = cut.is_none() && has_current_tables && is_plain;
         let store_id = self.store_id;
         let skipped = Skipped { replayed_bytes: segments.bytes(), ..Skipped::default() };

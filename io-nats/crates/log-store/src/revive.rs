@@ -10,8 +10,7 @@
 //! disk.
 
 use super::format::Position;
-use super::segment_file::SegmentFile;
-use super::{LogStore, OpenError, Repair, log_dropped, recover, segments};
+use super::{LogStore, OpenError, Repair, log_dropped, recover};
 use cloudlysis_machine::StoreError;
 use std::fs::File;
 use std::io;
@@ -49,11 +48,11 @@ impl LogStore {
         self.syncer.stop();
         self.checkpointer.stop();
 
-        let path = self.segments.directory().to_owned();
-        let io_error = |source| OpenError::Io { path: path.clone(), source };
+        let directory = self.segments.directory().clone();
+        let io_error = |source| OpenError::Io { path: directory.path().to_owned(), source };
         self.rewrite_end().map_err(io_error)?;
         // An allowed repair applies only when the store is first opened.
-        let (recovered, dropped) = recover::recover(&path, Repair::Nothing)?;
+        let (recovered, dropped) = recover::recover(&directory, Repair::Nothing)?;
         log_dropped(dropped.as_ref());
         let recovered = recovered.ok_or_else(|| io_error(io::ErrorKind::NotFound.into()))?;
 
@@ -64,17 +63,18 @@ impl LogStore {
 
     /// Writes and syncs the bytes again that may not be on disk.
     fn rewrite_end(&self) -> io::Result<()> {
-        // Everything before the last sync mark is known to be on disk.
+        // Everything before the last sync mark is known to be on disk. In an encrypted file the mark lies after its
+        // offset, so more is written again than necessary.
         let Position { segment: first, offset } = self.last_mark;
+        let directory = self.segments.directory();
         let mut bytes = vec![0; CHUNK_BYTES];
         for segment in first.max(self.segments.first())..=self.segments.last() {
-            let path = segments::path(self.segments.directory(), segment);
             // A compressed file was synced before it got this name.
-            if SegmentFile::open(&path)?.is_compressed() {
+            if directory.open_segment(segment)?.is_compressed() {
                 continue;
             }
 
-            let file = File::options().read(true).write(true).open(path)?;
+            let file = File::options().read(true).write(true).open(directory.segment_path(segment))?;
             let mut offset = if segment == first { u64::from(offset) } else { 0 };
             loop {
                 let len = file.read_at(&mut bytes, offset)?;
@@ -86,6 +86,6 @@ impl LogStore {
             }
             file.sync_data()?;
         }
-        File::open(self.segments.directory())?.sync_all()
+        directory.sync()
     }
 }

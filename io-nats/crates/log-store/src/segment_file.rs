@@ -6,23 +6,24 @@
 //!
 //! Each frame is [`FRAME_BYTES`] of the segment, compressed with zstd and with a checksum. So positions in the log stay the
 //! same, and a read needs only the frames that it touches. [`format`](super::format) has the header.
+//! Encryption is a layer below, so a segment is compressed before it is encrypted.
 
 use super::format::{self, COMPRESSED_HEADER_BYTES};
+use super::pieces::Boundary;
+use super::stored_file::{self, FileWriter, Filled, StoredFile};
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 const FRAME_BYTES: usize = 64 << 10;
 const LEVEL: i32 = 1;
-/// What a sequential reader gets in place of a damaged frame. It is neither a record nor preallocated space.
+/// What a sequential reader gets in place of a damaged frame or piece. It is neither a record nor preallocated space.
 const DAMAGED: u8 = 0xff;
 
 #[derive(Debug)]
 pub(super) struct SegmentFile {
-    pub(super) file: Arc<File>,
+    stored: StoredFile,
     frames: Option<Frames>,
 }
 
@@ -44,18 +45,25 @@ const fn frame_count(content_bytes: u32) -> usize {
 }
 
 impl SegmentFile {
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
-        let file = File::open(path)?;
-        let mut header = Vec::new();
-        (&file).take(COMPRESSED_HEADER_BYTES as u64).read_to_end(&mut header)?;
+    pub(super) fn new(stored: StoredFile) -> io::Result<Self> {
+        let mut header = [0; COMPRESSED_HEADER_BYTES];
+        let content_bytes = match stored.read_exact_at(&mut header, 0) {
+            Ok(()) => format::parse_compressed_header(&header),
+            Err(error) if is_damage(&error) => None,
+            Err(error) => return Err(error),
+        };
 
-        let content_bytes = format::parse_compressed_header(&header);
         let frames = content_bytes.map(|content_bytes| Frames { content_bytes, last: Mutex::default() });
-        Ok(Self { file: Arc::new(file), frames })
+        Ok(Self { stored, frames })
     }
 
-    pub(super) const fn plain(file: Arc<File>) -> Self {
-        Self { file, frames: None }
+    /// Reads the content of a file as it is, without decompressing it.
+    pub(super) const fn verbatim(stored: StoredFile) -> Self {
+        Self { stored, frames: None }
+    }
+
+    pub(super) const fn file(&self) -> &Arc<File> {
+        &self.stored.file
     }
 
     pub(super) const fn is_compressed(&self) -> bool {
@@ -66,54 +74,62 @@ impl SegmentFile {
     pub(super) fn bytes(&self) -> io::Result<u64> {
         match &self.frames {
             Some(frames) => Ok(frames.content_bytes.into()),
-            None => Ok(self.file.metadata()?.len()),
+            None => self.stored.bytes(),
         }
     }
 
-    pub(super) fn read_exact_at(&self, mut bytes: &mut [u8], mut offset: u64) -> io::Result<()> {
-        while !bytes.is_empty() {
-            let read = self.read_at(bytes, offset)?;
-            if read == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            bytes = &mut bytes[read..];
-            offset += read as u64;
-        }
-        Ok(())
+    /// Where the file can be truncated so that the segment ends at this offset, if that is possible.
+    pub(super) fn boundary(&self, offset: u64) -> io::Result<Option<Boundary>> {
+        if self.is_compressed() { Ok(None) } else { self.stored.boundary(offset) }
     }
 
-    /// A reader from an offset on. It gets invalid bytes for a damaged frame, as it would from a damaged plain file.
+    pub(super) fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        stored_file::fill(bytes, offset, |bytes, offset| self.read_at(bytes, offset))
+    }
+
+    /// A reader from an offset on. It gets invalid bytes for a damaged frame or piece, as from a damaged plain file.
     pub(super) const fn reader(self, offset: u64) -> SegmentReader {
         SegmentReader { segment: self, offset }
     }
 
     /// Reads at most to the end of a frame.
-    fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        let Some(frames) = &self.frames else { return self.file.read_at(bytes, offset) };
+    fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<Filled> {
+        let Some(frames) = &self.frames else { return self.stored.read_at(bytes, offset) };
         let count = frames.readable(bytes.len(), offset);
         if count == 0 {
-            return Ok(0);
+            return Ok(Filled::Valid(0));
         }
 
         let number = offset as usize / FRAME_BYTES;
         let mut last = frames.last.lock().unwrap_or_else(PoisonError::into_inner);
         let content = match last.take() {
             Some((last_number, content)) if last_number == number => content,
-            Some(_) | None => frames.decompress(&self.file, number)?,
+            Some(_) | None => match frames.decompress(&self.stored, number) {
+                Err(error) if is_damage(&error) => return Ok(Filled::Damaged(count)),
+                result => result?,
+            },
         };
         bytes[..count].copy_from_slice(&content[offset as usize % FRAME_BYTES..][..count]);
         *last = Some((number, content));
-        Ok(count)
+        Ok(Filled::Valid(count))
     }
 
     /// Writes the first `content_bytes` of a plain segment to a compressed file, and syncs it.
-    pub(super) fn compress_to(&self, target: &Path, content_bytes: u32, stop: &AtomicBool) -> io::Result<()> {
-        let out = File::create(target)?;
+    pub(super) fn compress_to(
+        &self,
+        mut out: FileWriter,
+        content_bytes: u32,
+        stop: &AtomicBool,
+    ) -> io::Result<()> {
         let mut compressor = zstd::bulk::Compressor::new(LEVEL)?;
         compressor.include_checksum(true)?;
 
         let mut start = format::compressed_header(content_bytes);
         let mut end = table_offset(frame_count(content_bytes));
+
+        // The header and the table are written when the sizes of the frames are known.
+        out.append(&vec![0; end as usize])?;
+
         let mut content = vec![0; FRAME_BYTES];
         for offset in (0..content_bytes as usize).step_by(FRAME_BYTES) {
             if stop.load(Relaxed) {
@@ -123,14 +139,19 @@ impl SegmentFile {
             self.read_exact_at(&mut content, offset as u64)?;
 
             let frame = compressor.compress(&content)?;
-            out.write_all_at(&frame, end)?;
+            out.append(&frame)?;
             end += frame.len() as u64;
             start.extend(format::to_u32(end as usize).to_le_bytes());
         }
 
-        out.write_all_at(&start, 0)?;
-        out.sync_all()
+        out.replace_first_append(&start)?;
+        out.file.sync_all()
     }
+}
+
+/// Whether a read failed because the content is invalid or too short.
+fn is_damage(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }
 
 impl Frames {
@@ -140,23 +161,19 @@ impl Frames {
         wanted.min(in_segment).min(FRAME_BYTES - offset as usize % FRAME_BYTES)
     }
 
-    /// The error is of the kind `InvalidData` if the frame or its entry in the table is damaged.
-    fn decompress(&self, file: &File, number: usize) -> io::Result<Vec<u8>> {
+    /// The error [is damage](is_damage) if the frame or its entry in the table is invalid.
+    fn decompress(&self, file: &StoredFile, number: usize) -> io::Result<Vec<u8>> {
         let damaged = || io::Error::new(io::ErrorKind::InvalidData, "a compressed frame is damaged");
-        let read = |bytes: &mut [u8], offset| {
-            let is_cut = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
-            file.read_exact_at(bytes, offset).map_err(|error| if is_cut(&error) { damaged() } else { error })
-        };
         let end_of = |frame| {
             let mut end = [0; 4];
-            read(&mut end, table_offset(frame)).map(|()| u64::from(u32::from_le_bytes(end)))
+            file.read_exact_at(&mut end, table_offset(frame)).map(|()| u64::from(u32::from_le_bytes(end)))
         };
 
         let start =
             if number == 0 { table_offset(frame_count(self.content_bytes)) } else { end_of(number - 1)? };
         let frame_bytes = end_of(number)?.checked_sub(start).filter(|bytes| *bytes <= 2 * FRAME_BYTES as u64);
         let mut frame = vec![0; frame_bytes.ok_or_else(damaged)? as usize];
-        read(&mut frame, start)?;
+        file.read_exact_at(&mut frame, start)?;
 
         let expected = self.readable(FRAME_BYTES, (number * FRAME_BYTES) as u64);
         let content = zstd::bulk::decompress(&frame, FRAME_BYTES).ok();
@@ -172,22 +189,14 @@ pub(super) struct SegmentReader {
 
 impl Read for SegmentReader {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let count = match (self.segment.read_at(bytes, self.offset), &self.segment.frames) {
-            (Err(error), Some(frames)) if error.kind() == io::ErrorKind::InvalidData => {
-                let count = frames.readable(bytes.len(), self.offset);
+        let count = match self.segment.read_at(bytes, self.offset)? {
+            Filled::Valid(count) => count,
+            Filled::Damaged(count) => {
                 bytes[..count].fill(DAMAGED);
                 count
             }
-            (result, _) => result?,
         };
         self.offset += count as u64;
         Ok(count)
     }
-}
-
-/// Reads a segment from its beginning, at most `bytes_max`.
-pub(super) fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    SegmentFile::open(path)?.reader(0).take(bytes_max).read_to_end(&mut bytes)?;
-    Ok(bytes)
 }

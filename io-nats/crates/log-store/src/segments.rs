@@ -4,9 +4,11 @@
 //! one is the tail, and all records are appended to it.
 
 use super::bulk::LogPosition;
+use super::directory::Directory;
 use super::fields::{Fields, put_list, put_u32s};
 use super::format::{self, Position, StoreId, WRITE_BYTES};
 use super::segment_file::SegmentFile;
+use super::stored_file::FileWriter;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fs::File;
@@ -32,13 +34,13 @@ struct Segment {
 /// The state of all segment files.
 #[derive(Debug)]
 pub(super) struct Segments {
-    directory: PathBuf,
+    directory: Directory,
     /// The number of the oldest segment.
     first: u32,
     list: VecDeque<Segment>,
-    tail: Option<Arc<File>>,
+    tail: Option<FileWriter>,
     /// The length of the tail's file. After the end of the records, it contains preallocated space.
-    tail_bytes: u32,
+    tail_bytes: u64,
     /// Preallocation failed in this segment, and is not retried.
     is_preallocation_refused: bool,
     handles: RefCell<VecDeque<(u32, Arc<SegmentFile>)>>,
@@ -64,7 +66,7 @@ const fn row_bytes(key_bytes: usize, value_bytes: u32) -> u64 {
 }
 
 impl Segments {
-    pub(super) fn new(directory: PathBuf, first: u32) -> Self {
+    pub(super) fn new(directory: Directory, first: u32) -> Self {
         Self {
             directory,
             first,
@@ -88,7 +90,7 @@ impl Segments {
     }
 
     /// Reads what `write` appended to a checkpoint; `None` if it is incomplete or has no segment.
-    pub(super) fn read(directory: PathBuf, fields: &mut Fields<'_>) -> Option<Self> {
+    pub(super) fn read(directory: Directory, fields: &mut Fields<'_>) -> Option<Self> {
         let mut segments = Self::new(directory, fields.u32()?);
         segments.list = fields.list(|fields| {
             Some(Segment { end: fields.u32()?, live_rows: fields.u64()?, live_bytes: fields.u64()? })
@@ -98,7 +100,7 @@ impl Segments {
         (!segments.is_empty()).then_some(segments)
     }
 
-    pub(super) fn directory(&self) -> &Path {
+    pub(super) const fn directory(&self) -> &Directory {
         &self.directory
     }
 
@@ -122,7 +124,7 @@ impl Segments {
 
     /// The size of the preallocated space in bytes.
     pub(super) fn preallocated_bytes(&self) -> u64 {
-        u64::from(self.tail_bytes.saturating_sub(self.end().offset))
+        self.tail_bytes.saturating_sub(self.writer().stored_end())
     }
 
     /// The size of the live rows in bytes.
@@ -161,16 +163,18 @@ impl Segments {
 
     /// Opens the last segment for appending.
     pub(super) fn open_tail(&mut self) -> io::Result<()> {
-        let path = path(&self.directory, self.last());
-        self.tail = Some(Arc::new(File::options().read(true).write(true).open(path)?));
+        let Position { segment, offset } = self.end();
+        let path = self.directory.segment_path(segment);
+        self.tail = Some(FileWriter::resume(&path, self.directory.encryption(), offset.into())?);
+
         // A killed process may have left preallocated space.
         self.truncate_tail()
     }
 
     /// Truncates the tail's file at the end of the log.
     pub(super) fn truncate_tail(&mut self) -> io::Result<()> {
-        let end = self.end().offset;
-        self.tail().set_len(u64::from(end))?;
+        let end = self.writer().stored_end();
+        self.tail().set_len(end)?;
         self.tail_bytes = end;
         Ok(())
     }
@@ -178,7 +182,7 @@ impl Segments {
     /// Checks whether the disk accepts this many more bytes. They are removed afterwards.
     pub(super) fn check_free_space(&mut self, bytes: u32) -> io::Result<()> {
         let zeros = vec![0; bytes as usize];
-        let result = self.tail().write_all_at(&zeros, u64::from(self.tail_bytes));
+        let result = self.tail().write_all_at(&zeros, self.tail_bytes);
         // Some file systems report a full disk only at this point.
         let result = result.and_then(|()| self.tail().sync_data());
         self.truncate_tail()?;
@@ -197,11 +201,11 @@ impl Segments {
             return;
         }
 
-        let ahead_end = self.end().offset + ahead_bytes;
+        let ahead_end = self.writer().stored_end() + u64::from(ahead_bytes);
         while self.tail_bytes < ahead_end {
             let bytes = &ZEROS[..ZEROS.len().min((ahead_end - self.tail_bytes) as usize)];
-            match self.tail().write_at(bytes, u64::from(self.tail_bytes)) {
-                Ok(written) if written > 0 => self.tail_bytes += written as u32,
+            match self.tail().write_at(bytes, self.tail_bytes) {
+                Ok(written) if written > 0 => self.tail_bytes += written as u64,
                 refused => {
                     tracing::debug!(?refused, "cannot preallocate space in this segment");
                     self.is_preallocation_refused = true;
@@ -219,30 +223,52 @@ impl Segments {
 
         let end = self.end();
         let header = format::segment_header(store_id, end.segment + 1, first, end.offset);
-        let path = path(&self.directory, end.segment + 1);
+        let path = self.directory.segment_path(end.segment + 1);
         let file = File::options().read(true).write(true).create_new(true).open(&path)?;
-        if let Err(error) = file.write_all_at(&header, 0) {
-            // A file without a header must not stay: the next attempt could not create it.
-            drop(file);
-            std::fs::remove_file(&path)?;
-            return Err(error);
-        }
+        let writer = match self.write_header(file, &header) {
+            Ok(writer) => writer,
+            Err(error) => {
+                // A file without a header must not stay: the next attempt could not create it.
+                std::fs::remove_file(&path)?;
+                return Err(error);
+            }
+        };
 
-        self.tail = Some(Arc::new(file));
-        self.tail_bytes = format::to_u32(header.len());
+        self.tail_bytes = writer.stored_end();
+        self.tail = Some(writer);
         self.is_preallocation_refused = false;
-        self.push(self.tail_bytes);
+        self.push(format::to_u32(header.len()));
         Ok(())
     }
 
-    pub(super) fn tail(&self) -> &Arc<File> {
+    fn write_header(&self, file: File, header: &[u8]) -> io::Result<FileWriter> {
+        let encryption = self.directory.encryption();
+        let mut writer = FileWriter::new(file, encryption)?;
+
+        // Without its salt, no sync mark in the file can be read. So recovery must know that no power cut can lose it.
+        if encryption.is_some() {
+            writer.file.sync_data()?;
+        }
+        writer.append(header)?;
+        Ok(writer)
+    }
+
+    fn writer(&self) -> &FileWriter {
         self.tail.as_ref().unwrap_or_else(|| unreachable!("an open store has a tail"))
+    }
+
+    fn writer_mut(&mut self) -> &mut FileWriter {
+        self.tail.as_mut().unwrap_or_else(|| unreachable!("an open store has a tail"))
+    }
+
+    pub(super) fn tail(&self) -> &Arc<File> {
+        &self.writer().file
     }
 
     /// Makes all later writes go to another file, for example to one that fails.
     #[cfg(test)]
     pub(super) fn replace_tail(&mut self, file: File) {
-        self.tail = Some(Arc::new(file));
+        self.writer_mut().file = Arc::new(file);
     }
 
     /// Disables preallocation for this segment, as on a full disk.
@@ -251,11 +277,18 @@ impl Segments {
         self.is_preallocation_refused = true;
     }
 
-    /// Records were appended to the tail.
+    /// Writes a record to the tail. After an error, a part of it may be in the file.
+    pub(super) fn append(&mut self, record: &[u8]) -> io::Result<()> {
+        self.writer_mut().append(record)?;
+        self.tail_bytes = self.tail_bytes.max(self.writer().stored_end());
+        self.extend_tail(format::to_u32(record.len()));
+        Ok(())
+    }
+
+    /// The last segment has this many more bytes of records.
     pub(super) fn extend_tail(&mut self, bytes: u32) {
         if let Some(tail) = self.list.back_mut() {
             tail.end += bytes;
-            self.tail_bytes = self.tail_bytes.max(tail.end);
             self.bytes += u64::from(bytes);
         }
     }
@@ -263,7 +296,7 @@ impl Segments {
     /// Returns a handle for reading a segment.
     pub(super) fn file(&self, segment: u32) -> io::Result<Arc<SegmentFile>> {
         if segment == self.last() {
-            return Ok(Arc::new(SegmentFile::plain(Arc::clone(self.tail()))));
+            return Ok(Arc::new(SegmentFile::verbatim(self.writer().reader())));
         }
 
         let mut handles = self.handles.borrow_mut();
@@ -271,7 +304,7 @@ impl Segments {
             return Ok(Arc::clone(file));
         }
 
-        let file = Arc::new(SegmentFile::open(&path(&self.directory, segment))?);
+        let file = Arc::new(self.directory.open_segment(segment)?);
         handles.push_back((segment, Arc::clone(&file)));
         if handles.len() > HANDLES_MAX {
             handles.pop_front();
@@ -286,7 +319,7 @@ impl Segments {
 
     /// Removes the oldest segment.
     pub(super) fn remove_first(&mut self) -> io::Result<()> {
-        std::fs::remove_file(path(&self.directory, self.first))?;
+        std::fs::remove_file(self.directory.segment_path(self.first))?;
         self.forget_first();
         Ok(())
     }

@@ -1,11 +1,10 @@
 //! Keeps the dropped end of a damaged log in separate files for inspection. The number of these files is limited.
+//! They are encrypted if the store is.
 
-use super::compressor::TEMPORARY;
+use super::directory::Directory;
 use super::format::Position;
-use super::segment_file::SegmentFile;
-use super::segments;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// Maximum number of files; the oldest are deleted first.
@@ -16,21 +15,20 @@ const SUFFIX: &str = ".dropped";
 /// bytes are no longer part of the log. A segment is moved completely if the position is inside its header, which has
 /// `header_bytes`.
 pub(super) fn from(
-    directory: &Path,
+    directory: &Directory,
     present: &[u32],
     from: Position,
     header_bytes: u32,
 ) -> io::Result<Vec<PathBuf>> {
-    let mut number = list(directory)?.last().map_or(0, |(number, _)| number + 1);
+    let mut number = list(directory.path())?.last().map_or(0, |(number, _)| number + 1);
     let mut files = Vec::new();
     // In reverse order, so that the log has no gap if the process crashes in between.
     for segment in present.iter().copied().filter(|segment| *segment >= from.segment).rev() {
-        let path = segments::path(directory, segment);
-        let target = directory.join(format!("{number:010}-segment-{segment:010}{SUFFIX}"));
+        let target = directory.path().join(format!("{number:010}-segment-{segment:010}{SUFFIX}"));
         if segment > from.segment || from.offset < header_bytes {
-            std::fs::rename(&path, &target)?;
+            std::fs::rename(directory.segment_path(segment), &target)?;
         } else {
-            let has_moved_bytes = cut(&path, &target, from.offset)?;
+            let has_moved_bytes = cut(directory, from, &target)?;
             if !has_moved_bytes {
                 continue;
             }
@@ -40,43 +38,41 @@ pub(super) fn from(
     }
 
     // Only the newest files are kept.
-    let existing = list(directory)?;
+    let existing = list(directory.path())?;
     for (_, path) in &existing[..existing.len().saturating_sub(FILES_MAX)] {
         std::fs::remove_file(path)?;
         files.retain(|file| file != path);
     }
-    File::open(directory)?.sync_all()?;
+    directory.sync()?;
     Ok(files)
 }
 
-/// Moves the end of a file into another file. Returns `false` if there is nothing to move.
-fn cut(path: &Path, target: &Path, offset: u32) -> io::Result<bool> {
-    if SegmentFile::open(path)?.is_compressed() {
-        decompress(path)?;
-    }
-
-    let mut file = File::options().read(true).write(true).open(path)?;
-    if file.metadata()?.len() <= u64::from(offset) {
+/// Moves the end of a segment into another file. Returns `false` if there is nothing to move.
+fn cut(directory: &Directory, from: Position, target: &Path) -> io::Result<bool> {
+    let offset = u64::from(from.offset);
+    let segment = directory.open_segment(from.segment)?;
+    if segment.bytes()? <= offset {
         return Ok(false);
     }
-    file.seek(SeekFrom::Start(u64::from(offset)))?;
-    io::copy(&mut Read::by_ref(&mut file), &mut File::create(target)?)?;
-    file.set_len(u64::from(offset))?;
-    file.sync_all()?;
+
+    let boundary = segment.boundary(offset)?;
+    directory.create(target)?.append_all(segment.reader(offset))?;
+
+    let path = directory.segment_path(from.segment);
+    match boundary {
+        Some(boundary) => {
+            let file = File::options().write(true).open(path)?;
+            file.set_len(boundary.stored)?;
+            file.sync_all()?;
+        }
+        // A compressed frame or an encrypted piece cannot be cut, so the part that stays is copied.
+        None => directory.replace(&path, directory.open_segment(from.segment)?.reader(0).take(offset))?,
+    }
     Ok(true)
 }
 
-/// Replaces a compressed segment by the plain one.
-fn decompress(path: &Path) -> io::Result<()> {
-    let temporary = path.with_file_name(TEMPORARY);
-    let mut plain = File::create(&temporary)?;
-    io::copy(&mut SegmentFile::open(path)?.reader(0), &mut plain)?;
-    plain.sync_all()?;
-    std::fs::rename(temporary, path)
-}
-
 /// The existing files with dropped bytes, oldest first.
-fn list(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+pub(super) fn list(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();

@@ -1,6 +1,7 @@
 //! Checkpoints: a store that is opened from one is the same as a store that reads its whole log.
 
 use super::*;
+use crate::directory::Directory;
 use crate::{checkpoint, segments};
 use std::os::unix::fs::FileExt;
 
@@ -27,7 +28,8 @@ fn fill(path: &Path, value: u8) -> Rows {
 }
 
 fn skips_records(path: &Path) -> bool {
-    let (recovered, _) = crate::recover::recover(path, Repair::Nothing).expect("recovers");
+    let (recovered, _) =
+        crate::recover::recover(&Directory::new(path, None), Repair::Nothing).expect("recovers");
     !recovered.expect("a log").skipped.records.is_empty()
 }
 

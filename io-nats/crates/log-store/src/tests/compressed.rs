@@ -21,7 +21,7 @@ fn fill(store: &mut LogStore, expected: &mut Rows, seqs: std::ops::Range<u64>, k
     }
 }
 
-fn compress_all(store: &mut LogStore) {
+pub(super) fn compress_all(store: &mut LogStore) {
     store.sync().expect("synced");
     store.maintain().expect("maintained");
     while store.compress() {

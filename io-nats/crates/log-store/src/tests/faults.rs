@@ -58,7 +58,7 @@ fn a_log_of_a_newer_version_is_refused() {
     open(dir.path(), SMALL).close().expect("closed");
     let file = super::super::segments::path(dir.path(), 1);
     let mut bytes = fs::read(&file).expect("read");
-    bytes[8] = 3;
+    bytes[8] = 4;
     let header_bytes = u32::from_le_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]) as usize;
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&bytes[..16]);
@@ -66,7 +66,7 @@ fn a_log_of_a_newer_version_is_refused() {
     bytes[16..20].copy_from_slice(&hasher.finalize().to_le_bytes());
     fs::write(&file, &bytes).expect("written");
     let error = LogStore::open(dir.path(), options(SMALL)).expect_err("refused").to_string();
-    assert!(error.contains("newer version") && error.contains("format 3"), "{error}");
+    assert!(error.contains("newer version") && error.contains("format 4"), "{error}");
     assert_eq!(fs::read(&file).expect("read"), bytes);
 }
 

@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod compressed;
+mod encrypted;
 mod engine;
 mod erased;
 mod faults;
@@ -12,8 +13,11 @@ mod room;
 mod rot;
 mod space;
 
-use super::{Dropped, Limits, LogStore, OpenError, Options, Position, Repair, SyncPolicy};
+use super::{
+    Cipher, Dropped, Encryption, Key, Limits, LogStore, OpenError, Options, Position, Repair, SyncPolicy,
+};
 use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, WriteBatch};
+use proptest::strategy::Strategy;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -41,9 +45,24 @@ fn options(limits: Limits) -> Options {
 }
 
 fn open(path: &Path, limits: Limits) -> LogStore {
-    let (store, dropped) = LogStore::open(path, options(limits)).expect("opens");
+    open_with(path, limits, None)
+}
+
+fn open_with(path: &Path, limits: Limits, encryption: Option<&Encryption>) -> LogStore {
+    let opened = LogStore::open_with_encryption(path, options(limits), encryption.cloned());
+    let (store, dropped) = opened.expect("opens");
     assert_eq!(dropped, None);
     store
+}
+
+fn encryption(key: &str, cipher: Cipher) -> Encryption {
+    Encryption { key: Key::new(key).expect("not empty"), previous_key: None, cipher }
+}
+
+/// One of a few, so that a change can also keep the key or the cipher.
+fn any_encryption() -> impl Strategy<Value = Encryption> {
+    let ciphers = proptest::sample::select(&[Cipher::ChaCha20Poly1305, Cipher::AesGcm]);
+    ("[ab]", ciphers).prop_map(|(key, cipher)| encryption(&key, cipher))
 }
 
 fn message_key(stream: &str, seq: u64) -> Vec<u8> {

@@ -1,5 +1,5 @@
-//! Compares the store with a sorted map: random transactions on small segments, with syncs, maintenance, restarts and
-//! kills.
+//! Compares the store with a sorted map: random transactions on small segments, with syncs, maintenance, restarts,
+//! kills and changes of the key.
 
 use super::*;
 use proptest::prelude::*;
@@ -13,6 +13,8 @@ enum Action {
     /// The store is closed or killed. All commits must survive both.
     Reopen {
         is_killed: bool,
+        /// From now on.
+        new_encryption: Option<Encryption>,
     },
 }
 
@@ -35,7 +37,8 @@ fn any_action() -> impl Strategy<Value = Action> {
         12 => (steps, prop::bool::weighted(0.8)).prop_map(|(steps, is_committed)| Action::Transaction(steps, is_committed)),
         2 => Just(Action::Sync),
         2 => Just(Action::Maintain),
-        1 => any::<bool>().prop_map(|is_killed| Action::Reopen { is_killed }),
+        1 => (any::<bool>(), prop::option::weighted(0.3, any_encryption()))
+            .prop_map(|(is_killed, new_encryption)| Action::Reopen { is_killed, new_encryption }),
     ]
 }
 
@@ -45,6 +48,7 @@ proptest! {
     fn the_store_behaves_like_a_durable_map(actions in prop::collection::vec(any_action(), 1..120)) {
         let mut dir = tempdir();
         let mut store = open(dir.path(), SMALL);
+        let mut encryption: Option<Encryption> = None;
         let mut model = Rows::new();
         for action in actions {
             match action {
@@ -67,15 +71,19 @@ proptest! {
                 }
                 Action::Sync => store.sync().expect("synced"),
                 Action::Maintain => drop(store.maintain().expect("maintained")),
-                Action::Reopen { is_killed: false } => {
-                    store.close().expect("closed");
-                    store = open(dir.path(), SMALL);
-                }
-                Action::Reopen { is_killed: true } => {
-                    let next = tempdir();
-                    copy_files(dir.path(), next.path());
-                    store = open(next.path(), SMALL);
-                    dir = next;
+                Action::Reopen { is_killed, new_encryption } => {
+                    if let Some(new) = new_encryption {
+                        encryption = Some(Encryption { previous_key: encryption.map(|old| old.key), ..new });
+                    }
+                    if is_killed {
+                        let next = tempdir();
+                        copy_files(dir.path(), next.path());
+                        store = open_with(next.path(), SMALL, encryption.as_ref());
+                        dir = next;
+                    } else {
+                        store.close().expect("closed");
+                        store = open_with(dir.path(), SMALL, encryption.as_ref());
+                    }
                 }
             }
             prop_assert_eq!(&rows(&mut store), &model);

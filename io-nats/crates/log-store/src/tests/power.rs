@@ -2,6 +2,7 @@
 
 use super::model::any_change;
 use super::*;
+use crate::format::ENCRYPTION_HEADER_BYTES;
 use proptest::prelude::*;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -12,6 +13,7 @@ const PAGE: u64 = 256;
 struct TrackedStore {
     dir: tempfile::TempDir,
     store: LogStore,
+    encryption: Option<Encryption>,
     states: Vec<Rows>,
     /// The number of the last synced state.
     synced: usize,
@@ -20,11 +22,11 @@ struct TrackedStore {
 }
 
 impl TrackedStore {
-    fn new() -> Self {
+    fn new(encryption: Option<Encryption>) -> Self {
         let dir = tempdir();
-        let store = open(dir.path(), SMALL);
+        let store = open_with(dir.path(), SMALL, encryption.as_ref());
         let links = tempdir();
-        Self { dir, store, states: vec![Rows::new()], synced: 0, links }
+        Self { dir, store, encryption, states: vec![Rows::new()], synced: 0, links }
     }
 
     fn commit(&mut self, changes: &[Change]) {
@@ -50,11 +52,22 @@ impl TrackedStore {
         self.synced = self.states.len() - 1;
     }
 
+    /// The offset in the file of a segment up to which it is on disk. The segment is not older than the last sync.
+    fn synced_bytes(&self, segment: u32) -> u64 {
+        let synced = self.store.syncer.synced().expect("no error");
+        if segment == synced.segment {
+            let file = self.store.segments.file(segment).expect("opened");
+            return file.boundary(synced.offset.into()).expect("read").expect("a boundary").stored;
+        }
+
+        if self.encryption.is_some() { ENCRYPTION_HEADER_BYTES as u64 } else { 0 }
+    }
+
     /// Opens a log, and returns the number of its state. It must be one of the earlier states, and not older than the
     /// last sync.
     fn check(&self, path: &Path) -> usize {
-        let (mut store, dropped) =
-            LogStore::open(path, options(SMALL)).expect("a log with an incomplete end opens");
+        let opened = LogStore::open_with_encryption(path, options(SMALL), self.encryption.clone());
+        let (mut store, dropped) = opened.expect("a log with an incomplete end opens");
         let recovered = rows(&mut store);
         let state_number = self.states.iter().rposition(|state| *state == recovered);
         let state_number =
@@ -67,7 +80,7 @@ impl TrackedStore {
         // The store accepts new commits, and opens again without dropping anything.
         commit(&mut store, &[message("after", 1, b"the cut")]).expect("committed");
         store.close().expect("closed");
-        assert_eq!(rows(&mut open(path, SMALL)).len(), recovered.len() + 1);
+        assert_eq!(rows(&mut open_with(path, SMALL, self.encryption.as_ref())).len(), recovered.len() + 1);
         state_number
     }
 }
@@ -92,12 +105,13 @@ impl PowerCut {
         draws[at % draws.len()]
     }
 
-    fn apply(&self, path: &Path, synced: Position) {
+    fn apply(&self, path: &Path, tracked: &TrackedStore) {
+        let synced = tracked.store.syncer.synced().expect("no error");
         for (at, segment) in
             segment_files(path).into_iter().filter(|number| *number >= synced.segment).enumerate()
         {
             let name = super::super::segments::path(path, segment);
-            let start = if segment == synced.segment { u64::from(synced.offset) } else { 0 };
+            let start = tracked.synced_bytes(segment);
             let file = File::options().write(true).open(&name).expect("opened");
             let length = file.metadata().expect("metadata").len();
             for (number, page) in (start / PAGE..length.div_ceil(PAGE)).enumerate() {
@@ -111,7 +125,7 @@ impl PowerCut {
                     break;
                 }
             }
-            if start == 0 && Self::of(&self.files, at) == 0 {
+            if segment > synced.segment && Self::of(&self.files, at) == 0 {
                 fs::remove_file(&name).expect("removed");
             }
         }
@@ -119,13 +133,14 @@ impl PowerCut {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig::with_cases(400))]
     #[test]
     fn synced_commits_survive_and_only_commits_survive(
         turns in prop::collection::vec((prop::collection::vec(any_change(), 1..8), 0..8_u8), 1..100),
         cut in any_cut(),
+        encryption in prop::option::weighted(0.3, any_encryption()),
     ) {
-        let mut tracked = TrackedStore::new();
+        let mut tracked = TrackedStore::new(encryption);
         for (changes, next_action) in turns {
             tracked.commit(&changes);
             match next_action {
@@ -137,8 +152,7 @@ proptest! {
         tracked.link();
         let path = tempdir();
         copy_files(tracked.dir.path(), path.path());
-        let synced = tracked.store.syncer.synced().expect("no error");
-        cut.apply(path.path(), synced);
+        cut.apply(path.path(), &tracked);
         let oldest = segment_files(tracked.dir.path())[0];
         for segment in (1..oldest).filter(|segment| cut.reappeared[*segment as usize % cut.reappeared.len()]) {
             let name = format!("{segment:010}.log");
@@ -149,8 +163,8 @@ proptest! {
 }
 
 /// Two commits that are on disk and several that are not, in two segments.
-fn store_with_unsynced_tail() -> TrackedStore {
-    let mut tracked = TrackedStore::new();
+fn store_with_unsynced_tail(encryption: Option<Encryption>) -> TrackedStore {
+    let mut tracked = TrackedStore::new(encryption);
     for seq in 1..=2 {
         tracked.commit(&[message("a", seq, &[seq as u8; 100])]);
     }
@@ -164,13 +178,20 @@ fn store_with_unsynced_tail() -> TrackedStore {
 
 #[test]
 fn a_truncated_log_ends_after_its_last_complete_record() {
-    let tracked = store_with_unsynced_tail();
-    let synced = tracked.store.syncer.synced().expect("no error");
+    check_every_truncation(&store_with_unsynced_tail(None));
+}
+
+#[test]
+fn a_truncated_encrypted_log_ends_after_its_last_complete_record() {
+    check_every_truncation(&store_with_unsynced_tail(Some(encryption("a", Cipher::default()))));
+}
+
+fn check_every_truncation(tracked: &TrackedStore) {
     let mut found_states = std::collections::BTreeSet::new();
     for segment in [1, 2] {
         let length =
             fs::metadata(tracked.dir.path().join(format!("{segment:010}.log"))).expect("there").len();
-        let start = if segment == synced.segment { u64::from(synced.offset) } else { 0 };
+        let start = if segment == 1 { tracked.synced_bytes(segment) } else { 0 };
         let mut previous = 0;
         for cut in start..=length {
             let path = tempdir();
@@ -192,7 +213,7 @@ fn a_truncated_log_ends_after_its_last_complete_record() {
 
 #[test]
 fn a_lost_last_segment_leads_to_an_earlier_state() {
-    let tracked = store_with_unsynced_tail();
+    let tracked = store_with_unsynced_tail(None);
     let path = tempdir();
     copy_files(tracked.dir.path(), path.path());
     fs::remove_file(path.path().join("0000000002.log")).expect("removed");
@@ -202,7 +223,7 @@ fn a_lost_last_segment_leads_to_an_earlier_state() {
 
 #[test]
 fn dropped_records_are_reported_and_never_reappear() {
-    let tracked = store_with_unsynced_tail();
+    let tracked = store_with_unsynced_tail(None);
     let path = tempdir();
     copy_files(tracked.dir.path(), path.path());
     let synced = tracked.store.syncer.synced().expect("no error");
