@@ -1,12 +1,17 @@
 //! The HTTP monitoring endpoints: `/`, `/healthz`, `/varz`, `/connz`, `/subsz`, `/jsz`, `/accountz` and `/accstatz`.
+//! `/routez`, `/gatewayz` and `/leafz` are always empty, because this server has no connections to other servers.
 //!
 //! The responses have the fields of the original server, as far as this server has the data. Each response shows the
 //! state of the broker at the time of the request.
 
-use crate::server::options::Store;
-use crate::server::{Handle, Options, PROTOCOL_VERSION, Statistics};
-use axum::extract::{Query, State};
+mod process;
+mod varz;
+
+use crate::server::options::{Store, SyncPolicy};
+use crate::server::{Handle, Options, Statistics};
+use axum::extract::{Query, Request, State};
 use axum::http::StatusCode;
+use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -15,11 +20,12 @@ use cloudlysis_nats_core::jetstream::API_LEVEL;
 use cloudlysis_nats_core::nats::auth::GLOBAL_ACCOUNT;
 use cloudlysis_nats_core::nats::queries::{Client, Traffic};
 use jiff::{SignedDuration, Timestamp};
+use process::{Load, Sample};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The monitoring service of a broker.
 #[derive(Clone, Debug)]
@@ -36,14 +42,26 @@ struct Shared {
     port: u16,
     started: Instant,
     start: String,
+    load: Mutex<Load>,
+    /// The number of requests for each page. Unknown paths are not counted, so the size is limited.
+    requests: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Monitor {
     #[must_use]
     pub fn of(handle: Handle, options: Options, server_id: String, port: u16) -> Self {
         let server_name = options.server_name.clone().unwrap_or_else(|| server_id.clone());
-        let start = now();
-        let shared = Shared { handle, options, server_id, server_name, port, started: Instant::now(), start };
+        let shared = Shared {
+            handle,
+            options,
+            server_id,
+            server_name,
+            port,
+            started: Instant::now(),
+            start: now(),
+            load: Mutex::new(Load::since(Sample::now())),
+            requests: Mutex::default(),
+        };
         Self { shared: Arc::new(shared) }
     }
 
@@ -52,12 +70,16 @@ impl Monitor {
         Router::new()
             .route("/", get(index))
             .route("/healthz", get(healthz))
-            .route("/varz", get(varz))
+            .route("/varz", get(varz::varz))
             .route("/connz", get(connz))
             .route("/subsz", get(subsz))
             .route("/jsz", get(jsz))
             .route("/accountz", get(accountz))
             .route("/accstatz", get(accstatz))
+            .route("/routez", get(routez))
+            .route("/gatewayz", get(gatewayz))
+            .route("/leafz", get(leafz))
+            .route_layer(middleware::from_fn_with_state(self.clone(), count_request))
             .with_state(self)
     }
 
@@ -69,9 +91,16 @@ impl Monitor {
     }
 }
 
+async fn count_request(State(monitor): State<Monitor>, request: Request, next: Next) -> Response {
+    let path = request.uri().path().to_owned();
+    *monitor.shared.requests.lock().unwrap_or_else(PoisonError::into_inner).entry(path).or_default() += 1;
+    next.run(request).await
+}
+
 async fn index() -> Html<String> {
-    let links = ["varz", "connz", "subsz", "jsz", "accountz", "accstatz", "healthz"]
-        .map(|name| format!("<a href=\"/{name}\">{name}</a><br/>"));
+    let links =
+        ["varz", "connz", "subsz", "jsz", "accountz", "accstatz", "routez", "gatewayz", "leafz", "healthz"]
+            .map(|name| format!("<a href=\"/{name}\">{name}</a><br/>"));
     Html(format!("<html lang=\"en\"><body>{}</body></html>", links.join("\n")))
 }
 
@@ -83,38 +112,20 @@ async fn healthz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response
     Ok(Json(json!({ "status": "ok" })))
 }
 
-/// Answers `/varz`: the settings and totals of the server. It needs no stream details. Numeric durations are nanoseconds.
-async fn varz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> {
-    let statistics = monitor.statistics(false).await?;
-    let Shared { options, server_id, server_name, port, started, start, .. } = &*monitor.shared;
-    let mut out = json!({
-        "server_id": server_id, "server_name": server_name, "version": PROTOCOL_VERSION, "proto": 1,
-        "git_commit": "cloudlysis", "go": "rust", "host": options.listen.host, "port": port,
-        "auth_required": options.auth != cloudlysis_nats_core::nats::Auth::Open,
-        "tls_required": options.tls.as_ref().is_some_and(|tls| !tls.optional),
-        "tls_verify": options.tls.as_ref().is_some_and(|tls| tls.verify),
-        "max_connections": options.limits.connections_max,
-        "max_subscriptions": options.limits.subscriptions_per_connection_max,
-        "max_payload": options.limits.payload_bytes_max, "max_pending": options.pending_bytes_max,
-        "max_control_line": options.limits.control_line_bytes_max,
-        "ping_interval": options.limits.ping_interval_ms.saturating_mul(1_000_000),
-        "ping_max": options.limits.pings_out_max, "write_deadline": u64::try_from(options.write_deadline.as_nanos()).unwrap_or(u64::MAX),
-        "start": start, "now": now(), "uptime": format!("{}s", started.elapsed().as_secs()),
-        "connections": statistics.clients.len(), "total_connections": statistics.connections_total,
-        "subscriptions": statistics.subscriptions, "slow_consumers": statistics.slow_consumers,
-        "in_msgs": statistics.traffic.in_messages, "in_bytes": statistics.traffic.in_bytes,
-        "out_msgs": statistics.traffic.out_messages, "out_bytes": statistics.traffic.out_bytes,
-        "routes": 0, "remotes": 0, "leafnodes": 0, "system_account": "$SYS",
-    });
+async fn routez(State(monitor): State<Monitor>) -> Json<Value> {
+    let Shared { server_id, server_name, .. } = &*monitor.shared;
+    Json(
+        json!({ "server_id": server_id, "server_name": server_name, "now": now(), "num_routes": 0, "routes": [] }),
+    )
+}
 
-    if !options.tags.is_empty() {
-        out["tags"] = json!(options.tags);
-    }
-    out["jetstream"] = match &statistics.jetstream {
-        None => json!({}),
-        Some(_) => json!({ "config": config(options), "stats": stats(&statistics) }),
-    };
-    Ok(Json(out))
+async fn gatewayz(State(monitor): State<Monitor>) -> Json<Value> {
+    let server_id = &monitor.shared.server_id;
+    Json(json!({ "server_id": server_id, "now": now(), "outbound_gateways": {}, "inbound_gateways": {} }))
+}
+
+async fn leafz(State(monitor): State<Monitor>) -> Json<Value> {
+    Json(json!({ "server_id": monitor.shared.server_id, "now": now(), "leafnodes": 0, "leafs": [] }))
 }
 
 /// The query parameters of a request. Unknown parameters are ignored, as in the original server.
@@ -167,9 +178,9 @@ async fn connz(
 
 /// One entry of `/connz`.
 fn connection(client: &Client, statistics: &Statistics, query: &QueryOptions) -> Value {
-    let seconds_since = |time: Wall| {
+    let time_since = |time: Wall| {
         let ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis());
-        format!("{}s", (ms.saturating_sub(u128::from(time.as_ms()))) / 1_000)
+        uptime(Duration::from_millis((ms as u64).saturating_sub(time.as_ms())))
     };
     let (ip, port) = client.address.rsplit_once(':').unwrap_or((&client.address, "0"));
     let Traffic { in_messages, in_bytes, out_messages, out_bytes } = client.traffic;
@@ -178,8 +189,8 @@ fn connection(client: &Client, statistics: &Statistics, query: &QueryOptions) ->
         "cid": client.connection.0, "kind": "Client", "type": "nats", "ip": ip.trim_matches(['[', ']']),
         "port": port.parse::<u16>().unwrap_or_default(), "start": client.since.rfc3339(),
         "last_activity": client.last_activity.rfc3339(),
-        "rtt": format!("{}us", client.round_trip_ns.unwrap_or_default() / 1_000), "uptime": seconds_since(client.since),
-        "idle": seconds_since(client.last_activity), "pending_bytes": statistics.pending_bytes.get(&client.connection),
+        "rtt": format!("{}us", client.round_trip_ns.unwrap_or_default() / 1_000), "uptime": time_since(client.since),
+        "idle": time_since(client.last_activity), "pending_bytes": statistics.pending_bytes.get(&client.connection),
         "in_msgs": in_messages, "out_msgs": out_messages, "in_bytes": in_bytes, "out_bytes": out_bytes,
         "subscriptions": client.subscriptions.len(), "name": client.name, "lang": client.lang,
         "version": client.version, "account": client.account,
@@ -232,6 +243,8 @@ async fn jsz(
     };
 
     out["config"] = config(&monitor.shared.options);
+    out["limits"] = limits(&monitor.shared.options);
+    out["total"] = out["accounts"].clone();
     out["streams"] = json!(totals.streams);
     out["consumers"] = json!(totals.consumers);
     out["messages"] = json!(totals.messages);
@@ -247,7 +260,6 @@ async fn jsz(
             detail["stream_detail"] = stream_details(&statistics, &query);
         }
         out["account_details"] = json!([detail]);
-        out["total"] = json!(1);
     }
     Ok(Json(out))
 }
@@ -341,27 +353,78 @@ async fn accstatz(State(monitor): State<Monitor>) -> Result<Json<Value>, Respons
 fn stats(statistics: &Statistics) -> Value {
     let totals = statistics.jetstream.unwrap_or_default();
     json!({
-        "memory": totals.memory_bytes, "storage": totals.storage_bytes, "reserved_memory": 0, "reserved_storage": 0,
-        "accounts": 1, "ha_assets": 0,
+        "memory": totals.memory_bytes, "storage": totals.storage_bytes,
+        "reserved_memory": totals.reserved_memory_bytes, "reserved_storage": totals.reserved_storage_bytes,
+        "accounts": u8::from(statistics.jetstream.is_some()), "ha_assets": 0,
         "api": { "level": API_LEVEL, "total": totals.api_calls, "errors": totals.api_errors },
     })
 }
 
+/// How NATS writes that a size has no limit.
+const UNLIMITED: i64 = -1;
+
 /// The configuration of JetStream, for `/varz` and `/jsz`.
 fn config(options: &Options) -> Value {
     let Some(jetstream) = &options.jetstream else { return json!({}) };
-    let directory = match &jetstream.store {
-        Store::Memory => None,
-        Store::Directory { directory, .. } => Some(directory.display().to_string()),
-    };
-    json!({
-        "max_memory": jetstream.memory_bytes_max, "max_storage": jetstream.storage_bytes_max, "store_dir": directory,
-        "domain": jetstream.domain,
-    })
+    let limit = |bytes: Option<u64>| bytes.map_or(json!(UNLIMITED), Value::from);
+    let mut out = json!({
+        "max_memory": limit(jetstream.memory_bytes_max),
+        "max_storage": limit(jetstream.storage_bytes_max),
+        "strict": jetstream.strict,
+    });
+
+    if let Some(domain) = &jetstream.domain {
+        out["domain"] = json!(domain);
+    }
+    if let Store::Directory { directory, sync, .. } = &jetstream.store {
+        out["store_dir"] = json!(directory.display().to_string());
+        match sync {
+            SyncPolicy::Always => out["sync_always"] = json!(true),
+            SyncPolicy::Every(interval) => out["sync_interval"] = json!(nanoseconds(*interval)),
+        }
+    }
+    out
+}
+
+/// The limits of JetStream that the configuration sets, for `/varz` and `/jsz`.
+fn limits(options: &Options) -> Value {
+    match options.jetstream.as_ref().and_then(|jetstream| jetstream.request_batch_max) {
+        Some(batch_max) => json!({ "max_request_batch": batch_max }),
+        None => json!({}),
+    }
+}
+
+fn nanoseconds(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
+}
+
+/// A duration such as `2d0h5m7s`, from its largest unit on. A year has 365 days.
+fn uptime(duration: Duration) -> String {
+    const UNITS: [(u64, char); 4] = [(365 * 86_400, 'y'), (86_400, 'd'), (3_600, 'h'), (60, 'm')];
+
+    let mut text = String::new();
+    let mut rest = duration.as_secs();
+    for (seconds, unit) in UNITS.into_iter().filter(|(seconds, _)| *seconds <= duration.as_secs()) {
+        text += &format!("{}{unit}", rest / seconds);
+        rest %= seconds;
+    }
+    format!("{text}{rest}s")
 }
 
 fn now() -> String {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let since_epoch = SignedDuration::try_from(since_epoch).unwrap_or_default();
     Timestamp::from_duration(since_epoch).unwrap_or_default().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_uptime_begins_with_its_largest_unit() {
+        let texts =
+            [0, 59, 60, 3_601, 173_107, 366 * 86_400].map(|seconds| uptime(Duration::from_secs(seconds)));
+        assert_eq!(texts, ["0s", "59s", "1m0s", "1h0m1s", "2d0h5m7s", "1y1d0h0m0s"]);
+    }
 }

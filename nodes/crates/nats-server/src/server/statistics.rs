@@ -39,6 +39,10 @@ pub struct JetStreamStatistics {
     pub memory_bytes: u64,
     /// The size of all file streams.
     pub storage_bytes: u64,
+    /// The sum of the `max_bytes` of all memory streams.
+    pub reserved_memory_bytes: u64,
+    /// The sum of the `max_bytes` of all file streams.
+    pub reserved_storage_bytes: u64,
     /// The number of API requests.
     pub api_calls: u64,
     /// The number of refused API requests.
@@ -88,10 +92,13 @@ fn jetstream_statistics(engine: &JetStream) -> JetStreamStatistics {
         out.streams += 1;
         out.consumers += stream.state.consumer_count;
         out.messages += stream.state.messages;
-        match stream.config.storage {
-            Storage::Memory => out.memory_bytes += stream.state.bytes,
-            Storage::File => out.storage_bytes += stream.state.bytes,
-        }
+
+        let (used, reserved) = match stream.config.storage {
+            Storage::Memory => (&mut out.memory_bytes, &mut out.reserved_memory_bytes),
+            Storage::File => (&mut out.storage_bytes, &mut out.reserved_storage_bytes),
+        };
+        *used += stream.state.bytes;
+        *reserved = reserved.saturating_add(u64::try_from(stream.config.max_bytes).unwrap_or(0));
     }
     out
 }
