@@ -8,6 +8,7 @@
 //! | [`archives`] | each server restores stream archives of the other one |
 //! | [`async_nats`] | the tests of the published async-nats package pass on our server |
 //! | [`connecting`] | the nodes log in to either server |
+//! | [`encryption`] | either server encrypts its store, and can change the key and the cipher |
 //! | [`monitoring`] | the HTTP pages of both servers have the same fields and values |
 //! | [`killed`] | SIGKILL under load: no acknowledged message is lost |
 //! | [`servers`], [`client`] | starts the servers, and a minimal NATS client |
@@ -19,6 +20,7 @@ mod async_nats;
 mod client;
 mod connecting;
 mod differential;
+mod encryption;
 mod killed;
 mod monitoring;
 mod recorded;
