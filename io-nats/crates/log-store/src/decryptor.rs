@@ -8,7 +8,6 @@
 
 use super::encryption::FileKey;
 use super::pieces::{self, Boundary, PAGE_BYTES, Piece};
-use super::stored_file::Filled;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -17,6 +16,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Each of this many steps of a search halves the range, in case the estimates are bad.
 const STEPS_PER_BISECTION: u32 = 3;
+
+/// The result of a read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Filled {
+    /// This many bytes were read; 0 at the end of the content.
+    Valid(usize),
+    /// This many of the wanted bytes are lost. Nothing was read.
+    Damaged(usize),
+}
 
 #[derive(Debug)]
 pub(super) struct Decryptor {

@@ -1,4 +1,4 @@
-//! The directory of a store, with the keys for its files.
+//! The directory of a store, with the names and the keys of its files.
 //!
 //! INV: every file with rows is created with the encryption of its `Directory`. So a store with a key never writes a row
 //! in clear, not even to a temporary file.
@@ -6,7 +6,6 @@
 use super::encryption::Encryption;
 use super::format::EncryptionHeader;
 use super::segment_file::SegmentFile;
-use super::segments;
 use super::stored_file::{self, FileWriter, StoredFile};
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,6 +13,18 @@ use std::path::{Path, PathBuf};
 
 /// The name of the file in which the new form of a file is written.
 pub(super) const TEMPORARY: &str = "segment.new";
+
+pub(super) fn segment_path(directory: &Path, segment: u32) -> PathBuf {
+    directory.join(format!("{segment:010}.log"))
+}
+
+/// Returns the segment number in a file name.
+pub(super) fn parse_segment_name(name: &str) -> Option<u32> {
+    let number = name.strip_suffix(".log").filter(|number| number.len() == 10)?;
+    // `parse` alone would accept a sign.
+    let has_only_digits = number.bytes().all(|digit| digit.is_ascii_digit());
+    if has_only_digits { number.parse().ok() } else { None }
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Directory {
@@ -35,7 +46,7 @@ impl Directory {
     }
 
     pub(super) fn segment_path(&self, segment: u32) -> PathBuf {
-        segments::path(&self.path, segment)
+        segment_path(&self.path, segment)
     }
 
     pub(super) fn open_segment(&self, segment: u32) -> io::Result<SegmentFile> {

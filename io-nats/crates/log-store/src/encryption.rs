@@ -10,22 +10,12 @@
 //! Limits: the key of the operator is not stretched, so it must be long and random. Keys are not erased from memory.
 //! Someone who can write to the directory can replace files by older or clear ones, and this is not detected.
 
-use super::format::EncryptionHeader;
+use super::format::{Cipher, EncryptionHeader};
 use ring::aead::{self, LessSafeKey, UnboundKey};
 use ring::hkdf::{self, HKDF_SHA256};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
 use std::{fmt, io};
-
-/// The algorithm that encrypts and authenticates the files.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Cipher {
-    /// The default of `nats-server`.
-    #[default]
-    ChaCha20Poly1305,
-    /// AES-256 in Galois/Counter Mode.
-    AesGcm,
-}
 
 /// A secret of the operator. `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq)]

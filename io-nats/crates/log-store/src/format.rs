@@ -21,7 +21,6 @@
 //!   above is its content ([`pieces`](super::pieces)).
 //! - Magic, version, header bytes and crc of a segment keep their positions in all future versions.
 
-use super::encryption::Cipher;
 use cloudlysis_machine::Table;
 use std::fmt;
 use std::ops::Range;
@@ -133,6 +132,16 @@ pub(super) fn compressed_header(content_bytes: u32) -> Vec<u8> {
 pub(super) fn parse_compressed_header(header: &[u8]) -> Option<u32> {
     let content_bytes = u32::from_le_bytes(header.get(20..24)?.try_into().ok()?);
     (header == compressed_header(content_bytes)).then_some(content_bytes)
+}
+
+/// The algorithm that encrypts and authenticates the files.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Cipher {
+    /// The default of `nats-server`.
+    #[default]
+    ChaCha20Poly1305,
+    /// AES-256 in Galois/Counter Mode.
+    AesGcm,
 }
 
 /// What is needed to find the key of an encrypted file.

@@ -60,8 +60,8 @@ mod sync;
 mod tests;
 mod txn;
 
-pub use encryption::{Cipher, Encryption, Key};
-pub use format::Position;
+pub use encryption::{Encryption, Key};
+pub use format::{Cipher, Position};
 pub use opened::{Dropped, Limits, OpenError, Options, Repair, SyncPolicy};
 pub use txn::LogTxn;
 

@@ -30,7 +30,7 @@ use super::index::Index;
 use super::opened::{Dropped, OpenError, Repair};
 use super::pieces;
 use super::reader::{RecordReader, Step};
-use super::segments::{self, Segments};
+use super::segments::Segments;
 use super::set_aside;
 use cloudlysis_machine::Table;
 use std::collections::BTreeMap;
@@ -89,7 +89,7 @@ pub(super) fn recover(directory: &Directory, repair: Repair) -> Result<Outcome, 
 fn list(directory: &Path) -> io::Result<Vec<u32>> {
     let mut present = Vec::new();
     for entry in std::fs::read_dir(directory)? {
-        present.extend(entry?.file_name().to_str().and_then(segments::parse_name));
+        present.extend(entry?.file_name().to_str().and_then(directory::parse_segment_name));
     }
     present.sort_unstable();
     Ok(present)

@@ -8,9 +8,10 @@
 //! same, and a read needs only the frames that it touches. [`format`](super::format) has the header.
 //! Encryption is a layer below, so a segment is compressed before it is encrypted.
 
+use super::decryptor::Filled;
 use super::format::{self, COMPRESSED_HEADER_BYTES};
 use super::pieces::Boundary;
-use super::stored_file::{self, FileWriter, Filled, StoredFile};
+use super::stored_file::{self, FileWriter, StoredFile};
 use std::fs::File;
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -1,4 +1,4 @@
-//! The segment files: their names, open handles, and the number of live rows in each.
+//! The segment files: their open handles, and the number of live rows in each.
 //!
 //! Segments are numbered without gaps, and only the oldest is ever removed (see [`reclaim`](super::reclaim)). The last
 //! one is the tail, and all records are appended to it.
@@ -14,7 +14,6 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Maximum number of files that stay open for reading, besides the tail.
@@ -46,18 +45,6 @@ pub(super) struct Segments {
     handles: RefCell<VecDeque<(u32, Arc<SegmentFile>)>>,
     bytes: u64,
     live_bytes: u64,
-}
-
-pub(super) fn path(directory: &Path, segment: u32) -> PathBuf {
-    directory.join(format!("{segment:010}.log"))
-}
-
-/// Returns the segment number in a file name.
-pub(super) fn parse_name(name: &str) -> Option<u32> {
-    let number = name.strip_suffix(".log").filter(|number| number.len() == 10)?;
-    // `parse` alone would accept a sign.
-    let has_only_digits = number.bytes().all(|digit| digit.is_ascii_digit());
-    if has_only_digits { number.parse().ok() } else { None }
 }
 
 /// The number of bytes of a row in the log.

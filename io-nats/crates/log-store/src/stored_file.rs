@@ -3,7 +3,7 @@
 //! INV: the content and its offsets are the same in both forms. So the log, its compression and its checkpoint do not
 //! depend on encryption, and the key of a file can change without an effect on any other file.
 
-use super::decryptor::Decryptor;
+use super::decryptor::{Decryptor, Filled};
 use super::encryption::Encryption;
 use super::format::{self, ENCRYPTION_HEADER_BYTES, EncryptionHeader};
 use super::pieces::{Boundary, Encryptor};
@@ -15,15 +15,6 @@ use std::sync::Arc;
 
 /// The size of a step of a copy, in bytes.
 const COPY_BYTES: u64 = 1 << 20;
-
-/// The result of a read.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Filled {
-    /// This many bytes were read; 0 at the end of the content.
-    Valid(usize),
-    /// This many of the wanted bytes are lost. Nothing was read.
-    Damaged(usize),
-}
 
 /// Fills all of `bytes` by repeated reads. The error for damage is of the kind `InvalidData`.
 pub(super) fn fill(

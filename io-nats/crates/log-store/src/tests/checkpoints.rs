@@ -1,8 +1,8 @@
 //! Checkpoints: a store that is opened from one is the same as a store that reads its whole log.
 
 use super::*;
+use crate::checkpoint;
 use crate::directory::Directory;
-use crate::{checkpoint, segments};
 use std::os::unix::fs::FileExt;
 
 const OFTEN: Limits = Limits { checkpoint_bytes: 1, ..SMALL };
@@ -89,7 +89,7 @@ fn a_checkpoint_does_not_hide_missing_segments() {
         copy_files(dir.path(), copy.path());
         segments
             .iter()
-            .for_each(|lost| std::fs::remove_file(segments::path(copy.path(), *lost)).expect("removed"));
+            .for_each(|lost| std::fs::remove_file(segment_path(copy.path(), *lost)).expect("removed"));
         LogStore::open(copy.path(), options(SMALL)).map(|(mut store, _)| rows(&mut store).len())
     };
     assert!(matches!(without(&files[..1]), Err(OpenError::Missing { .. })));
@@ -101,7 +101,7 @@ fn a_checkpoint_does_not_hide_missing_segments() {
 fn damage_before_the_checkpoint_stops_the_store_and_is_refused_from_then_on() {
     let dir = tempdir();
     fill(dir.path(), 1);
-    let file = std::fs::File::options().write(true).open(segments::path(dir.path(), 2)).expect("opens");
+    let file = std::fs::File::options().write(true).open(segment_path(dir.path(), 2)).expect("opens");
     file.write_all_at(b"rot", 1_500).expect("written");
     let unused = tempdir();
     copy_files(dir.path(), unused.path());
@@ -123,7 +123,7 @@ fn damage_before_the_checkpoint_stops_the_store_and_is_refused_from_then_on() {
 fn a_torn_write_after_the_checkpoint_is_cut_off() {
     let dir = tempdir();
     let model = fill(dir.path(), 1);
-    let tail = segments::path(dir.path(), *segment_files(dir.path()).last().expect("a segment"));
+    let tail = segment_path(dir.path(), *segment_files(dir.path()).last().expect("a segment"));
     let file = std::fs::File::options().write(true).open(tail).expect("opens");
     file.write_all_at(b"torn", file.metadata().expect("a size").len()).expect("written");
     let (mut store, dropped) = LogStore::open(dir.path(), options(SMALL)).expect("opens");

@@ -4,7 +4,7 @@ use super::{
     Limits, LogStore, OpenError, Options, Repair, Rows, SMALL, apply_changes, commit, copy_files, message,
     open, options, removal, rows, segment_files, tempdir,
 };
-use crate::segments;
+use crate::directory::segment_path;
 use proptest::prelude::*;
 use std::fs;
 use std::path::Path;
@@ -30,7 +30,7 @@ pub(super) fn compress_all(store: &mut LogStore) {
 }
 
 fn file_bytes(path: &Path, segment: u32) -> u64 {
-    fs::metadata(segments::path(path, segment)).expect("it exists").len()
+    fs::metadata(segment_path(path, segment)).expect("it exists").len()
 }
 
 #[test]
@@ -73,7 +73,7 @@ proptest! {
         compress_all(&mut store);
         store.close().expect("closed");
 
-        let path = segments::path(dir.path(), 2);
+        let path = segment_path(dir.path(), 2);
         let mut bytes = fs::read(&path).expect("read");
         let at = at.index(bytes.len());
         if is_cut { bytes.truncate(at) } else { bytes[at] ^= 0xff }

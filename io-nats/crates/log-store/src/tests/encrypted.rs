@@ -2,11 +2,11 @@
 //! model and of power cuts also run with encryption.
 
 use super::*;
+use crate::checkpoint;
 use crate::directory::{self, Directory};
 use crate::format::{ENCRYPTION_HEADER_BYTES, RECORD_HEADER_BYTES};
 use crate::pieces::{self, PAGE_BYTES};
 use crate::segment_file::SegmentFile;
-use crate::{checkpoint, segments};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -48,7 +48,7 @@ fn store_with_all_files(encryption: Option<&Encryption>) -> (tempfile::TempDir, 
 
     let second = tempdir();
     copy_files(first.path(), second.path());
-    shorten(&segments::path(second.path(), 1), 8);
+    shorten(&segment_path(second.path(), 1), 8);
     let (mut store, dropped) = try_open(second.path(), encryption).expect("opens");
     assert_eq!(dropped.expect("the last commit is incomplete").files.len(), 1);
 
@@ -178,7 +178,7 @@ proptest! {
 fn a_position_that_is_written_again_gets_a_new_nonce() {
     let encryption = encryption("a", Cipher::AesGcm);
     let dir = tempdir();
-    let path = segments::path(dir.path(), 1);
+    let path = segment_path(dir.path(), 1);
     open_with(dir.path(), LIMITS, Some(&encryption)).close().expect("closed");
     let empty = fs::read(&path).expect("read");
 
@@ -227,11 +227,11 @@ fn any_flipped_bit_in_synced_content_is_refused_and_can_be_dropped() {
         // No data is lost with the last sync mark.
         let mark_bytes = (pieces::OVERHEAD_BYTES + RECORD_HEADER_BYTES) as u64;
         for (segment, unchecked_bytes) in [(1, 0), (2, mark_bytes)] {
-            let length = fs::metadata(segments::path(dir.path(), segment)).expect("there").len();
+            let length = fs::metadata(segment_path(dir.path(), segment)).expect("there").len();
             for byte in 0..length - unchecked_bytes {
                 let damaged = tempdir();
                 copy_files(dir.path(), damaged.path());
-                rot::flip(&segments::path(damaged.path(), segment), byte * 8 + byte % 8);
+                rot::flip(&segment_path(damaged.path(), segment), byte * 8 + byte % 8);
 
                 let error = open(damaged.path(), Repair::Nothing).expect_err("refused");
                 let OpenError::Corrupt { at, .. } = error else { panic!("{segment}:{byte}: {error}") };
@@ -274,7 +274,7 @@ fn a_changed_value_is_never_returned() {
     let mut store = open_with(dir.path(), Limits { written_bytes_max: 0, ..LIMITS }, Some(&encryption));
     fill(&mut store, &mut Rows::new(), 0..3);
     commit(&mut store, &[message("a", 1, &[7; 3 * PAGE_BYTES])]).expect("committed");
-    rot::flip(&segments::path(dir.path(), 1), 8 * 2 * PAGE_BYTES as u64 + 800);
+    rot::flip(&segment_path(dir.path(), 1), 8 * 2 * PAGE_BYTES as u64 + 800);
 
     let txn = store.begin().expect("begins");
     assert_eq!(txn.get(Table::JsMessage, &message_key("a", 1)), Err(StoreError::Io));
@@ -285,14 +285,14 @@ fn an_interrupted_creation_of_an_encrypted_store_is_repeated() {
     let encryption = encryption("a", Cipher::default());
     let complete = tempdir();
     open_with(complete.path(), LIMITS, Some(&encryption)).close().expect("closed");
-    let bytes = fs::read(segments::path(complete.path(), 1)).expect("read");
+    let bytes = fs::read(segment_path(complete.path(), 1)).expect("read");
 
     let first_piece_end = ENCRYPTION_HEADER_BYTES
         + pieces::OVERHEAD_BYTES
         + crate::format::segment_header([0; 16], 1, 1, 0).len();
     for length in 0..first_piece_end {
         let dir = tempdir();
-        fs::write(segments::path(dir.path(), 1), &bytes[..length]).expect("written");
+        fs::write(segment_path(dir.path(), 1), &bytes[..length]).expect("written");
         assert!(rows(&mut open_with(dir.path(), LIMITS, Some(&encryption))).is_empty());
     }
 }
@@ -307,7 +307,7 @@ fn an_encrypted_store_is_revived_after_an_incomplete_write() {
 
     store.segments.replace_tail(File::options().write(true).open("/dev/full").expect("a device"));
     assert_eq!(commit(&mut store, &secret_row(1000)), Err(StoreError::Io));
-    let mut file = File::options().append(true).open(segments::path(dir.path(), 1)).expect("opened");
+    let mut file = File::options().append(true).open(segment_path(dir.path(), 1)).expect("opened");
     std::io::Write::write_all(&mut file, &[9; 30]).expect("written");
 
     store.revive().expect("the disk works again");

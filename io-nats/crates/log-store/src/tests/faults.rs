@@ -18,7 +18,7 @@ fn a_failed_write_makes_the_store_unusable() {
     let dir = tempdir();
     let mut store = open(dir.path(), SMALL);
     commit(&mut store, &[message("a", 1, b"x")]).expect("committed");
-    let read_only = File::open(super::super::segments::path(dir.path(), 1)).expect("opened");
+    let read_only = File::open(segment_path(dir.path(), 1)).expect("opened");
     store.segments.replace_tail(read_only);
     assert_eq!(commit(&mut store, &[message("a", 2, b"y")]), Err(StoreError::Io));
     assert_eq!(store.begin().map(drop).expect_err("poisoned"), StoreError::Io);
@@ -56,7 +56,7 @@ fn a_failed_sync_is_never_retried() {
 fn a_log_of_a_newer_version_is_refused() {
     let dir = tempdir();
     open(dir.path(), SMALL).close().expect("closed");
-    let file = super::super::segments::path(dir.path(), 1);
+    let file = segment_path(dir.path(), 1);
     let mut bytes = fs::read(&file).expect("read");
     bytes[8] = 4;
     let header_bytes = u32::from_le_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]) as usize;
@@ -74,11 +74,11 @@ fn a_log_of_a_newer_version_is_refused() {
 fn an_interrupted_creation_is_repeated() {
     for length in [0, 10, 100] {
         let dir = tempdir();
-        fs::write(super::super::segments::path(dir.path(), 1), vec![0; length]).expect("written");
+        fs::write(segment_path(dir.path(), 1), vec![0; length]).expect("written");
         assert!(rows(&mut open(dir.path(), SMALL)).is_empty());
     }
     let dir = tempdir();
-    fs::write(super::super::segments::path(dir.path(), 1), vec![0; 5000]).expect("written");
+    fs::write(segment_path(dir.path(), 1), vec![0; 5000]).expect("written");
     let error = LogStore::open(dir.path(), options(SMALL)).expect_err("the file is larger than a header");
     let OpenError::Corrupt { at, .. } = error else { panic!("{error}") };
     let repair = Options { repair: Repair::DropFrom(at), ..options(SMALL) };
@@ -94,12 +94,12 @@ fn a_message_may_contain_a_copy_of_a_log() {
     store.sync().expect("synced");
     commit(&mut store, &[message("a", 2, b"y")]).expect("committed");
     // The message contains a copy of this log, including its sync marks, and it is stored after the last sync.
-    let image = fs::read(super::super::segments::path(dir.path(), 1)).expect("read");
+    let image = fs::read(segment_path(dir.path(), 1)).expect("read");
     commit(&mut store, &[message("a", 3, &image)]).expect("committed");
     let end = store.segments.end().offset as usize;
     let crash_dir = tempdir();
     copy_files(dir.path(), crash_dir.path());
-    let file = super::super::segments::path(crash_dir.path(), 1);
+    let file = segment_path(crash_dir.path(), 1);
     let mut bytes = fs::read(&file).expect("read");
     bytes[end - image.len() - 40] ^= 1;
     fs::write(&file, bytes).expect("written");

@@ -16,6 +16,7 @@ mod space;
 use super::{
     Cipher, Dropped, Encryption, Key, Limits, LogStore, OpenError, Options, Position, Repair, SyncPolicy,
 };
+use crate::directory::{parse_segment_name, segment_path};
 use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, WriteBatch};
 use proptest::strategy::Strategy;
 use std::collections::BTreeMap;
@@ -146,7 +147,7 @@ fn segment_files(path: &Path) -> Vec<u32> {
     let names =
         std::fs::read_dir(path).expect("a directory").map(|entry| entry.expect("an entry").file_name());
     let mut files: Vec<u32> =
-        names.filter_map(|name| super::segments::parse_name(name.to_str().expect("a name"))).collect();
+        names.filter_map(|name| parse_segment_name(name.to_str().expect("a name"))).collect();
     files.sort_unstable();
     files
 }

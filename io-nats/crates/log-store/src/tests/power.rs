@@ -52,9 +52,8 @@ impl TrackedStore {
         self.synced = self.states.len() - 1;
     }
 
-    /// The offset in the file of a segment up to which it is on disk. The segment is not older than the last sync.
-    fn synced_bytes(&self, segment: u32) -> u64 {
-        let synced = self.store.syncer.synced().expect("no error");
+    /// The offset in the file of a segment up to which it is on disk. The segment is not older than `synced`.
+    fn synced_bytes(&self, segment: u32, synced: Position) -> u64 {
         if segment == synced.segment {
             let file = self.store.segments.file(segment).expect("opened");
             return file.boundary(synced.offset.into()).expect("read").expect("a boundary").stored;
@@ -110,8 +109,8 @@ impl PowerCut {
         for (at, segment) in
             segment_files(path).into_iter().filter(|number| *number >= synced.segment).enumerate()
         {
-            let name = super::super::segments::path(path, segment);
-            let start = tracked.synced_bytes(segment);
+            let name = segment_path(path, segment);
+            let start = tracked.synced_bytes(segment, synced);
             let file = File::options().write(true).open(&name).expect("opened");
             let length = file.metadata().expect("metadata").len();
             for (number, page) in (start / PAGE..length.div_ceil(PAGE)).enumerate() {
@@ -187,11 +186,12 @@ fn a_truncated_encrypted_log_ends_after_its_last_complete_record() {
 }
 
 fn check_every_truncation(tracked: &TrackedStore) {
+    let synced = tracked.store.syncer.synced().expect("no error");
     let mut found_states = std::collections::BTreeSet::new();
     for segment in [1, 2] {
         let length =
             fs::metadata(tracked.dir.path().join(format!("{segment:010}.log"))).expect("there").len();
-        let start = if segment == 1 { tracked.synced_bytes(segment) } else { 0 };
+        let start = if segment == synced.segment { tracked.synced_bytes(segment, synced) } else { 0 };
         let mut previous = 0;
         for cut in start..=length {
             let path = tempdir();
@@ -261,7 +261,7 @@ fn the_number_of_files_with_dropped_records_is_limited() {
         commit(&mut store, &[message("a", round, b"kept")]).expect("committed");
         drop(store);
         let last = segment_files(path.path()).pop().expect("a segment");
-        let file = File::options().append(true).open(super::super::segments::path(path.path(), last));
+        let file = File::options().append(true).open(segment_path(path.path(), last));
         std::io::Write::write_all(&mut file.expect("opened"), b"garbage").expect("written");
     }
     let (mut store, dropped) = LogStore::open(path.path(), options(SMALL)).expect("opens");

@@ -41,7 +41,7 @@ fn an_incomplete_write_is_not_recovered() {
     let end = store.segments.end();
     store.segments.replace_tail(open_device("/dev/full"));
     assert_eq!(commit(&mut store, &[message("a", 2, b"y")]), Err(StoreError::Io));
-    let file = super::super::segments::path(dir.path(), end.segment);
+    let file = segment_path(dir.path(), end.segment);
     let file = File::options().write(true).open(file).expect("opened");
     std::os::unix::fs::FileExt::write_all_at(&file, &[9; 30], u64::from(end.offset)).expect("written");
     store.revive().expect("the disk works again");
@@ -94,7 +94,7 @@ fn a_missing_log_is_not_replaced() {
     commit(&mut store, &[message("a", 1, b"x")]).expect("committed");
     store.segments.replace_tail(open_device("/dev/full"));
     assert_eq!(commit(&mut store, &[message("a", 2, b"y")]), Err(StoreError::Io));
-    let file = super::super::segments::path(dir.path(), 1);
+    let file = segment_path(dir.path(), 1);
     let away = dir.path().join("away");
     std::fs::rename(&file, &away).expect("moved");
     assert_eq!(store.revive(), Err(StoreError::Io));

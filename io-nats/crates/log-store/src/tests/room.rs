@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
 fn file(path: &Path, segment: u32) -> std::path::PathBuf {
-    super::super::segments::path(path, segment)
+    segment_path(path, segment)
 }
 
 fn length(path: &Path, segment: u32) -> u64 {

@@ -34,7 +34,7 @@ fn any_flipped_bit_is_refused() {
     let (dir, model) = closed_store();
     let mark_bytes = super::super::format::RECORD_HEADER_BYTES as u64;
     for segment in [1_u32, 2, 3] {
-        let file = super::super::segments::path(dir.path(), segment);
+        let file = segment_path(dir.path(), segment);
         let length = fs::metadata(&file).expect("there").len();
         for at in 0..length {
             let bit = at * 8 + at % 8;
@@ -61,7 +61,7 @@ fn any_flipped_bit_is_refused() {
 #[test]
 fn an_operator_can_drop_the_damaged_end() {
     let (dir, model) = closed_store();
-    let file = super::super::segments::path(dir.path(), 2);
+    let file = segment_path(dir.path(), 2);
     flip(&file, 8 * 1000);
     let before = fs::read(&file).expect("read");
     let error = LogStore::open(dir.path(), options(SMALL)).expect_err("refused");
@@ -103,7 +103,7 @@ fn damage_in_an_unneeded_segment_is_ignored() {
         .find(|(dir, _)| segment_files(dir.path())[0] == 1)
         .expect("a log whose first segment is retired, but not removed yet");
     for at in [0, 50, 1000] {
-        flip(&super::super::segments::path(dir.path(), 1), 8 * at);
+        flip(&segment_path(dir.path(), 1), 8 * at);
     }
     assert_eq!(rows(&mut open(dir.path(), SMALL)), model);
 }
@@ -112,7 +112,7 @@ fn damage_in_an_unneeded_segment_is_ignored() {
 fn a_missing_segment_is_refused() {
     for missing in [1, 2] {
         let (dir, _) = closed_store();
-        fs::remove_file(super::super::segments::path(dir.path(), missing)).expect("removed");
+        fs::remove_file(segment_path(dir.path(), missing)).expect("removed");
         let error = LogStore::open(dir.path(), options(SMALL)).expect_err("refused").to_string();
         assert!(error.contains(&format!("{missing:010}.log")), "{error}");
     }
@@ -127,7 +127,7 @@ fn damage_after_the_last_sync_is_dropped() {
     }
     let crash_dir = tempdir();
     copy_files(dir.path(), crash_dir.path());
-    flip(&super::super::segments::path(crash_dir.path(), 2), 8 * 1000);
+    flip(&segment_path(crash_dir.path(), 2), 8 * 1000);
     let (mut store, dropped) = LogStore::open(crash_dir.path(), options(SMALL)).expect("opens");
     assert_eq!(dropped.map(|dropped| dropped.from.segment), Some(2));
     assert!(rows(&mut store).len() > 10);
@@ -143,7 +143,7 @@ fn damage_in_a_synced_commit_is_refused() {
     }
     let crash_dir = tempdir();
     copy_files(dir.path(), crash_dir.path());
-    let file = super::super::segments::path(crash_dir.path(), 1);
+    let file = segment_path(crash_dir.path(), 1);
     let end = u64::from(store.segments.end().offset);
     flip(&file, 8 * (end - 300));
     LogStore::open(crash_dir.path(), always).expect_err("refused");

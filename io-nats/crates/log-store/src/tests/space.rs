@@ -4,8 +4,7 @@ use super::super::reclaim::SLACK_SEGMENTS;
 use super::*;
 
 fn disk_bytes(path: &Path) -> u64 {
-    let bytes =
-        |segment: u32| std::fs::metadata(super::super::segments::path(path, segment)).expect("there").len();
+    let bytes = |segment: u32| std::fs::metadata(segment_path(path, segment)).expect("there").len();
     segment_files(path).into_iter().map(bytes).sum()
 }
 
