@@ -25,6 +25,8 @@ const JETSTREAM: jetstream::Limits = jetstream::Limits {
     ack_pending_max: 1_000,
     waiting_max: 512,
     request_batch_max: None,
+    memory_bytes_max: None,
+    storage_bytes_max: None,
     deliveries_per_step_max: 256,
     expiries_per_step_max: 256,
     flush_gap_ms: 100,

@@ -21,6 +21,8 @@ const LIMITS: Limits = Limits {
     ack_pending_max: 1 << 16,
     waiting_max: 512,
     request_batch_max: None,
+    memory_bytes_max: None,
+    storage_bytes_max: None,
     deliveries_per_step_max: 64,
     expiries_per_step_max: 256,
     flush_gap_ms: 100,

@@ -62,6 +62,11 @@ impl NatsServer {
         format!("nats://127.0.0.1:{}", self.port)
     }
 
+    /// What the server has logged since its last start.
+    pub fn log(&self) -> String {
+        self.process.log()
+    }
+
     /// SIGKILL.
     pub fn kill(&mut self) {
         self.process.kill();

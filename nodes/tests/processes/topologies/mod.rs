@@ -5,7 +5,7 @@ mod slow;
 
 use crate::backup::expect;
 use crate::world::cluster::free_ports;
-use crate::world::{Fleet, Node, SHOP, World, cloudlysis, fleet};
+use crate::world::{Fleet, Node, SHOP, World, cloudlysis, connected, fleet};
 use cloudlysis_testkit::audit::{FinalState, ask};
 use cloudlysis_testkit::nats_server::NatsServer;
 use cloudlysis_testkit::shop::{Command, Shop};
@@ -146,6 +146,63 @@ async fn nodes_behind_a_leaf_without_jetstream_use_the_domain_of_the_hub() {
     world.broker_process().restart().await;
     installation.finish(&world).await;
     installation.operate(&world, &["--broker", &leaf.url(), "--broker-domain", "hub"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn a_leaf_link_joins_two_accounts_and_no_others() {
+    let accounts = |shop: &str, jetstream: &str| {
+        let users = |name| format!("{jetstream}, users: [{{ user: {name}, password: p }}]");
+        format!("accounts {{ {shop} {{ {} }}, OTHER {{ {} }} }}\n", users("shop"), users("other"))
+    };
+    let as_user = |url: &str, user: &str| url.replace("nats://", &format!("nats://{user}:p@"));
+
+    let mut world = World::on_original_server().await;
+    let address = free_ports(1).remove(0);
+    let hub = format!("jetstream {{ domain: hub }}\nleafnodes {{ listen: \"{address}\" }}\n");
+    reconfigure(&mut world, &(hub + &accounts("SHOP", "jetstream: enabled"))).await;
+    let hub_url = world.broker_url();
+
+    let link = format!("leafnodes {{ remotes: [{{ url: \"nats://shop:p@{address}\", account: EDGE }}] }}\n");
+    let configuration = link + &accounts("EDGE", "jetstream: disabled");
+    let leaf =
+        NatsServer::without_jetstream(&needs::original_nats_server(), &world.data("leaf"), &configuration)
+            .await;
+    world.use_broker(&as_user(&leaf.url(), "shop"));
+    world.use_domain("hub");
+    Installation::start(&world, &[], 1).await.finish(&world).await;
+
+    for (user, streams) in [("shop", 3), ("other", 0)] {
+        let at_hub = connected(as_user(&hub_url, user)).await;
+        let names = ask(&at_hub, "STREAM.NAMES").await.expect("a list");
+        assert!(names["total"].as_u64().is_some_and(|total| total.min(3) == streams), "{user}: {names}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn a_loop_of_leaf_links_is_refused_and_the_shop_goes_on() {
+    let mut world = World::on_original_server().await;
+    let addresses = free_ports(2);
+    let configuration = |nth: usize| {
+        let remote = format!("{{ url: \"nats://{}\" }}", addresses[1 - nth]);
+        format!("leafnodes {{ listen: \"{}\", remotes: [{remote}] }}\n", addresses[nth])
+    };
+    reconfigure(&mut world, &configuration(0)).await;
+    let mut installation = Installation::start(&world, &[], 1).await;
+
+    let other = NatsServer::without_jetstream(
+        &needs::original_nats_server(),
+        &world.data("other"),
+        &configuration(1),
+    )
+    .await;
+    eventually("the loop is found", async || {
+        let log = other.log();
+        if log.contains("Loop detected") { Ok(()) } else { Err(log) }
+    })
+    .await;
+    installation.finish(&world).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! Topologies with elections, which take minutes: a supercluster, and the simulator's model of replicas beside a real cluster.
+//! Topologies with elections, which take minutes: a supercluster, changes of the replicas, and the simulator's model of replicas beside a real cluster.
 
 use super::Installation;
 use crate::world::World;
@@ -19,6 +19,42 @@ use serde_json::{Value, json};
 
 const EVENTS: PlatformStream = PlatformStream::AggregateEvents;
 
+/// Sets one field in the configuration of each stream.
+async fn update_streams(broker: &JetStreamClient, field: &str, value: Value) {
+    for stream in PlatformStream::ALL {
+        eventually("the stream is updated", async || {
+            let mut config = ask(broker, &format!("STREAM.INFO.{stream}")).await?["config"].take();
+            config[field] = value.clone();
+            let updated = broker.api::<Value>(&format!("STREAM.UPDATE.{stream}"), &config).await;
+            updated.ok().map(drop).ok_or_else(|| format!("{field} of {stream} does not change"))
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow, and needs nats-server"]
+async fn replicas_leave_and_join_and_lose_a_disk_while_nodes_run() {
+    let mut world = World::on_cluster().await;
+    let mut installation = Installation::start(&world, &[], 4).await;
+    installation.place_round().await;
+
+    let broker = world.broker().await;
+    for replicas in [1, SERVERS] {
+        update_streams(&broker, "num_replicas", json!(replicas)).await;
+        installation.place_round().await;
+    }
+
+    // The empty server must get everything from the leaders, because it is needed for the quorum afterwards.
+    let cluster = world.cluster();
+    cluster.wait_until_replicated(&broker).await;
+    let leader = cluster.leader(&broker, EVENTS).await;
+    cluster.replace_disk((leader + 1) % SERVERS).await;
+    cluster.wait_until_replicated(&broker).await;
+    cluster.kill(leader);
+    installation.finish(&world).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow, and needs nats-server"]
 async fn streams_move_in_a_supercluster_and_lose_their_leader_while_nodes_run() {
@@ -30,13 +66,7 @@ async fn streams_move_in_a_supercluster_and_lose_their_leader_while_nodes_run() 
 
     // The nodes stay connected to the west.
     let broker = world.broker().await;
-    for stream in PlatformStream::ALL {
-        let mut config =
-            ask(&broker, &format!("STREAM.INFO.{stream}")).await.expect("a stream")["config"].take();
-        config["placement"] = json!({ "cluster": "east" });
-        let moved = broker.api::<Value>(&format!("STREAM.UPDATE.{stream}"), &config).await;
-        assert!(moved.ok().is_some(), "{stream} does not move");
-    }
+    update_streams(&broker, "placement", json!({ "cluster": "east" })).await;
     installation.place_round().await;
     east.wait_until_replicated(&broker).await;
 

@@ -133,6 +133,13 @@ impl Cluster {
         self.wait_until_ready(at).await;
     }
 
+    /// Kills a server, and starts it again without its data.
+    pub(crate) async fn replace_disk(&mut self, at: usize) {
+        self.kill(at);
+        std::fs::remove_dir_all(self.servers[at].dir.join("jetstream")).expect("removed");
+        self.restart(at).await;
+    }
+
     /// Sends `STOP` or `CONT` to a server.
     pub(crate) fn signal(&self, at: usize, signal: Signal) {
         self.servers[at].process.signal(signal);

@@ -6,7 +6,7 @@ mod node;
 mod proxy;
 
 pub(crate) use fleet::Fleet;
-pub(crate) use node::{Node, cloudlysis, cloudlysis_in};
+pub(crate) use node::{Node, cloudlysis, cloudlysis_in, connected};
 pub(crate) use proxy::{Direction, Link};
 
 use cloudlysis_core::wire::stream::PlatformStream;

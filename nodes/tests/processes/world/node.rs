@@ -30,7 +30,7 @@ fn launch(program: &str, environment: &[String], name: &str, arguments: &[String
 }
 
 /// Opens a connection of the test to a broker.
-pub(super) async fn connected(url: String) -> JetStreamClient {
+pub(crate) async fn connected(url: String) -> JetStreamClient {
     connected_to_domain(url, None).await
 }
 

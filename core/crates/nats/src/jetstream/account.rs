@@ -2,8 +2,10 @@
 //!
 //! A stream with `max_bytes` *reserves* that much. The reservations of all streams must fit into the account, and so must
 //! the bytes that are stored. A limit is checked when something is added, so a lowered limit removes nothing.
+//! The limits of the server in bytes work in the same way, for all accounts together. As on the original server, the last
+//! message may exceed them.
 //!
-//! Limits: in an account with a limit in bytes, a publish adds up the sizes of its streams.
+//! Limits: with a limit in bytes, a publish adds up the sizes of the streams to which it applies.
 
 use super::admit::stored_bytes;
 use super::api::{AccountLimits, ApiError, Storage, StreamConfig};
@@ -17,6 +19,35 @@ pub(crate) struct Account {
     pub(crate) limits: AccountLimits,
     /// Whether the server copies messages from other accounts. Otherwise, external origins are refused.
     pub(crate) allows_external_origins: bool,
+}
+
+/// The space that streams take in one kind of storage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Space {
+    used: u64,
+    reserved: u64,
+}
+
+/// The space that the streams of some accounts take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Usage {
+    memory: Space,
+    file: Space,
+}
+
+impl Usage {
+    pub(crate) fn of<'a>(engines: impl Iterator<Item = &'a JetStream>) -> Self {
+        let mut usage = Self::default();
+        for stream in engines.flat_map(|engine| engine.streams.values()) {
+            let space = match stream.config.storage {
+                Storage::Memory => &mut usage.memory,
+                Storage::File => &mut usage.file,
+            };
+            space.used += stream.log.bytes();
+            space.reserved = space.reserved.saturating_add(reservation(&stream.config));
+        }
+        usage
+    }
 }
 
 impl Account {
@@ -69,6 +100,23 @@ impl JetStream {
         self.account = account;
     }
 
+    pub(crate) const fn has_server_limits(&self) -> bool {
+        self.limits.memory_bytes_max.is_some() || self.limits.storage_bytes_max.is_some()
+    }
+
+    /// Sets what the other accounts take, before a step.
+    pub(crate) const fn set_other_accounts(&mut self, usage: Usage) {
+        self.other_accounts = usage;
+    }
+
+    /// The limit of the server, and what the other accounts take of it.
+    fn server_limit(&self, storage: Storage) -> Option<(u64, Space)> {
+        match storage {
+            Storage::Memory => Some((self.limits.memory_bytes_max?, self.other_accounts.memory)),
+            Storage::File => Some((self.limits.storage_bytes_max?, self.other_accounts.file)),
+        }
+    }
+
     fn streams_in(&self, storage: Storage) -> impl Iterator<Item = &Stream> {
         self.streams.values().filter(move |stream| stream.config.storage == storage)
     }
@@ -104,30 +152,39 @@ impl JetStream {
             return Err(error(400, 10_026, "maximum consumers limit reached"));
         }
 
-        let Some(max) = self.account.bytes_max(config.storage) else { return Ok(()) };
         let others = self.streams_in(config.storage).filter(|stream| stream.config.name != config.name);
         let reserved = others.map(|stream| reservation(&stream.config)).fold(bytes, u64::saturating_add);
-        if reserved <= max {
+        let fits_account = self.account.bytes_max(config.storage).is_none_or(|max| reserved <= max);
+        let fits_server = self
+            .server_limit(config.storage)
+            .is_none_or(|(max, others)| reserved.saturating_add(others.reserved) <= max);
+        if fits_account && fits_server {
             return Ok(());
         }
+
         Err(match config.storage {
             Storage::Memory => error(500, 10_028, "insufficient memory resources available"),
             Storage::File => error(500, 10_047, "insufficient storage resources available"),
         })
     }
 
-    /// Whether the account has space for these messages of a stream.
+    /// Whether the server and the account have space for these messages of a stream.
     pub(super) fn check_space(&self, stream: &Stream, messages: &[Publish]) -> Result<(), ApiError> {
         let bytes = || messages.iter().map(|publish| stored_bytes(stream, publish)).sum();
-        if self.has_space(stream.config.storage, bytes) {
-            Ok(())
-        } else {
-            Err(error(400, 10_002, "resource limits exceeded for account"))
-        }
+        self.check_bytes(stream.config.storage, bytes)
     }
 
     /// `bytes` is called only if the account has a limit.
-    pub(super) fn has_space(&self, storage: Storage, bytes: impl FnOnce() -> u64) -> bool {
-        self.account.bytes_max(storage).is_none_or(|max| self.used_bytes(storage) + bytes() <= max)
+    pub(super) fn check_bytes(&self, storage: Storage, bytes: impl FnOnce() -> u64) -> Result<(), ApiError> {
+        if self
+            .server_limit(storage)
+            .is_some_and(|(max, others)| self.used_bytes(storage) + others.used > max)
+        {
+            return Err(error(503, 10_023, "insufficient resources"));
+        }
+        if self.account.bytes_max(storage).is_some_and(|max| self.used_bytes(storage) + bytes() > max) {
+            return Err(error(400, 10_002, "resource limits exceeded for account"));
+        }
+        Ok(())
     }
 }

@@ -87,8 +87,8 @@ impl JetStream {
             return no_responders(reply, || delivery.to_string(), cx);
         };
 
-        // The ack subjects of a consumer without acks have no subscriber.
-        if consumer.config.ack_policy == AckPolicy::None {
+        // The ack subjects of these consumers have no subscriber.
+        if matches!(consumer.config.ack_policy, AckPolicy::None | AckPolicy::FlowControl) {
             return no_responders(reply, || delivery.to_string(), cx);
         }
 

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) use purge::Purge;
 pub(super) use replay::Replay;
 
+mod copies;
 mod describe;
 mod flush;
 mod purge;
@@ -436,6 +437,15 @@ impl Consumer {
         }
     }
 
+    /// Whether a consumer whose acks are responses to flow control must ask for them now.
+    pub(super) fn needs_flow_control_ack(&self) -> bool {
+        let Some(push) = self.push.as_ref().filter(|push| !push.has_open_request()) else { return false };
+        let is_full = self.pending.len() >= self.ack_pending_max;
+        self.config.ack_policy == AckPolicy::FlowControl
+            && !self.pending.is_empty()
+            && (is_full || push.is_idle)
+    }
+
     pub(super) const fn is_paused(&self) -> bool {
         self.pause_ends.is_some()
     }
@@ -502,8 +512,10 @@ fn ack_pending_max(config: &ConsumerConfig, limits: &Limits) -> usize {
     match config.ack_policy {
         // Without acks, a message is settled when it is delivered, so nothing is pending.
         AckPolicy::None => usize::MAX,
-        AckPolicy::Explicit | AckPolicy::All => usize::try_from(config.max_ack_pending)
-            .map_or(limits.ack_pending_max, |max| max.min(limits.ack_pending_max)),
+        AckPolicy::Explicit | AckPolicy::All | AckPolicy::FlowControl => {
+            usize::try_from(config.max_ack_pending)
+                .map_or(limits.ack_pending_max, |max| max.min(limits.ack_pending_max))
+        }
     }
 }
 

@@ -109,7 +109,7 @@ fn set_defaults(
         config.max_waiting = WAITING_DEFAULT;
     }
 
-    if config.ack_wait_ns == 0 && config.ack_policy != AckPolicy::None {
+    if config.ack_wait_ns == 0 && matches!(config.ack_policy, AckPolicy::Explicit | AckPolicy::All) {
         config.ack_wait_ns = ACK_WAIT_DEFAULT_NS;
     }
     if let Some(first_ns) = config.backoff_ns.first().copied() {
@@ -135,6 +135,10 @@ fn set_defaults(
     }
     if config.priority_policy == PriorityPolicy::PinnedClient && config.priority_timeout_ns == 0 {
         config.priority_timeout_ns = PRIORITY_TIMEOUT_DEFAULT_NS;
+    }
+    if config.ack_policy == AckPolicy::FlowControl && !pedantic {
+        config.flow_control = true;
+        config.idle_heartbeat_ns = SECOND_NS;
     }
     Ok(())
 }

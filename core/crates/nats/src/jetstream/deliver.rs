@@ -108,6 +108,16 @@ impl JetStream {
             }
         }
 
+        if consumer.needs_flow_control_ack()
+            && let Some(push) = &mut consumer.push
+        {
+            let subject = Self::flow_control_subject(&key.stream, &key.consumer, &self.nuid.token());
+            cx.emit(Output::Status {
+                inbox: push.subject.to_string(),
+                status: push.request_confirmation(subject),
+            });
+        }
+
         self.publish_advisories(&key.stream, &key.consumer, cx);
         self.arm_consumer(now, &key.stream, &key.consumer);
         self.remove_settled(now, &key.stream, settled, cx);

@@ -24,6 +24,10 @@ pub struct Limits {
     pub waiting_max: usize,
     /// Maximum batch of a pull request. It is the default of a consumer's `max_batch`, and its upper limit.
     pub request_batch_max: Option<u64>,
+    /// Maximum size of the memory streams of all accounts together; no limit if absent.
+    pub memory_bytes_max: Option<u64>,
+    /// Maximum size of the file streams of all accounts together; no limit if absent.
+    pub storage_bytes_max: Option<u64>,
     /// Maximum number of deliveries in one step. The others follow in the next turn.
     pub deliveries_per_step_max: usize,
     /// Maximum number of messages that expire in one step. The others follow in the next turn.

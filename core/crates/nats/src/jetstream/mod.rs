@@ -104,7 +104,7 @@ mod timestamp;
 mod transform;
 mod upstream;
 
-pub(crate) use account::Account;
+pub(crate) use account::{Account, Usage};
 pub use ack::AckKind;
 #[doc(hidden)]
 pub use archive::whole as whole_archive;
@@ -203,6 +203,8 @@ pub enum Input {
         consumer: String,
         /// The token of the request.
         token: String,
+        /// The last delivery that the client has, if it says so.
+        last: Option<api::SequencePair>,
     },
     /// A client received a chunk of a snapshot, on `$JS.SNAPSHOT.ACK.<stream>.<snapshot>.<bytes>.<chunk>`.
     SnapshotAcked {
@@ -293,6 +295,8 @@ struct ConsumerKey {
 pub struct JetStream {
     limits: Limits,
     account: Account,
+    /// Known only if the server has a limit in bytes.
+    other_accounts: Usage,
     /// The clocks as of the last input. Not durable; `None` until the first input.
     clock: Option<Now>,
     /// The last creation time that was assigned, in nanoseconds since 1970. Not durable. Streams and consumers that are
@@ -401,8 +405,8 @@ impl JetStream {
             Input::InboxInterestLost { inbox } => self.on_inbox_interest_lost(now, &inbox),
             Input::InterestGained { subject, group } => self.on_interest_gained(now, subject, group),
             Input::InterestLost { subject, group } => self.on_interest_lost(now, &subject, group.as_deref()),
-            Input::FlowControlled { stream, consumer, token } => {
-                self.on_flow_controlled(now, &stream, &consumer, &token);
+            Input::FlowControlled { stream, consumer, token, last } => {
+                self.on_flow_controlled(now, (&stream, &consumer, &token), last, cx);
             }
             Input::Stopping => self.on_stopping(now, cx),
             Input::Faulted(fault) => self.on_faulted(now, &fault, cx)?,
@@ -488,6 +492,12 @@ impl JetStream {
             consumer.flush_due = Some(flush_at);
         }
         let due = consumer.next_due();
+
+        // A mirror or a source may read through this consumer.
+        if consumer.config.ack_policy == api::AckPolicy::FlowControl {
+            self.mark_copies_due(stream);
+        }
+
         let key = ConsumerKey { stream: stream.clone(), consumer: consumer_name.clone() };
         self.alarms.set(Owner::Consumer(key), due);
     }

@@ -6,13 +6,17 @@
 //!     └────── InterestLost ─────┘  └────────┘ FlowControlled: the bytes are confirmed, the window doubles
 //! ```
 //!
+//! With the ack policy `flow_control`, the responses to these requests are also the acks. Then a request is also sent when
+//! `max_ack_pending` is reached, and after a heartbeat.
+//!
 //! Heartbeats are sent when there are no messages. They name the open flow control request, so that a client that
 //! missed it can still answer. Nothing of this state is durable.
 
-use super::api::{ConsumerConfig, SequencePair};
+use super::api::{AckPolicy, ConsumerConfig, SequencePair};
 use super::consumer::plus_ns;
 use super::pull::PullStatus;
-use super::{ConsumerKey, JetStream, Limits, Timer};
+use super::{ConsumerKey, Input, JetStream, Limits, Output, Timer};
+use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::time::{Mono, Now};
 use std::sync::Arc;
 
@@ -26,6 +30,8 @@ pub(super) struct Push {
     pub(super) subject: Arc<str>,
     /// Whether the deliver subject has a subscriber.
     pub(super) is_bound: bool,
+    /// Whether a heartbeat was sent after the last message and the last flow control request.
+    pub(super) is_idle: bool,
     heartbeat: Option<Heartbeat>,
     window: Option<Window>,
     rate: Option<Rate>,
@@ -92,6 +98,7 @@ impl Push {
         Some(Self {
             subject,
             is_bound: false,
+            is_idle: false,
             heartbeat: (every_ns > 0).then_some(Heartbeat { every_ns, at: Mono::ZERO }),
             window: config.flow_control.then_some(window),
             rate: Self::rate(config, limits),
@@ -132,6 +139,10 @@ impl Push {
         self.is_bound && self.window.as_ref().is_none_or(|window| window.bytes <= window.bytes_max)
     }
 
+    pub(super) fn has_open_request(&self) -> bool {
+        self.window.as_ref().is_some_and(|window| window.open_request.is_some())
+    }
+
     /// Whether a message of this size may be sent now. If not, [`next_due`](Self::next_due) says when.
     pub(super) fn admits(&mut self, bytes: u64, now: Mono) -> bool {
         let wait_ns = self.rate.as_ref().map_or(0, |rate| rate.wait_ns(bytes, now));
@@ -148,6 +159,7 @@ impl Push {
 
     /// Records a sent message, with its size on the wire. Returns whether a flow control request must be sent.
     pub(super) fn record(&mut self, bytes: u64, now: Mono) -> bool {
+        self.is_idle = false;
         if let Some(heartbeat) = &mut self.heartbeat {
             heartbeat.at = plus_ns(now, heartbeat.every_ns);
         }
@@ -167,6 +179,7 @@ impl Push {
 
     /// Creates a flow control request for all bytes that are not confirmed.
     pub(super) fn request_confirmation(&mut self, reply: String) -> PullStatus {
+        self.is_idle = false;
         if let Some(window) = &mut self.window {
             window.open_request = Some(OpenConfirmation { reply: reply.clone(), bytes: window.bytes });
         }
@@ -199,6 +212,7 @@ impl Push {
         }
 
         heartbeat.at = plus_ns(now, heartbeat.every_ns);
+        self.is_idle = true;
         let request = self.window.as_ref().and_then(|window| window.open_request.as_ref());
         let stalled = request.map(|request| request.reply.clone());
         send_status(self.subject.to_string(), PullStatus::IdleHeartbeat { last, stalled });
@@ -338,12 +352,26 @@ impl JetStream {
         }
     }
 
-    pub(super) fn on_flow_controlled(&mut self, now: Now, stream: &str, name: &str, token: &str) {
+    /// Handles the response to a flow control request. `last` is the last delivery that the client says it has.
+    pub(super) fn on_flow_controlled(
+        &mut self,
+        now: Now,
+        (stream, name, token): (&str, &str, &str),
+        last: Option<SequencePair>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
         let reply = Self::flow_control_subject(stream, name, token);
         let Some((stream, name, consumer)) = self.consumer_mut(stream, name) else { return };
-        if consumer.push.as_mut().is_some_and(|push| push.confirm(&reply)) {
-            self.mark_ready(&stream, &name);
-            self.arm_consumer(now, &stream, &name);
+        if !consumer.push.as_mut().is_some_and(|push| push.confirm(&reply)) {
+            return;
+        }
+
+        let ack = last.filter(|_| consumer.config.ack_policy == AckPolicy::FlowControl);
+        let settled = ack.and_then(|ack| consumer.on_ack(ack.stream_seq, ack.consumer_seq, now));
+        self.mark_ready(&stream, &name);
+        self.arm_consumer(now, &stream, &name);
+        if let Some(settled) = settled {
+            self.remove_settled(now, &stream, settled, cx);
         }
     }
 }

@@ -73,6 +73,7 @@ impl JetStream {
         let mut machine = Self {
             limits,
             account: Account::UNLIMITED,
+            other_accounts: super::Usage::default(),
             clock: None,
             created_last_ns: 0,
             nuid: Nuid::new(incarnation),

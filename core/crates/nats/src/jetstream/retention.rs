@@ -25,9 +25,9 @@ impl Consumer {
     fn needs(&self, seq: u64, subject: &str) -> bool {
         seq > self.floor.stream_seq
             && self.filters.matches(subject)
-            // With `AckPolicy::All`, every message above the ack floor is unsettled.
+            // If an ack includes all earlier deliveries, every message above the ack floor is unsettled.
             && (seq >= self.next_seq
-                || self.config.ack_policy == AckPolicy::All
+                || matches!(self.config.ack_policy, AckPolicy::All | AckPolicy::FlowControl)
                 || self.pending.contains_key(&seq))
     }
 }
@@ -118,7 +118,7 @@ pub(super) fn check_new(stream: &Stream, name: &str, config: &ConsumerConfig) ->
     if stream.config.retention != Retention::Workqueue {
         return Ok(());
     }
-    if config.ack_policy != AckPolicy::Explicit {
+    if !matches!(config.ack_policy, AckPolicy::Explicit | AckPolicy::FlowControl) {
         return Err(error(400, 10_098, "workqueue stream requires explicit ack"));
     }
     if config.deliver_policy != DeliverPolicy::All {

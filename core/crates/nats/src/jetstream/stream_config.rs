@@ -104,12 +104,10 @@ fn normalise_limits(config: &mut StreamConfig, pedantic: bool) -> Result<(), Api
 /// Refuses features that this server does not support.
 fn check_supported(config: &StreamConfig, account: &Account) -> Result<(), ApiError> {
     let external = |source: &StreamSource| source.external.is_some();
-    let through_consumer = |source: &StreamSource| source.consumer.is_some();
     let origins = || config.mirror.iter().chain(&config.sources);
     for (is_used, feature) in [
         (config.allow_msg_counter && !config.sources.is_empty(), "counting messages of other streams"),
         (origins().any(external) && !account.allows_external_origins, "an external origin without imports"),
-        (origins().any(through_consumer), "reading an origin through a consumer"),
     ] {
         if is_used {
             return Err(refused(format!("{feature} is not supported by this broker")));

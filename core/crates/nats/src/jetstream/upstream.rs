@@ -12,12 +12,13 @@
 //!
 //! So after a restart no message is copied twice or skipped. A position belongs to one origin: if the origin is deleted
 //! and created again, it is copied from its beginning. A copy that does not fit into the limits waits until there is
-//! free space. Origins in other accounts are in [`external`].
+//! free space. [`selection`] decides which messages are copied. Origins in other accounts are in [`external`].
 
 pub(super) mod external;
+mod selection;
 
 use super::admit::{Rollup, StagedMessages, check_capacity, check_rollup};
-use super::api::{Retention, StreamSource, StreamSourceInfo};
+use super::api::{StreamSource, StreamSourceInfo};
 use super::directives::{Directives, STREAM_SOURCE};
 use super::error::stream_not_found;
 use super::expiry::Expiry;
@@ -32,6 +33,7 @@ use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::header_block::HeaderBlock;
 use cloudlysis_machine::wire::subject::Filter;
+use selection::{Progress, Selection};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -54,7 +56,7 @@ pub struct Position {
 /// The sequence up to which an origin has no more matching messages.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 struct Scanned {
-    /// The creation time of the origin. The scan does not count for another stream with its name.
+    /// The creation time of the origin, or of its consumer. The scan does not count for another one with that name.
     created_ns: u64,
     to_seq: u64,
 }
@@ -107,10 +109,14 @@ impl Upstream {
             .iter()
             .map(|transform| Transform::parse(&transform.src, &transform.dest));
 
-        let name = match &source.external {
-            None => source.name.clone(),
-            Some(external) => format!("{}:{}", source.name, nuid::hash_of(&external.api)),
-        };
+        let mut name = source.name.clone();
+        if let Some(external) = &source.external {
+            name = format!("{name}:{}", nuid::hash_of(&external.api));
+        }
+        if let Some(consumer) = &source.consumer {
+            name = format!("{name}:C={}", nuid::hash_of(&consumer.name));
+        }
+
         Ok(Self {
             key: format!("{name} {} {}", sources.join(SEPARATOR), destinations.join(SEPARATOR)),
             source: source.clone(),
@@ -131,8 +137,10 @@ impl Upstream {
     }
 
     /// The next sequence to copy from an origin.
-    fn next(&self, log: &Log, origin: &Stream) -> u64 {
-        let scanned_to = if self.scanned.created_ns == origin.created_ns { self.scanned.to_seq } else { 0 };
+    fn next(&self, log: &Log, selection: Selection<'_>) -> u64 {
+        let origin = selection.origin;
+        let is_same = self.scanned.created_ns == selection.end().created_ns;
+        let scanned_to = if is_same { self.scanned.to_seq } else { 0 };
         let has_position = !self.is_mirror && self.position.origin == origin.identity();
         let copied = if self.is_mirror { log.last_seq() } else { self.position.seq };
         if has_position || (self.is_mirror && copied > 0) {
@@ -157,10 +165,10 @@ impl Upstream {
     /// `active_ns` is -1 if the time of the last activity is not known.
     fn info(&self, log: &Log, origin: Option<&Stream>, now: Option<Now>) -> StreamSourceInfo {
         let elapsed = self.last_active.zip(now).map(|(at, now)| now.mono.as_ns().saturating_sub(at.as_ns()));
-        let (lag, error) = match origin {
+        let (lag, error) = match origin.ok_or_else(stream_not_found).and_then(|origin| self.select(origin)) {
             _ if self.source.external.is_some() => (self.remote.lag, self.remote.error.clone()),
-            Some(origin) => (origin.log.count_matching_at_most(&self.filters, self.next(log, origin)), None),
-            None => (0, Some(stream_not_found())),
+            Ok(selection) => (selection.lag(self.next(log, selection)), None),
+            Err(error) => (0, Some(error)),
         };
         StreamSourceInfo {
             name: self.source.name.clone(),
@@ -333,6 +341,7 @@ impl JetStream {
         }
 
         let origin_name = source.name.clone();
+        let consumer = source.consumer.as_ref().map(|consumer| consumer.name.clone());
         loop {
             let Some((origin_name, origin)) = self.streams.get_key_value(origin_name.as_str()) else {
                 return Ok(());
@@ -343,12 +352,19 @@ impl JetStream {
             }
 
             let upstream = &stream.upstreams[index];
-            let next = upstream.next(&stream.log, origin);
-            let found = origin.log.next_matching(cx.txn(), &upstream.filters, next);
-            let end = Scanned { created_ns: origin.created_ns, to_seq: origin.log.last_seq() };
+            let Some(selection) = upstream.select(origin).ok().filter(|selection| !selection.is_paused())
+            else {
+                return Ok(());
+            };
+
             let origin_name = origin_name.clone();
-            let Some(seq) = found else {
+            let Some(seq) = selection.first(cx.txn(), upstream.next(&stream.log, selection)) else {
+                let end = selection.end();
                 self.finish_copying(now, name, index, end, cx);
+
+                // After a restart, the consumer can be behind the copies.
+                let progress = Progress { copied: Vec::new(), last: end.to_seq };
+                self.settle_copied(now, &origin_name, consumer.as_deref(), &progress, cx);
                 return Ok(());
             };
 
@@ -360,17 +376,14 @@ impl JetStream {
 
             *budget -= 1;
             let message = keep::read_message(&origin.config, &origin.bodies, cx.txn(), seq)?;
-            let is_queue = origin.config.retention == Retention::Workqueue;
             let identity = origin.identity();
             if matches!(self.copy(now, name, index, identity, message, cx), CopyOutcome::NoCapacity) {
                 return Ok(());
             }
             changed_streams.insert(name.clone());
 
-            // A copy takes its message out of a work queue, as an ack does.
-            if is_queue {
-                self.remove_messages(now, &origin_name, &[seq], cx);
-            }
+            let progress = Progress { copied: vec![seq], last: seq };
+            self.settle_copied(now, &origin_name, consumer.as_deref(), &progress, cx);
         }
     }
 
@@ -388,8 +401,8 @@ impl JetStream {
         upstream.last_active = Some(now.mono);
         upstream.scanned = end;
 
-        let is_empty_mirror =
-            upstream.is_mirror && upstream.filters.is_everything() && stream.log.last_seq() == 0;
+        let is_complete = upstream.filters.is_everything() && upstream.source.consumer.is_none();
+        let is_empty_mirror = upstream.is_mirror && is_complete && stream.log.last_seq() == 0;
         if is_empty_mirror && end.to_seq > 0 {
             stream.log.move_last(end.to_seq, None);
             stream.store_row(cx);

@@ -86,6 +86,19 @@ impl Accounts {
         self.ids().filter_map(|id| Some((id, self[id].engine.as_ref()?)))
     }
 
+    /// Tells the machine of an account how much of the server's space the others take.
+    pub(super) fn share_usage_with(&mut self, account: AccountId) {
+        if self.0.len() < 2 || !self[account].engine.as_ref().is_some_and(JetStream::has_server_limits) {
+            return;
+        }
+
+        let others = self.engines().filter(|(id, _)| *id != account).map(|(_, engine)| engine);
+        let usage = jetstream::Usage::of(others);
+        if let Some(engine) = &mut self[account].engine {
+            engine.set_other_accounts(usage);
+        }
+    }
+
     /// Calls `check` with each machine and its rows.
     pub(super) fn check_each(
         &self,

@@ -106,6 +106,14 @@ fn archive_of(subject: &str) -> Option<(bool, &str)> {
     }
 }
 
+/// The last delivery that a client names in its response to a flow control request.
+fn last_delivery(publish: &Publish) -> Option<jetstream::api::SequencePair> {
+    let headers = HeaderBlock::from_wire(publish.headers.clone());
+    let number = |name| headers.text(name)?.parse::<u64>().ok();
+    let stream_seq = number("Nats-Last-Stream")?;
+    Some(jetstream::api::SequencePair { consumer_seq: number("Nats-Last-Consumer").unwrap_or(0), stream_seq })
+}
+
 /// Parses a message for JetStream.
 pub(super) fn read(domain: Option<&str>, publish: &Publish) -> Call {
     // Subjects that are not valid UTF-8 are ignored.
@@ -135,7 +143,8 @@ pub(super) fn read(domain: Option<&str>, publish: &Publish) -> Call {
             else {
                 return Call::Ignored;
             };
-            return Call::Engine(jetstream::Input::FlowControlled { stream, consumer, token });
+            let last = last_delivery(publish);
+            return Call::Engine(jetstream::Input::FlowControlled { stream, consumer, token, last });
         }
     }
 

@@ -7,6 +7,8 @@
 //! 2. The messages of that account on `<deliver>.M.*` for a mirror, or `<deliver>.S.*` for a source, arrive in the copying
 //!    account on the same subjects.
 //!
+//! For an origin with a `consumer`, the request is `CONSUMER.RESET.<origin>.<consumer>`, and the subject is the consumer's.
+//!
 //! Limits: after a turn in which JetStream worked, each such origin is compared once with its copy. A tick copies from at
 //! most [`ORIGINS_PER_TICK_MAX`] origins.
 
@@ -143,12 +145,14 @@ impl NatsServer {
             self.accounts[*owner].prefix.read(cx.txn(), |txn| engine.read_origin(origin, owner_engine, txn));
         let Some(copies) = read? else { return Ok(()) };
 
-        let copied =
+        let progress =
             self.with_engine(*account, None, cx, |engine, cx| engine.store_copies(now, origin, copies, cx))?;
 
-        // Without progress, the copying stream is full. It is tried again after the next change.
-        if let Some(seqs) = copied.filter(|seqs| !seqs.is_empty()) {
-            self.with_engine(*owner, None, cx, |engine, cx| engine.remove_copied(now, origin, &seqs, cx))?;
+        let Some(progress) = progress else { return Ok(()) };
+        self.with_engine(*owner, None, cx, |engine, cx| engine.settle_origin(now, origin, &progress, cx))?;
+
+        // Without a copy, the copying stream may be full. It is tried again after the next change.
+        if progress.has_copies() {
             self.links.mark_due();
         }
         Ok(())

@@ -405,6 +405,7 @@ impl NatsServer {
         cx: &mut Cx<'_, Input, Output>,
         step: impl FnOnce(&mut JetStream, &mut Cx<'_, jetstream::Input, jetstream::Output>) -> Result<R, Halt>,
     ) -> Result<Option<R>, Halt> {
+        self.accounts.share_usage_with(account);
         let accounts::Account { engine: Some(engine), prefix, .. } = &mut self.accounts[account] else {
             return Ok(None);
         };

@@ -21,6 +21,8 @@ const LIMITS: cloudlysis_nats_core::jetstream::Limits = cloudlysis_nats_core::je
     ack_pending_max: 1_000,
     waiting_max: 64,
     request_batch_max: None,
+    memory_bytes_max: None,
+    storage_bytes_max: None,
     deliveries_per_step_max: 16,
     expiries_per_step_max: 16,
     flush_gap_ms: 10,

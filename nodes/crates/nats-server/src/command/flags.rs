@@ -39,6 +39,7 @@ pub enum FlagError {
 /// The values of the flags; `None` for flags that are absent.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Flags {
+    warnings: Vec<String>,
     host: Option<String>,
     port: Option<u16>,
     monitor: Option<Option<u16>>,
@@ -82,7 +83,7 @@ const UNSUPPORTED: [&str; 15] = [
     "profile",
 ];
 
-/// Flags with a value that are ignored.
+/// Flags with a value that have no effect. They get a warning.
 const TUNING: [&str; 2] = ["log_size_limit", "max_traced_msg_len"];
 
 /// Parses the arguments of the command.
@@ -223,7 +224,10 @@ impl Flags {
             "tlskey" => self.tls_key = Some(value.path()?),
             "tlscacert" => self.tls_ca = Some(value.path()?),
             "sl" | "signal" => return value.text().map(Task::Signal).map(Some),
-            name if TUNING.contains(&name) => drop(value.text()?),
+            name if TUNING.contains(&name) => {
+                value.text()?;
+                self.warnings.push(format!("flag -{name} has no effect in this server"));
+            }
             name if UNSUPPORTED.contains(&name) => {
                 return Err(FlagError::Refused(format!("flag -{name} is not supported by this server")));
             }
@@ -248,6 +252,7 @@ impl Flags {
             None => Settings::default(),
         };
         self.apply_to(&mut settings)?;
+        settings.warnings.extend(self.warnings.iter().cloned());
         Ok(settings)
     }
 
@@ -385,6 +390,10 @@ mod tests {
         assert_eq!(settings("-user u -pass p").options.auth, Auth::user("u", "p"));
         assert_eq!(settings("--auth=t").options.auth, Auth::token("t"));
         assert_eq!(settings("-js=false").options.jetstream, None);
+        assert_eq!(
+            settings("--log_size_limit 9").warnings,
+            ["flag -log_size_limit has no effect in this server"]
+        );
     }
 
     #[test]

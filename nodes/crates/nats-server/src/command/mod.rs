@@ -66,7 +66,9 @@ pub fn main() -> ExitCode {
 fn check(flags: &Flags, program: &str) -> Result<(), String> {
     let path =
         flags.config().ok_or("must specify [-c, --config] option to check configuration file syntax")?;
-    flags.settings()?;
+    for warning in flags.settings()?.warnings {
+        print_error(&format!("{program}: {warning}"));
+    }
     print_error(&format!("{program}: configuration file {} is valid ({})", path.display(), digest(path)));
     Ok(())
 }

@@ -8,7 +8,7 @@ mod process;
 mod varz;
 
 use crate::server::options::{Store, SyncPolicy};
-use crate::server::{Handle, Options, Statistics};
+use crate::server::{AccountStatistics, Handle, JetStreamStatistics, Options, Statistics};
 use axum::extract::{Query, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{self, Next};
@@ -224,7 +224,7 @@ async fn subsz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> 
     Ok(Json(json!({ "server_id": id, "now": now(), "num_subscriptions": statistics.subscriptions })))
 }
 
-/// Answers `/jsz`: the totals of JetStream and, if the query asks for them, the details of the one account that has it.
+/// Answers `/jsz`: the totals of JetStream and, if the query asks for them, the details of each account.
 async fn jsz(
     State(monitor): State<Monitor>,
     Query(query): Query<QueryOptions>,
@@ -234,7 +234,7 @@ async fn jsz(
     let has_details = is_on(query.accounts.as_ref()) || query.acc.is_some() || streams || consumers;
     let statistics = monitor.statistics(has_details).await?;
 
-    let mut out = stats(&statistics);
+    let mut out = stats(&statistics.jetstream.unwrap_or_default());
     out["server_id"] = json!(monitor.shared.server_id);
     out["now"] = json!(now());
     let Some(totals) = &statistics.jetstream else {
@@ -250,22 +250,27 @@ async fn jsz(
     out["messages"] = json!(totals.messages);
     out["bytes"] = json!(totals.memory_bytes + totals.storage_bytes);
 
-    let jetstream = monitor.shared.options.jetstream.as_ref();
-    let account = jetstream.map(|jetstream| jetstream.account.clone()).unwrap_or_default();
-    if has_details && query.acc.as_ref().is_none_or(|name| *name == account) {
-        let mut detail = stats(&statistics);
-        detail["name"] = json!(account);
-        detail["id"] = json!(account);
-        if streams || consumers {
-            detail["stream_detail"] = stream_details(&statistics, &query);
+    let mut details = Vec::new();
+    for (name, account) in &statistics.accounts {
+        if has_details && query.acc.as_ref().is_none_or(|wanted| wanted == name) {
+            let mut detail = stats(&account.totals);
+            detail["name"] = json!(name);
+            detail["id"] = json!(name);
+            if streams || consumers {
+                detail["stream_detail"] = stream_details(account, &query);
+            }
+            details.push(detail);
         }
-        out["account_details"] = json!([detail]);
+    }
+
+    if !details.is_empty() {
+        out["account_details"] = Value::Array(details);
     }
     Ok(Json(out))
 }
 
 /// The streams, with their configurations and consumers if the query asks for them.
-fn stream_details(statistics: &Statistics, query: &QueryOptions) -> Value {
+fn stream_details(account: &AccountStatistics, query: &QueryOptions) -> Value {
     let has_config = is_on(query.config.as_ref());
     let describe_consumer = |consumer| {
         let mut details = json!(consumer);
@@ -276,7 +281,7 @@ fn stream_details(statistics: &Statistics, query: &QueryOptions) -> Value {
     };
 
     let mut streams = Vec::new();
-    for (info, consumers) in &statistics.streams {
+    for (info, consumers) in &account.streams {
         let mut stream = json!({ "name": info.config.name, "created": info.created, "state": info.state });
         if has_config {
             stream["config"] = json!(info.config);
@@ -292,7 +297,7 @@ fn stream_details(statistics: &Statistics, query: &QueryOptions) -> Value {
 /// All accounts of the configuration, with their clients.
 fn accounts(monitor: &Monitor, statistics: &Statistics) -> BTreeMap<String, Vec<Client>> {
     let options = &monitor.shared.options;
-    let jetstream = options.jetstream.iter().map(|jetstream| jetstream.account.clone());
+    let jetstream = statistics.accounts.keys().cloned();
     let names = options.auth.accounts().into_iter().chain(jetstream).chain([GLOBAL_ACCOUNT.to_owned()]);
     let mut out: BTreeMap<String, Vec<Client>> = names.map(|name| (name, Vec::new())).collect();
     for client in &statistics.clients {
@@ -310,16 +315,16 @@ async fn accountz(
 ) -> Result<Json<Value>, Response> {
     let statistics = monitor.statistics(false).await?;
     let accounts = accounts(&monitor, &statistics);
-    let mut out = json!({ "server_id": monitor.shared.server_id, "now": now(), "system_account": "$SYS" });
+    let system = system_account(&monitor.shared.options);
+    let mut out = json!({ "server_id": monitor.shared.server_id, "now": now(), "system_account": system });
 
     match query.acc {
         None => out["accounts"] = accounts.keys().map(String::as_str).collect(),
         Some(name) => {
-            let jetstream = monitor.shared.options.jetstream.as_ref().map(|jetstream| &jetstream.account);
             out["account_detail"] = accounts.get(&name).map_or(Value::Null, |clients| {
                 json!({
                     "account_name": name, "expired": false, "complete": true,
-                    "jetstream_enabled": jetstream == Some(&name), "leafnode_connections": 0,
+                    "jetstream_enabled": statistics.accounts.contains_key(&name), "leafnode_connections": 0,
                     "client_connections": clients.len(),
                     "subscriptions": clients.iter().map(|client| client.subscriptions.len()).sum::<usize>(),
                 })
@@ -350,14 +355,17 @@ async fn accstatz(State(monitor): State<Monitor>) -> Result<Json<Value>, Respons
 }
 
 /// The totals of JetStream, for `/varz` and `/jsz`.
-fn stats(statistics: &Statistics) -> Value {
-    let totals = statistics.jetstream.unwrap_or_default();
+fn stats(totals: &JetStreamStatistics) -> Value {
     json!({
         "memory": totals.memory_bytes, "storage": totals.storage_bytes,
         "reserved_memory": totals.reserved_memory_bytes, "reserved_storage": totals.reserved_storage_bytes,
-        "accounts": u8::from(statistics.jetstream.is_some()), "ha_assets": 0,
+        "accounts": totals.accounts, "ha_assets": 0,
         "api": { "level": API_LEVEL, "total": totals.api_calls, "errors": totals.api_errors },
     })
+}
+
+fn system_account(options: &Options) -> String {
+    options.auth.account_settings().system.clone().unwrap_or_else(|| "$SYS".to_owned())
 }
 
 /// How NATS writes that a size has no limit.
@@ -370,7 +378,7 @@ fn config(options: &Options) -> Value {
     let mut out = json!({
         "max_memory": limit(jetstream.memory_bytes_max),
         "max_storage": limit(jetstream.storage_bytes_max),
-        "strict": jetstream.strict,
+        "strict": true,
     });
 
     if let Some(domain) = &jetstream.domain {

@@ -9,6 +9,7 @@ use super::signals::{SignalAction, Signals};
 use super::{digest, reload, system};
 use crate::server::options::{JetStream, Listen, Options, Store};
 use crate::server::{self, Handle, PROTOCOL_VERSION, Running, StartError};
+use cloudlysis_log_store::Cipher;
 use cloudlysis_nats_core::nats::Auth;
 use std::net::SocketAddr;
 use tokio::net::TcpListener;
@@ -96,6 +97,7 @@ fn log_start(settings: &Settings, server_id: &str) {
     if let Some(path) = &settings.config_file {
         tracing::info!("Using configuration file: {} ({})", path.display(), digest(path));
     }
+    settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     if let Some(jetstream) = &options.jetstream {
         log_jetstream_start(jetstream);
     }
@@ -109,7 +111,7 @@ fn log_jetstream_start(jetstream: &JetStream) {
 
     let limit =
         |bytes: Option<u64>| bytes.map_or_else(|| "Unlimited".to_owned(), |bytes| format!("{bytes} B"));
-    tracing::info!("  Strict:          {}", jetstream.strict);
+    tracing::info!("  Strict:          true");
     tracing::info!("  Max Memory:      {}", limit(jetstream.memory_bytes_max));
     tracing::info!("  Max Storage:     {}", limit(jetstream.storage_bytes_max));
     match &jetstream.store {
@@ -117,6 +119,11 @@ fn log_jetstream_start(jetstream: &JetStream) {
         Store::Directory { directory, .. } => {
             tracing::info!("  Store Directory: \"{}\"", directory.display())
         }
+    }
+    match jetstream.encryption.as_ref().map(|encryption| encryption.cipher) {
+        Some(Cipher::ChaCha20Poly1305) => tracing::info!("  Encryption:      ChaCha20-Poly1305"),
+        Some(Cipher::AesGcm) => tracing::info!("  Encryption:      AES-GCM"),
+        None => {}
     }
     if let Some(domain) = &jetstream.domain {
         tracing::info!("  Domain:          {domain}");

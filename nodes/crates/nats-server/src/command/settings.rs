@@ -16,6 +16,8 @@ pub struct Settings {
     pub log: Log,
     /// The path of the configuration file.
     pub config_file: Option<PathBuf>,
+    /// One line for each field or flag that has no effect.
+    pub warnings: Vec<String>,
 }
 
 impl Default for Settings {
@@ -28,6 +30,7 @@ impl Default for Settings {
             allow_non_tls: false,
             log: Log::DEFAULT,
             config_file: None,
+            warnings: Vec::new(),
         }
     }
 }

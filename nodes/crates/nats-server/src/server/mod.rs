@@ -30,7 +30,7 @@ pub mod tls;
 pub mod websocket;
 
 pub use options::Options;
-pub use statistics::Statistics;
+pub use statistics::{AccountStatistics, JetStreamStatistics, Statistics};
 
 use cloudlysis_local::pem::TlsError;
 use cloudlysis_local::worker::Worker;
@@ -65,6 +65,8 @@ const JETSTREAM_LIMITS: jetstream::Limits = jetstream::Limits {
     ack_pending_max: 1 << 20,
     waiting_max: 1 << 16,
     request_batch_max: None,
+    memory_bytes_max: None,
+    storage_bytes_max: None,
     deliveries_per_step_max: 512,
     expiries_per_step_max: 4096,
     flush_gap_ms: 100,
@@ -223,7 +225,9 @@ pub async fn start(options: Options) -> Result<Running, StartError> {
                     serve(&options, Ok(MemoryStore::default()), started_sender, command_receiver).await
                 }
                 Some(Store::Directory { directory, sync }) => {
-                    let store = open(&directory, sync);
+                    let encryption =
+                        options.jetstream.as_ref().and_then(|jetstream| jetstream.encryption.clone());
+                    let store = open(&directory, sync, encryption);
                     if let Ok(store) = &store {
                         thread_syncs.get_or_init(|| store.sync_count());
                     }
@@ -245,7 +249,11 @@ pub async fn start(options: Options) -> Result<Running, StartError> {
 const PREALLOCATE_BYTES: u32 = 1 << 20;
 
 /// Opens the log, and logs what was lost in a power cut.
-fn open(directory: &Path, sync: SyncPolicy) -> Result<LogStore, OpenError> {
+fn open(
+    directory: &Path,
+    sync: SyncPolicy,
+    encryption: Option<cloudlysis_log_store::Encryption>,
+) -> Result<LogStore, OpenError> {
     let sync = match sync {
         SyncPolicy::Always => cloudlysis_log_store::SyncPolicy::Always,
         SyncPolicy::Every(interval) => cloudlysis_log_store::SyncPolicy::Interval(interval),
@@ -254,7 +262,7 @@ fn open(directory: &Path, sync: SyncPolicy) -> Result<LogStore, OpenError> {
     if sync == cloudlysis_log_store::SyncPolicy::Always {
         options.limits.preallocate_bytes = PREALLOCATE_BYTES;
     }
-    let (store, dropped) = LogStore::open(directory, options)?;
+    let (store, dropped) = LogStore::open_with_encryption(directory, options, encryption)?;
     if let Some(dropped) = dropped {
         tracing::warn!(
             from = %dropped.from, bytes = dropped.bytes, records = dropped.records, kept = ?dropped.files,
@@ -363,6 +371,8 @@ fn config(options: &Options, address: SocketAddr) -> Config {
         },
         jetstream: options.jetstream.as_ref().map(|jetstream| jetstream::Limits {
             request_batch_max: jetstream.request_batch_max,
+            memory_bytes_max: jetstream.memory_bytes_max,
+            storage_bytes_max: jetstream.storage_bytes_max,
             ..JETSTREAM_LIMITS
         }),
         domain: options.jetstream.as_ref().and_then(|jetstream| jetstream.domain.clone()),

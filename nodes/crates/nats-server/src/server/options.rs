@@ -4,6 +4,7 @@
 //!
 //! Not here: parsing, files, and defaults that depend on the machine.
 
+use cloudlysis_log_store::Encryption;
 use cloudlysis_nats_core::nats::auth::GLOBAL_ACCOUNT;
 use cloudlysis_nats_core::nats::{Auth, Limits};
 use std::path::PathBuf;
@@ -83,6 +84,8 @@ impl Listen {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JetStream {
     pub store: Store,
+    /// The keys for the files of the store; they are not encrypted if absent.
+    pub encryption: Option<Encryption>,
     /// The first account that has JetStream. The others are in the account settings of [`Options::auth`].
     pub account: String,
     /// The JetStream domain: a second prefix for the subjects of the API.
@@ -93,8 +96,6 @@ pub struct JetStream {
     pub storage_bytes_max: Option<u64>,
     /// Maximum batch size of a pull request; unlimited if absent.
     pub request_batch_max: Option<u64>,
-    /// Whether requests with unknown fields are refused.
-    pub strict: bool,
 }
 
 impl JetStream {
@@ -103,12 +104,12 @@ impl JetStream {
     pub fn in_directory(directory: PathBuf, sync: SyncPolicy) -> Self {
         Self {
             store: Store::Directory { directory, sync },
+            encryption: None,
             account: GLOBAL_ACCOUNT.to_owned(),
             domain: None,
             memory_bytes_max: None,
             storage_bytes_max: None,
             request_batch_max: None,
-            strict: true,
         }
     }
 }

@@ -239,10 +239,10 @@ mod tests {
             store: JetStreamStatistics::Memory,
             account: GLOBAL_ACCOUNT.to_owned(),
             domain: None,
+            encryption: None,
             memory_bytes_max: None,
             storage_bytes_max: None,
             request_batch_max: None,
-            strict: true,
         };
         Options { jetstream: Some(jetstream), ..Options::on(Listen::loopback()) }
     }

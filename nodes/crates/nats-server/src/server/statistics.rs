@@ -21,17 +21,26 @@ pub struct Statistics {
     pub slow_consumers: u64,
     /// Counters of all messages from and to clients.
     pub traffic: Traffic,
-    /// `None` if JetStream is disabled.
+    /// The totals of all accounts; `None` if JetStream is disabled.
     pub jetstream: Option<JetStreamStatistics>,
-    /// Each stream with its consumers, if requested.
-    pub streams: Vec<(StreamInfo, Vec<ConsumerInfo>)>,
+    /// The accounts that have JetStream, by name.
+    pub accounts: BTreeMap<String, AccountStatistics>,
     /// Whether the server is in lame duck mode.
     pub is_lame_duck_mode: bool,
+}
+
+/// JetStream in one account.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct AccountStatistics {
+    pub totals: JetStreamStatistics,
+    /// Each stream with its consumers, if requested.
+    pub streams: Vec<(StreamInfo, Vec<ConsumerInfo>)>,
 }
 
 /// Totals of JetStream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct JetStreamStatistics {
+    pub accounts: usize,
     pub streams: usize,
     pub consumers: u64,
     pub messages: u64,
@@ -59,7 +68,12 @@ impl Statistics {
         has_streams: bool,
     ) -> Self {
         let server = broker.server();
-        let engine = if has_streams { broker.jetstream() } else { None };
+        let account = |(name, engine): (&str, &JetStream)| {
+            let streams = if has_streams { describe_streams(engine) } else { Vec::new() };
+            (name.to_owned(), AccountStatistics { totals: totals([engine]), streams })
+        };
+        let engines = broker.jetstream_accounts().map(|(_, engine)| engine);
+
         Self {
             clients: server.clients().collect(),
             pending_bytes,
@@ -67,8 +81,8 @@ impl Statistics {
             connections_total,
             slow_consumers,
             traffic: server.traffic(),
-            jetstream: broker.jetstream().map(jetstream_statistics),
-            streams: engine.map(describe_streams).unwrap_or_default(),
+            jetstream: broker.jetstream().is_some().then(|| totals(engines)),
+            accounts: broker.jetstream_accounts().map(account).collect(),
             is_lame_duck_mode: false,
         }
     }
@@ -81,13 +95,18 @@ fn describe_streams(engine: &JetStream) -> Vec<(StreamInfo, Vec<ConsumerInfo>)> 
     engine.stream_names().filter_map(|name| Some((engine.stream(name)?, consumers(name)))).collect()
 }
 
-fn jetstream_statistics(engine: &JetStream) -> JetStreamStatistics {
+fn totals<'a>(engines: impl IntoIterator<Item = &'a JetStream>) -> JetStreamStatistics {
+    let mut out = JetStreamStatistics::default();
+    engines.into_iter().for_each(|engine| add_account(&mut out, engine));
+    out
+}
+
+fn add_account(out: &mut JetStreamStatistics, engine: &JetStream) {
     let api = engine.api_calls();
-    let mut out = JetStreamStatistics {
-        api_calls: api.total,
-        api_errors: api.errors,
-        ..JetStreamStatistics::default()
-    };
+    out.accounts += 1;
+    out.api_calls += api.total;
+    out.api_errors += api.errors;
+
     for stream in engine.stream_names().filter_map(|name| engine.stream(name)) {
         out.streams += 1;
         out.consumers += stream.state.consumer_count;
@@ -100,5 +119,4 @@ fn jetstream_statistics(engine: &JetStream) -> JetStreamStatistics {
         *used += stream.state.bytes;
         *reserved = reserved.saturating_add(u64::try_from(stream.config.max_bytes).unwrap_or(0));
     }
-    out
 }

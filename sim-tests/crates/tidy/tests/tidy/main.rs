@@ -7,6 +7,7 @@ mod limits;
 mod links;
 mod manual;
 mod packages;
+mod parity;
 mod registries;
 mod tokens;
 mod tree;

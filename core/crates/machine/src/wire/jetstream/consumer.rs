@@ -23,7 +23,7 @@ pub enum DeliverPolicy {
 
 /// How deliveries are acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 pub enum AckPolicy {
     /// Not at all: a message counts as acknowledged when it is delivered.
     None,
@@ -32,6 +32,8 @@ pub enum AckPolicy {
     /// Each delivery is acknowledged separately.
     #[default]
     Explicit,
+    /// Like `All`, but the acknowledgement is the response to a flow control request. There is no time limit for it.
+    FlowControl,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -172,6 +174,12 @@ impl ConsumerConfig {
     /// How long the server waits for the acknowledgement of the nth delivery, in nanoseconds.
     #[must_use]
     pub fn ack_wait_of_ns(&self, nth: u64) -> u64 {
+        const CENTURY_NS: u64 = 100 * 365 * 86_400 * 1_000_000_000;
+
+        if self.ack_policy == AckPolicy::FlowControl {
+            return CENTURY_NS;
+        }
+
         let index = usize::try_from(nth.saturating_sub(1)).unwrap_or(usize::MAX);
         self.backoff_ns.get(index).or(self.backoff_ns.last()).copied().unwrap_or(self.ack_wait_ns)
     }

@@ -205,7 +205,7 @@ impl Consumer {
         match self.config.ack_policy {
             AckPolicy::None | AckPolicy::Explicit => self.settle(seq),
             // Like an ack of this message: all earlier deliveries are settled too.
-            AckPolicy::All => drop(self.settle_all(seq, delivery.consumer_seq)),
+            AckPolicy::All | AckPolicy::FlowControl => drop(self.settle_all(seq, delivery.consumer_seq)),
         }
     }
 
@@ -237,7 +237,7 @@ impl Consumer {
                 self.settle(seq);
                 Some(vec![seq])
             }
-            AckPolicy::All => {
+            AckPolicy::All | AckPolicy::FlowControl => {
                 let is_settled = consumer_seq <= self.floor.consumer_seq || seq <= self.floor.stream_seq;
                 if is_settled {
                     return Some(Vec::new());

@@ -25,6 +25,9 @@ pub(super) fn check(
     account: &Account,
 ) -> Result<(), ApiError> {
     check_replicas(config, stream)?;
+    if config.ack_policy == AckPolicy::FlowControl {
+        check_flow_control_acks(config)?;
+    }
 
     let max_deliver = u64::try_from(config.max_deliver);
     if !config.backoff_ns.is_empty() && max_deliver.is_ok_and(|max| (config.backoff_ns.len() as u64) > max) {
@@ -73,6 +76,23 @@ fn check_replicas(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), 
     if must_match && config.num_replicas != stream.num_replicas {
         let why = "consumer config replicas must match interest retention stream's replicas";
         return Err(error(400, 10_134, why));
+    }
+    Ok(())
+}
+
+fn check_flow_control_acks(config: &ConsumerConfig) -> Result<(), ApiError> {
+    let has_ack_wait = config.ack_wait_ns != 0 || !config.backoff_ns.is_empty();
+    for (is_wrong, code, number, why) in [
+        (config.deliver_subject.is_none(), 400, 10_218, "requires a push based consumer"),
+        (!config.flow_control, 400, 10_219, "requires flow control"),
+        (config.idle_heartbeat_ns != 1000 * MS_NS, 500, 10_052, "heartbeat needs to be 1s"),
+        (config.max_ack_pending <= 0, 400, 10_220, "requires max ack pending"),
+        (has_ack_wait, 400, 10_221, "requires unset ack wait"),
+        (config.max_deliver > 0, 400, 10_222, "requires unset max deliver"),
+    ] {
+        if is_wrong {
+            return Err(error(code, number, format!("flow control ack policy {why}")));
+        }
     }
     Ok(())
 }

@@ -207,8 +207,8 @@ impl JetStream {
         let Some(target) = &mut restore.target else { return Ok(()) };
         let meta = Meta::new(&head.name, header_bytes, head.payload_bytes, Wall::default());
         let bytes = || self.streams.get(&target.name).map_or(0, |stream| stream.log.bytes_of(meta));
-        if !self.has_space(restore.config.storage, bytes) {
-            return Err(failed("resource limits exceeded for account (10002)"));
+        if let Err(error) = self.check_bytes(restore.config.storage, bytes) {
+            return Err(failed(format!("{} ({})", error.description, error.err_code)));
         }
 
         let messages_max = self.limits.messages_per_stream_max;

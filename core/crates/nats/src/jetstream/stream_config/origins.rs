@@ -15,6 +15,7 @@ struct Errors {
     transform: (u32, &'static str),
     overlap: (u32, &'static str),
     size: (u32, &'static str),
+    consumer: (u32, &'static str),
     filter: &'static str,
 }
 
@@ -25,6 +26,7 @@ const MIRROR: Errors = Errors {
     transform: (10_154, "mirror transform"),
     overlap: (10_152, "mirror subject filters can not overlap"),
     size: (10_030, "stream mirror must have max message size >= source"),
+    consumer: (10_213, "stream mirror consumer config is invalid"),
     filter: "mirror",
 };
 
@@ -35,6 +37,7 @@ const SOURCE: Errors = Errors {
     transform: (10_146, "source transform"),
     overlap: (10_147, "source filters can not overlap"),
     size: (10_046, "stream source must have max message size >= target"),
+    consumer: (10_215, "stream source consumer config is invalid"),
     filter: "source:",
 };
 
@@ -53,6 +56,7 @@ pub(super) fn check(
     }
 
     let mut seen = BTreeSet::new();
+    let mut consumers = BTreeSet::new();
     for source in &config.sources {
         if !is_token(&source.name) || source.name.contains(['/', '\\']) {
             return Err(invalid_origin(SOURCE.name));
@@ -61,6 +65,11 @@ pub(super) fn check(
             return Err(error(400, 10_140, "duplicate source configuration detected"));
         }
         check_origin(config, source, &SOURCE, known)?;
+
+        let (origin, _) = identity(source);
+        if source.consumer.is_some() && !consumers.insert(origin) {
+            return Err(error(400, 10_216, "duplicate stream source consumer detected"));
+        }
     }
 
     check_prefixes(config)?;
@@ -94,8 +103,11 @@ fn check_prefixes(config: &StreamConfig) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// The name of an origin, the prefix of its API, and the consumer through which it is read.
+type OriginName<'a> = (&'a str, Option<&'a str>, Option<&'a str>);
+
 /// What distinguishes two sources of one stream.
-fn identity(source: &StreamSource) -> (&str, Option<&str>, Vec<(&str, &str)>) {
+fn identity(source: &StreamSource) -> (OriginName<'_>, Vec<(&str, &str)>) {
     let mut filters: Vec<(&str, &str)> = Vec::new();
     if source.subject_transforms.is_empty() {
         filters.push((source.filter_subject.as_str(), ""));
@@ -104,7 +116,8 @@ fn identity(source: &StreamSource) -> (&str, Option<&str>, Vec<(&str, &str)>) {
         filters.push((transform.src.as_str(), transform.dest.as_str()));
     }
     let api = source.external.as_ref().map(|external| external.api.as_str());
-    (&source.name, api, filters)
+    let consumer = source.consumer.as_ref().map(|consumer| consumer.name.as_str());
+    ((&source.name, api, consumer), filters)
 }
 
 fn check_mirror(config: &mut StreamConfig, pedantic: bool, known: &KnownStreams<'_>) -> Result<(), ApiError> {
@@ -146,6 +159,9 @@ fn check_origin(
     errors: &Errors,
     known: &KnownStreams<'_>,
 ) -> Result<(), ApiError> {
+    if !has_valid_consumer(source) {
+        return Err(invalid_origin(errors.consumer));
+    }
     if !source.filter_subject.is_empty() && !source.subject_transforms.is_empty() {
         return Err(invalid_origin(errors.filters));
     }
@@ -180,17 +196,32 @@ fn check_origin(
     }
 
     let Some(origin) = known(&source.name).filter(|_| source.external.is_none()) else { return Ok(()) };
-    check_retention(origin)?;
+    check_retention(source, origin)?;
     if config.max_msg_size > 0 && origin.max_msg_size > config.max_msg_size {
         return Err(invalid_origin(errors.size));
     }
     Ok(())
 }
 
+/// A consumer selects the messages itself, so the origin must have no start and no filter besides it.
+fn has_valid_consumer(source: &StreamSource) -> bool {
+    let Some(consumer) = &source.consumer else { return true };
+    let is_named = is_token(&consumer.name) && !consumer.name.contains(['/', '\\']);
+    let has_subject = Filter::parse(&consumer.deliver_subject).is_ok_and(|subject| !subject.has_wildcards());
+    let selects =
+        source.opt_start_seq != 0 || source.opt_start_time.is_some() || !source.filter_subject.is_empty();
+    is_named && has_subject && !selects
+}
+
 /// Whether this server can copy from a stream with such a retention policy.
-pub(in crate::jetstream) fn check_retention(origin: &StreamConfig) -> Result<(), ApiError> {
-    if origin.retention == Retention::Interest {
-        return Err(refused("copying from a stream of interest retention is not supported by this broker"));
+pub(in crate::jetstream) fn check_retention(
+    source: &StreamSource,
+    origin: &StreamConfig,
+) -> Result<(), ApiError> {
+    if origin.retention == Retention::Interest && source.consumer.is_none() {
+        let why =
+            "copying from a stream of interest retention without a consumer is not supported by this broker";
+        return Err(refused(why));
     }
     Ok(())
 }

@@ -176,8 +176,12 @@ fn flow_control_stops_deliveries_without_confirmation() {
     let token = reply.strip_prefix("$JS.FC.F.c.").expect("a flow control subject").to_owned();
     assert_eq!(token.len(), 4);
     assert_eq!(received(&harness.advance(1_000), "d"), [format!("100 Idle Heartbeat 255/255/{reply}")]);
-    let confirm =
-        |token: &str| Input::FlowControlled { stream: "F".into(), consumer: "c".into(), token: token.into() };
+    let confirm = |token: &str| Input::FlowControlled {
+        stream: "F".into(),
+        consumer: "c".into(),
+        token: token.into(),
+        last: None,
+    };
     assert_eq!(harness.turn(vec![confirm("none")]), []);
     let outputs = harness.turn(vec![confirm(&token)]);
     assert_eq!(outputs.iter().enumerate().filter_map(second_request).count(), 0);

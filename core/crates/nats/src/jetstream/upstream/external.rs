@@ -3,16 +3,17 @@
 //! The origin belongs to another machine. The server decides whether it may be read, and passes the messages on:
 //!
 //! ```text
-//!  take_external_origins ─► is_behind ─► read_origin (reads the origin) ─► store_copies ─► remove_copied (work queues)
+//!  take_external_origins ─► is_behind ─► read_origin (reads the origin) ─► store_copies ─► settle_origin
 //! ```
 //!
 //! The copies and their positions are the same as for an origin in the same account.
 //!
 //! Limits: one read has at most `deliveries_per_step_max` messages, and ends after [`READ_BYTES_MAX`].
 
+use super::selection::{Progress, unreachable};
 use super::{CopyOutcome, Scanned, Upstream};
-use crate::jetstream::api::{ApiError, External, Retention};
-use crate::jetstream::error::{error, stream_not_found};
+use crate::jetstream::api::{ApiError, External, SourceConsumer};
+use crate::jetstream::error::stream_not_found;
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream_config::origins::check_retention;
 use crate::jetstream::{Input, JetStream, Output, StoredMessage, keep};
@@ -46,22 +47,28 @@ pub(crate) struct ExternalOrigin {
     prefixes: External,
     /// The filter, if there is exactly one.
     filter: Option<String>,
+    consumer: Option<SourceConsumer>,
 }
 
 impl ExternalOrigin {
-    /// The subject of the request by which the original server would create a consumer of the origin, and the part of it
+    /// The subject of the request by which the original server would create or reset a consumer of the origin, and the part of it
     /// after the prefix.
     pub(crate) fn request(&self) -> (String, String) {
         let consumer = if self.is_mirror { "JS_MIRROR" } else { "JS_SRC" };
-        let call = match &self.filter {
-            None => format!("CONSUMER.CREATE.{}", self.name),
-            Some(filter) => format!("CONSUMER.CREATE.{}.{consumer}.{filter}", self.name),
+        let call = match (&self.consumer, &self.filter) {
+            (Some(existing), _) => format!("CONSUMER.RESET.{}.{}", self.name, existing.name),
+            (None, None) => format!("CONSUMER.CREATE.{}", self.name),
+            (None, Some(filter)) => format!("CONSUMER.CREATE.{}.{consumer}.{filter}", self.name),
         };
         (format!("{}.{call}", self.prefixes.api), call)
     }
 
     /// A subject like the one to which that consumer would deliver.
     pub(crate) fn deliver_subject(&self) -> String {
+        if let Some(consumer) = &self.consumer {
+            return consumer.deliver_subject.clone();
+        }
+
         let prefix = if self.prefixes.deliver.is_empty() { "$JS" } else { &self.prefixes.deliver };
         let kind = if self.is_mirror { "M" } else { "S" };
         format!("{prefix}.{kind}.copies")
@@ -69,7 +76,7 @@ impl ExternalOrigin {
 
     /// The error that the copying stream reports if the origin cannot be reached.
     pub(crate) fn unreachable(&self, why: String) -> ApiError {
-        error(500, if self.is_mirror { 10_029 } else { 10_045 }, why)
+        unreachable(self.is_mirror, why)
     }
 }
 
@@ -121,11 +128,11 @@ impl JetStream {
         }
 
         let origin = owner.streams.get(external.name.as_str()).ok_or_else(stream_not_found)?;
-        check_retention(&origin.config)?;
-
         let Some((stream, upstream)) = self.upstream_of(external) else { return Ok(false) };
-        let end = Scanned { created_ns: origin.created_ns, to_seq: origin.log.last_seq() };
-        Ok(!stream.is_closed && upstream.scanned != end)
+        check_retention(&upstream.source, &origin.config)?;
+
+        let selection = upstream.select(origin)?;
+        Ok(!stream.is_closed && !selection.is_paused() && upstream.scanned != selection.end())
     }
 
     /// Notes why an origin cannot be read, or that it can.
@@ -144,17 +151,18 @@ impl JetStream {
     ) -> Result<Option<Copies>, Halt> {
         let Some((stream, upstream)) = self.upstream_of(external) else { return Ok(None) };
         let Some(origin) = owner.streams.get(external.name.as_str()) else { return Ok(None) };
+        let Ok(selection) = upstream.select(origin) else { return Ok(None) };
 
-        let mut next = upstream.next(&stream.log, origin);
-        let lag = origin.log.count_matching_at_most(&upstream.filters, next);
+        let mut next = upstream.next(&stream.log, selection);
+        let lag = selection.lag(next);
         let mut copies = Copies { identity: origin.identity(), messages: Vec::new(), end: None, lag };
 
         // A full stream is tried often, so only one message is read for it.
         let count_max = if upstream.remote.is_blocked { 1 } else { self.limits.deliveries_per_step_max };
         let mut bytes = 0;
         while copies.messages.len() < count_max && bytes < READ_BYTES_MAX {
-            let Some(seq) = origin.log.next_matching(txn, &upstream.filters, next) else {
-                copies.end = Some(Scanned { created_ns: origin.created_ns, to_seq: origin.log.last_seq() });
+            let Some(seq) = selection.first(txn, next) else {
+                copies.end = Some(selection.end());
                 break;
             };
             let message = keep::read_message(&origin.config, &origin.bodies, txn, seq)?;
@@ -167,14 +175,14 @@ impl JetStream {
         Ok(Some(copies))
     }
 
-    /// Stores copies until one does not fit. Returns the sequences in the origin of those that were copied.
+    /// Stores copies until one does not fit.
     pub(crate) fn store_copies(
         &mut self,
         now: Now,
         external: &ExternalOrigin,
         copies: Copies,
         cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Vec<u64>, Halt> {
+    ) -> Result<Progress, Halt> {
         let ExternalOrigin { stream, index, .. } = external;
         let count = copies.messages.len();
         let mut copied = Vec::with_capacity(count);
@@ -189,30 +197,30 @@ impl JetStream {
 
         let is_blocked = copied.len() < count;
         let mut lag = copies.lag.saturating_sub(copied.len() as u64);
+        let mut last = copied.last().copied().unwrap_or(0);
         if let Some(end) = copies.end.filter(|_| !is_blocked) {
             self.finish_copying(now, stream, *index, end, cx);
             lag = 0;
+            last = end.to_seq;
         }
         if let Some(remote) = self.remote_mut(external) {
             *remote = Remote { lag, error: None, is_blocked };
         }
 
         self.check_reads()?;
-        Ok(copied)
+        Ok(Progress { copied, last })
     }
 
-    /// Tells the owner of an origin which messages were copied. They leave a work queue, as after an ack.
-    pub(crate) fn remove_copied(
+    /// Tells the owner of an origin how far it has been copied.
+    pub(crate) fn settle_origin(
         &mut self,
         now: Now,
         external: &ExternalOrigin,
-        seqs: &[u64],
+        progress: &Progress,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        let Ok((name, origin)) = self.stream_of(&external.name) else { return Ok(()) };
-        if origin.config.retention == Retention::Workqueue {
-            self.remove_messages(now, &name, seqs, cx);
-        }
+        let consumer = external.consumer.as_ref().map(|consumer| consumer.name.as_str());
+        self.settle_copied(now, &external.name, consumer, progress, cx);
         self.check_reads()
     }
 }
@@ -232,6 +240,7 @@ impl Upstream {
             name: self.source.name.clone(),
             prefixes,
             filter: Some(filter.clone()).filter(|filter| !filter.is_empty()),
+            consumer: self.source.consumer.clone(),
         })
     }
 }

@@ -104,6 +104,40 @@ async fn an_account_limits_its_bytes() {
 
 #[tokio::test]
 #[ignore = "needs nats-server"]
+async fn the_server_limits_the_bytes_of_all_accounts_and_reports_them() {
+    const CONFIGURATION: &str = "
+        jetstream { max_mem: 1000, max_file: 1000 }
+        accounts {
+          A: { jetstream: enabled, users: [{user: a, password: a}] }
+          B: { jetstream: enabled, users: [{user: b, password: b}] }
+          SYS: { users: [{user: admin, password: admin}] }
+        }
+        system_account: SYS";
+
+    compare(CONFIGURATION, async |s| {
+        for (name, storage) in [("F", "file"), ("M", "memory")] {
+            s.stream("a", "CREATE", name, json!({ "storage": storage, "max_bytes": 600 })).await;
+            s.stream("b", "CREATE", name, json!({ "storage": storage, "max_bytes": 401 })).await;
+            s.stream("b", "CREATE", name, json!({ "storage": storage })).await;
+            for user in ["a", "a", "b", "b", "b", "a"] {
+                s.request(user, name, &"x".repeat(250), &[]).await;
+            }
+        }
+
+        let totals =
+            ["/data/accounts", "/data/streams", "/data/messages", "/data/storage", "/data/reserved_storage"];
+        s.request("admin", "$SYS.REQ.SERVER.PING.JSZ", "", &totals).await;
+        let details = ["/data/account_details/0/name", "/data/account_details/0/storage"];
+        s.request("admin", "$SYS.REQ.SERVER.PING.JSZ", r#"{"account": "B"}"#, &details).await;
+
+        s.request("b", "$JS.API.STREAM.PURGE.F", "", &["/purged"]).await;
+        s.request("a", "F", "fits again", &[]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
 async fn an_account_limits_the_size_of_each_stream() {
     compare(ACCOUNTS, async |s| {
         for (verb, storage, max_bytes) in [

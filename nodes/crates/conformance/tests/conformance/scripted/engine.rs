@@ -25,6 +25,8 @@ const LIMITS: Limits = Limits {
     ack_pending_max: 1 << 16,
     waiting_max: 512,
     request_batch_max: None,
+    memory_bytes_max: None,
+    storage_bytes_max: None,
     deliveries_per_step_max: 256,
     expiries_per_step_max: 256,
     flush_gap_ms: 100,
@@ -178,7 +180,7 @@ impl Broker for Engine {
         let mut tokens = subject.strip_prefix("$JS.FC.").expect("a flow control subject").split('.');
         let mut token = || tokens.next().expect("a token").to_owned();
         let (stream, consumer, token) = (token(), token(), token());
-        self.turn(Some(Input::FlowControlled { stream, consumer, token }));
+        self.turn(Some(Input::FlowControlled { last: None, stream, consumer, token }));
     }
 
     async fn request(&mut self, request: Request) -> Answer {

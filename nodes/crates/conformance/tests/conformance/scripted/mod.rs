@@ -17,6 +17,7 @@ mod consumers;
 mod copies;
 mod deliberate;
 mod direct;
+mod durable_sources;
 mod engine;
 mod external;
 mod fast_batches;

@@ -126,6 +126,20 @@ impl Session {
         self.note(format!("{user} receives {lines:?} {errors:?}"));
     }
 
+    /// Waits for a flow control request, and returns its reply subject. Earlier messages are dropped.
+    pub(super) async fn flow_control_request(&mut self, user: &str) -> String {
+        let reply = |client: &Client| {
+            let replies = client.messages().iter().filter_map(|message| message.reply.clone());
+            replies.into_iter().find(|reply| reply.starts_with("$JS.FC."))
+        };
+        let client = self.client(user).await;
+        client.read_until(PATIENCE, |client| reply(client).is_some()).await;
+
+        let found = reply(client).expect("a flow control request");
+        client.take();
+        found
+    }
+
     /// Returns the response to a request, without noting it. A response that is not JSON becomes a string.
     pub(super) async fn ask(&mut self, user: &str, subject: &str, body: &str) -> Value {
         self.requests += 1;

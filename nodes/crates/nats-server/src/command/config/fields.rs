@@ -6,12 +6,15 @@ use super::value::{Entry, Node, Problem};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Field {
     Read,
-    /// The original server has this setting, but it would have no visible effect here.
-    Tuning,
     /// The original server has this setting, but this server does not support it.
     Unsupported,
     /// No server has this setting.
     Unknown,
+}
+
+/// The warning for a field that is accepted, although this server does not use it.
+pub(super) fn no_effect(key: &str, node: &Node) -> String {
+    node.problem(format!("field {key:?} has no effect in this server")).to_string()
 }
 
 /// Calls `read` for every entry, with the key in lower case, and collects the errors.
@@ -23,7 +26,7 @@ pub(crate) fn read_fields(
     for Entry { at, key, node, used } in entries {
         let problem = |text| Problem { at: at.clone(), text };
         match read(&key.to_ascii_lowercase(), node, problems) {
-            Ok(Field::Read | Field::Tuning) => {}
+            Ok(Field::Read) => {}
             Ok(Field::Unsupported) => {
                 problems.push(problem(format!("field {key:?} is not supported by this server")));
             }

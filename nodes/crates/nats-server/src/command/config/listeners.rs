@@ -1,6 +1,6 @@
 //! Reads the listeners and their TLS settings from the configuration.
 
-use super::fields::{Field, read_fields};
+use super::fields::{Field, no_effect, read_fields};
 use super::value::{Node, Problem, Value, duration};
 use crate::server::options::{HandshakeFirst, Listen, TlsOptions, WebsocketOptions};
 use std::path::PathBuf;
@@ -113,6 +113,7 @@ fn handshake_first(node: &Node) -> Result<HandshakeFirst, Problem> {
 pub(super) fn websocket(
     node: &Node,
     problems: &mut Vec<Problem>,
+    warnings: &mut Vec<String>,
 ) -> Result<Option<WebsocketOptions>, Problem> {
     let mut listen = Listen { host: "0.0.0.0".to_owned(), port: 0 };
     let mut encryption = None;
@@ -139,8 +140,8 @@ pub(super) fn websocket(
             },
             "no_tls" => no_tls = node.bool()?,
             "handshake_timeout" => handshake_timeout = node.duration()?,
-            // Compression is optional for a server, so the value is only checked.
-            "compression" => drop(node.bool()?),
+            // Compression is optional for a server, so clients work without it.
+            "compression" => warnings.extend(node.bool()?.then(|| no_effect(key, node))),
             // `false` asks for no check, so only `true` is unsupported.
             "same_origin" if !node.bool()? => {}
             "advertise" | "same_origin" | "allowed_origins" | "allowed_origin" | "authorization"

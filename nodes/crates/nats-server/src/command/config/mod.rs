@@ -6,7 +6,7 @@
 //!
 //! A setting without effect is worse than an error. So settings of the original server that this server does not
 //! support are refused by name, and unknown settings are refused, too. Only settings for the internal tuning of the
-//! original server are accepted and ignored.
+//! original server are accepted, with a warning.
 
 mod accounts;
 mod fields;

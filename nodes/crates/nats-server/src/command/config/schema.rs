@@ -1,12 +1,13 @@
 //! Reads the settings of the server and of JetStream from the configuration.
 
 use super::Problems;
-use super::fields::{Field, read_fields};
+use super::fields::{Field, no_effect, read_fields};
 use super::listeners::{self, address, port};
 use super::users::{self, UserSettings};
 use super::value::{Entry, Node, Problem, Value};
 use crate::command::settings::Settings;
 use crate::server::options::{JetStream, Listen, Store, SyncPolicy};
+use cloudlysis_log_store::{Cipher, Encryption, Key};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const SYNC_INTERVAL_DEFAULT: Duration = Duration::from_secs(120);
 /// The shortest duration of the lame duck mode that the original server accepts.
 const LAME_DUCK_MIN: Duration = Duration::from_secs(30);
 
-/// Fields of the original server that would have no visible effect here.
+/// Fields that tune the internals of the original server. They get a warning.
 const TUNING_FIELDS: &[&str] = &[
     "disable_sublist_cache",
     "max_traced_msg_len",
@@ -74,20 +75,8 @@ const JETSTREAM_TUNING_FIELDS: &[&str] = &[
     "extension_hint",
 ];
 /// Like [`UNSUPPORTED_FIELDS`], inside `jetstream`.
-const JETSTREAM_UNSUPPORTED_FIELDS: &[&str] = &[
-    "key",
-    "ek",
-    "encryption_key",
-    "prev_key",
-    "prev_ek",
-    "prev_encryption_key",
-    "cipher",
-    "tpm",
-    "unique_tag",
-    "meta_compact",
-    "meta_compact_size",
-    "meta_compact_sync",
-];
+const JETSTREAM_UNSUPPORTED_FIELDS: &[&str] =
+    &["tpm", "unique_tag", "meta_compact", "meta_compact_size", "meta_compact_sync"];
 
 /// The default settings of JetStream, with its files below `store_dir`.
 pub(crate) fn jetstream_in(store_dir: Option<PathBuf>) -> JetStream {
@@ -120,7 +109,7 @@ pub(super) fn settings(entries: &[Entry]) -> Result<Settings, Problems> {
 impl Schema {
     /// Reads one field at the top level of the file.
     fn field(&mut self, key: &str, node: &Node, problems: &mut Vec<Problem>) -> Result<Field, Problem> {
-        let Settings { options, pid_file, ports_file_dir, log, .. } = &mut self.settings;
+        let Settings { options, pid_file, ports_file_dir, log, warnings, .. } = &mut self.settings;
         match key {
             "listen" => address(node, &mut options.listen)?,
             "port" => options.listen.port = port(node)?,
@@ -151,7 +140,7 @@ impl Schema {
                 self.users.certificate_mapping = maps_certificates.then(|| node.clone());
             }
             "allow_non_tls" => self.users.allow_non_tls = node.bool()?,
-            "websocket" | "ws" => options.websocket = listeners::websocket(node, problems)?,
+            "websocket" | "ws" => options.websocket = listeners::websocket(node, problems, warnings)?,
             "max_payload" => options.limits.payload_bytes_max = bytes(node)?,
             "max_control_line" => options.limits.control_line_bytes_max = bytes(node)?,
             "max_pending" => options.pending_bytes_max = bytes(node)?,
@@ -180,7 +169,7 @@ impl Schema {
             "logtime_utc" => log.utc = node.bool()?,
             "debug" => log.debug = node.bool()?,
             "trace" => log.trace = node.bool()?,
-            key if TUNING_FIELDS.contains(&key) => return Ok(Field::Tuning),
+            key if TUNING_FIELDS.contains(&key) => warnings.push(no_effect(key, node)),
             key if UNSUPPORTED_FIELDS.contains(&key) => return Ok(Field::Unsupported),
             _ => return Ok(Field::Unknown),
         }
@@ -189,7 +178,7 @@ impl Schema {
 
     /// Reads `jetstream`: a switch, or a map of settings.
     fn jetstream(&mut self, node: &Node, problems: &mut Vec<Problem>) -> Result<(), Problem> {
-        let options = &mut self.settings.options;
+        let Settings { options, warnings, .. } = &mut self.settings;
         let entries = match &node.value {
             Value::Bool(on) => {
                 options.jetstream = on.then(|| jetstream_in(None));
@@ -211,6 +200,7 @@ impl Schema {
 
         let mut jetstream = jetstream_in(None);
         let mut enabled = true;
+        let mut keys = Keys::default();
         read_fields(entries, problems, |key, node, problems| {
             match key {
                 "store" | "store_dir" | "storedir" => self.store_dir = Some(node.text()?.into()),
@@ -220,7 +210,12 @@ impl Schema {
                 }
                 "max_file_store" | "max_file" => jetstream.storage_bytes_max = capacity(node)?,
                 "enable" | "enabled" => enabled = node.bool()?,
-                "strict" => jetstream.strict = node.bool()?,
+                "key" | "ek" | "encryption_key" => keys.key = Some(secret(node)?),
+                "prev_key" | "prev_ek" | "prev_encryption_key" => keys.previous_key = Key::new(node.text()?),
+                "cipher" => keys.cipher = Some(cipher(node)?),
+                // Requests with unknown fields are always refused.
+                "strict" if node.bool()? => {}
+                "strict" => warnings.push(no_effect(key, node)),
                 "sync" | "sync_interval" => {
                     if let Store::Directory { sync, .. } = &mut jetstream.store {
                         *sync = sync_policy(node)?;
@@ -238,13 +233,14 @@ impl Schema {
                     }
                     Ok(Field::Read)
                 }),
-                key if JETSTREAM_TUNING_FIELDS.contains(&key) => return Ok(Field::Tuning),
+                key if JETSTREAM_TUNING_FIELDS.contains(&key) => warnings.push(no_effect(key, node)),
                 key if JETSTREAM_UNSUPPORTED_FIELDS.contains(&key) => return Ok(Field::Unsupported),
                 _ => return Ok(Field::Unknown),
             }
             Ok(Field::Read)
         });
 
+        jetstream.encryption = keys.into_encryption(node)?;
         options.jetstream = enabled.then_some(jetstream);
         Ok(())
     }
@@ -295,6 +291,41 @@ impl Schema {
             Err(problem) => problems.push(problem),
         }
         settings
+    }
+}
+
+/// The fields of `jetstream` for encryption.
+#[derive(Default)]
+struct Keys {
+    key: Option<Key>,
+    previous_key: Option<Key>,
+    cipher: Option<Cipher>,
+}
+
+impl Keys {
+    fn into_encryption(self, node: &Node) -> Result<Option<Encryption>, Problem> {
+        let Self { key, previous_key, cipher } = self;
+        match key {
+            Some(key) => {
+                Ok(Some(Encryption { key, previous_key, cipher: cipher.unwrap_or(Cipher::ChaCha20Poly1305) }))
+            }
+            None if previous_key.is_none() && cipher.is_none() => Ok(None),
+            None => Err(node.problem("\"cipher\" and \"prev_key\" need a \"key\"")),
+        }
+    }
+}
+
+/// An empty key is often a variable that is not set, and must not turn encryption off.
+fn secret(node: &Node) -> Result<Key, Problem> {
+    Key::new(node.text()?).ok_or_else(|| node.problem("the encryption key is empty"))
+}
+
+fn cipher(node: &Node) -> Result<Cipher, Problem> {
+    let name = node.text()?;
+    match name.to_ascii_lowercase().as_str() {
+        "chacha" | "chachapoly" => Ok(Cipher::ChaCha20Poly1305),
+        "aes" => Ok(Cipher::AesGcm),
+        _ => Err(node.problem(format!("Unknown cipher type: {name:?}"))),
     }
 }
 

@@ -160,6 +160,35 @@ fn errors_contain_their_position() {
 }
 
 #[test]
+fn clustering_is_refused_by_name_and_tuning_gets_a_warning() {
+    for field in ["cluster", "gateway", "leafnodes"] {
+        let expected = format!("a.conf:1:0: field {field:?} is not supported by this server\n");
+        assert_eq!(problems(&format!("{field} {{ port: 1 }}")), expected);
+    }
+
+    for (field, text) in [
+        ("max_closed_clients", "max_closed_clients: 1"),
+        ("max_buffered_msgs", "jetstream { max_buffered_msgs: 1 }"),
+        ("strict", "jetstream { strict: false }"),
+        ("compression", "websocket { port: 1, no_tls: true, compression: true }"),
+    ] {
+        let warnings = valid_settings(text).warnings;
+        let expected = format!("field {field:?} has no effect in this server");
+        assert!(matches!(&warnings[..], [only] if only.ends_with(&expected)), "{warnings:?}");
+    }
+    assert!(valid_settings("jetstream { strict: true }").warnings.is_empty());
+}
+
+#[test]
+fn a_cipher_without_a_key_is_refused() {
+    for fields in ["cipher: aes", "prev_key: old"] {
+        assert!(problems(&format!("jetstream {{ {fields} }}")).contains("need a \"key\""), "{fields}");
+    }
+    assert!(problems("jetstream { key: '' }").contains("the encryption key is empty"));
+    assert!(problems("jetstream { key: k, cipher: des }").contains("Unknown cipher type"));
+}
+
+#[test]
 fn account_settings_without_effect_are_refused_by_name() {
     let tls = "tls { cert_file: c, key_file: k, verify_and_map: true }";
     let account = |fields: &str| format!("accounts {{ A {{ {fields} }} }}");

@@ -4,7 +4,7 @@
 //! server is absent if this server does not measure it. The settings are those of the start, also after a reload.
 
 use super::process::{self, Sample};
-use super::{Monitor, Shared, config, limits, nanoseconds, now, stats, uptime};
+use super::{Monitor, Shared, config, limits, nanoseconds, now, stats, system_account, uptime};
 use crate::command::config::TLS_TIMEOUT_DEFAULT;
 use crate::server::options::{Listen, WebsocketOptions};
 use crate::server::{Options, PROTOCOL_VERSION, Statistics};
@@ -53,7 +53,7 @@ fn identity(shared: &Shared) -> Value {
         "git_commit": "cloudlysis",
         "go": "rust",
         "tags": (!tags.is_empty()).then_some(tags),
-        "system_account": "$SYS",
+        "system_account": system_account(&shared.options),
     })
 }
 
@@ -150,8 +150,8 @@ fn totals(statistics: &Statistics) -> Value {
 fn jetstream(options: &Options, statistics: &Statistics) -> Value {
     match &statistics.jetstream {
         None => json!({}),
-        Some(_) => {
-            json!({ "config": config(options), "stats": stats(statistics), "limits": limits(options) })
+        Some(totals) => {
+            json!({ "config": config(options), "stats": stats(totals), "limits": limits(options) })
         }
     }
 }
