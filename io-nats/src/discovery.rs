@@ -2,8 +2,9 @@
 //! an operator cannot name the wrong streams.
 
 use crate::client::{ApiAnswer, JetStreamClient};
+use crate::erasure::all_streams;
 use cloudlysis_core::wire::jetstream::{StreamInfo, err_code};
-use cloudlysis_core::wire::stream::{CONSUMER_PREFIX_METADATA, PlatformStream};
+use cloudlysis_core::wire::stream::{CONSUMER_PREFIX_METADATA, MIRROR_METADATA, PlatformStream};
 use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -25,7 +26,7 @@ pub async fn discover(broker: &JetStreamClient, streams: &[PlatformStream]) -> J
     JetStreamClient::new(broker.connection().with_names(names))
 }
 
-/// The stream with the default name, or else the one that stores its subjects.
+/// The stream with the default name, or else the one that stores its subjects, or else its mirror.
 async fn find_stream(broker: &JetStreamClient, stream: PlatformStream) -> Option<StreamInfo> {
     #[derive(Deserialize)]
     struct Page {
@@ -39,7 +40,12 @@ async fn find_stream(broker: &JetStreamClient, stream: PlatformStream) -> Option
     }
 
     let page: Page = broker.api("STREAM.NAMES", &json!({ "subject": stream.subjects()[0] })).await.ok()?;
-    let name = page.streams?.into_iter().next()?;
+    let Some(name) = page.streams.into_iter().flatten().next() else {
+        let is_mirror = |info: &StreamInfo| {
+            info.config.metadata.get(MIRROR_METADATA).is_some_and(|of| of == stream.name())
+        };
+        return all_streams(broker).await.ok()?.into_iter().find(is_mirror);
+    };
     let info: StreamInfo = broker.api(&format!("STREAM.INFO.{name}"), &Value::Null).await.ok()?;
 
     // A stream of another program may have only some of the subjects.

@@ -484,7 +484,7 @@ impl Bucket {
         }
     }
 
-    async fn create_if_missing(&self, replicas: u8) -> Result<(), ErasureError> {
+    pub(crate) async fn create_if_missing(&self, replicas: u8) -> Result<(), ErasureError> {
         let revisions = 1;
         let answer = make_bucket(&self.broker, BUCKET, revisions, u32::from(replicas)).await;
         result_of("to create the bucket", answer)

@@ -1,28 +1,40 @@
-//! Mirrors of the three streams in a second region, and the failover to them.
+//! Mirrors of the three streams and the two buckets in a second region, and the failover to them.
 //!
 //! ```text
-//! create:   origin ─ leaf link or gateway ─► mirror with the same name, limits and metadata
-//! promote:  the origin is gone ─► the mirror gets the subjects, and counts as restored from a backup
+//! create:   origin ─ leaf link or gateway ─► mirror with the same name and metadata, and no size limit
+//! promote:  the origin is gone ─► the mirror gets its subjects and a limit, and counts as restored from a backup
 //! ```
 //!
 //! A mirror can lag, so the promoted stream gives the sequences of lost messages to other messages, as a restored one does. Nodes
 //! then treat it in the same way: see [`restored`](crate::restored).
 //!
-//! Both steps can be repeated. Limit: buckets and journals are not mirrored, and no deletion reaches a mirror.
+//! `nats-server` 2.15 drops a message that a mirror cannot store, and gives its sequence to the next one. So a mirror must never
+//! be full. The bucket of erasures explains the gaps that a mirror has if messages were deleted before it copied them.
+//!
+//! Both steps can be repeated. Limit: journals are not mirrored, and no deletion reaches a mirror.
 
 use crate::archive::{self, ArchiveError, Description};
-use crate::client::JetStreamClient;
+use crate::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use crate::discovery::discover;
 use crate::erasure::{self, ErasureError};
 use crate::names::Names;
+use crate::placement;
 use crate::streams::may_compress;
 use cloudlysis_core::wire::jetstream::Compression;
-use cloudlysis_core::wire::stream::{PlatformStream, RESTORED_METADATA, StreamCapacity};
+use cloudlysis_core::wire::stream::{MIRROR_METADATA, PlatformStream, RESTORED_METADATA, StreamCapacity};
 use serde_json::{Value, json};
 use thiserror::Error;
 
-/// Metadata key of the default name of the stream that a mirror copies.
-const MIRROR_METADATA: &str = "cloudlysis.mirror_of";
+/// Metadata key of the size limit that the origin had.
+const LIMIT_METADATA: &str = "cloudlysis.max_bytes_of_origin";
+const BUCKETS: [&str; 2] = [erasure::BUCKET, placement::BUCKET];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum IfExists {
+    Keep,
+    /// Delete the mirror, and copy its origin again.
+    Replace,
+}
 
 #[derive(Debug, Error)]
 pub enum MirrorError {
@@ -42,6 +54,11 @@ pub enum MirrorError {
         "the origin of stream {0} still responds, so both would store new messages: remove the link to it first"
     )]
     OriginResponds(String),
+    #[error(
+        "message {seq} of mirror {stream} is not that of its origin, so the mirror has lost messages, probably when its server \
+         or account was full: make space, and repeat this with --replace"
+    )]
+    Differs { stream: String, seq: u64 },
 }
 
 fn of_stream(stream: &str) -> impl FnOnce(ArchiveError) -> MirrorError + use<> {
@@ -54,43 +71,89 @@ fn client_for(broker: &JetStreamClient, api_prefix: &str) -> JetStreamClient {
     JetStreamClient::new(broker.connection().with_names(names))
 }
 
-/// Creates the mirrors that are missing. Returns the names of all three.
+/// Creates the mirrors that are missing, and checks the others. Returns the names of the three streams.
 ///
 /// # Errors
-/// If an origin does not respond, or if the broker refuses a mirror.
+/// If an origin does not respond, if a mirror differs from it, or if the broker refuses a mirror.
 pub async fn create(
     broker: &JetStreamClient,
     origin_api_prefix: &str,
     replicas: u8,
+    if_exists: IfExists,
 ) -> Result<Vec<String>, MirrorError> {
     let origin = discover(&client_for(broker, origin_api_prefix), &PlatformStream::ALL).await;
+    let names = PlatformStream::ALL.map(|stream| origin.stream(stream).to_owned());
+    let no_origin = |name: &str| MirrorError::NoOrigin {
+        stream: name.to_owned(),
+        api_prefix: origin_api_prefix.to_owned(),
+    };
 
-    let mut created = Vec::new();
-    for stream in PlatformStream::ALL {
-        let name = origin.stream(stream).to_owned();
-        let Ok(Some(description)) = archive::describe(&origin, &name).await else {
-            return Err(MirrorError::NoOrigin { stream: name, api_prefix: origin_api_prefix.to_owned() });
+    let mut origins = Vec::new();
+    for (stream, name) in PlatformStream::ALL.iter().zip(&names) {
+        let Ok(Some(mut description)) = archive::describe(&origin, name).await else {
+            return Err(no_origin(name));
         };
-
-        match archive::describe(broker, &name).await.map_err(of_stream(&name))? {
-            Some(existing) if existing.config["mirror"].is_object() => {}
-            Some(_) => return Err(MirrorError::Exists(name)),
-            None => {
-                let mirror = mirror_of(description, stream, origin_api_prefix, replicas);
-                archive::create(broker, &name, &mirror).await.map_err(of_stream(&name))?;
-            }
-        }
-        created.push(name);
+        description.set_metadata(MIRROR_METADATA, Some(stream.name().to_owned()));
+        origins.push((name.clone(), description));
     }
-    Ok(created)
+
+    // An erasure can come at any time, so its bucket must be mirrored before the first one.
+    erasure::Bucket::new(origin.clone()).create_if_missing(erasure::replicas(&origin).await?).await?;
+    for name in BUCKETS.map(stream_of_bucket) {
+        let description = archive::describe(&origin, &name).await.map_err(|_| no_origin(&name))?;
+        origins.extend(description.map(|description| (name, description)));
+    }
+
+    // The buckets come first, so that they explain the gaps in the streams as early as possible.
+    for (name, description) in origins.into_iter().rev() {
+        match archive::describe(broker, &name).await.map_err(of_stream(&name))? {
+            Some(existing) if !existing.config["mirror"].is_object() => {
+                return Err(MirrorError::Exists(name));
+            }
+            Some(existing) if if_exists == IfExists::Keep => {
+                check_last_message(broker, &origin, &name, existing.last_seq()).await?;
+                continue;
+            }
+            Some(_) => archive::delete(broker, &name).await.map_err(of_stream(&name))?,
+            None => {}
+        }
+
+        let mirror = mirror_of(description, origin_api_prefix, replicas);
+        archive::create(broker, &name, &mirror).await.map_err(of_stream(&name))?;
+    }
+    Ok(names.into())
 }
 
-fn mirror_of(mut origin: Description, stream: PlatformStream, api_prefix: &str, replicas: u8) -> Description {
-    origin.set_metadata(MIRROR_METADATA, Some(stream.name().to_owned()));
+fn stream_of_bucket(bucket: &str) -> String {
+    format!("KV_{bucket}")
+}
+
+/// A message that one of the two lacks says nothing: it may have been erased or replaced.
+async fn check_last_message(
+    broker: &JetStreamClient,
+    origin: &JetStreamClient,
+    name: &str,
+    seq: u64,
+) -> Result<(), MirrorError> {
+    if seq > 0
+        && let ApiAnswer::Ok(Some(copy)) = broker.message(name, MessageSelector::At(seq)).await
+        && let ApiAnswer::Ok(Some(original)) = origin.message(name, MessageSelector::At(seq)).await
+        && (copy.subject, copy.payload) != (original.subject, original.payload)
+    {
+        return Err(MirrorError::Differs { stream: name.to_owned(), seq });
+    }
+    Ok(())
+}
+
+fn mirror_of(mut origin: Description, api_prefix: &str, replicas: u8) -> Description {
+    let limit = origin.config["max_bytes"].as_u64().map(|bytes| bytes.to_string());
+    origin.set_metadata(LIMIT_METADATA, limit);
 
     let config = &mut origin.config;
     config["mirror"] = json!({ "name": config["name"], "external": { "api": api_prefix } });
     config["subjects"] = json!([]);
+    config["max_bytes"] = json!(-1);
+    config["max_msgs"] = json!(-1);
     config["placement"] = Value::Null;
     config["num_replicas"] = replicas.into();
     if !may_compress(replicas.into()) {
@@ -121,10 +184,25 @@ pub async fn promote(broker: &JetStreamClient) -> Result<Vec<String>, MirrorErro
         mirrors.push((stream, config.name.clone()));
     }
 
+    for bucket in BUCKETS {
+        promote_bucket(broker, bucket).await.map_err(of_stream(&stream_of_bucket(bucket)))?;
+    }
     for (stream, name) in &mirrors {
         promote_one(broker, *stream, name).await.map_err(of_stream(name))?;
     }
     Ok(mirrors.into_iter().map(|(_, name)| name).collect())
+}
+
+async fn promote_bucket(broker: &JetStreamClient, bucket: &str) -> Result<(), ArchiveError> {
+    let name = stream_of_bucket(bucket);
+    let found = archive::describe(broker, &name).await?;
+    let Some(mut description) = found.filter(|found| found.config["mirror"].is_object()) else {
+        return Ok(());
+    };
+
+    description.config["mirror"] = Value::Null;
+    description.config["subjects"] = json!([format!("$KV.{bucket}.>")]);
+    archive::update(broker, &name, &description).await
 }
 
 async fn promote_one(
@@ -141,6 +219,12 @@ async fn promote_one(
     description.config["mirror"] = Value::Null;
     description.config["subjects"] = json!(policy.subjects);
     description.config["duplicate_window"] = policy.duplicate_window_ns.into();
+
+    // The limit of the origin may have been raised since. A limit below the size would delete messages.
+    if let Some(limit) = description.metadata(LIMIT_METADATA).and_then(|bytes| bytes.parse::<u64>().ok()) {
+        let bytes = description.bytes();
+        description.config["max_bytes"] = limit.max(bytes + bytes / 4).into();
+    }
 
     // Clients keep positions only in this stream.
     if stream == PlatformStream::AggregateEvents {

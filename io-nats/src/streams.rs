@@ -64,7 +64,9 @@ pub enum StreamsError {
     )]
     RunnerLost(PlatformStream),
     /// A stream is missing, and bootstrap was not requested.
-    #[error("stream {0} does not exist; create it with --bootstrap")]
+    #[error(
+        "stream {0} does not exist; create it with --bootstrap, or set `streams.…` if it has another name"
+    )]
     Missing(String),
     /// The broker refuses to create or describe the stream.
     #[error("the broker refused stream {stream}: {} ({}); {}", error.description, error.err_code, advice(error))]

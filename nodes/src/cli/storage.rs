@@ -11,7 +11,9 @@ pub enum Stream {
         #[command(flatten)]
         at: PlacementBroker,
     },
-    /// Create mirrors of the three streams in the domain of --broker, for a second region.
+    /// Create mirrors of the streams and buckets in the domain of --broker, for a second region.
+    ///
+    /// The last message of an existing mirror is compared with its origin.
     Mirror {
         #[command(flatten)]
         at: PlacementBroker,
@@ -21,6 +23,9 @@ pub enum Stream {
         /// Number of replicas of each mirror.
         #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5))]
         replicas: u8,
+        /// Delete existing mirrors, and copy everything again.
+        #[arg(long)]
+        replace: bool,
     },
     /// Turn the mirrors into streams, after their origin is lost.
     ///

@@ -345,7 +345,9 @@ impl VerbError {
                 MirrorError::Stream { .. } | MirrorError::List(_) => exit::FAILED,
                 MirrorError::NoOrigin { .. } => exit::UNAVAILABLE,
                 MirrorError::NoMirror(_) => exit::NOT_FOUND,
-                MirrorError::Exists(_) | MirrorError::OriginResponds(_) => exit::CONFLICT,
+                MirrorError::Exists(_) | MirrorError::OriginResponds(_) | MirrorError::Differs { .. } => {
+                    exit::CONFLICT
+                }
             },
             Self::Streams(error) => match error {
                 StreamsError::NoAnswer(_) => exit::UNAVAILABLE,

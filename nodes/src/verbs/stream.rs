@@ -8,7 +8,7 @@ use cloudlysis_core::wire::jetstream::{Compression, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_io_nats::journal::{self, Journal};
-use cloudlysis_io_nats::mirrors;
+use cloudlysis_io_nats::mirrors::{self, IfExists};
 use cloudlysis_io_nats::names::api_prefix_of_domain;
 use cloudlysis_io_nats::streams::{COMPRESSION_RISK, StreamsError, may_compress};
 use cloudlysis_process::growth::{DAYS_MAX, days_until_stream_is_full};
@@ -49,8 +49,10 @@ pub(super) async fn run(verb: Stream) -> Result<(), VerbError> {
                 descriptions.push(call(&broker, "INFO", stream, &Value::Null).await?);
             }
         }
-        Stream::Mirror { origin_domain, replicas, .. } => {
-            let names = mirrors::create(&broker, &api_prefix_of_domain(origin_domain), *replicas).await?;
+        Stream::Mirror { origin_domain, replicas, replace, .. } => {
+            let if_exists = if *replace { IfExists::Replace } else { IfExists::Keep };
+            let names =
+                mirrors::create(&broker, &api_prefix_of_domain(origin_domain), *replicas, if_exists).await?;
             descriptions = describe(&broker, names).await?;
         }
         Stream::Promote { .. } => descriptions = describe(&broker, mirrors::promote(&broker).await?).await?,

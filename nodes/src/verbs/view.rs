@@ -20,7 +20,7 @@ pub(super) async fn run(command: View) -> Result<(), VerbError> {
                 call(&node, Operation::ViewDiff, &[&view], &DiffQuery { sample }).await?;
             Ok(diff.print(&node, |diff| describe(&diff))?)
         }
-        View::Rebuild { change, from_seq, no_promote } if change.node.tenant.is_some() => {
+        View::Rebuild { change, from_seq, no_promote } if has_tenant_flag() => {
             if from_seq.is_some() || no_promote {
                 let problem = "--from-seq and --no-promote build a version for all tenants: leave out --tenant, and choose the node with --target";
                 return Err(VerbError::Argument(problem.to_owned()));
@@ -54,6 +54,12 @@ pub(super) async fn run(command: View) -> Result<(), VerbError> {
             operate(change, Operation::ViewDrop, body, "is dropped").await
         }
     }
+}
+
+/// `CLOUDLYSIS_TENANT` is a default for all commands, so it must not turn a new version into the rebuild of one tenant.
+fn has_tenant_flag() -> bool {
+    let is_flag = |argument: &str| argument == "--tenant" || argument.starts_with("--tenant=");
+    std::env::args_os().any(|argument| argument.to_str().is_some_and(is_flag))
 }
 
 /// Changes a view. `result` says what has then happened to the version.

@@ -227,9 +227,8 @@ fn stream_configuration(
     subject: &str,
     out: &mut Findings,
 ) {
-    // A second region has only mirrors, and only projection nodes.
-    let has_writers = facts.nodes.iter().any(|node| node.info.nodes.keys().any(|kind| kind != "projection"));
-    let check = if info.config.mirror.is_some() && !has_writers { validate_mirror } else { validate };
+    // The aggregate nodes and runners behind the gateway of a second region use the streams of the first.
+    let check = if info.config.mirror.is_some() { validate_mirror } else { validate };
     if let Err(mismatches) = check(&kind.policy(StreamCapacity::DEVELOPMENT), &info.config) {
         for mismatch in mismatches {
             out.add(

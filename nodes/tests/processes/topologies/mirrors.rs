@@ -124,3 +124,120 @@ async fn a_second_region_reads_mirrors_and_takes_over_although_they_lag() {
     let stale = shop.page("acme", "order_summary", &at_least).await.expect("a response");
     assert!((400..500).contains(&stale.status), "{stale:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn an_erasure_reaches_the_second_region_and_explains_the_gaps_of_its_mirrors() {
+    let mut hub = World::on_original_server().await;
+    let linked = format!("{EDGE}{}", make_hub(&mut hub).await);
+    let mut edge = World::on_original_server().await;
+    reconfigure(&mut edge, &linked).await;
+    let at_edge = edge.broker_url();
+    let at_hub = hub.broker_url();
+
+    let fleet = Fleet::start(&hub).await;
+    let mut runner = fleet.runner(&hub, &[]).await;
+    let shop = fleet.gateway.shop();
+    shop.accepted(&Command::add_stock("acme", "tea", 100)).await;
+    shop.accepted(&Command::add_stock("globex", "tea", 100)).await;
+    ship(&shop, "o-1").await;
+    let backup = hub.data("backup").display().to_string();
+    expect(&hub, &["backup", "--to", &backup, "--node", &runner.url(), "--broker", &at_hub], 0, "saved")
+        .await;
+
+    let mirror = ["stream", "mirror", "--origin-domain", "hub", "--broker", &at_edge];
+    expect(&edge, &mirror, 0, "AGGREGATE_EVENTS").await;
+    let mut projection = edge.serve("projection", "data", &[]).await;
+    let queries =
+        edge.serve_gateway(&["--projection", &projection.url(), "--aggregate", &fleet.aggregate.url()]).await;
+    queries.shop().order_becomes("acme", "o-1", "shipped").await;
+
+    // The mirror never gets the last event of the erased tenant.
+    reconfigure(&mut edge, EDGE).await;
+    shop.accepted(&Command::add_stock("globex", "milk", 1)).await;
+    expect(
+        &hub,
+        &["tenant", "erase", "globex", "--reason", "test", "--yes", "--broker", &at_hub],
+        0,
+        "purged",
+    )
+    .await;
+    ship(&shop, "o-2").await;
+    reconfigure(&mut edge, &linked).await;
+    queries.shop().order_becomes("acme", "o-2", "shipped").await;
+    eventually("the second region knows the erasure", async || {
+        let page = queries.shop().page("globex", "order_summary", "").await?;
+        if page.status == 410 { Ok(()) } else { Err(format!("{page:?}")) }
+    })
+    .await;
+
+    wait_until_mirrored(&hub, &edge, &runner.shop()).await;
+    expect(&edge, &mirror, 0, "AGGREGATE_EVENTS").await;
+    runner.kill();
+    projection.kill();
+    drop((fleet, queries));
+    hub.stop_broker();
+    reconfigure(&mut edge, EDGE).await;
+
+    expect(&edge, &["stream", "promote", "--broker", &at_edge], 0, "AGGREGATE_EVENTS").await;
+    let data = edge.data("data").display().to_string();
+    expect(&edge, &["restore", "--from", &backup, "--data", &data], 0, "restored").await;
+    let fleet = Fleet::start(&edge).await;
+    let _runner = fleet.runner(&edge, &[]).await;
+    ship(&fleet.gateway.shop(), "o-3").await;
+    assert_eq!(
+        fleet.gateway.shop().command(&Command::place("globex", "late")).await.problem(),
+        "tenant_erased"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn a_mirror_that_was_full_is_found_and_replaced() {
+    let mut hub = World::on_original_server().await;
+    let link = make_hub(&mut hub).await;
+    let mut edge = World::on_original_server().await;
+    reconfigure(&mut edge, &format!("{EDGE}{link}")).await;
+    let at_edge = edge.broker_url();
+
+    let fleet = Fleet::start(&hub).await;
+    let add_stock =
+        async |item: &str| fleet.gateway.shop().accepted(&Command::add_stock("acme", item, 1)).await;
+    let mirror = ["stream", "mirror", "--origin-domain", "hub", "--broker", &at_edge];
+    expect(&edge, &mirror, 0, "AGGREGATE_EVENTS").await;
+
+    let broker = edge.broker().await;
+    let info = async || ask(&broker, "STREAM.INFO.AGGREGATE_EVENTS").await.expect("a mirror");
+    let wait_for = async |count: u64| {
+        eventually("the mirror has its messages", async || {
+            let info = info().await;
+            if info["state"]["messages"] == count { Ok(()) } else { Err(info.to_string()) }
+        })
+        .await;
+    };
+    let set_limit = async |messages: i64| {
+        let mut config = info().await["config"].take();
+        config["max_msgs"] = messages.into();
+        assert!(
+            broker.api::<serde_json::Value>("STREAM.UPDATE.AGGREGATE_EVENTS", &config).await.ok().is_some()
+        );
+    };
+    assert_eq!(info().await["config"]["max_bytes"], -1);
+
+    set_limit(1).await;
+    add_stock("tea").await;
+    add_stock("milk").await;
+    eventually("the mirror drops a message", async || {
+        let log = edge.broker_process().log();
+        if log.contains("Error processing inbound mirror message") { Ok(()) } else { Err(log) }
+    })
+    .await;
+    set_limit(-1).await;
+    add_stock("rice").await;
+    wait_for(2).await;
+    expect(&edge, &mirror, 4, "is not that of its origin").await;
+
+    expect(&edge, &[&mirror[..], &["--replace"]].concat(), 0, "AGGREGATE_EVENTS").await;
+    wait_for(3).await;
+    expect(&edge, &mirror, 0, "AGGREGATE_EVENTS").await;
+}

@@ -18,6 +18,8 @@ pub const INCARNATION_METADATA: &str = "cloudlysis.incarnation";
 pub const APPLICATION_METADATA: &str = "cloudlysis.application";
 /// Metadata key of the prefix of our durable consumers on a stream, if they have one.
 pub const CONSUMER_PREFIX_METADATA: &str = "cloudlysis.consumer_prefix";
+/// Metadata key of the default name of the stream that a mirror copies.
+pub const MIRROR_METADATA: &str = "cloudlysis.mirror_of";
 /// Metadata key of the time at which a restore of a stream began. It is removed when the restore is complete.
 pub const RESTORING_METADATA: &str = "cloudlysis.restoring";
 /// Metadata key of the last sequence of a stream that came from a backup.
@@ -265,16 +267,27 @@ pub fn validate(policy: &StreamConfig, actual: &StreamConfig) -> Result<(), Vec<
 /// # Errors
 /// All mismatches, not only the first.
 pub fn validate_mirror(policy: &StreamConfig, actual: &StreamConfig) -> Result<(), Vec<Mismatch>> {
-    // Nobody publishes to a mirror, so these fields do not matter. One without a size limit discards nothing.
-    let is_unlimited = actual.max_bytes <= 0 && actual.max_msgs <= 0;
+    // Nobody publishes to a mirror, and without a size limit it discards nothing. So these fields do not matter.
     let as_stream = StreamConfig {
         mirror: None,
         subjects: policy.subjects.clone(),
         duplicate_window_ns: policy.duplicate_window_ns,
-        discard: if is_unlimited { policy.discard } else { actual.discard },
+        discard: policy.discard,
         ..actual.clone()
     };
     let mut mismatches = validate(policy, &as_stream).err().unwrap_or_default();
+
+    for (field, limit) in [("max_bytes", actual.max_bytes), ("max_msgs", actual.max_msgs)] {
+        if limit > 0 {
+            mismatches.push(Mismatch {
+                stream: actual.name.clone(),
+                field,
+                actual: limit.to_string(),
+                required: "-1".into(),
+                why: "a full mirror drops messages, and gives their sequences to later ones",
+            });
+        }
+    }
 
     let is_partial = actual.mirror.as_ref().is_some_and(|origin| {
         origin.opt_start_seq > 1

@@ -143,6 +143,34 @@ pub fn parse(file: &str, source: &str) -> Result<Node, Box<Diagnostic>> {
         return Err(Box::new(Diagnostic::new(file, Span::default(), message)));
     }
 
+    // A file with a JSON Schema has its own meaning for `$schema`.
+    let is_json_manifest = file.ends_with(".json") && !file.starts_with("schemas/");
+    if is_json_manifest {
+        check_json(file, source)?;
+    }
+
+    let mut root = parse_document(file, source)?;
+    if is_json_manifest && let Yaml::Map(entries) = &mut root.value {
+        entries.retain(|(key, _)| key.text != "$schema");
+    }
+    Ok(root)
+}
+
+/// YAML includes JSON, but would read a comment or a missing quote as a part of a string.
+fn check_json(file: &str, source: &str) -> Result<(), Error> {
+    let text = source.trim_start_matches('\u{feff}');
+    let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(text) else { return Ok(()) };
+
+    let start: usize = source.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
+    let length = source[start..].lines().next().map_or(0, str::len);
+    Err(Box::new(Diagnostic::new(
+        file,
+        Span { start, end: start + length },
+        format!("not valid JSON: {error}"),
+    )))
+}
+
+fn parse_document(file: &str, source: &str) -> Result<Node, Error> {
     let mut tree = Tree { file, source, parser: Parser::new_from_str(source) };
     loop {
         match tree.next()? {

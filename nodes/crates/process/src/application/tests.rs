@@ -76,7 +76,11 @@ fn manifests_in_json_are_read_as_their_yaml_and_other_files_get_a_warning() {
     let shop = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../examples/shop"));
     let dir = tempfile::tempdir().expect("a directory");
     for file in read_manifests(shop).expect("manifests") {
-        let value = cloudlysis_core::source::yaml::parse(&file.path, &file.text).expect("YAML").to_json();
+        let mut value = cloudlysis_core::source::yaml::parse(&file.path, &file.text).expect("YAML").to_json();
+        if !file.path.starts_with("schemas/") {
+            value["$schema"] = "../cloudlysis.schema.json".into();
+        }
+
         let text =
             serde_json::to_string_pretty(&value).expect("JSON").replace("  ", "\t").replace('\n', "\r\n");
         let path = dir.path().join(file.path.replace(".yaml", ".json"));
@@ -97,8 +101,12 @@ fn manifests_in_json_are_read_as_their_yaml_and_other_files_get_a_warning() {
     assert_eq!(warnings.len(), 1, "{warnings}");
     assert_eq!(warnings.to_json()[0]["file"], "sagas/checkout.yaml.txt");
 
-    fs::write(dir.path().join("sagas/x.json"), "{").expect("written");
-    assert_eq!(diagnostics(dir.path()).0[0]["file"], "sagas/x.json");
+    for text in ["{", "{\n  // remark\n  \"saga\": \"x\"\n}"] {
+        fs::write(dir.path().join("sagas/x.json"), text).expect("written");
+        let error = &diagnostics(dir.path()).0[0];
+        assert_eq!(error["file"], "sagas/x.json");
+        assert!(error.to_string().contains("not valid JSON"), "{error}");
+    }
 }
 
 #[test]
