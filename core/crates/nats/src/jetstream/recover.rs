@@ -238,6 +238,7 @@ fn recover_stream(row: StreamRow, limits: &Limits, txn: &dyn ReadTxn) -> Result<
         batches: BTreeMap::new(),
         fast_batches: BTreeMap::new(),
         upstreams,
+        copy_retry_at: None,
         expiries,
         schedules,
         ids,

@@ -33,6 +33,8 @@ pub(super) struct Stream {
     pub(super) bodies: Bodies,
     /// The streams it copies from, as configured. Their positions are rebuilt from the copies and from the stream's row.
     pub(super) upstreams: Vec<Upstream>,
+    /// When refused copies are tried again. Not durable.
+    pub(super) copy_retry_at: Option<Mono>,
     /// By id. Not durable.
     pub(super) batches: BTreeMap<String, Batch>,
     /// By id. Not durable.
@@ -73,7 +75,7 @@ impl Stream {
         self.last_msg_id = id;
     }
 
-    /// The next time when a message or a message id expires, a schedule is due, or a batch is abandoned.
+    /// The next time when a message or a message id expires, a schedule or a refused copy is due, or a batch is abandoned.
     pub(super) fn next_due(&self, now: Now) -> Option<(Mono, Timer)> {
         let window = self.ids.due(self.config.duplicate_window_ns).map(|at| (at, Timer::DuplicateWindow));
         let by_wall_clock = [self.next_expiry(), window, self.next_schedule()].into_iter().flatten().min();
@@ -82,7 +84,8 @@ impl Stream {
         let batch_ends = self.batches.values().map(|batch| batch.ends);
         let fast_batch_ends = self.fast_batches.values().map(|batch| batch.ends);
         let by_batches = batch_ends.chain(fast_batch_ends).min().map(|at| (at, Timer::BatchIdle));
-        [by_wall_clock, by_batches].into_iter().flatten().min()
+        let by_copies = self.copy_retry_at.map(|at| (at, Timer::Copying));
+        [by_wall_clock, by_batches, by_copies].into_iter().flatten().min()
     }
 
     /// The stream as the API describes it, without message counts by subject and without the list of deleted sequences.

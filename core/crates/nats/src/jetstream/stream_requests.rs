@@ -79,6 +79,7 @@ impl JetStream {
             batches: BTreeMap::new(),
             fast_batches: BTreeMap::new(),
             upstreams,
+            copy_retry_at: None,
             expiries: Expiries::default(),
             schedules: Schedules::default(),
             ids: MessageIds::default(),
@@ -99,7 +100,12 @@ impl JetStream {
 
     pub(super) fn normalise(&self, config: StreamConfig, pedantic: bool) -> Result<StreamConfig, ApiError> {
         let known = |name: &str| self.streams.get(name).map(|stream| &stream.config);
-        stream_config::normalise(config, pedantic, &known, &self.account)
+        let config = stream_config::normalise(config, pedantic, &known, &self.account)?;
+        stream_config::origins::check_own_consumers(
+            &config,
+            self.streams.values().map(|stream| &stream.config),
+        )?;
+        Ok(config)
     }
 
     /// The parsed rules of a configuration. It is refused if another stream captures one of its subjects, or if

@@ -26,6 +26,7 @@ impl JetStream {
         }
         self.expire_messages(now, name, cx)?;
         self.end_idle_batches(now, name, cx);
+        self.retry_refused_copies(now, name);
         self.fire_schedules(now, name, cx)?;
         self.arm_stream(now, name);
         Ok(())

@@ -15,10 +15,11 @@
 //! free space. [`selection`] decides which messages are copied. Origins in other accounts are in [`external`].
 
 pub(super) mod external;
+mod refusal;
 mod selection;
 
 use super::admit::{Rollup, StagedMessages, check_capacity, check_rollup};
-use super::api::{StreamSource, StreamSourceInfo};
+use super::api::{ApiError, StreamSource, StreamSourceInfo};
 use super::directives::{Directives, STREAM_SOURCE};
 use super::error::stream_not_found;
 use super::expiry::Expiry;
@@ -79,6 +80,8 @@ pub(super) struct Upstream {
     last_active: Option<Mono>,
     /// For an origin in another account. Not durable.
     remote: external::Remote,
+    /// Why the next copy is refused. Not durable.
+    refusal: Option<ApiError>,
 }
 
 /// The origins in a configuration, without positions.
@@ -127,6 +130,7 @@ impl Upstream {
             scanned: Scanned::default(),
             last_active: None,
             remote: external::Remote::default(),
+            refusal: None,
         })
     }
 
@@ -176,7 +180,7 @@ impl Upstream {
             lag,
             seq: self.position.seq,
             active_ns: elapsed.map_or(-1, |ns| i64::try_from(ns).unwrap_or(i64::MAX)),
-            error,
+            error: error.or_else(|| self.refusal.clone()),
             filter_subject: self.source.filter_subject.clone(),
             subject_transforms: self.source.subject_transforms.clone(),
         }
@@ -400,6 +404,7 @@ impl JetStream {
         let upstream = &mut stream.upstreams[index];
         upstream.last_active = Some(now.mono);
         upstream.scanned = end;
+        upstream.refusal = None;
 
         let is_complete = upstream.filters.is_everything() && upstream.source.consumer.is_none();
         let is_empty_mirror = upstream.is_mirror && is_complete && stream.log.last_seq() == 0;
@@ -442,7 +447,8 @@ impl JetStream {
         let publish = Publish { subject, reply: None, headers, payload: message.payload };
         let result = check_copy(cx.txn(), stream, &publish, &directives, is_mirror, now);
         let is_stored = matches!(result, CopyOutcome::Stored { .. });
-        if is_stored && self.check_space(stream, std::slice::from_ref(&publish)).is_err() {
+        if is_stored && let Err(refusal) = self.check_room_for_copy(stream, &publish) {
+            self.refuse_copy(now, name, index, refusal);
             return CopyOutcome::NoCapacity;
         }
 
@@ -469,6 +475,7 @@ impl JetStream {
         let at = stream.log.last_seq();
         let upstream = &mut stream.upstreams[index];
         upstream.last_active = Some(now.mono);
+        upstream.refusal = None;
         if !is_mirror {
             upstream.position = Position { origin: identity, seq, at };
         }

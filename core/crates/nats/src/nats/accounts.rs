@@ -191,13 +191,12 @@ impl Imports {
     }
 }
 
-/// The export that allows an import. An export of exactly its subject decides alone.
+/// The export that allows an import. An export of exactly its subject decides alone; if there are several, each must allow it.
 fn export_for<'e>(import: &Import, exports: &'e [Export]) -> Option<&'e Export> {
     let of_kind = || exports.iter().filter(|export| export.service.is_some() == import.is_service);
-    let is_exact = of_kind().any(|export| export.subject == import.subject);
-    of_kind().find(|export| {
-        let applies =
-            if is_exact { export.subject == import.subject } else { export.subject.covers(&import.subject) };
-        applies && export.allows(import)
-    })
+    let exact = || of_kind().filter(|export| export.subject == import.subject);
+    match exact().next() {
+        Some(first) => exact().all(|export| export.allows(import)).then_some(first),
+        None => of_kind().find(|export| export.subject.covers(&import.subject) && export.allows(import)),
+    }
 }

@@ -104,12 +104,47 @@ async fn index() -> Html<String> {
     Html(format!("<html lang=\"en\"><body>{}</body></html>", links.join("\n")))
 }
 
-async fn healthz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> {
-    if monitor.statistics(false).await?.is_lame_duck_mode {
-        let body = Json(json!({ "status": "error", "error": "server is in lame duck mode" }));
-        return Err((StatusCode::INTERNAL_SERVER_ERROR, body).into_response());
+/// Answers `/healthz`, for the server or for one account, stream or consumer.
+async fn healthz(
+    State(monitor): State<Monitor>,
+    Query(query): Query<QueryOptions>,
+) -> Result<Json<Value>, Response> {
+    let statistics = monitor.statistics(query.stream.is_some()).await?;
+    let problem = if statistics.is_lame_duck_mode {
+        Err((StatusCode::INTERNAL_SERVER_ERROR, "server is in lame duck mode".to_owned()))
+    } else {
+        check_existence(&statistics, &query)
+    };
+
+    match problem {
+        Ok(()) => Ok(Json(json!({ "status": "ok" }))),
+        Err((status, error)) => {
+            Err((status, Json(json!({ "status": "error", "error": error }))).into_response())
+        }
     }
-    Ok(Json(json!({ "status": "ok" })))
+}
+
+fn check_existence(statistics: &Statistics, query: &QueryOptions) -> Result<(), (StatusCode, String)> {
+    let missing =
+        |kind: &str, name: &str| (StatusCode::NOT_FOUND, format!("JetStream {kind} {name:?} not found"));
+    if (query.stream.is_some() && query.account.is_none())
+        || (query.consumer.is_some() && query.stream.is_none())
+    {
+        return Err((
+            StatusCode::BAD_REQUEST,
+            "a consumer needs its stream, and a stream its account".to_owned(),
+        ));
+    }
+
+    let Some(name) = &query.account else { return Ok(()) };
+    let account = statistics.accounts.get(name).ok_or_else(|| missing("account", name))?;
+
+    let Some(name) = &query.stream else { return Ok(()) };
+    let stream = account.streams.iter().find(|(info, _)| info.config.name == *name);
+    let (_, consumers) = stream.ok_or_else(|| missing("stream", name))?;
+
+    let Some(name) = &query.consumer else { return Ok(()) };
+    consumers.iter().find(|info| info.name == *name).map(drop).ok_or_else(|| missing("consumer", name))
 }
 
 async fn routez(State(monitor): State<Monitor>) -> Json<Value> {
@@ -142,6 +177,11 @@ struct QueryOptions {
     streams: Option<String>,
     consumers: Option<String>,
     config: Option<String>,
+    account: Option<String>,
+    stream: Option<String>,
+    consumer: Option<String>,
+    user: Option<String>,
+    filter_subject: Option<String>,
 }
 
 /// Returns whether a parameter is true.
@@ -149,7 +189,7 @@ fn is_on(parameter: Option<&String>) -> bool {
     parameter.is_some_and(|text| matches!(text.as_str(), "1" | "t" | "T" | "true" | "TRUE" | "True"))
 }
 
-/// The default number of connections in one response.
+/// The default number of connections or accounts in one response.
 const PAGE: usize = 1024;
 
 /// Answers `/connz`: one page of the open connections, or only the one with the id `cid`. It needs no stream details.
@@ -157,6 +197,11 @@ async fn connz(
     State(monitor): State<Monitor>,
     Query(query): Query<QueryOptions>,
 ) -> Result<Json<Value>, Response> {
+    if query.user.is_some() || query.filter_subject.is_some() {
+        let error = "the filters user and filter_subject are not supported by this server";
+        return Err((StatusCode::BAD_REQUEST, error).into_response());
+    }
+
     let statistics = monitor.statistics(false).await?;
 
     // Closed connections are not stored.
@@ -165,6 +210,7 @@ async fn connz(
         .clients
         .iter()
         .filter(|client| !only_closed && query.cid.is_none_or(|cid| cid == client.connection.0))
+        .filter(|client| query.acc.is_none() || query.acc == client.account)
         .collect();
 
     let limit = query.limit.filter(|limit| *limit > 0).unwrap_or(PAGE);
@@ -263,8 +309,10 @@ async fn jsz(
         }
     }
 
-    if !details.is_empty() {
-        out["account_details"] = Value::Array(details);
+    let limit = query.limit.filter(|limit| *limit > 0).unwrap_or(PAGE);
+    let page: Vec<Value> = details.into_iter().skip(query.offset).take(limit).collect();
+    if !page.is_empty() {
+        out["account_details"] = Value::Array(page);
     }
     Ok(Json(out))
 }

@@ -203,6 +203,28 @@ fn check_origin(
     Ok(())
 }
 
+/// Refuses a consumer that another stream reads through, because each of the two would get only some messages.
+pub(in crate::jetstream) fn check_own_consumers<'a>(
+    config: &StreamConfig,
+    streams: impl Iterator<Item = &'a StreamConfig>,
+) -> Result<(), ApiError> {
+    fn consumers(config: &StreamConfig) -> impl Iterator<Item = OriginName<'_>> {
+        let origins = config.mirror.iter().chain(&config.sources);
+        origins.filter(|origin| origin.consumer.is_some()).map(|origin| identity(origin).0)
+    }
+
+    let own: BTreeSet<_> = consumers(config).collect();
+    if own.is_empty() {
+        return Ok(());
+    }
+
+    let mut others = streams.filter(|other| other.name != config.name);
+    match others.find(|other| consumers(other).any(|consumer| own.contains(&consumer))) {
+        Some(other) => Err(refused(format!("stream {} already reads through this consumer", other.name))),
+        None => Ok(()),
+    }
+}
+
 /// A consumer selects the messages itself, so the origin must have no start and no filter besides it.
 fn has_valid_consumer(source: &StreamSource) -> bool {
     let Some(consumer) = &source.consumer else { return true };

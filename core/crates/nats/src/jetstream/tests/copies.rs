@@ -1,6 +1,6 @@
 //! Mirrors and sources.
 
-use super::super::api::{StreamConfig, StreamSource, SubjectTransform};
+use super::super::api::{SourceConsumer, StreamConfig, StreamSource, SubjectTransform};
 use super::{Answer, Harness, LIMITS, MessageBy, Request};
 use crate::jetstream::api::Retention;
 use crate::jetstream::{Fault, Input, JetStream, Limits};
@@ -180,4 +180,53 @@ fn a_missing_origin_is_reported() {
     assert_eq!((mirror.active_ns, mirror.error.map(|error| error.err_code)), (-1, Some(10_059)));
     let answer = harness.request(Request::MessageGet { stream: "M".into(), by: MessageBy::Seq(1) });
     assert!(matches!(answer, Answer::Failed(_)));
+}
+
+fn copy_error(harness: &Harness, stream: &str) -> Option<u32> {
+    let info = harness.broker.machine().stream(stream).expect("a stream");
+    info.mirror.expect("a mirror").error.map(|error| error.err_code)
+}
+
+#[test]
+fn a_copy_waits_with_an_error_until_the_server_has_space() {
+    let mut harness = Harness::with(Limits { storage_bytes_max: Some(250), ..LIMITS });
+    harness.stream("O", |_| {});
+    harness.stream("X", |_| {});
+    harness.publish_many("o.a", 3);
+    harness.publish_many("x.a", 4);
+    harness.stream("M", mirror(source("O")));
+    assert_eq!((log(&mut harness, "M").len(), copy_error(&harness, "M")), (1, Some(10_023)));
+
+    harness.purge("X", None, None, None);
+    harness.advance(1000);
+    assert_eq!((log(&mut harness, "M").len(), copy_error(&harness, "M")), (3, None));
+}
+
+#[test]
+fn a_copy_above_max_msg_size_stops_the_mirror_until_the_limit_is_raised() {
+    let mut harness = Harness::new();
+    harness.stream("O", |_| {});
+    harness.stream("M", |config| {
+        mirror(source("O"))(config);
+        config.max_msg_size = 3;
+    });
+    for payload in ["a", "long", "b"] {
+        harness.publish_with("o.a", payload, &[]);
+    }
+    assert_eq!((log(&mut harness, "M").len(), copy_error(&harness, "M")), (1, Some(10_054)));
+
+    assert_eq!(harness.update("M", |config| config.max_msg_size = -1), None);
+    harness.advance(1000);
+    assert_eq!((log(&mut harness, "M").len(), copy_error(&harness, "M")), (3, None));
+}
+
+#[test]
+fn two_streams_cannot_read_through_one_consumer() {
+    let consumer = SourceConsumer { name: "c".into(), deliver_subject: "copies".into() };
+    let through = || mirror(StreamSource { consumer: Some(consumer.clone()), ..source("O") });
+
+    let mut harness = Harness::new();
+    assert_eq!(harness.stream("M", through()), None);
+    assert_eq!(harness.update("M", through()), None);
+    assert!(harness.stream("N", through()).is_some_and(|error| error.contains("stream M already reads")));
 }

@@ -195,6 +195,11 @@ fn both_servers_refuse_the_same_imports() {
             "exports: [{stream: 'a.*', account_token_position: 2}]",
             "imports: [{stream: {account: A, subject: a.C}}]",
         ),
+        (
+            false,
+            "exports: [{stream: a, accounts: [C]}, {stream: a}]",
+            "imports: [{stream: {account: A, subject: a}}]",
+        ),
         (false, "exports: [{stream: a, accounts: [X]}]", ""),
         (false, "exports: [{stream: a, response_type: stream}]", ""),
         (false, "exports: [{stream: 'a.*'}]", "imports: [{stream: {account: A, subject: 'a.*'}, to: b}]"),

@@ -44,13 +44,19 @@ async fn the_system_account_asks_for_the_state_of_the_server() {
             (".VARZ", "{}", &["/data/server_name", "/data/max_payload"]),
             (".CONNZ", r#"{"subscriptions":true,"limit":1}"#, &["/data/connections/0/subscriptions_list"]),
             (".JSZ", r#"{"account":"A","streams":true}"#, &["/data/account_details/0/stream_detail/0/name"]),
+            (".JSZ", r#"{"accounts":true,"offset":1}"#, &["/data/account_details/0/name"]),
+            (".CONNZ", r#"{"acc":"A"}"#, &["/data/num_connections"]),
             (".HEALTHZ", "", &["/data/status"]),
+            (".HEALTHZ", r#"{"account":"A","stream":"S"}"#, &["/data/status"]),
             (".IDZ", "", &["/name", "/host"]),
             (".UNKNOWN", "", &[]),
         ] {
             s.request("sys", &format!("$SYS.REQ.SERVER.PING{page}"), options, &[pointers, &server].concat())
                 .await;
         }
+
+        let missing = s.ask("sys", "$SYS.REQ.SERVER.PING.HEALTHZ", r#"{"account":"A","stream":"X"}"#).await;
+        assert_ne!(missing["data"]["status"], "ok");
 
         // Only the second request is for this server.
         s.publish("sys", "$SYS.REQ.SERVER.PING.VARZ", Some("inbox.sys.other"), r#"{"server_name":"two"}"#)
