@@ -138,7 +138,9 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     expect(&world, &["backup", "--to", &other, "--broker", &world.broker_url()], 2, "names no runner").await;
     let listing = world.data("backup/backup.json");
     let intact = std::fs::read_to_string(&listing).expect("a file");
-    std::fs::write(&listing, intact.replace("WORKFLOW_EVENTS", "OTHER")).expect("written");
+    let mut shortened: serde_json::Value = serde_json::from_str(&intact).expect("JSON");
+    shortened["streams"].as_array_mut().expect("a list").retain(|stream| stream["name"] != "WORKFLOW_EVENTS");
+    std::fs::write(&listing, shortened.to_string()).expect("written");
     expect(&world, &restore, 2, "it lacks the stream WORKFLOW_EVENTS").await;
     std::fs::write(&listing, intact).expect("written");
     std::fs::create_dir_all(world.data("data/projection")).expect("an empty folder is no store");

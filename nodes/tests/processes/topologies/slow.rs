@@ -36,7 +36,7 @@ async fn update_streams(broker: &JetStreamClient, field: &str, value: Value) {
 #[ignore = "slow, and needs nats-server"]
 async fn replicas_leave_and_join_and_lose_a_disk_while_nodes_run() {
     let mut world = World::on_cluster().await;
-    let mut installation = Installation::start(&world, &[], 4).await;
+    let mut installation = Installation::start(&world, &[], 5).await;
     installation.place_round().await;
 
     let broker = world.broker().await;
@@ -48,9 +48,16 @@ async fn replicas_leave_and_join_and_lose_a_disk_while_nodes_run() {
     // The empty server must get everything from the leaders, because it is needed for the quorum afterwards.
     let cluster = world.cluster();
     cluster.wait_until_replicated(&broker).await;
+    cluster.wait_until_consumers_are_replicated(&broker).await;
     let leader = cluster.leader(&broker, EVENTS).await;
-    cluster.replace_disk((leader + 1) % SERVERS).await;
+    let emptied = (leader + 1) % SERVERS;
+    cluster.replace_disk(emptied).await;
+
+    // Until a leader hears from the new process, it reports what it knew of the old one.
+    cluster.wait_until_recovered(emptied).await;
+    installation.place_round().await;
     cluster.wait_until_replicated(&broker).await;
+    cluster.wait_until_consumers_are_replicated(&broker).await;
     cluster.kill(leader);
     installation.finish(&world).await;
 }

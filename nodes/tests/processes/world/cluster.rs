@@ -140,6 +140,16 @@ impl Cluster {
         self.restart(at).await;
     }
 
+    /// Waits until a server has at least as many streams and consumers on its disk as each of the others.
+    pub(crate) async fn wait_until_recovered(&self, at: usize) {
+        let raft_groups = |server: &Server| std::fs::read_dir(server.dir.join("jetstream/$SYS/_js_")).map_or(0, Iterator::count);
+        eventually("the server has joined all Raft groups", async || {
+            let counts = Vec::from_iter(self.servers.iter().map(raft_groups));
+            if counts.iter().all(|count| (1..=counts[at]).contains(count)) { Ok(()) } else { Err(format!("{counts:?}")) }
+        })
+        .await;
+    }
+
     /// Sends `STOP` or `CONT` to a server.
     pub(crate) fn signal(&self, at: usize, signal: Signal) {
         self.servers[at].process.signal(signal);
@@ -161,16 +171,37 @@ impl Cluster {
         eventually("every server has all messages", async || {
             for stream in PlatformStream::ALL {
                 let info = info(broker, stream).await?;
-                let replicas = info["cluster"]["replicas"].as_array().cloned().unwrap_or_default();
-                let has_all = |replica: &Value| replica["current"] == true && replica["offline"] != true;
-                let is_here = info["cluster"]["name"] == self.name && info["cluster"]["leader"].is_string();
-                if !is_here || replicas.len() + 1 != SERVERS || !replicas.iter().all(has_all) {
+                if !self.is_replicated(&info) {
                     return Err(info.to_string());
                 }
             }
             Ok(())
         })
         .await;
+    }
+
+    /// Waits until every server has the state of every durable consumer. Consumers have Raft groups of their own.
+    pub(crate) async fn wait_until_consumers_are_replicated(&self, broker: &JetStreamClient) {
+        eventually("every server has all consumers", async || {
+            for stream in PlatformStream::ALL {
+                let list = ask(broker, &format!("CONSUMER.LIST.{stream}")).await?;
+                let consumers = list["consumers"].as_array().map(Vec::as_slice).unwrap_or_default();
+                let mut durable = consumers.iter().filter(|info| info["config"]["durable_name"].is_string());
+                if list["total"] != consumers.len() || !durable.all(|info| self.is_replicated(info)) {
+                    return Err(list.to_string());
+                }
+            }
+            Ok(())
+        })
+        .await;
+    }
+
+    /// Reads the description of a stream or a consumer.
+    fn is_replicated(&self, info: &Value) -> bool {
+        let replicas = info["cluster"]["replicas"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let has_all = |replica: &Value| replica["current"] == true && replica["offline"] != true;
+        let is_here = info["cluster"]["name"] == self.name && info["cluster"]["leader"].is_string();
+        is_here && replicas.len() + 1 == SERVERS && replicas.iter().all(has_all)
     }
 }
 
