@@ -4,7 +4,7 @@
 //! The run fails like any other error of a program: its message becomes a dead letter. The thread runs on until the program
 //! returns, and its result is dropped.
 //!
-//! Limit: while [`OVERDUE_MAX`] runs of a program are overdue, its next runs fail at once.
+//! Limit: while `OVERDUE_MAX` runs of a program are overdue, its next runs fail at once.
 
 use cloudlysis_core::STACK_BYTES;
 use cloudlysis_core::program::{Gas, Inputs, Natives, Program, ProgramError};
