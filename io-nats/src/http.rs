@@ -7,39 +7,49 @@
 //! |---|---|
 //! | a response with a status | `Done`; `answer` reads its body |
 //! | the target is not in the egress list, or is not a URL | `Refused`, permanently |
-//! | no connection was established, or a secret cannot be read | `Refused`, for now |
+//! | no connection was established, or a secret or a token is not available | `Refused`, for now |
 //! | any later error | `Unknown` |
 //!
 //! Services close idle connections. If a call is sent at that moment, nobody knows whether the service read it. Therefore an
 //! at-most-once effect uses a new connection, and other effects reuse connections only for a short time.
 //!
+//! After status 401 for a cached [token](oauth), the call is repeated once with a new one. In a response that is no success, the
+//! secrets of the call are replaced by `***`, because some services repeat a key that they refuse.
+//!
 //! Limits: at most [`ANSWER_BYTES_MAX`] of a body are read. For a longer body the result is the status with a `null` body.
 
+mod clients;
+mod errors;
+mod oauth;
+mod signature;
+
+pub use clients::{SetupError, client};
+pub use errors::{causes, with_causes};
+
 use crate::answer::{self, TooLong};
-use crate::secrets::Secrets;
-use bytes::BytesMut;
+use crate::secrets::{CredentialError, SecretReader, Secrets};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::{Bytes, BytesMut};
+use clients::{CONNECT_TIMEOUT, Clients, NotPublic, Profile};
 use cloudlysis_core::Outcome;
-use cloudlysis_core::effect::{Answered, NotSent};
-use cloudlysis_core::manifest::{Delivery, Egress, HttpRequest, NOT_NOW_STATUSES};
-use reqwest::header::{
-    ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
+use cloudlysis_core::effect::{Answered, NotSent, Obstacle};
+use cloudlysis_core::manifest::{
+    Allowed, Auth, Delivery, Egress, HttpRequest, NOT_NOW_STATUSES, OAuth2, SIGNATURE_HEADERS,
 };
-use reqwest::{Client, ClientBuilder, Method, Url, redirect};
+use cloudlysis_core::wire::id::TenantId;
+use oauth::{TokenRequest, Tokens};
+use reqwest::header::{
+    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
+    RETRY_AFTER,
+};
+use reqwest::{Client, Method, Url};
 use serde_json::Value;
-use std::time::{Duration, SystemTime};
-use thiserror::Error;
+use std::error::Error as _;
+use std::time::{Duration, Instant, SystemTime};
 
 /// Size of the longest response body that is read, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 1 << 20;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long an idle connection may be reused. Most servers close idle connections after five seconds or more.
-const IDLE_MAX: Duration = Duration::from_secs(3);
-
-#[derive(Debug, Error)]
-#[error("the HTTP client cannot be set up: {0}")]
-pub struct SetupError(#[from] reqwest::Error);
 
 /// The result of a call.
 #[derive(Clone, PartialEq, Debug)]
@@ -54,133 +64,178 @@ impl CallResult {
         Self { outcome: Outcome::Done(answered), no_answer: None }
     }
 
-    /// No service received the request. `forbidden` means that a retry cannot help.
-    pub(crate) const fn not_sent(detail: String, forbidden: bool) -> Self {
-        Self { outcome: Outcome::Refused(NotSent { detail, forbidden }), no_answer: None }
+    /// No service received the request.
+    pub(crate) const fn not_sent(not_sent: NotSent) -> Self {
+        Self { outcome: Outcome::Refused(not_sent), no_answer: None }
     }
 
     pub(crate) const fn unknown(reason: String) -> Self {
         Self { outcome: Outcome::Unknown, no_answer: Some(reason) }
     }
+
+    /// Removes secrets from a response that is no success.
+    pub(crate) fn redacted(mut self, secrets: &SecretReader<'_>) -> Self {
+        if let Outcome::Done(Answered { status: 300.., body, .. }) = &mut self.outcome {
+            redact(body, secrets);
+        }
+        self
+    }
+}
+
+fn redact(value: &mut Value, secrets: &SecretReader<'_>) {
+    match value {
+        Value::String(text) => secrets.redact(text),
+        Value::Array(items) => items.iter_mut().for_each(|item| redact(item, secrets)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| redact(field, secrets)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+pub(crate) const fn forbidden(detail: String) -> NotSent {
+    NotSent { detail, obstacle: Obstacle::Forbidden }
+}
+
+pub(crate) const fn unreachable(detail: String) -> NotSent {
+    NotSent { detail, obstacle: Obstacle::Unreachable }
+}
+
+const fn no_credentials(detail: String) -> NotSent {
+    NotSent { detail, obstacle: Obstacle::Credentials }
+}
+
+impl From<CredentialError> for NotSent {
+    fn from(error: CredentialError) -> Self {
+        no_credentials(error.to_string())
+    }
+}
+
+/// What an attempt has besides its request.
+#[derive(Clone, Copy, Debug)]
+pub struct Attempt<'a> {
+    pub tenant: &'a TenantId,
+    pub idempotency_key: &'a str,
+    pub timeout: Duration,
 }
 
 #[derive(Clone, Debug)]
 pub struct HttpProvider {
-    /// For effects that may be repeated: it reuses connections.
-    reusing: Client,
-    /// For at-most-once effects: it opens a new connection for each call.
-    connecting: Client,
+    clients: Clients,
+    tokens: Tokens,
     egress: Egress,
     secrets: Secrets,
 }
 
-/// Creates an HTTP client. On systems without CA certificates, such as small containers, the client refuses every
-/// certificate, but calls without TLS still work.
-///
-/// # Errors
-/// [`SetupError`] if there is no TLS provider, or if a requested option is not available.
-pub fn client(configure: impl Fn(ClientBuilder) -> ClientBuilder) -> Result<Client, SetupError> {
-    configure(Client::builder()).build().or_else(|error| {
-        let without = configure(Client::builder().tls_certs_only([])).build();
-        if without.is_ok() {
-            tracing::warn!(%error, "no CA certificates were found: calls to https:// will fail");
-        }
-        without.map_err(|_| error.into())
-    })
-}
-
-fn for_effects(client: ClientBuilder) -> ClientBuilder {
-    client
-        .redirect(redirect::Policy::none())
-        .connect_timeout(CONNECT_TIMEOUT)
-        .pool_idle_timeout(IDLE_MAX)
-        .no_proxy()
-        .user_agent(concat!("cloudlysis/", env!("CARGO_PKG_VERSION")))
+/// A request that lacks only its token.
+struct Prepared {
+    client: Client,
+    method: Method,
+    url: Url,
+    headers: HeaderMap,
+    body: Option<Bytes>,
 }
 
 impl HttpProvider {
-    /// A provider that calls only targets in the egress list, and puts these secrets into headers.
+    /// A provider that calls only targets in the egress list, with these secrets.
     ///
     /// # Errors
     /// [`SetupError`] if TLS cannot be set up.
     pub fn new(egress: Egress, secrets: Secrets) -> Result<Self, SetupError> {
-        let reusing = client(for_effects)?;
-        let connecting = client(|client| for_effects(client).pool_max_idle_per_host(0))?;
-        Ok(Self { reusing, connecting, egress, secrets })
+        Ok(Self {
+            clients: Clients::new(clients::system_lookup)?,
+            tokens: Tokens::default(),
+            egress,
+            secrets,
+        })
     }
 
-    /// Makes one call with an idempotency key.
+    /// Makes one call.
     pub async fn execute(
         &self,
         request: &HttpRequest,
         delivery: Delivery,
-        idempotency_key: &str,
-        timeout: Duration,
+        attempt: Attempt<'_>,
     ) -> CallResult {
-        // The flag of `not_sent` says whether the refusal is permanent.
-        let forbidden = |detail: String| CallResult::not_sent(detail, true);
-        let url = match self.allowed(&request.url) {
-            Ok(url) => url,
-            Err(detail) => return forbidden(detail),
-        };
-        let Ok(method) = Method::from_bytes(request.method.as_bytes()) else {
-            return forbidden(format!("`{}` is not a valid method", request.method));
-        };
-        let mut headers = match self.headers(request, idempotency_key) {
-            Ok(headers) => headers,
-            Err(NotSent { detail, forbidden }) => return CallResult::not_sent(detail, forbidden),
-        };
-        if request.body.is_none() && [Method::POST, Method::PUT, Method::PATCH].contains(&method) {
-            // Some servers answer 411 without this header.
-            headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
-        }
+        let mut secrets = self.secrets.of_tenant(attempt.tenant);
+        let result = self.call(request, delivery, attempt, &mut secrets).await;
+        result.unwrap_or_else(CallResult::not_sent).redacted(&secrets)
+    }
 
-        let client = match delivery {
-            Delivery::AtLeastOnce => &self.reusing,
-            Delivery::AtMostOnce => &self.connecting,
-        };
-        let mut call = client.request(method, url).headers(headers).timeout(timeout);
-        if let Some(body) = &request.body {
-            call = call.json(body);
-        }
+    async fn call(
+        &self,
+        request: &HttpRequest,
+        delivery: Delivery,
+        attempt: Attempt<'_>,
+        secrets: &mut SecretReader<'_>,
+    ) -> Result<CallResult, NotSent> {
+        let (url, allowed) = self.allowed(&request.url).map_err(forbidden)?;
+        let method = Method::from_bytes(request.method.as_bytes())
+            .map_err(|_| forbidden(format!("`{}` is not a valid method", request.method)))?;
+        let body = request.body.as_ref().map(|body| Bytes::from(request.options.format.encode(body)));
+        let headers = headers(request, body.as_deref(), attempt.idempotency_key, secrets)?;
 
-        match call.send().await {
-            Ok(response) => answered(response, timeout).await,
-            Err(error) if error.is_builder() => forbidden(causes(error)),
-            Err(error) if error.is_connect() => CallResult::not_sent(not_connected(error), false),
-            Err(error) => CallResult::unknown(interrupted(error, timeout)),
+        let certificate = request.options.certificate.as_ref().map(|pem| secrets.pem(pem)).transpose()?;
+        let ca = request.options.ca.as_ref().map(|pem| secrets.pem(pem)).transpose()?;
+        let profile =
+            Profile { reuses_connections: delivery == Delivery::AtLeastOnce, allowed, certificate, ca };
+        let client = self.clients.get(&profile).map_err(no_credentials)?;
+        let prepared = Prepared { client, method, url, headers, body };
+
+        match &request.options.auth {
+            Some(Auth::OAuth2(grant)) => {
+                let token_request = self.token_request(grant, profile, secrets)?;
+                self.send_with_token(prepared, &token_request, attempt.timeout, secrets).await
+            }
+            Some(Auth::Basic { .. }) | None => Ok(prepared.send(attempt.timeout).await),
         }
     }
 
-    /// The headers of the manifest with their secrets, and those that every call has.
-    fn headers(&self, request: &HttpRequest, idempotency_key: &str) -> Result<HeaderMap, NotSent> {
-        let mut headers = HeaderMap::new();
-        for (name, value) in &request.headers {
-            let (name, value) = parse_header(name, value)?;
-            headers.append(name, value);
+    /// The token server gets the same certificates as the API.
+    fn token_request(
+        &self,
+        grant: &OAuth2,
+        of_api: Profile,
+        secrets: &mut SecretReader<'_>,
+    ) -> Result<TokenRequest, NotSent> {
+        let (url, allowed) = self.allowed(&grant.token_url).map_err(no_credentials)?;
+        let profile = Profile { reuses_connections: true, allowed, ..of_api };
+        let client = self.clients.get(&profile).map_err(no_credentials)?;
+        let request = TokenRequest::new(
+            grant,
+            &secrets.line(&grant.client_id)?,
+            &secrets.line(&grant.client_secret)?,
+            url,
+            client,
+        );
+        Ok(request.bound_to(profile.certificate.as_deref()))
+    }
+
+    /// A token may take half of the remaining time, so that the call itself has enough.
+    async fn send_with_token(
+        &self,
+        prepared: Prepared,
+        request: &TokenRequest,
+        timeout: Duration,
+        secrets: &mut SecretReader<'_>,
+    ) -> Result<CallResult, NotSent> {
+        let started = Instant::now();
+        let remaining = || timeout.saturating_sub(started.elapsed());
+
+        let token = self.tokens.get(request, None, timeout / 2).await.map_err(no_credentials)?;
+        secrets.remember(&token.value);
+        let result = prepared.with_token(&token.value)?.send(remaining()).await;
+        if !matches!(result.outcome, Outcome::Done(Answered { status: 401, .. }))
+            || token.requested_at >= started
+        {
+            return Ok(result);
         }
 
-        for header in request.secret_headers.iter() {
-            let value = self.secrets.fill(header).map_err(|error| {
-                tracing::error!(%error, "a call cannot be made");
-                NotSent { detail: error.to_string(), forbidden: false }
-            })?;
-            let (name, mut value) = parse_header(&header.name, &value)?;
-            value.set_sensitive(true);
-            headers.append(name, value);
-        }
-
-        let Ok(key) = HeaderValue::from_str(idempotency_key) else {
-            return Err(NotSent { detail: "the idempotency key cannot be sent".into(), forbidden: true });
-        };
-        headers.insert("idempotency-key", key);
-        // Responses are small, so compression is not requested. Compressed responses are decoded all the same.
-        headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
-        Ok(headers)
+        let token = self.tokens.get(request, Some(&token), remaining() / 2).await.map_err(no_credentials)?;
+        secrets.remember(&token.value);
+        Ok(prepared.with_token(&token.value)?.send(remaining()).await)
     }
 
     /// Parses a URL and checks it against the egress list. The error says why it must not be called.
-    fn allowed(&self, url: &str) -> Result<Url, String> {
+    fn allowed(&self, url: &str) -> Result<(Url, Allowed), String> {
         let url = Url::parse(url).map_err(|error| format!("`{url}` is not a URL: {error}"))?;
         if !["http", "https"].contains(&url.scheme()) {
             return Err(format!("scheme `{}` is not supported", url.scheme()));
@@ -189,18 +244,108 @@ impl HttpProvider {
         let (Some(host), Some(port)) = (url.host_str(), url.port_or_known_default()) else {
             return Err(format!("`{url}` has no host"));
         };
-        let target = format!("{host}:{port}");
-        if self.egress.allows_target(&target) {
-            Ok(url)
-        } else {
-            Err(format!("{target} is not in the application's egress list"))
+        let allowed = self.egress.allows(url.scheme(), &format!("{host}:{port}"))?;
+        Ok((url, allowed))
+    }
+}
+
+impl Prepared {
+    fn with_token(&self, token: &str) -> Result<Self, NotSent> {
+        let mut headers = self.headers.clone();
+        add_secret_header(&mut headers, AUTHORIZATION.as_str(), &format!("Bearer {token}"))?;
+        Ok(Self {
+            client: self.client.clone(),
+            method: self.method.clone(),
+            url: self.url.clone(),
+            headers,
+            body: self.body.clone(),
+        })
+    }
+
+    async fn send(self, timeout: Duration) -> CallResult {
+        let mut call = self.client.request(self.method, self.url).headers(self.headers).timeout(timeout);
+        if let Some(body) = self.body {
+            call = call.body(body);
+        }
+
+        match call.send().await {
+            Ok(response) => answered(response, timeout).await,
+            Err(error) if error.is_builder() || is_not_public(&error) => {
+                CallResult::not_sent(forbidden(causes(error)))
+            }
+            Err(error) if error.is_connect() => CallResult::not_sent(unreachable(not_connected(error))),
+            Err(error) => CallResult::unknown(interrupted(error, timeout)),
         }
     }
 }
 
+fn is_not_public(error: &reqwest::Error) -> bool {
+    std::iter::successors(error.source(), |cause| (*cause).source())
+        .any(<dyn std::error::Error>::is::<NotPublic>)
+}
+
+/// The headers of the manifest with their secrets, and those that every call has.
+fn headers(
+    request: &HttpRequest,
+    body: Option<&[u8]>,
+    idempotency_key: &str,
+    secrets: &mut SecretReader<'_>,
+) -> Result<HeaderMap, NotSent> {
+    let options = &request.options;
+    let mut headers = HeaderMap::new();
+    for (name, value) in &request.headers {
+        let (name, value) = parse_header(name, value)?;
+        headers.append(name, value);
+    }
+    for header in request.secret_headers.iter() {
+        add_secret_header(&mut headers, &header.name, &secrets.header(header)?)?;
+    }
+
+    if let Some(Auth::Basic { user, password }) = &options.auth {
+        let password = password.as_ref().map(|password| secrets.line(password)).transpose()?;
+        let encoded = BASE64.encode(format!("{}:{}", secrets.line(user)?, password.unwrap_or_default()));
+        secrets.remember(&encoded);
+        add_secret_header(&mut headers, AUTHORIZATION.as_str(), &format!("Basic {encoded}"))?;
+    }
+    if let Some(keys) = &options.signing_keys {
+        let values = signature::headers(
+            &secrets.line(keys)?,
+            idempotency_key,
+            SystemTime::now(),
+            body.unwrap_or_default(),
+        );
+        for (name, value) in SIGNATURE_HEADERS.iter().zip(values.map_err(no_credentials)?) {
+            add_secret_header(&mut headers, name, &value)?;
+        }
+    }
+
+    let (name, key) =
+        parse_header(options.idempotency_header.as_deref().unwrap_or("idempotency-key"), idempotency_key)?;
+    headers.insert(name, key);
+
+    if body.is_some() {
+        headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static(options.format.content_type()));
+    }
+    if body.is_none_or(<[u8]>::is_empty) && ["POST", "PUT", "PATCH"].contains(&request.method) {
+        // Some servers answer 411 without this header.
+        headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+    }
+
+    // Responses are small, so compression is not requested. Compressed responses are decoded all the same.
+    headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
+    Ok(headers)
+}
+
+fn add_secret_header(headers: &mut HeaderMap, name: &str, value: &str) -> Result<(), NotSent> {
+    let (name, mut value) = parse_header(name, value)?;
+    value.set_sensitive(true);
+    headers.append(name, value);
+    Ok(())
+}
+
 fn parse_header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), NotSent> {
     let parsed = HeaderName::from_bytes(name.as_bytes()).ok().zip(HeaderValue::from_str(value).ok());
-    parsed.ok_or_else(|| NotSent { detail: format!("header `{name}` cannot be sent"), forbidden: true })
+    parsed.ok_or_else(|| forbidden(format!("header `{name}` cannot be sent")))
 }
 
 /// Reads the response. A partial body is never returned, because the caller could not distinguish it from a complete one.
@@ -245,29 +390,6 @@ fn retry_after_ms(value: &str, now: SystemTime) -> Option<u64> {
     let until = httpdate::parse_http_date(value).ok()?;
     let wait = until.duration_since(now).unwrap_or_default();
     Some(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX))
-}
-
-/// An error and its causes in one line, without the URL, because it may contain a token.
-#[must_use]
-pub fn causes(error: reqwest::Error) -> String {
-    with_causes(&error.without_url())
-}
-
-/// An error and its causes in one line.
-#[must_use]
-pub fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut line = error.to_string();
-    let mut cause = error.source();
-    while let Some(next) = cause {
-        let text = next.to_string();
-
-        // Many errors already contain the text of their cause.
-        if !line.contains(&text) {
-            line = format!("{line}: {text}");
-        }
-        cause = next.source();
-    }
-    line
 }
 
 fn not_connected(error: reqwest::Error) -> String {

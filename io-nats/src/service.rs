@@ -16,8 +16,8 @@
 
 use crate::answer::{self, TooLong};
 use crate::connect::Connection;
-use crate::http::CallResult;
-use crate::secrets::Secrets;
+use crate::http::{Attempt, CallResult, forbidden, unreachable};
+use crate::secrets::{SecretReader, Secrets};
 use async_nats::client::PublishErrorKind;
 use async_nats::{HeaderMap, HeaderName, HeaderValue, Message, StatusCode, Subscriber};
 use bytes::Bytes;
@@ -27,7 +27,6 @@ use cloudlysis_core::wire::subject::Subject;
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 use std::str::FromStr;
-use std::time::Duration;
 
 /// The status of a reply without an error.
 const OK: u16 = 200;
@@ -51,25 +50,21 @@ impl ServiceProvider {
     }
 
     /// Sends one request with an idempotency key.
-    pub async fn execute(
-        &self,
-        request: &NatsRequest,
-        idempotency_key: &str,
-        timeout: Duration,
-    ) -> CallResult {
+    pub async fn execute(&self, request: &NatsRequest, attempt: Attempt<'_>) -> CallResult {
+        let Attempt { tenant, idempotency_key, timeout } = attempt;
+        let mut secrets = self.secrets.of_tenant(tenant);
         let subject = &request.subject;
-        let mut replies = match self.send(request, idempotency_key).await {
+        let mut replies = match self.send(request, idempotency_key, &mut secrets).await {
             Ok(replies) => replies,
-            Err(NotSent { detail, forbidden }) => return CallResult::not_sent(detail, forbidden),
+            Err(not_sent) => return CallResult::not_sent(not_sent),
         };
 
         let mut stored_by = None;
         match tokio::time::timeout(timeout, first_answer(&mut replies, &mut stored_by)).await {
             Ok(Some(reply)) if reply.status == Some(StatusCode::NO_RESPONDERS) => {
-                // Not forbidden (`false`): a service may listen later, so a retry can help.
-                CallResult::not_sent(format!("no service listens on {subject}"), false)
+                CallResult::not_sent(unreachable(format!("no service listens on {subject}")))
             }
-            Ok(Some(reply)) => CallResult::answered(answered(&reply)),
+            Ok(Some(reply)) => CallResult::answered(answered(&reply)).redacted(&secrets),
             Ok(None) => CallResult::unknown("the connection to the broker was closed".into()),
             Err(_) => {
                 let stored = stored_by.map(|stream| format!("; stream `{stream}` stored the request"));
@@ -83,11 +78,15 @@ impl ServiceProvider {
     }
 
     /// Publishes the request, and returns the subscription for its replies.
-    async fn send(&self, request: &NatsRequest, idempotency_key: &str) -> Result<Subscriber, NotSent> {
+    async fn send(
+        &self,
+        request: &NatsRequest,
+        idempotency_key: &str,
+        secrets: &mut SecretReader<'_>,
+    ) -> Result<Subscriber, NotSent> {
         let NatsRequest { subject, body, .. } = request;
         let invalid_subject = || forbidden(format!("`{subject}` is not a valid subject"));
-        let disconnected =
-            || NotSent { detail: "there is no connection to the broker".into(), forbidden: false };
+        let disconnected = || unreachable("there is no connection to the broker".into());
 
         if Subject::parse(subject).is_err() {
             return Err(invalid_subject());
@@ -95,7 +94,7 @@ impl ServiceProvider {
         if !self.egress.allows_subject(subject) {
             return Err(forbidden(format!("nats:{subject} is not in the application's egress list")));
         }
-        let headers = self.headers(request, idempotency_key)?;
+        let headers = Self::headers(request, idempotency_key, secrets)?;
         if !self.connection.is_connected() {
             // async-nats would queue the request and send it when the broker is back, long after the caller gave up.
             return Err(disconnected());
@@ -117,14 +116,14 @@ impl ServiceProvider {
     }
 
     /// The headers of the manifest with their secrets, and the idempotency key.
-    fn headers(&self, request: &NatsRequest, idempotency_key: &str) -> Result<HeaderMap, NotSent> {
+    fn headers(
+        request: &NatsRequest,
+        idempotency_key: &str,
+        reader: &mut SecretReader<'_>,
+    ) -> Result<HeaderMap, NotSent> {
         let mut secrets = Vec::with_capacity(request.secret_headers.len());
         for header in request.secret_headers.iter() {
-            let value = self.secrets.fill(header).map_err(|error| {
-                tracing::error!(%error, "a request cannot be made");
-                NotSent { detail: error.to_string(), forbidden: false }
-            })?;
-            secrets.push((header.name.as_str(), value));
+            secrets.push((header.name.as_str(), reader.header(header)?));
         }
 
         let plain = request.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -140,10 +139,6 @@ impl ServiceProvider {
 }
 
 /// A request that can never be sent.
-const fn forbidden(detail: String) -> NotSent {
-    NotSent { detail, forbidden: true }
-}
-
 /// The first reply that is not the ack of a stream. `stored_by` is set to the stream that acknowledged the request.
 async fn first_answer(replies: &mut Subscriber, stored_by: &mut Option<String>) -> Option<Message> {
     loop {

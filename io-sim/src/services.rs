@@ -228,6 +228,7 @@ mod tests {
             url: format!("http://127.0.0.1:7070/{path}"),
             headers: Vec::new(),
             secret_headers: [].into(),
+            options: Default::default(),
             body: Some(json!({ "order": "o-1", "cents": 900, "card": "valid" })),
         })
     }

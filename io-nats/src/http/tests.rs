@@ -5,7 +5,7 @@ use crate::answer::BODY_BYTES_MAX;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::mpsc;
+use std::sync::{LazyLock, mpsc};
 use std::time::UNIX_EPOCH;
 
 /// `{"id":"p-1"}`, compressed with gzip.
@@ -20,8 +20,14 @@ fn request(url: &str) -> HttpRequest {
         url: url.to_owned(),
         headers: Vec::new(),
         secret_headers: [].into(),
+        options: Default::default(),
         body: Some(Value::Null),
     }
+}
+
+fn attempt(timeout: Duration) -> Attempt<'static> {
+    static TENANT: LazyLock<TenantId> = LazyLock::new(TenantId::default_tenant);
+    Attempt { tenant: &TENANT, idempotency_key: "k-1", timeout }
 }
 
 fn provider(egress: &str) -> HttpProvider {
@@ -65,7 +71,7 @@ fn answering_once(bytes: impl Into<Vec<u8>>) -> String {
 
 async fn called(address: &str, request: &HttpRequest, timeout_ms: u64) -> CallResult {
     let timeout = Duration::from_millis(timeout_ms);
-    provider(address).execute(request, Delivery::AtLeastOnce, "k-1", timeout).await
+    provider(address).execute(request, Delivery::AtLeastOnce, attempt(timeout)).await
 }
 
 async fn call(address: &str) -> Outcome<Answered, NotSent> {
@@ -169,7 +175,7 @@ async fn an_at_most_once_effect_uses_a_new_connection() {
         let provider = provider(&address);
         let request = request(&format!("http://{address}/x"));
         for _ in 0..3 {
-            let called = provider.execute(&request, delivery, "k-1", Duration::from_secs(5)).await;
+            let called = provider.execute(&request, delivery, attempt(Duration::from_secs(5))).await;
             assert!(matches!(called.outcome, Outcome::Done(_)), "{called:?}");
         }
         let used: Vec<usize> = requests.try_iter().map(|(number, _)| number).collect();
@@ -211,10 +217,74 @@ async fn a_request_that_was_never_sent_is_refused_with_a_reason() {
     let address = listener.local_addr().expect("an address").to_string();
     drop(listener);
     let outcome = call(&address).await;
-    let Outcome::Refused(NotSent { detail, forbidden: false }) = outcome else { panic!("{outcome:?}") };
+    let Outcome::Refused(NotSent { detail, obstacle: Obstacle::Unreachable }) = outcome else {
+        panic!("{outcome:?}")
+    };
     assert!(detail.to_lowercase().contains("connection refused"), "{detail}");
     for url in ["http://elsewhere.test/", "ftp://127.0.0.1/", "not a url"] {
         let outcome = called("127.0.0.1:1", &request(url), 1_000).await.outcome;
-        assert!(matches!(outcome, Outcome::Refused(NotSent { forbidden: true, .. })), "{url}: {outcome:?}");
+        assert!(
+            matches!(outcome, Outcome::Refused(NotSent { obstacle: Obstacle::Forbidden, .. })),
+            "{url}: {outcome:?}"
+        );
     }
+}
+
+/// No test connects to a public address: this resolver is the only source of addresses.
+fn stub_lookup(
+    host: String,
+) -> futures_util::future::BoxFuture<'static, std::io::Result<Vec<std::net::SocketAddr>>> {
+    let addresses: &[&str] =
+        if host == "mixed.test" { &["127.0.0.1:0", "11.0.0.0:0"] } else { &["127.0.0.1:0"] };
+    Box::pin(
+        async move { Ok(addresses.iter().map(|address| address.parse().expect("an address")).collect()) },
+    )
+}
+
+#[tokio::test]
+async fn the_resolver_returns_only_public_addresses() {
+    use reqwest::dns::Resolve as _;
+
+    let found = clients::PublicResolver(stub_lookup).resolve("mixed.test".parse().expect("a name")).await;
+    assert_eq!(
+        Vec::from_iter(found.expect("addresses").map(|address| address.ip().to_string())),
+        ["11.0.0.0"]
+    );
+}
+
+#[tokio::test]
+async fn the_rule_for_public_addresses_reaches_no_local_server() {
+    let (address, requests) = keeping_connections_open(false);
+    let port = address.rsplit(':').next().expect("a port");
+    let listed = provider(&address);
+    let clients = Clients::new(stub_lookup).expect("a client");
+    let public = HttpProvider { clients, egress: Egress::default().and_public("http"), ..listed.clone() };
+
+    for host in [
+        "inside.test",
+        "127.0.0.1",
+        "2130706433",
+        "0x7f.1",
+        "[::ffff:127.0.0.1]",
+        "LOCALHOST.",
+        "inside.test@127.1",
+    ] {
+        let request = request(&format!("http://{host}:{port}/"));
+        let outcome =
+            public.execute(&request, Delivery::AtLeastOnce, attempt(Duration::from_secs(5))).await.outcome;
+        let Outcome::Refused(NotSent { detail, obstacle: Obstacle::Forbidden }) = outcome else {
+            panic!("{host}: {outcome:?}")
+        };
+        assert!(detail.contains("public address"), "{host}: {detail}");
+    }
+
+    // The server works, and this is its first connection.
+    listed
+        .execute(
+            &request(&format!("http://{address}/")),
+            Delivery::AtLeastOnce,
+            attempt(Duration::from_secs(5)),
+        )
+        .await;
+    assert_eq!(Vec::from_iter(requests.try_iter().map(|(connection, _)| connection)), [0]);
 }

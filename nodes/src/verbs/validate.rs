@@ -4,7 +4,7 @@ use super::{VerbError, print, progress};
 use crate::cli::ValidateArguments;
 use cloudlysis_backends::aggregate::unknown::{self, Example, Read, UnknownEventTypes};
 use cloudlysis_core::access::grants::Grants;
-use cloudlysis_core::manifest::App;
+use cloudlysis_core::manifest::{App, HttpOptions, SecretPart};
 use cloudlysis_core::source::SourceFile;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -123,8 +123,9 @@ fn print_report(valid: &ValidApplication, searched: Option<&SearchResult>) {
     for action in app.without_role() {
         print(&format!("  no role allows the {action}"));
     }
-    for RequiredSecret { effect, header, secret } in secrets(app) {
-        print(&format!("  effect {effect}, header {header}: secret {secret}"));
+    for RequiredSecret { effect, place: (kind, name), secret, is_per_tenant } in secrets(app) {
+        let owner = if is_per_tenant { " of each tenant" } else { "" };
+        print(&format!("  effect {effect}, {kind} {name}: secret {secret}{owner}"));
     }
 
     if let Some((unknown, Read { places, of })) = searched {
@@ -166,29 +167,47 @@ fn unknown_event((kind, event, Example { tenant, id, seq }): (&Name, &Name, &Exa
     json!({ "aggregate": kind, "event": event, "tenant_id": tenant, "id": id, "stream_seq": seq })
 }
 
-/// A secret that must exist when the runner starts.
+/// A secret that must exist when the runner starts, or when a tenant makes its first call.
 struct RequiredSecret<'a> {
     effect: &'a str,
-    header: &'a str,
+    /// `header` or `field`, and its name.
+    place: (&'a str, &'a str),
     secret: &'a str,
+    is_per_tenant: bool,
 }
 
 fn secrets(app: &App) -> Vec<RequiredSecret<'_>> {
     let mut secrets = Vec::new();
     for (effect, definition) in &app.effects {
-        for header in definition.secret_headers() {
-            secrets.extend(header.secrets().map(|secret| RequiredSecret {
-                effect: effect.as_str(),
-                header: &header.name,
-                secret: secret.as_str(),
-            }));
+        let headers =
+            definition.secret_headers().iter().map(|header| (("header", &*header.name), &header.parts));
+        let credentials = definition.http_options().into_iter().flat_map(HttpOptions::credentials);
+        let fields = credentials.map(|credential| (("field", credential.field), &credential.parts));
+
+        for (place, parts) in headers.chain(fields) {
+            for part in parts {
+                let (SecretPart::Secret(name) | SecretPart::TenantSecret(name)) = part else { continue };
+                let is_per_tenant = matches!(part, SecretPart::TenantSecret(_));
+                secrets.push(RequiredSecret {
+                    effect: effect.as_str(),
+                    place,
+                    secret: name.as_str(),
+                    is_per_tenant,
+                });
+            }
         }
     }
     secrets
 }
 
-fn json_of_secret(RequiredSecret { effect, header, secret }: RequiredSecret<'_>) -> Value {
-    json!({ "effect": effect, "header": header, "secret": secret })
+fn json_of_secret(
+    RequiredSecret { effect, place: (kind, name), secret, is_per_tenant }: RequiredSecret<'_>,
+) -> Value {
+    let mut json = json!({ "effect": effect, kind: name, "secret": secret });
+    if is_per_tenant {
+        json["per_tenant"] = true.into();
+    }
+    json
 }
 
 /// The number of manifests of each kind, as text.

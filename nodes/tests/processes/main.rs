@@ -98,6 +98,7 @@ mod openapi;
 mod orders;
 mod partitions;
 mod preconditions;
+mod real_apis;
 mod recovery;
 mod reload;
 mod restarts;

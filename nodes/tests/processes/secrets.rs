@@ -112,12 +112,17 @@ retry: {{ backoff_ms: 50, backoff_ms_max: 200 }}
     node.terminate();
     node.exit().await;
     world.stop_broker();
+    assert_in_no_file(world.dir(), "tr0ub4dor");
+}
+
+/// Searches the stores, streams and logs in a folder.
+pub(crate) fn assert_in_no_file(folder: &Path, secret: &str) {
     let mut stored = Vec::new();
-    files(world.dir(), &mut stored);
+    files(folder, &mut stored);
     assert!(stored.iter().any(|path| path.ends_with("data.mdb")), "{stored:?}");
     for path in stored {
         let bytes = std::fs::read(&path).expect("a file");
-        let has_secret = bytes.windows(9).any(|window| window == b"tr0ub4dor");
+        let has_secret = bytes.windows(secret.len()).any(|window| window == secret.as_bytes());
         assert!(!has_secret, "{} has a secret in it", path.display());
     }
 }

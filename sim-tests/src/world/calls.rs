@@ -59,7 +59,10 @@ impl World {
 
         match rng.below(7) {
             0 => {
-                let refused = NotSent { detail: "connection refused".into(), forbidden: false };
+                let refused = NotSent {
+                    detail: "connection refused".into(),
+                    obstacle: cloudlysis_core::effect::Obstacle::Unreachable,
+                };
                 Sending::Fails { after_ns: delay_ns, outcome: Outcome::Refused(refused) }
             }
             1 => Sending::Fails { after_ns: timeout_ms * MS, outcome: Outcome::Unknown },

@@ -22,7 +22,7 @@ use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_io_nats::consumer::{ConsumerAdapter, Report as ConsumerReport, ReportSink};
-use cloudlysis_io_nats::http::{CallResult, HttpProvider, SetupError};
+use cloudlysis_io_nats::http::{Attempt, CallResult, HttpProvider, SetupError};
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::service::ServiceProvider;
 use cloudlysis_io_nats::store::Usage;
@@ -108,13 +108,8 @@ impl Application {
     }
 
     /// Makes one call with an idempotency key.
-    async fn execute(
-        &self,
-        effect: &Name,
-        request: EffectRequest,
-        idempotency_key: &str,
-        timeout: Duration,
-    ) -> CallResult {
+    async fn execute(&self, effect: &Name, request: EffectRequest, attempt: Attempt<'_>) -> CallResult {
+        let timeout = attempt.timeout;
         match request {
             EffectRequest::Http(request) => {
                 // If a reload has removed the definition of the effect, its call must not be repeated.
@@ -123,9 +118,9 @@ impl Application {
                     .effects
                     .get(effect)
                     .map_or(Delivery::AtMostOnce, |definition| definition.delivery);
-                self.http.execute(&request, delivery, idempotency_key, timeout).await
+                self.http.execute(&request, delivery, attempt).await
             }
-            EffectRequest::Nats(request) => self.services.execute(&request, idempotency_key, timeout).await,
+            EffectRequest::Nats(request) => self.services.execute(&request, attempt).await,
             // A built-in effect calls nothing: its request contains the answer, and the delay before it.
             EffectRequest::Builtin(BuiltinRequest { status, body, delay_ms }) => {
                 let delay = Duration::from_millis(delay_ms);
@@ -305,7 +300,8 @@ impl RunnerAdapter {
         let work = async move {
             let started = Instant::now();
             let timeout = Duration::from_millis(timeout_ms);
-            let result = application.execute(&effect, request, &idempotency_key, timeout).await;
+            let call = Attempt { tenant: &tenant, idempotency_key: &idempotency_key, timeout };
+            let result = application.execute(&effect, request, call).await;
 
             telemetry::effect_attempt(effect.as_str(), &result.outcome, started.elapsed());
             attention::failed_call(&result, &tenant, context.as_ref(), &effect, &idempotency_key, attempt);

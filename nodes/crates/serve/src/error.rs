@@ -2,7 +2,7 @@
 
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_io_nats::http::SetupError;
-use cloudlysis_io_nats::secrets::HeaderError;
+use cloudlysis_io_nats::secrets::CredentialError;
 use cloudlysis_io_nats::store::OpenError;
 use thiserror::Error;
 
@@ -20,7 +20,7 @@ pub enum ServeError {
     AnotherApplication { owner: String, app: Name },
     /// A secret that an effect needs cannot be used.
     #[error("effect `{effect}`, {source}")]
-    Secret { effect: Name, source: HeaderError },
+    Secret { effect: Name, source: CredentialError },
     /// The process ended with requests in flight.
     #[error("stopped with {in_flight} request(s) in flight; stored work continues at the next start")]
     Unclean { in_flight: usize },

@@ -395,7 +395,7 @@ pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node
 /// Checks that all secrets of the effects exist, before a runner starts.
 pub fn check_secrets(app: &App, secrets: &Secrets) -> Result<(), ServeError> {
     app.effects.iter().try_for_each(|(effect, definition)| {
-        let result = secrets.check(definition.secret_headers());
+        let result = secrets.check(definition);
         result.map_err(|source| ServeError::Secret { effect: effect.clone(), source })
     })
 }

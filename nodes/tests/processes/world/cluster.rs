@@ -142,10 +142,16 @@ impl Cluster {
 
     /// Waits until a server has at least as many streams and consumers on its disk as each of the others.
     pub(crate) async fn wait_until_recovered(&self, at: usize) {
-        let raft_groups = |server: &Server| std::fs::read_dir(server.dir.join("jetstream/$SYS/_js_")).map_or(0, Iterator::count);
+        let raft_groups = |server: &Server| {
+            std::fs::read_dir(server.dir.join("jetstream/$SYS/_js_")).map_or(0, Iterator::count)
+        };
         eventually("the server has joined all Raft groups", async || {
             let counts = Vec::from_iter(self.servers.iter().map(raft_groups));
-            if counts.iter().all(|count| (1..=counts[at]).contains(count)) { Ok(()) } else { Err(format!("{counts:?}")) }
+            if counts.iter().all(|count| (1..=counts[at]).contains(count)) {
+                Ok(())
+            } else {
+                Err(format!("{counts:?}"))
+            }
         })
         .await;
     }

@@ -12,13 +12,13 @@
 //! A service may ask to wait (`Retry-After`). Its effect then waits that long, but not beyond its time limit. With status
 //! 429 or 503, all other calls to the same upstream wait too. The longest accepted wait is one hour.
 
-use super::attempt::OUT_OF_TIME;
+use super::attempt::{OUT_OF_ATTEMPTS, OUT_OF_TIME};
 use super::circuit::Failure;
 use super::ledger::{LedgerRow, Phase};
 use super::open_effects::Entry;
 use super::registry::{faults, marks};
 use super::upstreams::Gates;
-use super::{Answered, Effects, Ended, NotSent, Output, State};
+use super::{Answered, Effects, Ended, NotSent, Obstacle, Output, State};
 use cloudlysis_machine::backoff::full_jitter_ms;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
@@ -78,6 +78,8 @@ enum Finding {
     Healthy,
     /// It is healthy, and does not accept the credentials.
     Unauthorized,
+    /// It was not called, because the credentials are not available.
+    NoCredentials,
     /// It asked all calls to wait.
     PauseRequested,
     Failing,
@@ -98,8 +100,12 @@ impl Finding {
                 Meaning::NotNow if !OVERLOADED.contains(status) => Self::Healthy,
                 Meaning::NotNow | Meaning::Unclear => Self::Failing,
             },
-            Outcome::Refused(NotSent { forbidden: true, .. }) => Self::Nothing,
-            Outcome::Refused(NotSent { forbidden: false, .. }) | Outcome::Unknown => Self::Failing,
+            Outcome::Refused(NotSent { obstacle, .. }) => match obstacle {
+                Obstacle::Forbidden => Self::Nothing,
+                Obstacle::Unreachable => Self::Failing,
+                Obstacle::Credentials => Self::NoCredentials,
+            },
+            Outcome::Unknown => Self::Failing,
         }
     }
 }
@@ -140,7 +146,7 @@ impl Effects {
                     self.on_refused(now, position, entry, json!({ "status": status, "body": body }), cx)
                 }
                 Meaning::NotNow => {
-                    self.retry_or_hand_to_operator(now, position, entry, &definition, retry_after_ms, cx);
+                    self.retry_or_give_up(now, position, entry, &definition, retry_after_ms, cx);
                     None
                 }
                 // The service may have done part of the work before this answer.
@@ -149,11 +155,11 @@ impl Effects {
                     None
                 }
             },
-            Outcome::Refused(NotSent { detail, forbidden: true }) => {
+            Outcome::Refused(NotSent { detail, obstacle: Obstacle::Forbidden }) => {
                 self.on_refused(now, position, entry, json!({ "error": detail }), cx)
             }
-            Outcome::Refused(NotSent { forbidden: false, .. }) => {
-                self.retry_or_hand_to_operator(now, position, entry, &definition, 0, cx);
+            Outcome::Refused(NotSent { obstacle: Obstacle::Unreachable | Obstacle::Credentials, .. }) => {
+                self.retry_or_give_up(now, position, entry, &definition, 0, cx);
                 None
             }
             Outcome::Unknown => {
@@ -224,6 +230,10 @@ impl Effects {
                 self.on_upstream_answered(now, service, token);
                 self.on_upstream_failed(now, credentials, effect, token, failure, cx);
             }
+            Finding::NoCredentials => {
+                self.on_inconclusive(service, token);
+                self.on_upstream_failed(now, credentials, effect, token, failure, cx);
+            }
             Finding::PauseRequested => {
                 self.on_pause_requested(now, service, effect, token, retry_after_ms, cx);
                 self.on_inconclusive(credentials, token);
@@ -281,11 +291,11 @@ impl Effects {
         }
 
         cx.mark(marks::EFFECT_RETRY_UNKNOWN);
-        self.retry_or_hand_to_operator(now, position, entry, definition, retry_after_ms, cx);
+        self.retry_or_give_up(now, position, entry, definition, retry_after_ms, cx);
     }
 
     /// INV-EFF-10: the next attempt starts after a backoff, and not before the time for which the service asked to wait.
-    fn retry_or_hand_to_operator<I>(
+    fn retry_or_give_up<I>(
         &mut self,
         now: Now,
         position: u64,
@@ -296,7 +306,7 @@ impl Effects {
     ) {
         let retry = definition.retry;
         if retry.attempts_max.is_some_and(|max| entry.row.attempts_used() >= max) {
-            self.hand_to_operator(position, entry, "the maximum number of attempts was made", cx);
+            self.give_up(now, position, entry, OUT_OF_ATTEMPTS, cx);
             return;
         }
 
@@ -309,7 +319,7 @@ impl Effects {
         let until = now.mono.plus_ms(backoff_ms.max(retry_after_ms));
         if self.ends_at(now, position, &entry.row, retry).is_some_and(|end| until >= end) {
             let reason = if retry_after_ms > backoff_ms { RETRY_AFTER_TOO_LONG } else { OUT_OF_TIME };
-            self.end_out_of_time(position, entry, reason, cx);
+            self.end_out_of_time(now, position, entry, reason, cx);
             return;
         }
 

@@ -15,7 +15,7 @@ use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::{EffectCommand, EffectOutcome, EffectResult, PAYLOAD_BYTES_MAX};
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
-use cloudlysis_manifest::manifest::{Delivery, EffectDef, EffectRequest, Retry};
+use cloudlysis_manifest::manifest::{Delivery, EffectDef, EffectRequest, Retry, UsedUp};
 use cloudlysis_manifest::program::{Gas, ProgramError};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -25,6 +25,9 @@ pub(super) const OUT_OF_TIME: &str = "its time limit is over";
 
 /// Reason for manual action: the time limit ended while the effect waited in the queue of its throttle.
 const OUT_OF_TIME_IN_QUEUE: &str = "its time limit is over: it waited because of the limits of its key";
+
+/// Reason for manual action: the attempts are used up.
+pub(super) const OUT_OF_ATTEMPTS: &str = "the maximum number of attempts was made";
 
 impl Effects {
     /// Adds the effect of a command to the ledger, unless the ledger has it already.
@@ -88,13 +91,39 @@ impl Effects {
 
     pub(super) fn end_out_of_time<I>(
         &mut self,
+        now: Now,
         position: u64,
         entry: Entry,
         reason: &str,
         cx: &mut Cx<'_, I, Output>,
     ) {
         cx.mark(marks::EFFECT_OUT_OF_TIME);
-        self.hand_to_operator(position, entry, reason, cx);
+        self.give_up(now, position, entry, reason, cx);
+    }
+
+    /// The attempts or the time of an effect are used up: it is parked, or fails if its manifest says so.
+    pub(super) fn give_up<I>(
+        &mut self,
+        now: Now,
+        position: u64,
+        mut entry: Entry,
+        reason: &str,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
+        let definition = self.config.definitions.get(&entry.row.effect);
+        match definition.map_or(UsedUp::Park, |definition| definition.retry.then) {
+            UsedUp::Park => self.hand_to_operator(position, entry, reason, cx),
+            UsedUp::Fail => {
+                self.count_interrupted(&mut entry.row);
+
+                // INV-EFF-9: the saga learns that an attempt may have been carried out.
+                entry.row.in_doubt = entry.row.ambiguous > 0;
+                let payload =
+                    json!({ "error": reason, "attempts": entry.row.attempts, "last_error": entry.row.last });
+                let ended = self.settle(now, position, entry, EffectOutcome::Failed, payload, cx);
+                self.given_up.push(ended);
+            }
+        }
     }
 
     /// Closes an open effect without a result: it needs attention until an operator decides.
@@ -189,7 +218,9 @@ impl Effects {
 
     /// Handles what is due: backoffs that are over, calls without an answer in time, and time limits of waiting effects.
     pub(super) fn wake<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
-        while let Some(position) = self.attempts.pop_due(now.mono) {
+        while self.given_up.is_empty()
+            && let Some(position) = self.attempts.pop_due(now.mono)
+        {
             let Some(tracked) = self.tracked.get_mut(&position) else { continue };
             match tracked.state {
                 State::Backoff { .. } => {
@@ -202,14 +233,14 @@ impl Effects {
                 State::AwaitingUpstream => {
                     self.leave_upstream(position);
                     if let Some(entry) = self.take_entry(position, cx.txn())? {
-                        self.end_out_of_time(position, entry, OUT_OF_TIME, cx);
+                        self.end_out_of_time(now, position, entry, OUT_OF_TIME, cx);
                     }
                 }
                 State::Queued { throttle, .. } => {
                     self.leave_throttle_queue(position);
                     self.update_throttle(now.mono, throttle);
                     if let Some(entry) = self.take_entry(position, cx.txn())? {
-                        self.end_out_of_time(position, entry, OUT_OF_TIME_IN_QUEUE, cx);
+                        self.end_out_of_time(now, position, entry, OUT_OF_TIME_IN_QUEUE, cx);
                     }
                 }
                 State::Ready | State::Selected { .. } => {}
@@ -224,7 +255,7 @@ impl Effects {
     /// Starts the ready effects, oldest first, while there is capacity. An effect may have to wait for its upstream or its
     /// throttle instead.
     pub(super) fn start_ready<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
-        while self.can_call() {
+        while self.can_call() && self.given_up.is_empty() {
             let Some(position) = self.ready.pop_first() else { break };
             let Some(mut entry) = self.take_entry(position, cx.txn())? else { continue };
             let Some(definition) = self.config.definitions.get(&entry.row.effect).cloned() else {
@@ -310,13 +341,18 @@ impl Effects {
     ) {
         if self.count_interrupted(&mut entry.row) {
             cx.mark(marks::EFFECT_RESUMED);
-            if let Some(reason) = self.why_not_resumable(&entry.row, definition) {
-                self.hand_to_operator(position, entry, reason, cx);
-                return;
+            if definition.delivery == Delivery::AtMostOnce
+                && !self.config.faults.has(faults::EFFECT_RETRY_AT_MOST_ONCE)
+            {
+                let reason = "it is an at-most-once effect, and an attempt was interrupted";
+                return self.hand_to_operator(position, entry, reason, cx);
+            }
+            if definition.retry.attempts_max.is_some_and(|max| entry.row.attempts_used() >= max) {
+                return self.give_up(now, position, entry, OUT_OF_ATTEMPTS, cx);
             }
         }
         if self.ends_at(now, position, &entry.row, definition.retry).is_some_and(|end| now.mono >= end) {
-            self.end_out_of_time(position, entry, OUT_OF_TIME, cx);
+            self.end_out_of_time(now, position, entry, OUT_OF_TIME, cx);
             return;
         }
 
@@ -380,19 +416,6 @@ impl Effects {
             definition.check_address(&address)?;
         }
         definition.request_to(address, &command, &mut gas)
-    }
-
-    /// Why an effect must not be called again after an interrupted attempt, if so.
-    fn why_not_resumable(&self, row: &LedgerRow, definition: &EffectDef) -> Option<&'static str> {
-        if definition.delivery == Delivery::AtMostOnce
-            && !self.config.faults.has(faults::EFFECT_RETRY_AT_MOST_ONCE)
-        {
-            Some("it is an at-most-once effect, and an attempt was interrupted")
-        } else if definition.retry.attempts_max.is_some_and(|max| row.attempts_used() >= max) {
-            Some("the maximum number of attempts was made")
-        } else {
-            None
-        }
     }
 
     /// INV-EFF-2: the key contains the tenant and the command, but not the attempt. Command ids are unique for one tenant

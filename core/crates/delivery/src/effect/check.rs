@@ -18,6 +18,8 @@ impl Effects {
     /// # Errors
     /// [`Halt::Broken`] with the invariant that does not hold.
     pub fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        invariant!(self.given_up.is_empty(), invariants::EFF_4, "the failure of an effect was not passed on");
+
         let needing_attention = count_prefix(txn, Table::EffectNeedsAttention, b"", u64::MAX)?;
         invariant!(
             needing_attention == self.needing_attention,

@@ -158,8 +158,18 @@ impl Answered {
 pub struct NotSent {
     /// The reason.
     pub detail: String,
+    pub obstacle: Obstacle,
+}
+
+/// What kept a request from being sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Obstacle {
     /// The request is not allowed, so a retry cannot help.
-    pub forbidden: bool,
+    Forbidden,
+    /// The service cannot be reached now.
+    Unreachable,
+    /// A secret or a token is not available now. That says nothing about the service.
+    Credentials,
 }
 
 /// How a command reached the ledger. The result returns the same way.
@@ -288,6 +298,8 @@ pub struct Effects {
     upstreams: Upstreams,
     throttles: Throttles,
     evicted: EvictedEffects,
+    /// Effects that the current step has failed because their retries are used up: see [`Effects::take_given_up`].
+    given_up: Vec<Ended>,
 }
 
 impl Effects {
@@ -328,6 +340,7 @@ impl Effects {
             closed_now: BTreeSet::new(),
             throttles: Throttles::default(),
             evicted: EvictedEffects::default(),
+            given_up: Vec::new(),
         })
     }
 
@@ -367,6 +380,12 @@ impl Effects {
         }
         self.end_step();
         Ok(())
+    }
+
+    /// The failures of effects with `then: fail`. The caller must pass them on at the end of each step, so that they are in
+    /// the same commit as their rows (INV-EFF-4). A tick adds at most one, because each can cause many steps.
+    pub fn take_given_up(&mut self) -> Vec<Ended> {
+        std::mem::take(&mut self.given_up)
     }
 
     /// Forgets which effects this step has closed: later steps see its deletions.

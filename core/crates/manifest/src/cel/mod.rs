@@ -42,7 +42,7 @@ pub use definitions::Definitions;
 pub(crate) use duration::parse as parse_duration;
 pub(crate) use eval::Evaluator;
 pub(crate) use fault::{Fault, Outcome};
-pub(crate) use functions::is_reserved;
+pub(crate) use functions::{is_reserved, url_encode};
 pub(crate) use json::OBJECT_GAS;
 pub(crate) use meter::Meter;
 pub use parser::SOURCE_BYTES_MAX;

@@ -17,7 +17,7 @@
 //! ```
 //!
 //! If a status is in neither list, or if there is no answer, the call is retried. There are at most `attempts_max` attempts,
-//! and none starts later than `total_ms_max` after the effect was requested. Then the effect needs manual action. By
+//! and none starts later than `total_ms_max` after the effect was requested. Then the effect is parked, or fails with `then: fail`. By
 //! default, this happens before services forget the idempotency key. The statuses 409, 423, 425 and 429 also mean that this
 //! attempt did nothing: another request with the same key is still being processed, or there are too many requests.
 //! So do 401 and 407: the credentials were not accepted, which says nothing about the request.
@@ -27,8 +27,10 @@
 //! application.
 
 use super::address::Address;
+use super::http_options::HttpOptions;
 use super::limits::{EffectLimits, KEY_BYTES_MAX, computed_key};
-use super::provider::{EffectRequest, INPUTS, Provider};
+use super::provider::Provider;
+use super::request::{EffectRequest, INPUTS};
 use super::schemas;
 use super::secret::SecretHeader;
 use crate::cel::Variables;
@@ -68,6 +70,15 @@ pub enum Delivery {
     AtMostOnce,
 }
 
+/// What happens to an effect whose attempts or time are used up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum UsedUp {
+    /// It waits for an operator.
+    Park,
+    /// Its saga gets a failure.
+    Fail,
+}
+
 /// The rules for retries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retry {
@@ -79,6 +90,7 @@ pub struct Retry {
     pub backoff_ms: u64,
     /// The longest backoff, in milliseconds.
     pub backoff_ms_max: u64,
+    pub then: UsedUp,
 }
 
 /// The meaning of a status.
@@ -268,6 +280,17 @@ impl EffectDef {
         self.provider.secret_headers()
     }
 
+    /// `None` if it makes no HTTP request.
+    #[must_use]
+    pub fn http_options(&self) -> Option<&HttpOptions> {
+        self.provider.http_options()
+    }
+
+    /// The URL, unless an expression computes it.
+    pub(super) fn literal_url(&self) -> Option<&str> {
+        self.provider.literal_url()
+    }
+
     /// The meaning of a status for this effect.
     #[must_use]
     pub fn meaning(&self, status: u16) -> Meaning {
@@ -347,8 +370,13 @@ fn read_delivery(node: &Node, reader: &mut Reader<'_>) -> Option<Delivery> {
 }
 
 fn read_retry(node: Option<&Node>, reader: &mut Reader<'_>) -> Option<Retry> {
-    let default =
-        Retry { attempts_max: None, total_ms_max: KEY_RETENTION_MS, backoff_ms: 100, backoff_ms_max: 10_000 };
+    let default = Retry {
+        attempts_max: None,
+        total_ms_max: KEY_RETENTION_MS,
+        backoff_ms: 100,
+        backoff_ms_max: 10_000,
+        then: UsedUp::Park,
+    };
     let Some(node) = node else { return Some(default) };
 
     let mut fields = Fields::of(node, "retry policy", reader);
@@ -356,6 +384,8 @@ fn read_retry(node: Option<&Node>, reader: &mut Reader<'_>) -> Option<Retry> {
     let total = fields.optional("total_ms_max");
     let backoff = fields.optional("backoff_ms");
     let backoff_max = fields.optional("backoff_ms_max");
+    let then =
+        fields.optional("then").and_then(|node| reader.one_of(node, "action", ["park", "fail"].into_iter()));
     fields.finish(reader);
 
     let attempts_max = match attempts {
@@ -372,7 +402,9 @@ fn read_retry(node: Option<&Node>, reader: &mut Reader<'_>) -> Option<Retry> {
         let message = "`total_ms_max` is less than `backoff_ms_max`".to_owned();
         reader.warning(total.span, message, Some("both are in milliseconds".to_owned()));
     }
-    Some(Retry { attempts_max, total_ms_max, backoff_ms, backoff_ms_max })
+
+    let then = if then == Some("fail") { UsedUp::Fail } else { UsedUp::Park };
+    Some(Retry { attempts_max, total_ms_max, backoff_ms, backoff_ms_max, then })
 }
 
 /// Reads a list of statuses. A status for success cannot also be one for failure.

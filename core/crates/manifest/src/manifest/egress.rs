@@ -4,18 +4,20 @@
 //! egress: ["payments.internal:443", "nats:payments.>"]   # host:port for HTTP, nats:<filter> for NATS services
 //! ```
 //!
-//! An entry is one host with one port. Only NATS subjects may have wildcards. An entry that can never match a call is an
+//! `public:https` and `public:http` allow URLs with that scheme on any [public](super::public_address) address and port. Any other
+//! entry is one host with one port. Only NATS subjects may have wildcards. An entry that can never match a call is an
 //! error, because its author believes that it allows something.
 //!
 //! Subjects of the platform and of the NATS server can never be allowed: an effect that publishes on them could change the
 //! stored events.
 
+use super::public_address::is_public;
 use crate::program::reader::Reader;
 use crate::source::yaml::{Node, Span};
 use cloudlysis_machine::wire::subject::Filter;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Subjects that effects can never use.
 const RESERVED: [&str; 4] = ["tenant.>", "$JS.>", "$SYS.>", "$KV.>"];
@@ -23,23 +25,49 @@ const RESERVED: [&str; 4] = ["tenant.>", "$JS.>", "$SYS.>", "$KV.>"];
 /// The prefix of entries that are subjects.
 pub(super) const NATS: &str = "nats:";
 
+/// The prefix of entries that allow all public addresses.
+const PUBLIC: &str = "public:";
+
+/// Why a URL may be called.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Allowed {
+    /// Its host and port are in the list.
+    Listed,
+    /// Only if the address that is connected is public.
+    IfPublic,
+}
+
 /// The allowed targets.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Egress {
     targets: BTreeSet<String>,
     subjects: Vec<Filter>,
+    /// The schemes that may be used with all public addresses.
+    public_schemes: BTreeSet<String>,
 }
 
 impl Egress {
     /// Allows these HTTP targets (`host:port`), and no subjects.
     pub fn to(targets: impl IntoIterator<Item = String>) -> Self {
-        Self { targets: targets.into_iter().collect(), subjects: Vec::new() }
+        Self { targets: targets.into_iter().collect(), ..Self::default() }
+    }
+
+    /// Also allows all public addresses, with `http` or `https`.
+    #[must_use]
+    pub fn and_public(mut self, scheme: &str) -> Self {
+        self.public_schemes.insert(scheme.to_owned());
+        self
     }
 
     pub(super) fn read(node: &Node, reader: &mut Reader<'_>) -> Self {
         let mut egress = Self::default();
         for item in reader.items(node) {
             let Some(text) = reader.text(item) else { continue };
+            if let Some(scheme @ ("http" | "https")) = text.strip_prefix(PUBLIC) {
+                egress = egress.and_public(scheme);
+                continue;
+            }
+
             match text.strip_prefix(NATS) {
                 Some(subject) => egress.add_subject(subject, item.span, reader),
                 None => egress.add_target(&text, item.span, reader),
@@ -79,10 +107,24 @@ impl Egress {
         self.subjects.push(filter);
     }
 
-    /// Whether HTTP calls to this `host:port` are allowed.
-    #[must_use]
-    pub fn allows_target(&self, target: &str) -> bool {
-        self.targets.contains(target)
+    /// Whether HTTP calls with this scheme to this `host:port` are allowed.
+    ///
+    /// # Errors
+    /// The reason why they are not.
+    pub fn allows(&self, scheme: &str, target: &str) -> Result<Allowed, String> {
+        if self.targets.contains(target) {
+            return Ok(Allowed::Listed);
+        }
+        if !self.public_schemes.contains(&scheme.to_ascii_lowercase()) {
+            return Err(format!("{target} is not in the application's egress list"));
+        }
+
+        let host = target.rsplit_once(':').map_or(target, |(host, _)| host);
+        let may_be_public = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            Ok(address) => is_public(address),
+            Err(_) => host.trim_end_matches('.').rsplit('.').next() != Some("localhost"),
+        };
+        may_be_public.then_some(Allowed::IfPublic).ok_or_else(|| format!("{host} is not a public address"))
     }
 
     /// Whether requests to this subject are allowed.
@@ -96,7 +138,8 @@ impl Egress {
 impl fmt::Display for Egress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let subjects = self.subjects.iter().map(|filter| format!("{NATS}{}", filter.as_str()));
-        let entries: Vec<String> = self.targets.iter().cloned().chain(subjects).collect();
+        let public = self.public_schemes.iter().map(|scheme| format!("{PUBLIC}{scheme}"));
+        let entries: Vec<String> = self.targets.iter().cloned().chain(public).chain(subjects).collect();
         if entries.is_empty() { f.write_str("nothing") } else { f.write_str(&entries.join(", ")) }
     }
 }
@@ -119,7 +162,7 @@ pub(super) fn target(text: &str) -> Result<String, TargetError> {
     if text.contains('*') {
         return invalid(
             format!("`{text}` has a wildcard"),
-            "only `nats:` entries can have wildcards; list each host",
+            "only `nats:` entries can have wildcards; list each host, or write `public:https`",
         );
     }
     if text.contains('/') {

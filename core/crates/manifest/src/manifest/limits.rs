@@ -13,7 +13,7 @@
 //! share it; to give each tenant its own limit, include the tenant id in the key. In any second, at most
 //! `per_second + burst - 1` calls start for one key.
 
-use super::provider::INPUTS;
+use super::request::INPUTS;
 use crate::program::dag::Expression;
 use crate::program::reader::{Fields, Reader};
 use crate::program::{Expected, Gas, Inputs, ProgramError};

@@ -6,8 +6,10 @@
 use super::aggregate::AggregateDef;
 use super::effect::EffectDef;
 use super::egress::{self, Egress};
+use super::http_options::HttpOptions;
 use super::projection::ProjectionDef;
 use super::renamed::EventNames;
+use super::request::why_forbidden;
 use super::saga::SagaDef;
 use super::schedule::{ROWS_MAX, ScheduleDef, ScheduleTarget};
 use super::trigger::{Trigger, WorkKind, WorkOutcome};
@@ -254,10 +256,24 @@ impl Parts {
     /// and sagas would take that for a failure.
     fn resolve_calls(&self, egress: &Egress, errors: &mut Vec<Diagnostic>) {
         for (file, node, def) in self.effects.defs.values() {
+            let token_url = def.http_options().and_then(HttpOptions::token_url);
+            if let Some(why) = token_url.and_then(|url| why_forbidden(url, egress)) {
+                let token_url = ["http", "auth", "oauth2", "token_url"]
+                    .iter()
+                    .try_fold(node, |node, name| node.field(name));
+                let span = token_url.map_or(node.span, |node| node.span);
+                let help = format!("`egress` allows {egress}");
+                Reader::new(file, errors).error(
+                    span,
+                    format!("`token_url` cannot be called: {why}"),
+                    Some(help),
+                );
+            }
+
             let Some(target) = def.target() else { continue };
             let allowed = match target.strip_prefix(egress::NATS) {
                 Some(subject) => egress.allows_subject(subject),
-                None => egress.allows_target(&target),
+                None => def.literal_url().is_some_and(|url| why_forbidden(url, egress).is_none()),
             };
             if !allowed {
                 let message =

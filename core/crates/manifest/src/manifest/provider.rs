@@ -20,10 +20,16 @@
 //! there is none. A literal header may contain [secrets](super::secret). It is an error if a literal value can never be
 //! sent, or if `egress` does not allow a literal target.
 //!
-//! Not here: the meaning of a status, and the list of allowed targets ([`Egress`](super::Egress)).
+//! Not here: the other fields of `http` ([`HttpOptions`]), the meaning of a status, and the list of allowed targets ([`Egress`](super::Egress)).
 
 use super::address::{self, Address};
-use super::egress::{self, Egress, NATS, TargetError};
+use super::egress::{self, NATS, TargetError};
+use super::http_options::HttpOptions;
+use super::http_parts::HttpParts;
+use super::request::{
+    BuiltinRequest, EffectRequest, HttpRequest, INPUTS, NatsRequest, authority, check_url,
+    is_valid_header_name,
+};
 use super::secret::SecretHeader;
 use crate::program::dag::ValueTemplate;
 use crate::program::reader::{Fields, Reader};
@@ -34,9 +40,6 @@ use cloudlysis_machine::wire::subject::Subject;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// The input of the expressions: `command`, with `payload`, `command_id` and `tenant_id`.
-pub(super) const INPUTS: [&str; 1] = ["command"];
-
 /// The longest delay of a built-in answer, in milliseconds.
 pub(super) const DELAY_MS_MAX: u64 = 60_000;
 
@@ -46,102 +49,9 @@ pub(super) const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 /// Headers that the platform sets itself, or that would make the request invalid.
 const RESERVED_HEADERS: [&str; 3] = ["idempotency-key", "host", "content-length"];
 
-/// A request that is ready to be sent.
-#[derive(Clone, PartialEq, Debug)]
-pub enum EffectRequest {
-    Http(HttpRequest),
-    Nats(NatsRequest),
-    /// No service is called.
-    Builtin(BuiltinRequest),
-}
-
-#[derive(Clone, PartialEq, Debug)]
-pub struct HttpRequest {
-    pub method: &'static str,
-    pub url: String,
-    /// The headers, except for those that the provider sets.
-    pub headers: Vec<(String, String)>,
-    /// Headers that contain secrets. Only the provider knows the values of the secrets.
-    pub secret_headers: Arc<[SecretHeader]>,
-    /// The body, sent as JSON.
-    pub body: Option<Value>,
-}
-
-#[derive(Clone, PartialEq, Debug)]
-pub struct NatsRequest {
-    /// The subject of the service.
-    pub subject: String,
-    /// The headers, except for those that the provider sets.
-    pub headers: Vec<(String, String)>,
-    /// Headers that contain secrets. Only the provider knows the values of the secrets.
-    pub secret_headers: Arc<[SecretHeader]>,
-    /// The body, sent as JSON.
-    pub body: Option<Value>,
-}
-
-/// An answer that is given without calling a service.
-#[derive(Clone, PartialEq, Debug)]
-pub struct BuiltinRequest {
-    /// The status, 100 to 599.
-    pub status: u16,
-    pub body: Value,
-    /// The delay of the answer, in milliseconds.
-    pub delay_ms: u64,
-}
-
-impl EffectRequest {
-    /// The URL or the subject, for messages.
-    #[must_use]
-    pub fn target(&self) -> &str {
-        match self {
-            Self::Http(request) => &request.url,
-            Self::Nats(request) => &request.subject,
-            Self::Builtin(_) => "builtin",
-        }
-    }
-
-    /// The body of the request, or of the built-in answer.
-    #[must_use]
-    pub const fn body(&self) -> Option<&Value> {
-        match self {
-            Self::Http(request) => request.body.as_ref(),
-            Self::Nats(request) => request.body.as_ref(),
-            Self::Builtin(request) => Some(&request.body),
-        }
-    }
-
-    /// Why `egress` forbids the request; `None` if it allows it.
-    #[must_use]
-    pub fn forbidden_by(&self, egress: &Egress) -> Option<String> {
-        let (target, is_allowed) = match self {
-            Self::Http(request) => {
-                let target = authority(&request.url).and_then(|target| egress::target(&target).ok());
-                let Some(target) = target else { return Some(format!("`{}` is not a URL", request.url)) };
-                let is_allowed = egress.allows_target(&target);
-                (target, is_allowed)
-            }
-            Self::Nats(request) => {
-                (format!("{NATS}{}", request.subject), egress.allows_subject(&request.subject))
-            }
-            Self::Builtin(_) => return None,
-        };
-        (!is_allowed).then(|| format!("{target} is not in the application's egress list"))
-    }
-
-    /// The headers, except for those that the provider sets.
-    #[must_use]
-    pub fn headers(&self) -> &[(String, String)] {
-        match self {
-            Self::Http(request) => &request.headers,
-            Self::Nats(request) => &request.headers,
-            Self::Builtin(_) => &[],
-        }
-    }
-}
-
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Provider {
-    Http { method: &'static str, url: ValueTemplate, message: Message },
+    Http { method: &'static str, url: ValueTemplate, message: Message, parts: Box<HttpParts> },
     Nats { subject: ValueTemplate, message: Message },
     Builtin { status: Option<ValueTemplate>, body: Option<ValueTemplate>, delay_ms: u64 },
 }
@@ -183,20 +93,24 @@ impl Provider {
 
     pub(super) fn templates(&self) -> Vec<&ValueTemplate> {
         match self {
-            Self::Http { url: address, message, .. } | Self::Nats { subject: address, message } => {
-                let headers = message.headers.iter().map(|(_, header)| header);
-                [address].into_iter().chain(headers).chain(&message.body).collect()
-            }
+            Self::Http { url, message, parts, .. } => [url]
+                .into_iter()
+                .chain(message.templates())
+                .chain(&parts.query)
+                .chain(&parts.content)
+                .collect(),
+            Self::Nats { subject, message } => [subject].into_iter().chain(message.templates()).collect(),
             Self::Builtin { status, body, .. } => status.iter().chain(body).collect(),
         }
     }
 
     pub(super) fn templates_mut(&mut self) -> Vec<&mut ValueTemplate> {
         match self {
-            Self::Http { url: address, message, .. } | Self::Nats { subject: address, message } => {
-                let headers = message.headers.iter_mut().map(|(_, header)| header);
-                [address].into_iter().chain(headers).chain(&mut message.body).collect()
+            Self::Http { url, message, parts, .. } => {
+                let of_parts = parts.query.iter_mut().chain(&mut parts.content);
+                [url].into_iter().chain(message.templates_mut()).chain(of_parts).collect()
             }
+            Self::Nats { subject, message } => [subject].into_iter().chain(message.templates_mut()).collect(),
             Self::Builtin { status, body, .. } => status.iter_mut().chain(body).collect(),
         }
     }
@@ -205,9 +119,12 @@ impl Provider {
         let mut fields = Fields::of(node, "http request", reader);
         let method = fields.required("method", reader).and_then(|node| read_method(node, reader));
         let url = fields.required("url", reader).and_then(|node| read_url(node, reader));
-        let message = Message::read(&mut fields, Protocol::Http, reader);
+        let mut message = Message::read(&mut fields, Protocol::Http, reader);
+        let (parts, bearer) = HttpParts::read(node, &mut fields, reader);
         fields.finish(reader);
-        Some(Self::Http { method: method?, url: url?, message })
+
+        message.secret_headers = message.secret_headers.iter().cloned().chain(bearer).collect();
+        Some(Self::Http { method: method?, url: url?, message, parts: Box::new(parts) })
     }
 
     fn read_nats(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
@@ -277,6 +194,21 @@ impl Provider {
         }
     }
 
+    pub(super) fn http_options(&self) -> Option<&HttpOptions> {
+        match self {
+            Self::Http { parts, .. } => Some(&parts.options),
+            Self::Nats { .. } | Self::Builtin { .. } => None,
+        }
+    }
+
+    /// The URL, unless an expression computes it.
+    pub(super) fn literal_url(&self) -> Option<&str> {
+        match self {
+            Self::Http { url, .. } => url.literal(),
+            Self::Nats { .. } | Self::Builtin { .. } => None,
+        }
+    }
+
     /// Whether a service is called.
     pub(super) const fn sends_request(&self) -> bool {
         match self {
@@ -318,11 +250,13 @@ impl Provider {
         let inputs: &Inputs<'_> = &[("command", command)];
 
         match self {
-            Self::Http { method, url: _, message } => {
+            Self::Http { method, url: _, message, parts } => {
                 let Filled { headers, body } = message.fill(inputs, gas)?;
                 let secret_headers = Arc::clone(&message.secret_headers);
-                let url = address.text;
-                Ok(EffectRequest::Http(HttpRequest { method, url, headers, secret_headers, body }))
+                let url = parts.url(address.text, inputs, gas)?;
+                let body = parts.body(body, inputs, gas)?;
+                let options = Arc::clone(&parts.options);
+                Ok(EffectRequest::Http(HttpRequest { method, url, headers, secret_headers, body, options }))
             }
             Self::Nats { subject: _, message } => {
                 let Filled { headers, body } = message.fill(inputs, gas)?;
@@ -361,9 +295,10 @@ impl Message {
         let mut secret_headers = Vec::new();
         for (key, value) in headers_node.map(|node| reader.entries(node)).unwrap_or_default() {
             let name = key.text.to_ascii_lowercase();
-            let is_valid_name =
-                !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
-            if !is_valid_name || RESERVED_HEADERS.contains(&name.as_str()) || name.starts_with("nats-") {
+            if !is_valid_header_name(&name)
+                || RESERVED_HEADERS.contains(&name.as_str())
+                || name.starts_with("nats-")
+            {
                 let message = format!("header `{}` cannot be set: the name is invalid or reserved", key.text);
                 reader.error(key.span, message, None);
             }
@@ -377,6 +312,14 @@ impl Message {
             }
         }
         Self { headers, secret_headers: secret_headers.into(), body }
+    }
+
+    fn templates(&self) -> impl Iterator<Item = &ValueTemplate> {
+        self.headers.iter().map(|(_, header)| header).chain(&self.body)
+    }
+
+    fn templates_mut(&mut self) -> impl Iterator<Item = &mut ValueTemplate> {
+        self.headers.iter_mut().map(|(_, header)| header).chain(&mut self.body)
     }
 
     fn fill(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Filled, ProgramError> {
@@ -486,52 +429,6 @@ fn check_subject(subject: &str) -> Result<(), TargetError> {
         help: format!("{error}"),
     };
     Subject::parse(subject).map(drop).map_err(invalid)
-}
-
-fn check_url(url: &str) -> Result<(), TargetError> {
-    let invalid = |message: String, help: &str| Err(TargetError { message, help: help.to_owned() });
-    if url.contains(char::is_control) {
-        return invalid(
-            "a URL must be a string of one line".into(),
-            "remove line breaks and control characters",
-        );
-    }
-    let Some((scheme, _)) = url.split_once("://") else {
-        return invalid(format!("`{url}` is not a URL"), "it must begin with `http://` or `https://`");
-    };
-    if !["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known)) {
-        return invalid(format!("scheme `{scheme}` is not supported"), "use `http` or `https`");
-    }
-    let Some(authority) = authority(url) else {
-        return invalid(format!("`{url}` has no host"), "for example `https://example.com/path`");
-    };
-
-    // The client converts names in other scripts when it makes the call, so their final form is not known here.
-    if authority.is_ascii() && !authority.contains('%') {
-        egress::target(&authority).map(drop)
-    } else {
-        Ok(())
-    }
-}
-
-/// The `host:port` of a URL, in lower case.
-fn authority(url: &str) -> Option<String> {
-    let (scheme, rest) = url.split_once("://")?;
-    let port = match scheme.to_ascii_lowercase().as_str() {
-        "http" => 80,
-        "https" => 443,
-        _ => return None,
-    };
-
-    // Cut off the path, the user, and a colon without a port. Colons inside `[…]` belong to an IPv6 address.
-    let host = rest.split(['/', '\\', '?', '#']).next()?;
-    let host = host.rsplit('@').next()?.to_ascii_lowercase();
-    let host = host.strip_suffix(':').unwrap_or(&host);
-    let has_port = host.rsplit(']').next()?.contains(':');
-    if host.is_empty() {
-        return None;
-    }
-    Some(if has_port { host.to_owned() } else { format!("{host}:{port}") })
 }
 
 fn read_method(node: &Node, reader: &mut Reader<'_>) -> Option<&'static str> {

@@ -6,10 +6,11 @@ mod documented;
 mod erasure;
 mod json_schema;
 mod refused;
+mod requests;
 mod schedules;
 mod types;
 
-use super::{App, CallLimits, Diagnostic, EffectRequest, SecretName, SourceFile};
+use super::{App, CallLimits, Diagnostic, EffectRequest, SecretPart, SourceFile};
 use crate::program::Gas;
 use crate::shop::shop_files;
 use serde_json::json;
@@ -41,7 +42,10 @@ fn the_shop_is_loaded() {
     assert_eq!(app.aggregates.len(), 2);
     assert_eq!(app.projections.len(), 3);
     assert_eq!(app.effects.len(), 4);
-    assert!(app.egress.allows_target("127.0.0.1:7070") && !app.egress.allows_target("127.0.0.1:7071"));
+    assert!(
+        app.egress.allows("http", "127.0.0.1:7070").is_ok()
+            && app.egress.allows("http", "127.0.0.1:7071").is_err()
+    );
     let saga = app.sagas.values().next().expect("a saga");
     assert_eq!(saga.aggregates().len(), 1);
     assert_eq!(saga.effects().len(), 4);
@@ -61,7 +65,7 @@ fn variables_can_be_overridden() {
     let overrides = [("services", "http://example.test:1"), ("services_host", "example.test:1")];
     let overrides = overrides.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     let app = App::load(&shop_files(), &overrides).expect("loads");
-    assert!(app.egress.allows_target("example.test:1"));
+    assert!(app.egress.allows("http", "example.test:1").is_ok());
 }
 
 #[test]
@@ -213,7 +217,8 @@ fn a_request_contains_only_the_names_of_secrets() {
     let app = App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"));
     let effect = app.effects.iter().find(|(name, _)| name.as_str() == "e").expect("the effect").1;
     let [header] = effect.secret_headers() else { panic!("{:?}", effect.secret_headers()) };
-    assert_eq!(header.secrets().map(SecretName::as_str).collect::<Vec<_>>(), ["a_1", "b"]);
+    let secrets = header.parts.iter().filter(|part| matches!(part, SecretPart::Secret(_)));
+    assert_eq!(secrets.map(ToString::to_string).collect::<Vec<_>>(), ["${secret:a_1}", "${secret:b}"]);
     let request = effect.request(&json!({}), &mut Gas::new(1_000)).expect("a request");
     let EffectRequest::Http(request) = request else { panic!("{request:?}") };
     assert_eq!(request.headers, [("x".to_owned(), "plain".to_owned())]);
@@ -229,7 +234,9 @@ fn only_targets_in_egress_are_allowed() {
         file.text = egress.to_owned();
     }
     let app = App::load(&files, &BTreeMap::new()).expect("loads");
-    assert!(app.egress.allows_target("a.test:443") && !app.egress.allows_target("nats:pay.*"));
+    assert!(
+        app.egress.allows("http", "a.test:443").is_ok() && app.egress.allows("http", "nats:pay.*").is_err()
+    );
     for (subject, is_allowed) in
         [("pay.card", true), ("pay.card.x", false), ("pay", false), ("a.test:443", false)]
     {

@@ -8,6 +8,7 @@
 //! Any other text that begins with `${` is an error, except for [secrets](super::secret): it would not be replaced, and it
 //! would be sent to services. The variables that an application uses are recorded, so that misspelt overrides are found.
 
+use super::secret::SecretPart;
 use crate::program::reader::Reader;
 use crate::source::suggest::closest;
 use crate::source::yaml::{Node, Span, Yaml};
@@ -88,7 +89,7 @@ impl Variables {
             rest = after_open;
 
             // The value of a secret is inserted only when a call is made.
-            if after_open.starts_with("secret:") {
+            if SecretPart::begins(after_open) {
                 out.push_str(OPEN);
                 continue;
             }
@@ -127,7 +128,7 @@ impl Variables {
         };
 
         if let Some((_, inner)) = value.split_once(OPEN)
-            && !inner.starts_with("secret:")
+            && !SecretPart::begins(inner)
         {
             let inner = inner.split_once('}').map_or(inner, |(inner, _)| inner);
             let message = format!("variable `{name}` contains `{OPEN}{inner}}}`");

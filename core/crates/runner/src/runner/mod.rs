@@ -356,6 +356,10 @@ impl Machine for Runner {
         self.sagas.set_past(self.seen_events(), self.ids_by_cause());
         self.sagas.set_awaits_old_signals(self.awaits_old_signals(now));
         self.handle_input(now, input, cx)?;
+        for ended in self.effects.take_given_up() {
+            self.on_effect_ended(now, ended, cx);
+        }
+
         self.note_waiting_for_signals(now, cx)?;
         self.sagas.take_ready().for_each(|row| cx.then(Input::LateDue(row)));
         self.hold_outgoing();

@@ -355,7 +355,7 @@ impl ReloadContext {
         };
         self.check_reloadable(&old, &new, must_be_finished)?;
         for (effect, definition) in &new.effects {
-            self.secrets.check(definition.secret_headers()).map_err(|error| {
+            self.secrets.check(definition).map_err(|error| {
                 let detail = format!("nothing was changed: effect `{effect}`, {error}");
                 AdminError::new(Kind::Unusable, "missing_secret", detail)
             })?;

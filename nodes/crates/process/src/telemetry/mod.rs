@@ -469,7 +469,8 @@ mod tests {
     #[test]
     fn attempts_are_counted_by_outcome() {
         let answered = |status| Outcome::Done(Answered::new(status, Value::Null));
-        let not_sent = NotSent { detail: "why".into(), forbidden: false };
+        let not_sent =
+            NotSent { detail: "why".into(), obstacle: cloudlysis_core::effect::Obstacle::Unreachable };
         let statuses = [200, 204, 302, 404, 503, 999].map(answered);
         let outcomes = statuses.into_iter().chain([Outcome::Refused(not_sent), Outcome::Unknown]);
         let text =

@@ -58,6 +58,7 @@ mod tests {
             url,
             headers,
             secret_headers: [].into(),
+            options: Default::default(),
             body: None,
         })
     }

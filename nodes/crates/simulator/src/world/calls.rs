@@ -61,7 +61,8 @@ impl Calls {
         let Output::Execute { token, tenant, effect, idempotency_key, attempt, request, timeout_ms, .. } =
             call;
         if let Some(detail) = request.forbidden_by(&app.egress) {
-            let outcome = Outcome::Refused(NotSent { detail, forbidden: true });
+            let outcome =
+                Outcome::Refused(NotSent { detail, obstacle: cloudlysis_core::effect::Obstacle::Forbidden });
             self.ending.insert((now_ns, token), outcome);
             return;
         }

@@ -9,7 +9,7 @@ use cloudlysis_core::aggregate::{Record, keys};
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetters, KeyFilter};
 use cloudlysis_core::effect::queries::{EffectFilter, Stage};
 use cloudlysis_core::effect::{self, Arrival, LedgerRow, Phase};
-use cloudlysis_core::manifest::{EffectRequest, SecretHeader, SecretPart};
+use cloudlysis_core::manifest::{EffectRequest, SecretHeader};
 use cloudlysis_core::outbox::{self, Body, Entry, Origin, Row, WorkRef};
 use cloudlysis_core::saga::{self, Instance};
 use cloudlysis_core::store::{ReadTxn, Table, try_scan};
@@ -353,9 +353,5 @@ fn request(SentRequest { effect, request, attempts, .. }: &SentRequest) -> Value
 
 /// The value of a header, with the names of its secrets as the manifest writes them.
 fn with_names(header: &SecretHeader) -> String {
-    let part = |part: &SecretPart| match part {
-        SecretPart::Text(text) => text.clone(),
-        SecretPart::Secret(name) => format!("${{secret:{name}}}"),
-    };
-    header.parts.iter().map(part).collect()
+    header.parts.iter().map(ToString::to_string).collect()
 }

@@ -5,6 +5,8 @@ use super::{
     assert_nothing_open, charge, config, key, only, receipt, received,
 };
 use crate::effect::upstreams::COMPUTED_MAX;
+use crate::effect::{NotSent, Obstacle};
+use cloudlysis_machine::outcome::Outcome;
 
 const CIRCUIT: CircuitLimits = CircuitLimits { failures_max: 1, pause_ms: 20_000, pause_ms_max: 20_000 };
 
@@ -66,4 +68,15 @@ fn beyond_the_limit_wrong_credentials_do_not_stop_the_service() {
     assert_eq!(harness.advance(10_000), []);
 
     assert_eq!(harness.turn([charge_of("healthy", "w-1")]).len(), 1, "INV-EFF-16");
+}
+
+#[test]
+fn a_missing_secret_stops_only_the_calls_of_its_tenant() {
+    let mut harness = harness();
+    let call = only(harness.turn([charge_of("acme", "w-1")]));
+    let missing = NotSent { detail: "no secret".into(), obstacle: Obstacle::Credentials };
+    harness.turn([super::returned(&call, Outcome::Refused(missing))]);
+
+    let calls = harness.turn([charge_of("acme", "w-2"), charge_of("globex", "w-3")]);
+    assert_eq!(calls.iter().map(key).collect::<Vec<_>>(), ["globex:w-3"], "INV-EFF-16");
 }

@@ -14,6 +14,7 @@ mod script;
 mod throttles;
 mod time;
 mod upstreams;
+mod used_up;
 
 use super::operate::{CommandResult, Operation};
 use super::{
@@ -136,6 +137,15 @@ retry: { total_ms_max: 1000 }
 limits: { in_flight_max: 1 }
 ";
 
+/// One call at a time. It fails after two attempts, or after one second.
+const NOTIFY: &str = "
+effect: notify
+http: { method: POST, url: http://outside }
+timeout_ms: 2000
+retry: { attempts_max: 2, total_ms_max: 1000, backoff_ms: 100, backoff_ms_max: 100, then: fail }
+limits: { in_flight_max: 1 }
+";
+
 /// The effects, the answer to the last operator action, and a table with the results in order.
 #[derive(Clone, PartialEq, Debug)]
 struct TestRunner(Effects, Option<CommandResult>);
@@ -175,7 +185,7 @@ impl Machine for TestRunner {
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-        match input {
+        let result = match input {
             Input::Command(command) => self.0.on_command(now, &command, Arrival::Delivered, cx),
             Input::Effect(input) => {
                 let ended = self.0.handle(now, input, cx)?;
@@ -191,7 +201,10 @@ impl Machine for TestRunner {
                 Ok(())
             }
             Input::Tick(Tick) => self.0.tick(now, cx),
-        }
+        };
+
+        self.0.take_given_up().into_iter().for_each(|ended| store_result(ended, cx));
+        result
     }
 
     fn was_blocked(&mut self, ms: u64) {
@@ -212,7 +225,14 @@ impl Machine for TestRunner {
 }
 
 fn config() -> Config {
-    let effects = [("poke", POKE), ("ping", PING), ("ring", RING), ("beat", BEAT), ("knock", KNOCK)];
+    let effects = [
+        ("poke", POKE),
+        ("ping", PING),
+        ("ring", RING),
+        ("beat", BEAT),
+        ("knock", KNOCK),
+        ("notify", NOTIFY),
+    ];
     let effects = effects.map(|(name, text)| (format!("effects/{name}.yaml"), text));
     let mut files: Vec<(&str, &str)> = effects.iter().map(|(path, text)| (path.as_str(), *text)).collect();
     files.push(("app.yaml", APP));
@@ -284,7 +304,8 @@ fn no_answer(output: &Output) -> Input {
 }
 
 fn not_sent(output: &Output, forbidden: bool) -> Input {
-    returned(output, Outcome::Refused(NotSent { detail: "no route".into(), forbidden }))
+    let obstacle = if forbidden { super::Obstacle::Forbidden } else { super::Obstacle::Unreachable };
+    returned(output, Outcome::Refused(NotSent { detail: "no route".into(), obstacle }))
 }
 
 const fn token(output: &Output) -> Token {

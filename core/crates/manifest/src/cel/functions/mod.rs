@@ -14,6 +14,8 @@ pub(super) mod signature;
 mod strings;
 mod times;
 
+pub(crate) use strings::url_encode;
+
 use super::fault::{Fault, Outcome};
 use super::meter::Meter;
 use super::types::Kind;

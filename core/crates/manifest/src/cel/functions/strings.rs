@@ -32,7 +32,7 @@ pub(super) fn quote(text: &str) -> String {
 }
 
 /// Encodes a string as one part of a URL: everything except letters, digits and `-._~` (RFC 3986).
-pub(super) fn url_encode(text: &str) -> String {
+pub(crate) fn url_encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {

@@ -21,11 +21,12 @@ pub(super) fn app() -> Value {
     let dev = object("dev section", vec![field("services", "none", services, list(service))]);
 
     let vars = json!({ "type": "object", "additionalProperties": { "type": "string" } });
-    let egress = such_as(text(), [json!("payments.internal:443"), json!("nats:payments.>")]);
+    let egress =
+        such_as(text(), [json!("payments.internal:443"), json!("public:https"), json!("nats:payments.>")]);
     let renamed = "its name before, if you rename it";
     let values = "values for `${var:NAME}` in any manifest. `--var NAME=VALUE` or `CLOUDLYSIS_VARS__NAME` replace \
                   them when a node starts";
-    let targets = "where effects may call: `host:port`, or `nats:SUBJECT` with wildcards";
+    let targets = "where effects may call: `host:port`, `public:https` or `public:http` for all public addresses, or `nats:SUBJECT` with wildcards";
 
     object(
         "application",

@@ -2,7 +2,8 @@
 
 use super::application::{define, schema, schemas};
 use super::parts::{
-    Field, choice, expression, field, list, name, object, such_as, text, value, whole, with_one_of,
+    Field, choice, expression, field, list, name, object, object_or_expression, such_as, text, value, whole,
+    with_one_of,
 };
 use crate::manifest::{effect, limits, provider};
 use serde_json::{Value, json};
@@ -22,6 +23,8 @@ pub(super) fn effect() -> Value {
         ]
         .into_iter()
         .chain(message())
+        .chain(encoding())
+        .chain(credentials())
         .collect(),
     );
 
@@ -81,10 +84,72 @@ pub(super) fn effect() -> Value {
 /// The fields that HTTP requests and NATS requests have in common.
 fn message() -> [Field; 2] {
     let headers =
-        "headers as strings or expressions. `${secret:NAME}` may only stand here, without an expression";
+        "headers as strings or expressions. A string can contain `${secret:NAME}` or `${tenant_secret:NAME}`";
     [
         field("headers", "none", headers, json!({ "type": "object", "additionalProperties": text() })),
         field("body", "none", "the body, which is sent as JSON", value()),
+    ]
+}
+
+fn encoding() -> [Field; 5] {
+    let lists = "`indexed` sends a list as `a[0]=x&a[1]=y`, and `repeated` as `a=x&a=y`";
+    [
+        field("form", "none", "instead of `body`: fields that are sent as a form", object_or_expression()),
+        field("text", "none", "instead of `body`: a string that is sent as it is", text()),
+        field("query", "none", "parameters that are encoded, and added to the URL", object_or_expression()),
+        field("lists", "indexed in a form, repeated in a query", lists, choice(&["indexed", "repeated"])),
+        field("idempotency_header", "Idempotency-Key", "the header with the idempotency key", text()),
+    ]
+}
+
+fn credentials() -> [Field; 3] {
+    let secret = || such_as(text(), [json!("${secret:NAME}"), json!("${tenant_secret:NAME}")]);
+    let basic = vec![
+        field("user", "required", "the user, which can be a secret", text()),
+        field("password", "empty", "the password, which can be a secret", secret()),
+    ];
+    let oauth2 = vec![
+        field("token_url", "required", "where tokens are requested, which `egress` must allow", text()),
+        field("client_id", "required", "the id of the client, which can be a secret", text()),
+        field("client_secret", "required", "a secret", secret()),
+        field(
+            "client_auth",
+            "`basic`",
+            "with `form`, the id and the secret are sent in the form",
+            choice(&["basic", "form"]),
+        ),
+        field("scope", "none", "the scopes, separated by spaces", text()),
+        field("audience", "none", "the API for which the token is requested", text()),
+    ];
+    let auth = vec![
+        field("bearer", "", "a secret that is sent as a bearer token", secret()),
+        field("basic", "", "basic authentication", object("basic authentication", basic)),
+        field("oauth2", "", "a token for client credentials", object("OAuth2 client", oauth2)),
+    ];
+    let auth = with_one_of(object("authentication", auth), &["bearer", "basic", "oauth2"]);
+
+    let tls = vec![
+        field(
+            "certificate",
+            "none",
+            "a secret with the client's certificate chain and private key, as PEM",
+            secret(),
+        ),
+        field(
+            "ca",
+            "those of the system",
+            "a secret with the certificates that are trusted, as PEM",
+            secret(),
+        ),
+    ];
+    let sign = vec![
+        field("scheme", "required", "`standard_webhooks`", choice(&["standard_webhooks"])),
+        field("secret", "required", "a secret with one or more keys, separated by spaces", secret()),
+    ];
+    [
+        field("auth", "none", "one of `bearer`, `basic` and `oauth2`", auth),
+        field("tls", "", "certificates for `https`", object("TLS settings", tls)),
+        field("sign", "none", "signs the request as a webhook", object("signature", sign)),
     ]
 }
 
@@ -106,6 +171,12 @@ fn retry() -> Value {
                 whole(1, 3_600_000),
             ),
             field("backoff_ms_max", "10000", "the longest delay", whole(1, 86_400_000)),
+            field(
+                "then",
+                "`park`",
+                "with `fail`, the saga gets a failure when the attempts or the time are used up",
+                choice(&["park", "fail"]),
+            ),
         ],
     )
 }

@@ -23,6 +23,13 @@ fn the_examples_of_the_manifest_reference_are_a_valid_application() {
 }
 
 #[test]
+fn the_examples_of_the_guide_on_apis_are_a_valid_application() {
+    let files = application_in(include_str!("../../../../../../docs/guides/apis.md"));
+    let app = App::load(&files, &BTreeMap::new()).expect("they are valid");
+    assert_eq!((app.effects.len(), app.warnings), (4, Vec::new()));
+}
+
+#[test]
 fn the_examples_of_the_expression_reference_have_the_documented_results() {
     let page = include_str!("../../../../../../docs/reference/expressions.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.strip_suffix("` |"));

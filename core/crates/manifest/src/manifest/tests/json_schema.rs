@@ -18,7 +18,7 @@ const COMMON: [&str; 2] = ["Programs", "Definitions"];
 const UNKNOWN: &str = "qqqqqqqqqqqq";
 
 /// Manifests with all objects that `examples/shop` does not have.
-const MORE: [(&str, &str); 6] = [
+const MORE: [(&str, &str); 8] = [
     (
         "aggregates/room.yaml",
         "
@@ -82,6 +82,28 @@ limits: { key: = command.tenant_id, in_flight_max: 1, per_second: 1, burst: 1 }
 ",
     ),
     ("projections/rows.yaml", "projection: rows\nschemas: { row: {} }\non: { room.opened: { view_id: event.aggregate_id, project: { delete: true } } }\n"),
+    (
+        "effects/send.yaml",
+        "
+effect: send
+http:
+  method: POST
+  url: http://127.0.0.1:7070/send
+  auth: { basic: { user: a, password: b } }
+  tls: { ca: '${secret:a}' }
+  sign: { scheme: standard_webhooks, secret: '${secret:a}' }
+",
+    ),
+    (
+        "effects/fetch.yaml",
+        "
+effect: fetch
+http:
+  method: GET
+  url: http://127.0.0.1:7070/fetch
+  auth: { oauth2: { token_url: 'http://127.0.0.1:7070/token', client_id: a, client_secret: '${secret:a}' } }
+",
+    ),
     ("effects/fake.yaml", "effect: fake\nbuiltin: { status: 200, body: {}, delay_ms: 1 }\n"),
     (
         "schedules/nightly.yaml",

@@ -59,7 +59,7 @@ fn egress_entries_are_normalised_like_the_targets_of_calls() {
             file.text = file.text.replace("egress:\n", &format!("egress:\n  - \"{entry}\"\n"));
         }
         let app = App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"));
-        assert!(app.egress.allows_target(target), "{entry}: {:?}", app.egress);
+        assert!(app.egress.allows("http", target).is_ok(), "{entry}: {:?}", app.egress);
     }
 }
 

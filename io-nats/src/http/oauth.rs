@@ -1,0 +1,186 @@
+//! Tokens for the OAuth2 grant `client_credentials` (RFC 6749, section 4.4).
+//!
+//! Calls with the same credentials share one token, and only one of them requests it at a time. The others wait for that
+//! result, also if it is an error. A token is replaced shortly before it expires, or after a service has refused it.
+//!
+//! Tokens are only in memory, and in no error. Limit: at most [`TOKENS_MAX`] are kept.
+
+use super::errors::causes;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use cloudlysis_core::manifest::{BodyFormat, Lists, OAuth2};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use reqwest::{Client, Url};
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+const TOKENS_MAX: usize = 16_384;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// A token is replaced this long before it expires, but not in the first half of its life.
+const MARGIN: Duration = Duration::from_secs(60);
+
+/// The life of a token whose server does not state one.
+const LIFETIME_DEFAULT: Duration = Duration::from_secs(3600);
+
+const FORM: BodyFormat = BodyFormat::Form(Lists::Repeated);
+
+/// The characters that are encoded in a form.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The error codes of section 5.2. Any other text of the server could repeat a secret.
+const ERROR_CODES: [&str; 6] = [
+    "invalid_request",
+    "invalid_client",
+    "invalid_grant",
+    "unauthorized_client",
+    "unsupported_grant_type",
+    "invalid_scope",
+];
+
+pub(super) struct TokenRequest {
+    client: Client,
+    url: Url,
+    authorization: Option<String>,
+    form: String,
+    /// The client's certificate, because a server may bind its tokens to it (RFC 8705).
+    certificate: Option<String>,
+}
+
+#[derive(Clone)]
+pub(super) struct Token {
+    pub(super) value: Arc<str>,
+    pub(super) requested_at: Instant,
+    usable_for: Duration,
+}
+
+/// The last result for one set of credentials, and when it came.
+type Slot = tokio::sync::Mutex<Option<(Instant, Result<Token, String>)>>;
+
+#[derive(Clone, Default)]
+pub(super) struct Tokens(Arc<Mutex<BTreeMap<Vec<u8>, Arc<Slot>>>>);
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tokens").finish_non_exhaustive()
+    }
+}
+
+impl Tokens {
+    /// A usable token other than the `refused` one. The error is a text for operators.
+    pub(super) async fn get(
+        &self,
+        request: &TokenRequest,
+        refused: Option<&Token>,
+        timeout: Duration,
+    ) -> Result<Token, String> {
+        let asked_at = Instant::now();
+        let is_usable = |token: &Token| {
+            let is_refused = refused.is_some_and(|refused| refused.requested_at == token.requested_at);
+            !is_refused && token.requested_at.elapsed() < token.usable_for
+        };
+
+        let slot = self.slot(request);
+        let get = async {
+            let mut last = slot.lock().await;
+            match &*last {
+                Some((at, result)) if *at > asked_at => result.clone(),
+                Some((_, Ok(token))) if is_usable(token) => Ok(token.clone()),
+                Some(_) | None => {
+                    let result = request.send().await;
+                    last.insert((Instant::now(), result)).1.clone()
+                }
+            }
+        };
+
+        let result = tokio::time::timeout(timeout, get).await;
+        let result = result.unwrap_or_else(|_| Err(format!("no response within {} ms", timeout.as_millis())));
+        result.map_err(|why| format!("no token from `token_url`: {why}"))
+    }
+
+    fn slot(&self, request: &TokenRequest) -> Arc<Slot> {
+        let TokenRequest { client: _, url, authorization, form, certificate } = request;
+        let identity = json!([url.as_str(), authorization, form, certificate]).to_string();
+        let key = digest(&SHA256, identity.as_bytes()).as_ref().to_vec();
+
+        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if slots.len() >= TOKENS_MAX && !slots.contains_key(&key) {
+            slots.retain(|_, slot| Arc::strong_count(slot) > 1);
+        }
+        Arc::clone(slots.entry(key).or_default())
+    }
+}
+
+impl TokenRequest {
+    pub(super) fn new(grant: &OAuth2, id: &str, secret: &str, url: Url, client: Client) -> Self {
+        let mut form = json!({ "grant_type": "client_credentials" });
+        for (name, value) in &grant.parameters {
+            form[name] = value.as_str().into();
+        }
+
+        let mut authorization = None;
+        if grant.has_credentials_in_form {
+            form["client_id"] = id.into();
+            form["client_secret"] = secret.into();
+        } else {
+            // Section 2.3.1: unlike in other basic authentication, both parts are encoded first.
+            let pair =
+                format!("{}:{}", utf8_percent_encode(id, RESERVED), utf8_percent_encode(secret, RESERVED));
+            authorization = Some(format!("Basic {}", BASE64.encode(pair)));
+        }
+        Self { client, url, authorization, form: FORM.encode(&form), certificate: None }
+    }
+
+    pub(super) fn bound_to(self, certificate: Option<&str>) -> Self {
+        Self { certificate: certificate.map(str::to_owned), ..self }
+    }
+
+    async fn send(&self) -> Result<Token, String> {
+        let requested_at = Instant::now();
+        let mut call = self
+            .client
+            .post(self.url.clone())
+            .header(CONTENT_TYPE, FORM.content_type())
+            .header(ACCEPT, "application/json");
+        if let Some(authorization) = &self.authorization {
+            call = call.header(AUTHORIZATION, authorization);
+        }
+
+        let mut response = call.body(self.form.clone()).send().await.map_err(causes)?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(causes)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > RESPONSE_BYTES_MAX {
+                return Err(format!("the response has more than {RESPONSE_BYTES_MAX} bytes"));
+            }
+        }
+
+        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        if !response.status().is_success() {
+            let code =
+                ERROR_CODES.iter().find(|code| body["error"] == **code).map(|code| format!(" ({code})"));
+            return Err(format!("status {}{}", response.status().as_u16(), code.unwrap_or_default()));
+        }
+        read_token(&body, requested_at)
+    }
+}
+
+fn read_token(body: &Value, requested_at: Instant) -> Result<Token, String> {
+    let is_sendable = |token: &&str| !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
+    let value = body["access_token"]
+        .as_str()
+        .filter(is_sendable)
+        .ok_or("the response has no valid `access_token`")?;
+
+    // Some servers send the number as a string.
+    let expires_in = &body["expires_in"];
+    let seconds = expires_in.as_f64().or_else(|| expires_in.as_str()?.parse().ok());
+    let lifetime =
+        seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(LIFETIME_DEFAULT);
+    Ok(Token { value: value.into(), requested_at, usable_for: lifetime - MARGIN.min(lifetime / 2) })
+}
