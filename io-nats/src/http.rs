@@ -13,7 +13,7 @@
 //! Services close idle connections. If a call is sent at that moment, nobody knows whether the service read it. Therefore an
 //! at-most-once effect uses a new connection, and other effects reuse connections only for a short time.
 //!
-//! After status 401 for a cached [token](oauth), the call is repeated once with a new one. In a response that is no success, the
+//! After status 401 for a cached token, the call is repeated once with a new one. In a response that is no success, the
 //! secrets of the call are replaced by `***`, because some services repeat a key that they refuse.
 //!
 //! Limits: at most [`ANSWER_BYTES_MAX`] of a body are read. For a longer body the result is the status with a `null` body.
@@ -177,6 +177,10 @@ impl HttpProvider {
         let ca = request.options.ca.as_ref().map(|pem| secrets.pem(pem)).transpose()?;
         let profile =
             Profile { reuses_connections: delivery == Delivery::AtLeastOnce, allowed, certificate, ca };
+        if url.scheme() == "http" && (profile.certificate.is_some() || profile.ca.is_some()) {
+            return Err(forbidden("`tls` needs a URL that begins with `https://`".to_owned()));
+        }
+
         let client = self.clients.get(&profile).map_err(no_credentials)?;
         let prepared = Prepared { client, method, url, headers, body };
 

@@ -61,6 +61,8 @@ pub enum SecretError {
         "secret `{0}` cannot be used in a header: it must be one line of 1 to 16384 visible ASCII characters"
     )]
     Unfit(SecretName),
+    #[error("secret `{0}` must be one line of 1 to 16384 bytes")]
+    NoLine(SecretName),
     #[error("secret `{0}` must be PEM of at most 1 MiB")]
     NoPem(SecretName),
 }
@@ -76,6 +78,8 @@ pub struct CredentialError {
 /// What a value must look like.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Shape {
+    Header,
+    /// It is encoded before it is sent, so it need not be ASCII.
     Line,
     Pem,
 }
@@ -193,7 +197,7 @@ impl SecretReader<'_> {
     /// The value of a header, with its secrets inserted.
     pub(crate) fn header(&mut self, header: &SecretHeader) -> Result<String, CredentialError> {
         let place = || format!("header `{}`", header.name);
-        self.fill(&header.parts, Shape::Line).map_err(|source| CredentialError { place: place(), source })
+        self.fill(&header.parts, Shape::Header).map_err(|source| CredentialError { place: place(), source })
     }
 
     pub(crate) fn line(&mut self, credential: &Credential) -> Result<String, CredentialError> {
@@ -254,13 +258,12 @@ impl SecretReader<'_> {
 }
 
 fn check_shape(value: &str, shape: Shape, name: &SecretName) -> Result<(), SecretError> {
-    let is_line = || {
-        (1..=SECRET_BYTES_MAX).contains(&value.len())
-            && value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ')
-    };
+    let is_line = (1..=SECRET_BYTES_MAX).contains(&value.len()) && !value.contains(char::is_control);
     match shape {
-        Shape::Line if is_line() => Ok(()),
-        Shape::Line => Err(SecretError::Unfit(name.clone())),
+        Shape::Header if is_line && value.is_ascii() => Ok(()),
+        Shape::Header => Err(SecretError::Unfit(name.clone())),
+        Shape::Line if is_line => Ok(()),
+        Shape::Line => Err(SecretError::NoLine(name.clone())),
         Shape::Pem if value.len() <= PEM_BYTES_MAX && value.contains("-----BEGIN ") => Ok(()),
         Shape::Pem => Err(SecretError::NoPem(name.clone())),
     }
@@ -342,8 +345,8 @@ mod tests {
         assert_eq!(read("acme"), "of acme");
         assert!(read("globex").contains("create the file tenants/globex/key"), "{}", read("globex"));
         assert!(read("").contains("create the file tenants/_/key"), "{}", read(""));
-        write("tenants/globex/key", "of globex");
-        assert_eq!([read("globex"), read("acme")], ["of globex", "of acme"]);
+        write("tenants/globex/key", "of glöbex");
+        assert_eq!([read("globex"), read("acme")], ["of glöbex", "of acme"]);
     }
 
     #[test]

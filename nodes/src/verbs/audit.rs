@@ -154,10 +154,9 @@ fn doubtful_line(doubtful: &Doubtful) -> String {
     let detail = match reason {
         Some(reason) => format!("; {reason}"),
         None if *in_doubt => {
-            "; the last attempt was refused, and its saga was told that it may have been carried out"
-                .to_owned()
+            "; it has failed, and its result says that it may have been carried out".to_owned()
         }
-        None if *verdict == Verdict::Maybe => "; the last attempt was refused".to_owned(),
+        None if *verdict == Verdict::Maybe => "; it has failed".to_owned(),
         None => String::new(),
     };
     let verdict = verdict_text(*verdict);

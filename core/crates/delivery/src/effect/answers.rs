@@ -158,7 +158,12 @@ impl Effects {
             Outcome::Refused(NotSent { detail, obstacle: Obstacle::Forbidden }) => {
                 self.on_refused(now, position, entry, json!({ "error": detail }), cx)
             }
-            Outcome::Refused(NotSent { obstacle: Obstacle::Unreachable | Obstacle::Credentials, .. }) => {
+            Outcome::Refused(NotSent {
+                obstacle: obstacle @ (Obstacle::Unreachable | Obstacle::Credentials),
+                ..
+            }) => {
+                // Waiting for a secret or a token uses no attempt. The time limit continues.
+                entry.row.attempts -= u32::from(obstacle == Obstacle::Credentials);
                 self.retry_or_give_up(now, position, entry, &definition, 0, cx);
                 None
             }

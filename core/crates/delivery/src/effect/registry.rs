@@ -56,7 +56,7 @@ cloudlysis_machine::register! {
         EFFECT_REFUSED_IN_DOUBT = "effect_refused_in_doubt", "an effect was refused after an attempt that may have been carried out";
         EFFECT_ASKED_TO_WAIT = "effect_asked_to_wait", "an upstream asked to wait before the next call";
         EFFECT_UNAUTHORIZED = "effect_unauthorized", "a service did not accept the credentials of a call, and the effect waited for new ones";
-        EFFECT_NEEDS_ATTENTION = "effect_parked", "an effect ran out of attempts, or may not be repeated, and is parked";
+        EFFECT_NEEDS_ATTENTION = "effect_parked", "an effect cannot continue, and is parked";
         EFFECT_RETRIED_BY_HAND = "effect_retried_by_hand", "an operator retried a parked effect";
         EFFECT_SETTLED_BY_HAND = "effect_settled_by_hand", "an operator settled an effect";
         EFFECT_OUT_OF_TIME = "effect_out_of_time", "an effect was not done within its time limit and is parked";

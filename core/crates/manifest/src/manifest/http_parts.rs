@@ -44,7 +44,7 @@ impl HttpParts {
         let form = fields.optional("form").map(|node| read_fields_template(node, reader));
         let text = fields.optional("text").map(|node| read_text_template(node, reader));
         let lists = fields.optional("lists").and_then(|node| read_lists(node, reader));
-        check_one_body(http, reader);
+        check_combinations(http, reader);
 
         let form_lists = lists.unwrap_or(Lists::Indexed);
         let format = match (&form, &text, literal_header(http, "content-type")) {
@@ -135,7 +135,20 @@ fn read_lists(node: &Node, reader: &mut Reader<'_>) -> Option<Lists> {
     Some(if style == "indexed" { Lists::Indexed } else { Lists::Repeated })
 }
 
-fn check_one_body(http: &Node, reader: &mut Reader<'_>) {
+/// Refuses fields that contradict each other.
+fn check_combinations(http: &Node, reader: &mut Reader<'_>) {
+    let text_of = |name| {
+        http.field(name).map(Node::to_json).and_then(|value| value.as_str().map(str::to_ascii_lowercase))
+    };
+
+    if let Some(form) = http.field("form").filter(|_| text_of("method").as_deref() == Some("get")) {
+        reader.error(form.span, "a `GET` request cannot have a `form`".into(), Some("use `query`".into()));
+    }
+    if let Some(tls) =
+        http.field("tls").filter(|_| text_of("url").is_some_and(|url| url.starts_with("http://")))
+    {
+        reader.error(tls.span, "`tls` has no effect, because the URL begins with `http://`".into(), None);
+    }
     if let Some(second) = ["body", "form", "text"].iter().filter_map(|name| http.field(name)).nth(1) {
         reader.error(second.span, "only one of `body`, `form` and `text` is allowed".into(), None);
     }
@@ -198,18 +211,38 @@ fn read_auth(node: &Node, reader: &mut Reader<'_>) -> (Option<Auth>, Option<Secr
 
 fn read_bearer(node: &Node, reader: &mut Reader<'_>) -> Option<SecretHeader> {
     let mut parts = Credential::read_secret("auth.bearer", node, reader)?.parts;
+    if matches!(parts.first(), Some(SecretPart::Text(text)) if text.to_ascii_lowercase().starts_with("bearer "))
+    {
+        reader.error(
+            node.span,
+            "`auth.bearer` adds the word `Bearer` itself".into(),
+            Some("remove it".into()),
+        );
+    }
+
     parts.insert(0, SecretPart::Text("Bearer ".to_owned()));
     Some(SecretHeader { name: "authorization".to_owned(), parts })
 }
 
 fn read_basic(node: &Node, reader: &mut Reader<'_>) -> Option<Auth> {
     let mut fields = Fields::of(node, "basic authentication", reader);
-    let user =
-        fields.required("user", reader).and_then(|node| Credential::read("auth.basic.user", node, reader));
+    let user = fields.required("user", reader).and_then(|node| read_user(node, reader));
     let password =
         fields.optional("password").and_then(|node| Credential::read("auth.basic.password", node, reader));
     fields.finish(reader);
     Some(Auth::Basic { user: user?, password })
+}
+
+fn read_user(node: &Node, reader: &mut Reader<'_>) -> Option<Credential> {
+    let user = Credential::read("auth.basic.user", node, reader)?;
+    if user.parts.iter().any(|part| matches!(part, SecretPart::Text(text) if text.contains(':'))) {
+        reader.error(
+            node.span,
+            "`auth.basic.user` cannot contain a colon".into(),
+            Some("use `password`".into()),
+        );
+    }
+    Some(user)
 }
 
 fn read_oauth2(node: &Node, reader: &mut Reader<'_>) -> Option<OAuth2> {

@@ -2,8 +2,10 @@
 
 use super::{
     Input, Output, answer, assert_nothing_open, command, harness, no_answer, not_sent, only, received,
-    results,
+    results, returned,
 };
+use crate::effect::{NotSent, Obstacle};
+use cloudlysis_machine::outcome::Outcome;
 use serde_json::json;
 
 #[test]
@@ -32,6 +34,23 @@ fn the_last_attempt_ends_in_a_failure_that_says_whether_it_is_in_doubt() {
         assert_eq!((&result["result_type"], result["in_doubt"] == true), (&json!("failed"), is_in_doubt));
         assert_nothing_open(&harness);
     }
+}
+
+#[test]
+fn waiting_for_a_secret_uses_no_attempts_and_ends_with_the_time_limit() {
+    let missing =
+        || Outcome::Refused(NotSent { detail: "no secret".into(), obstacle: Obstacle::Credentials });
+    let mut harness = harness();
+    let mut calls = harness.turn([received(command("notify", "w-1"))]);
+    while let Some(call) = calls.pop() {
+        harness.turn([returned(&call, missing())]);
+        calls = harness.advance(100);
+    }
+
+    let [(_, result)] = &results(&harness)[..] else { panic!("{:?}", results(&harness)) };
+    let expected =
+        json!({ "error": "its time limit is over", "attempts": 0, "last_error": "not sent: no secret" });
+    assert_eq!(result["payload"], expected);
 }
 
 #[test]

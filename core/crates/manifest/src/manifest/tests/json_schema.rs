@@ -88,7 +88,7 @@ limits: { key: = command.tenant_id, in_flight_max: 1, per_second: 1, burst: 1 }
 effect: send
 http:
   method: POST
-  url: http://127.0.0.1:7070/send
+  url: https://127.0.0.1:7070/send
   auth: { basic: { user: a, password: b } }
   tls: { ca: '${secret:a}' }
   sign: { scheme: standard_webhooks, secret: '${secret:a}' }

@@ -68,7 +68,9 @@ pub(super) fn refused() -> Type {
 
 /// The payload of `WORK.failed`.
 pub(super) fn failed() -> Type {
-    usual(record(&["error"], [("status", Kind::Int.into()), ("body", Type::dynamic())]))
+    let of_refusal = [("status", Kind::Int.into()), ("body", Type::dynamic())];
+    let of_used_up = [("attempts", Kind::Int.into()), ("last_error", Type::dynamic())];
+    usual(record(&["error"], of_refusal.into_iter().chain(of_used_up)))
 }
 
 pub(super) fn timer() -> Type {
