@@ -93,7 +93,7 @@ pub(crate) async fn ambiguous_calls_are_compensated_or_need_manual_action(world:
 
     let (_, output) = node.run_for_acme(&world, "audit", &["effects"]).await;
     let line = |effect: &str| output.lines().find(|line| line.contains(&format!("maybe {effect}")));
-    assert!(line("charge_card").is_some_and(|line| line.contains("its saga was told")), "{output}");
+    assert!(line("charge_card").is_some_and(|line| line.contains("its result says")), "{output}");
     assert!(line("ship_parcel").is_some_and(|line| line.contains("may have been carried out")), "{output}");
     let id = parcel["command_id"].as_str().expect("an id");
     let settle = ["settle", id, "succeeded", "--payload", r#"{"id":"p-1"}"#, "--reason", "it was sent"];
