@@ -62,7 +62,7 @@ def chart(deploy):
     rendered = run(*template, "--values", folder / "shop-values.yaml")
     require(rendered == (folder / "shop.yaml").read_text(), "shop.yaml is outdated: see shop-values.yaml")
     options = "partitions=3,placement=bucket,projection.replicas=2,"
-    options += "effectSecrets=e,storageClass=s,nodeSelector.a=b,podMonitor=true"
+    options += "effectSecrets=e,webhookSecrets=w,storageClass=s,nodeSelector.a=b,podMonitor=true"
     (folder / "large.yaml").write_text(run(*template, "--set", options))
     run("kubernetes-validate", "--strict", folder / "large.yaml")
 

@@ -35,7 +35,8 @@ use clients::{CONNECT_TIMEOUT, Clients, NotPublic, Profile};
 use cloudlysis_core::Outcome;
 use cloudlysis_core::effect::{Answered, NotSent, Obstacle};
 use cloudlysis_core::manifest::{
-    Allowed, Auth, Delivery, Egress, HttpRequest, NOT_NOW_STATUSES, OAuth2, SIGNATURE_HEADERS,
+    Allowed, Auth, Delivery, EffectDef, Egress, HttpRequest, Meaning, NOT_NOW_STATUSES, OAuth2,
+    SIGNATURE_HEADERS,
 };
 use cloudlysis_core::wire::id::TenantId;
 use oauth::{TokenRequest, Tokens};
@@ -74,8 +75,10 @@ impl CallResult {
     }
 
     /// Removes secrets from a response that is no success.
-    pub(crate) fn redacted(mut self, secrets: &SecretReader<'_>) -> Self {
-        if let Outcome::Done(Answered { status: 300.., body, .. }) = &mut self.outcome {
+    pub(crate) fn redacted(mut self, attempt: Attempt<'_>, secrets: &SecretReader<'_>) -> Self {
+        if let Outcome::Done(Answered { status, body, .. }) = &mut self.outcome
+            && !attempt.is_success(*status)
+        {
             redact(body, secrets);
         }
         self
@@ -115,6 +118,14 @@ pub struct Attempt<'a> {
     pub tenant: &'a TenantId,
     pub idempotency_key: &'a str,
     pub timeout: Duration,
+    /// `None` if a reload has removed it.
+    pub definition: Option<&'a EffectDef>,
+}
+
+impl Attempt<'_> {
+    fn is_success(self, status: u16) -> bool {
+        self.definition.map_or(status < 300, |definition| definition.meaning(status) == Meaning::Succeeded)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -157,7 +168,7 @@ impl HttpProvider {
     ) -> CallResult {
         let mut secrets = self.secrets.of_tenant(attempt.tenant);
         let result = self.call(request, delivery, attempt, &mut secrets).await;
-        result.unwrap_or_else(CallResult::not_sent).redacted(&secrets)
+        result.unwrap_or_else(CallResult::not_sent).redacted(attempt, &secrets)
     }
 
     async fn call(
@@ -187,9 +198,9 @@ impl HttpProvider {
         match &request.options.auth {
             Some(Auth::OAuth2(grant)) => {
                 let token_request = self.token_request(grant, profile, secrets)?;
-                self.send_with_token(prepared, &token_request, attempt.timeout, secrets).await
+                self.send_with_token(prepared, &token_request, attempt, secrets).await
             }
-            Some(Auth::Basic { .. }) | None => Ok(prepared.send(attempt.timeout).await),
+            Some(Auth::Basic { .. }) | None => Ok(prepared.send(attempt).await),
         }
     }
 
@@ -218,13 +229,13 @@ impl HttpProvider {
         &self,
         prepared: Prepared,
         request: &TokenRequest,
-        timeout: Duration,
+        attempt: Attempt<'_>,
         secrets: &mut SecretReader<'_>,
     ) -> Result<CallResult, NotSent> {
         let started = Instant::now();
-        let remaining = || timeout.saturating_sub(started.elapsed());
+        let remaining = || Attempt { timeout: attempt.timeout.saturating_sub(started.elapsed()), ..attempt };
 
-        let token = self.tokens.get(request, None, timeout / 2).await.map_err(no_credentials)?;
+        let token = self.tokens.get(request, None, attempt.timeout / 2).await.map_err(no_credentials)?;
         secrets.remember(&token.value);
         let result = prepared.with_token(&token.value)?.send(remaining()).await;
         if !matches!(result.outcome, Outcome::Done(Answered { status: 401, .. }))
@@ -233,7 +244,8 @@ impl HttpProvider {
             return Ok(result);
         }
 
-        let token = self.tokens.get(request, Some(&token), remaining() / 2).await.map_err(no_credentials)?;
+        let token =
+            self.tokens.get(request, Some(&token), remaining().timeout / 2).await.map_err(no_credentials)?;
         secrets.remember(&token.value);
         Ok(prepared.with_token(&token.value)?.send(remaining()).await)
     }
@@ -266,14 +278,15 @@ impl Prepared {
         })
     }
 
-    async fn send(self, timeout: Duration) -> CallResult {
+    async fn send(self, attempt: Attempt<'_>) -> CallResult {
+        let timeout = attempt.timeout;
         let mut call = self.client.request(self.method, self.url).headers(self.headers).timeout(timeout);
         if let Some(body) = self.body {
             call = call.body(body);
         }
 
         match call.send().await {
-            Ok(response) => answered(response, timeout).await,
+            Ok(response) => answered(response, attempt).await,
             Err(error) if error.is_builder() || is_not_public(&error) => {
                 CallResult::not_sent(forbidden(causes(error)))
             }
@@ -307,7 +320,11 @@ fn headers(
 
     if let Some(Auth::Basic { user, password }) = &options.auth {
         let password = password.as_ref().map(|password| secrets.line(password)).transpose()?;
-        let encoded = BASE64.encode(format!("{}:{}", secrets.line(user)?, password.unwrap_or_default()));
+        let user = secrets.line(user)?;
+        if user.contains(':') {
+            return Err(no_credentials("`auth.basic.user` cannot contain a colon".to_owned()));
+        }
+        let encoded = BASE64.encode(format!("{user}:{}", password.unwrap_or_default()));
         secrets.remember(&encoded);
         add_secret_header(&mut headers, AUTHORIZATION.as_str(), &format!("Basic {encoded}"))?;
     }
@@ -353,7 +370,7 @@ fn parse_header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), No
 }
 
 /// Reads the response. A partial body is never returned, because the caller could not distinguish it from a complete one.
-async fn answered(mut response: reqwest::Response, timeout: Duration) -> CallResult {
+async fn answered(mut response: reqwest::Response, attempt: Attempt<'_>) -> CallResult {
     let status = response.status().as_u16();
     let header = |name| response.headers().get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let retry_after_ms = header(RETRY_AFTER).and_then(|value| retry_after_ms(value, SystemTime::now()));
@@ -370,7 +387,7 @@ async fn answered(mut response: reqwest::Response, timeout: Duration) -> CallRes
             // The status says that the request was not processed. The body is only informative.
             Err(_) if NOT_NOW_STATUSES.contains(&status) => break Ok(Value::Null),
             // The service has decided, but the saga needs the body: the call must be retried with the same key.
-            Err(error) => return CallResult::unknown(interrupted(error, timeout)),
+            Err(error) => return CallResult::unknown(interrupted(error, attempt.timeout)),
         }
     };
 
@@ -382,7 +399,25 @@ async fn answered(mut response: reqwest::Response, timeout: Duration) -> CallRes
         );
         Value::Null
     });
+    let names = attempt.definition.map(EffectDef::response_headers).filter(|_| attempt.is_success(status));
+    let body = match names {
+        Some([]) | None => body,
+        Some(names) => {
+            serde_json::json!({ "headers": selected_headers(response.headers(), names), "body": body })
+        }
+    };
     CallResult::answered(Answered { status, body, retry_after_ms })
+}
+
+/// A missing header is null. The values of a repeated header are joined with commas.
+fn selected_headers(headers: &HeaderMap, names: &[String]) -> Value {
+    let value = |name: &str| {
+        let values = Vec::from_iter(
+            headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())),
+        );
+        (!values.is_empty()).then(|| values.join(", "))
+    };
+    names.iter().map(|name| (name, value(name))).collect()
 }
 
 /// How long to wait before a retry, according to the service: seconds or a date (RFC 9110, section 10.2.3).

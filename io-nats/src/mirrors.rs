@@ -59,6 +59,14 @@ pub enum MirrorError {
          or account was full: make space, and repeat this with --replace"
     )]
     Differs { stream: String, seq: u64 },
+    #[error(
+        "message {seq} of mirror {stream} cannot be compared with its origin, because one of them does not respond"
+    )]
+    NotCompared { stream: String, seq: u64 },
+    #[error(
+        "stream {stream} is a mirror of the origin at {api_prefix}, and not of this one: check --origin-domain"
+    )]
+    OtherOrigin { stream: String, api_prefix: String },
 }
 
 fn of_stream(stream: &str) -> impl FnOnce(ArchiveError) -> MirrorError + use<> {
@@ -110,6 +118,11 @@ pub async fn create(
             Some(existing) if !existing.config["mirror"].is_object() => {
                 return Err(MirrorError::Exists(name));
             }
+            Some(existing) if existing.config["mirror"]["external"]["api"] != origin_api_prefix => {
+                let api_prefix =
+                    existing.config["mirror"]["external"]["api"].as_str().unwrap_or("$JS.API").to_owned();
+                return Err(MirrorError::OtherOrigin { stream: name, api_prefix });
+            }
             Some(existing) if if_exists == IfExists::Keep => {
                 check_last_message(broker, &origin, &name, existing.last_seq()).await?;
                 continue;
@@ -135,9 +148,17 @@ async fn check_last_message(
     name: &str,
     seq: u64,
 ) -> Result<(), MirrorError> {
-    if seq > 0
-        && let ApiAnswer::Ok(Some(copy)) = broker.message(name, MessageSelector::At(seq)).await
-        && let ApiAnswer::Ok(Some(original)) = origin.message(name, MessageSelector::At(seq)).await
+    if seq == 0 {
+        return Ok(());
+    }
+
+    let read = async |client: &JetStreamClient| match client.message(name, MessageSelector::At(seq)).await {
+        ApiAnswer::Ok(message) => Ok(message),
+        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => {
+            Err(MirrorError::NotCompared { stream: name.to_owned(), seq })
+        }
+    };
+    if let (Some(copy), Some(original)) = (read(broker).await?, read(origin).await?)
         && (copy.subject, copy.payload) != (original.subject, original.payload)
     {
         return Err(MirrorError::Differs { stream: name.to_owned(), seq });

@@ -122,15 +122,23 @@ impl Secrets {
             .try_for_each(|credential| reader.pem(credential).map(drop))
     }
 
+    /// The value of a credential for a tenant.
+    ///
+    /// # Errors
+    /// When one of its secrets is missing, or is not one line.
+    pub fn line(&self, tenant: &TenantId, credential: &Credential) -> Result<String, CredentialError> {
+        self.of_tenant(tenant).line(credential)
+    }
+
     pub(crate) const fn of_tenant<'a>(&'a self, tenant: &'a TenantId) -> SecretReader<'a> {
         SecretReader { secrets: self, tenant: Some(tenant), values: Vec::new() }
     }
 
     fn get(&self, key: Key) -> Result<Secret, SecretError> {
         let now = Instant::now();
-        // Values are replaced as a whole, so the cache is intact even after a panic.
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((at, secret)) = cache.get(&key)
+        // Values are replaced as a whole, so the cache is intact even after a panic. It is not locked while a file is read.
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((at, secret)) = cache().get(&key)
             && now.duration_since(*at) < FRESH_FOR
         {
             return Ok(secret.clone());
@@ -140,6 +148,7 @@ impl Secrets {
             (None, name) => self.load_shared(name)?,
             (Some(tenant), name) => self.load_of_tenant(tenant, name)?,
         };
+        let mut cache = cache();
         if cache.len() >= CACHED_MAX {
             cache.clear();
         }

@@ -51,7 +51,7 @@ impl ServiceProvider {
 
     /// Sends one request with an idempotency key.
     pub async fn execute(&self, request: &NatsRequest, attempt: Attempt<'_>) -> CallResult {
-        let Attempt { tenant, idempotency_key, timeout } = attempt;
+        let Attempt { tenant, idempotency_key, timeout, .. } = attempt;
         let mut secrets = self.secrets.of_tenant(tenant);
         let subject = &request.subject;
         let mut replies = match self.send(request, idempotency_key, &mut secrets).await {
@@ -64,7 +64,7 @@ impl ServiceProvider {
             Ok(Some(reply)) if reply.status == Some(StatusCode::NO_RESPONDERS) => {
                 CallResult::not_sent(unreachable(format!("no service listens on {subject}")))
             }
-            Ok(Some(reply)) => CallResult::answered(answered(&reply)).redacted(&secrets),
+            Ok(Some(reply)) => CallResult::answered(answered(&reply)).redacted(attempt, &secrets),
             Ok(None) => CallResult::unknown("the connection to the broker was closed".into()),
             Err(_) => {
                 let stored = stored_by.map(|stream| format!("; stream `{stream}` stored the request"));

@@ -115,6 +115,7 @@ impl Services {
         let service = match request {
             EffectRequest::Http(request) => service_of(&request.url),
             EffectRequest::Nats(request) => service_of(&request.subject.replace('.', "/")),
+            EffectRequest::Job(_) => None,
             // A built-in effect calls no service: its request contains the answer.
             EffectRequest::Builtin(request) => {
                 return Answered::new(request.status, request.body.clone());

@@ -12,6 +12,7 @@ mod dev;
 mod dlq;
 mod effect;
 mod event;
+mod generate;
 mod graph;
 mod installation;
 mod new;
@@ -41,6 +42,7 @@ pub use dev::{BrokerArguments, DevArguments, DispatchArgument};
 pub use dlq::{Dlq, DlqNode, KeyArguments, SelectionArguments};
 pub use effect::{Effect, Outcome, RetriedEffects, Stage as EffectStage};
 pub use event::{Event, EventsArguments};
+pub use generate::{GenerateArguments, Language};
 pub use graph::{GraphArguments, GraphFormat};
 pub use installation::{BackupArguments, DoctorArguments, HealthArguments, NodeList, RestoreArguments};
 pub use new::{NewArguments, SchemaArguments, SchemaKind, Template};
@@ -107,10 +109,12 @@ pub enum Verb {
     /// The files simulation/*.yaml in its folder say what clients send and what must hold. A failure is reduced to a short
     /// story.
     Simulate(SimulateArguments),
-    /// Print the OpenAPI description of an application's commands, views and signals.
+    /// Print the OpenAPI description of an application's commands, views, signals, jobs and webhooks.
     ///
     /// A running gateway serves the same document at /v1/openapi.json.
     Openapi(ApplicationArguments),
+    /// Write the types of an application for the TypeScript or the Python client.
+    Generate(GenerateArguments),
     /// Print a diagram of an application's aggregates, events, views, sagas, effects and schedules.
     Graph(GraphArguments),
     /// Print a JSON Schema of manifests, for editors.

@@ -53,6 +53,18 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "a_rewritten_end_of_the_stream_is_noticed",
     },
     Exemption {
+        invariant: invariants::EFF_18,
+        reason: "These worlds have no workers. The test catches `JobAcceptLostLease`.",
+        file: "core/crates/delivery/src/effect/tests/jobs.rs",
+        test: "a_worker_that_lost_its_lease_cannot_end_the_job",
+    },
+    Exemption {
+        invariant: invariants::EFF_19,
+        reason: "These worlds have no workers. The test catches `JobIgnoreCancel`.",
+        file: "core/crates/delivery/src/effect/tests/jobs.rs",
+        test: "a_cancelled_job_is_not_taken_or_retried",
+    },
+    Exemption {
         invariant: invariants::SAGA_14,
         reason: "The id is derived in the API of the runner, which worlds do not run. The test catches \
                  `SagaSignalIdShared`.",
@@ -115,6 +127,9 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::SAGA_RUN_TAKES_COPY,
     // The broker of a world has one replica of each consumer. The drill in `deploy/tests` has three.
     faults::CONSUMER_TRUST_DELIVERED,
+    // See INV-EFF-18 and INV-EFF-19 above.
+    faults::JOB_ACCEPT_LOST_LEASE,
+    faults::JOB_IGNORE_CANCEL,
     // See INV-SAGA-14 and INV-SAGA-15 above.
     faults::SAGA_SIGNAL_ID_SHARED,
     faults::SAGA_FIRST_READS_OLD_EVENTS,

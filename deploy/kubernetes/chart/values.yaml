@@ -5,6 +5,8 @@ image: { repository: cloudlysis-shop, tag: "0.3.0", digest: "", pullSecrets: [] 
 secret: cloudlysis
 # Optional: a Secret with the secrets of effects.
 effectSecrets: ""
+# The same for the keys of webhooks, which the gateways read.
+webhookSecrets: ""
 
 # The variables of app.yaml.
 vars: {}

@@ -148,6 +148,8 @@ impl World {
             | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
             | Output::Answered(_)
+            | Output::JobAnswered(_)
+            | Output::JobsQueued(_)
             | Output::Drained(_) => None,
         }
     }

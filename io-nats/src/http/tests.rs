@@ -27,7 +27,7 @@ fn request(url: &str) -> HttpRequest {
 
 fn attempt(timeout: Duration) -> Attempt<'static> {
     static TENANT: LazyLock<TenantId> = LazyLock::new(TenantId::default_tenant);
-    Attempt { tenant: &TENANT, idempotency_key: "k-1", timeout }
+    Attempt { tenant: &TENANT, idempotency_key: "k-1", timeout, definition: None }
 }
 
 fn provider(egress: &str) -> HttpProvider {

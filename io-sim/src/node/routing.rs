@@ -30,6 +30,10 @@ pub enum Action {
     Call(Box<effect::Output>),
     /// Give an operator the answer of the runner.
     RunnerAnswered(Box<Answered>),
+    /// Give a worker the answer of the runner.
+    JobAnswered(Box<runner::JobAnswered>),
+    /// Wake the workers that wait.
+    JobsQueued(effect::job::JobsQueued),
     /// Give an operator the answer of the projection node about its dead letters.
     ProjectionAnswered(Box<OperatorReply>),
     /// The node has drained, so its process may end.
@@ -155,6 +159,8 @@ impl NodeMachine for Runner {
             | runner::Output::StartIgnored(_)
             | runner::Output::OutOfOrder(_)
             | runner::Output::KeyBlocked(_) => None,
+            runner::Output::JobAnswered(answer) => Some(Action::JobAnswered(answer)),
+            runner::Output::JobsQueued(queued) => Some(Action::JobsQueued(queued)),
         }
     }
 }

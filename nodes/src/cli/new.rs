@@ -48,6 +48,8 @@ pub enum SchemaKind {
     Effect,
     /// `schedules/*.yaml`.
     Schedule,
+    /// `webhooks/*.yaml`.
+    Webhook,
     /// `access/*.yaml`.
     Role,
     /// `app.yaml`.
@@ -68,6 +70,7 @@ impl From<SchemaKind> for FileKind {
             SchemaKind::Saga => Self::Saga,
             SchemaKind::Effect => Self::Effect,
             SchemaKind::Schedule => Self::Schedule,
+            SchemaKind::Webhook => Self::Webhook,
             SchemaKind::Role => Self::Role,
             SchemaKind::App => Self::App,
             SchemaKind::Definitions => Self::Definitions,

@@ -198,6 +198,18 @@ pub fn parse() -> Cli {
     read(command().get_matches()).unwrap_or_else(|error| error.exit())
 }
 
+/// Whether the verb of this process got an option as an argument, and not from the environment.
+pub(crate) fn is_on_command_line(option: &str) -> bool {
+    has_argument(&command().get_matches(), option)
+}
+
+fn has_argument(matches: &ArgMatches, option: &str) -> bool {
+    match matches.subcommand() {
+        Some((_, inner)) => has_argument(inner, option),
+        None => matches.value_source(option) == Some(clap::parser::ValueSource::CommandLine),
+    }
+}
+
 /// The page `docs/reference/cli.md`.
 #[must_use]
 pub fn markdown() -> String {
@@ -297,6 +309,16 @@ fn row(arg: &Arg, out: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_that_looks_like_an_option_is_no_argument() {
+        let has_tenant = |arguments: &[&str]| {
+            let words = [&["cloudlysis", "view", "rebuild"], arguments].concat();
+            has_argument(&command().get_matches_from(words), "tenant")
+        };
+        assert!(has_tenant(&["orders", "--tenant=acme"]));
+        assert!(!has_tenant(&["--", "--tenant"]));
+    }
     use std::fs;
     use std::path::Path;
 

@@ -178,6 +178,9 @@ pub struct RunnerFlags {
 
 #[derive(Debug, Args)]
 pub struct GatewayFlags {
+    /// The directory with the keys of webhooks, one file for each [default: /run/secrets].
+    #[arg(long, value_name = "DIR")]
+    pub secrets_dir: Option<String>,
     #[command(flatten)]
     pub node: NodeFlags,
     /// Grants file: who has which roles for which tenants.
@@ -342,6 +345,7 @@ impl Flags for GatewayFlags {
             text(Key::Aggregate, self.aggregate.as_ref()),
             text(Key::Projection, self.projection.as_ref()),
             text(Key::Runner, self.runner.as_ref()),
+            text(Key::SecretsDir, self.secrets_dir.as_ref()),
             switch(Key::AllowUnauthenticated, self.allow_unauthenticated),
         ];
         self.node.pairs().into_iter().chain(pairs).collect()

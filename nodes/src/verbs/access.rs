@@ -5,8 +5,8 @@ use crate::cli::{CheckArguments, KeyVerb};
 use cloudlysis_core::Wall;
 use cloudlysis_core::access::grants::Grants;
 use cloudlysis_core::access::{
-    self, Action, AdminVerb, Caller, CallerGrant, Credential, GrantedTenants, Message, NODE_ROLE, Rights,
-    RowRules,
+    self, Action, AdminVerb, Caller, CallerGrant, Credential, GrantedTenants, JobStep, Message, NODE_ROLE,
+    Rights, RowRules,
 };
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::source::suggest::proposal;
@@ -118,6 +118,7 @@ fn parse_action<'a>(
         ("command", Action::Command(message)),
         ("signal", Action::Signal(message)),
         ("view", Action::Query { view: whole }),
+        ("job", Action::Job { effect: whole, step: JobStep::Take }),
     ];
     let of_clients = of_clients.into_iter().filter(|(kind, _)| actions.contains(&format!("{kind} {whole}")));
     let of_operators =

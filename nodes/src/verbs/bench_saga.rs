@@ -216,6 +216,7 @@ async fn start_gateway(
         Guard::new(None),
         Upstreams::local(nodes),
         Arc::new(move || Arc::clone(&app)),
+        Secrets::new(None),
         None,
     )?;
 

@@ -49,9 +49,12 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
     let listener = listener.with_admin_routes(stores.check_routes(), &guard);
     let (starting, listener) = listener.answer_while_starting(&settings.gateway)?;
 
+    let url = listener.url();
     let dev_services = if arguments.services { &app.dev_services[..] } else { &[] };
+    // Effects call the services that have an address. The others are workers, which call the gateway.
+    let (servers, workers): (Vec<_>, Vec<_>) = dev_services.iter().cloned().partition(|service| service.ready.is_some());
     let services = tokio::select! {
-        services = Services::start(dev_services) => services?,
+        services = Services::start(&servers, &url) => services?,
         _ = signals.requested() => return Ok(()),
     };
     let broker = Broker::start(&arguments).await?;
@@ -78,13 +81,13 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
 
     let gateway = start_gateway(&common, &settings.gateway, guard, &nodes, &probes, stopping.clone())?;
     let probes = gateway.add_findings(probes);
-    let url = listener.url();
 
     // From here on the gateway answers, in place of the server that said "starting".
     drop(starting);
     let server = listener.serve(&gateway, &probes, &settings.gateway, stopping);
     print_gateway(&url, &settings.gateway, &app);
 
+    let workers = Services::start(&workers, &url).await?;
     let use_saved_manifests = saved::follow(watch, nodes.reloader());
 
     // The process runs until a signal, even if the manifests are not watched.
@@ -95,7 +98,8 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
         }
     }
 
-    // First the gateway accepts no new requests, then the nodes finish their work.
+    // First the workers report their jobs, then the gateway accepts no new requests, then the nodes finish their work.
+    workers.stop().await;
     stop_listener.send_replace(true);
     let stopped = nodes.stop().await;
     server::finish(server).await;
@@ -140,7 +144,7 @@ fn start_gateway(
     };
 
     let stream = settings.is_on(Key::AuditStream).then(|| audit_stream(settings, common.broker.clone()));
-    Ok(Gateway::start(settings, guard, upstreams, Arc::new(current_app), stream)?)
+    Ok(Gateway::start(settings, guard, upstreams, Arc::new(current_app), common.secrets.clone(), stream)?)
 }
 
 fn print_heading(app: &App, data: &Path, has_checkpoints: bool) {
@@ -153,6 +157,9 @@ fn print_gateway(url: &str, settings: &Settings, app: &App) {
     print(&format!("  gateway   {url}"));
     if console::is_served(settings) {
         print(&format!("  console   {url}/console/"));
+    }
+    for webhook in app.webhooks.values() {
+        print(&format!("  webhook   {url}{}", webhook.path()));
     }
     print(&format!("  loaded    {}", contents(app)));
 }

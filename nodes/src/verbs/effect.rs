@@ -252,6 +252,11 @@ impl RetryReport {
     }
 }
 
+pub(super) fn attempts_text(attempts: u32, ambiguous: u32) -> String {
+    let unit = if attempts == 1 { "attempt" } else { "attempts" };
+    format!("{attempts} {unit}, {ambiguous} without a response")
+}
+
 /// An effect on one line.
 fn row(ListedEffect { effect, abandoned: _ }: ListedEffect) -> String {
     let state = match (effect.outcome, effect.stage) {
@@ -262,8 +267,10 @@ fn row(ListedEffect { effect, abandoned: _ }: ListedEffect) -> String {
     };
 
     let since = effect.since;
-    let mut details =
-        format!("since {since} · {} attempts, {} without a response", effect.attempts, effect.ambiguous);
+    let mut details = format!("since {since} · {}", attempts_text(effect.attempts, effect.ambiguous));
+    if let Some(job) = effect.job {
+        details.push_str(&format!(" · {job}"));
+    }
     if effect.in_doubt {
         details.push_str(" · in doubt: may have been carried out");
     }

@@ -165,6 +165,7 @@ pub(super) async fn serve(settings: &Settings, app: &Arc<App>, flags: &NodeFlags
         Guard::new(token.as_ref()),
         upstreams,
         Arc::new(move || Arc::clone(&current)),
+        super::serve::secrets(settings),
         stream,
     )?;
 

@@ -17,6 +17,7 @@ mod embedded;
 mod erase;
 mod event;
 mod gateway;
+mod generate;
 mod graph;
 mod health;
 mod info;
@@ -343,11 +344,12 @@ impl VerbError {
             },
             Self::Mirror(error) => match error {
                 MirrorError::Stream { .. } | MirrorError::List(_) => exit::FAILED,
-                MirrorError::NoOrigin { .. } => exit::UNAVAILABLE,
+                MirrorError::NoOrigin { .. } | MirrorError::NotCompared { .. } => exit::UNAVAILABLE,
                 MirrorError::NoMirror(_) => exit::NOT_FOUND,
-                MirrorError::Exists(_) | MirrorError::OriginResponds(_) | MirrorError::Differs { .. } => {
-                    exit::CONFLICT
-                }
+                MirrorError::Exists(_)
+                | MirrorError::OtherOrigin { .. }
+                | MirrorError::OriginResponds(_)
+                | MirrorError::Differs { .. } => exit::CONFLICT,
             },
             Self::Streams(error) => match error {
                 StreamsError::NoAnswer(_) => exit::UNAVAILABLE,
@@ -391,6 +393,7 @@ async fn dispatch(verb: Verb) -> Result<(), VerbError> {
         Verb::Validate(arguments) => boxed(|| validate::run(&arguments)).await,
         Verb::Test(arguments) => boxed(|| test::run(&arguments)).await,
         Verb::Simulate(arguments) => simulate::run(&arguments).map_err(VerbError::from),
+        Verb::Generate(arguments) => generate::run(&arguments),
         Verb::Openapi(arguments) => openapi::run(&arguments),
         Verb::Graph(arguments) => graph::run(&arguments),
         Verb::Schema(arguments) => {
@@ -454,7 +457,7 @@ fn service_name(verb: &Verb) -> Option<String> {
         | Verb::Event(_)
         | Verb::Test(_)
         | Verb::Simulate(_)
-        | Verb::Openapi(_)
+        | Verb::Openapi(_) | Verb::Generate(_)
         | Verb::New(_)
         | Verb::Graph(_)
         | Verb::Schema(_)

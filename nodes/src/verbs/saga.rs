@@ -356,7 +356,7 @@ fn print_still_open(works: &[WaitsFor]) {
 
 /// Describes the state of an effect, and the verbs that an operator can use.
 fn effect_text(effect: Option<&EffectWaited>, command_id: &CommandId) -> String {
-    let Some(EffectWaited { effect, stage, attempts, ambiguous, reason, last, unauthorized, held_by }) =
+    let Some(EffectWaited { effect, stage, attempts, ambiguous, reason, last, unauthorized, held_by, job }) =
         effect
     else {
         return String::new();
@@ -369,10 +369,13 @@ fn effect_text(effect: Option<&EffectWaited>, command_id: &CommandId) -> String 
             reason.as_deref().unwrap_or_default()
         ),
         Stage::Open => {
-            let mut text =
-                format!(": effect `{effect}`, {attempts} attempts, {ambiguous} without a response{last}");
+            let attempts = super::effect::attempts_text(*attempts, *ambiguous);
+            let mut text = format!(": effect `{effect}`, {attempts}{last}");
             if *unauthorized {
                 text.push_str("; waits for new credentials: replace its secret");
+            }
+            if let Some(job) = job {
+                text.push_str(&format!("; {job}"));
             }
             if let Some(upstream) = held_by {
                 text.push_str(&format!("; held by the circuit breaker of {}", cell(upstream)));

@@ -40,21 +40,27 @@ pub(super) struct Services {
 
 impl Services {
     /// Starts the services that are not running yet, one after the other.
-    pub(super) async fn start(services: &[DevService]) -> Result<Self, VerbError> {
+    pub(super) async fn start(services: &[DevService], gateway_url: &str) -> Result<Self, VerbError> {
         let client = http::client(|client| client.no_proxy().timeout(Duration::from_secs(2)))?;
         let mut started = Self::default();
         for service in services {
-            if is_ready(&client, &service.ready).await {
-                print(&format!("  service   {} is already running ({})", service.name, service.ready));
+            if let Some(url) = &service.ready
+                && is_ready(&client, url).await
+            {
+                print(&format!("  service   {} is already running ({url})", service.name));
                 continue;
             }
 
-            let mut running = Running::start(service)?;
-            running.wait_until_ready(&client, service).await?;
-            print(&format!("  service   {} started ({})", service.name, service.ready));
+            let mut running = Running::start(service, gateway_url)?;
+            if let Some(url) = &service.ready {
+                running.wait_until_ready(&client, service, url).await?;
+            }
+            let url = service.ready.as_ref().map(|url| format!(" ({url})")).unwrap_or_default();
+            print(&format!("  service   {} started{url}", service.name));
             started.supervised.push(tokio::spawn(supervise(
                 running,
                 service.clone(),
+                gateway_url.to_owned(),
                 started.stop.subscribe(),
             )));
         }
@@ -85,12 +91,13 @@ impl Drop for Running {
 }
 
 impl Running {
-    fn start(service: &DevService) -> Result<Self, VerbError> {
+    fn start(service: &DevService, gateway_url: &str) -> Result<Self, VerbError> {
         let service_error = |detail: String| VerbError::Service { name: service.name.clone(), detail };
         let (program, arguments) =
             service.command.split_first().ok_or_else(|| service_error("the command is empty".into()))?;
         let child = Command::new(program)
             .args(arguments)
+            .env("CLOUDLYSIS_URL", gateway_url)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .process_group(0)
@@ -105,20 +112,21 @@ impl Running {
         &mut self,
         client: &reqwest::Client,
         service: &DevService,
+        url: &str,
     ) -> Result<(), VerbError> {
         let service_error = |detail: String| VerbError::Service { name: service.name.clone(), detail };
         let started = Instant::now();
         let mut is_reported = false;
-        while !is_ready(client, &service.ready).await {
+        while !is_ready(client, url).await {
             if let Ok(Some(status)) = self.child.try_wait() {
-                return Err(service_error(format!("it exited before {} responded: {status}", service.ready)));
+                return Err(service_error(format!("it exited before {url} responded: {status}")));
             }
             if started.elapsed() > READY_WITHIN {
-                return Err(service_error(format!("{} does not respond", service.ready)));
+                return Err(service_error(format!("{url} does not respond")));
             }
             if started.elapsed() > REPORT_AFTER && !is_reported {
                 is_reported = true;
-                print(&format!("  service   waiting for {} to respond at {}", service.name, service.ready));
+                print(&format!("  service   waiting for {} to respond at {url}", service.name));
             }
             tokio::time::sleep(POLL).await;
         }
@@ -140,7 +148,12 @@ impl Running {
 }
 
 /// Restarts a service when its process ends, until `stop` is set.
-async fn supervise(mut running: Running, service: DevService, mut stop: watch::Receiver<bool>) {
+async fn supervise(
+    mut running: Running,
+    service: DevService,
+    gateway_url: String,
+    mut stop: watch::Receiver<bool>,
+) {
     let mut pause = PAUSE_MIN;
     loop {
         let started = Instant::now();
@@ -163,7 +176,7 @@ async fn supervise(mut running: Running, service: DevService, mut stop: watch::R
                 () = stopped(&mut stop) => return,
             }
             pause = (2 * pause).min(PAUSE_MAX);
-            match Running::start(&service) {
+            match Running::start(&service, &gateway_url) {
                 Ok(running) => break running,
                 Err(error) => print(&format!("  {error}")),
             }

@@ -123,9 +123,9 @@ fn print_report(valid: &ValidApplication, searched: Option<&SearchResult>) {
     for action in app.without_role() {
         print(&format!("  no role allows the {action}"));
     }
-    for RequiredSecret { effect, place: (kind, name), secret, is_per_tenant } in secrets(app) {
+    for RequiredSecret { user: (manifest, user), place: (kind, name), secret, is_per_tenant } in secrets(app) {
         let owner = if is_per_tenant { " of each tenant" } else { "" };
-        print(&format!("  effect {effect}, {kind} {name}: secret {secret}{owner}"));
+        print(&format!("  {manifest} {user}, {kind} {name}: secret {secret}{owner}"));
     }
 
     if let Some((unknown, Read { places, of })) = searched {
@@ -167,9 +167,10 @@ fn unknown_event((kind, event, Example { tenant, id, seq }): (&Name, &Name, &Exa
     json!({ "aggregate": kind, "event": event, "tenant_id": tenant, "id": id, "stream_seq": seq })
 }
 
-/// A secret that must exist when the runner starts, or when a tenant makes its first call.
+/// A secret that must exist when its node starts, or when a tenant first needs it.
 struct RequiredSecret<'a> {
-    effect: &'a str,
+    /// `effect` or `webhook`, and its name.
+    user: (&'a str, &'a str),
     /// `header` or `field`, and its name.
     place: (&'a str, &'a str),
     secret: &'a str,
@@ -185,25 +186,29 @@ fn secrets(app: &App) -> Vec<RequiredSecret<'_>> {
         let fields = credentials.map(|credential| (("field", credential.field), &credential.parts));
 
         for (place, parts) in headers.chain(fields) {
-            for part in parts {
-                let (SecretPart::Secret(name) | SecretPart::TenantSecret(name)) = part else { continue };
-                let is_per_tenant = matches!(part, SecretPart::TenantSecret(_));
-                secrets.push(RequiredSecret {
-                    effect: effect.as_str(),
-                    place,
-                    secret: name.as_str(),
-                    is_per_tenant,
-                });
-            }
+            secrets.extend(secrets_in(parts, ("effect", effect.as_str()), place));
         }
+    }
+
+    for (webhook, definition) in &app.webhooks {
+        let key = &definition.verify.secret;
+        secrets.extend(secrets_in(&key.parts, ("webhook", webhook.as_str()), ("field", key.field)));
     }
     secrets
 }
 
+fn secrets_in<'a>(parts: &'a [SecretPart], user: (&'a str, &'a str), place: (&'a str, &'a str)) -> impl Iterator<Item = RequiredSecret<'a>> {
+    parts.iter().filter_map(move |part| {
+        let (SecretPart::Secret(name) | SecretPart::TenantSecret(name)) = part else { return None };
+        let is_per_tenant = matches!(part, SecretPart::TenantSecret(_));
+        Some(RequiredSecret { user, place, secret: name.as_str(), is_per_tenant })
+    })
+}
+
 fn json_of_secret(
-    RequiredSecret { effect, place: (kind, name), secret, is_per_tenant }: RequiredSecret<'_>,
+    RequiredSecret { user: (manifest, user), place: (kind, name), secret, is_per_tenant }: RequiredSecret<'_>,
 ) -> Value {
-    let mut json = json!({ "effect": effect, kind: name, "secret": secret });
+    let mut json = json!({ manifest: user, kind: name, "secret": secret });
     if is_per_tenant {
         json["per_tenant"] = true.into();
     }
@@ -213,12 +218,13 @@ fn json_of_secret(
 /// The number of manifests of each kind, as text.
 pub(super) fn contents(app: &App) -> String {
     let count = |count: usize, kind: &str| format!("{count} {kind}{}", if count == 1 { "" } else { "s" });
-    [
+    let mut counts = vec![
         count(app.aggregates.len(), "aggregate"),
         count(app.projections.len(), "projection"),
         count(app.sagas.len(), "saga"),
         count(app.schedules.len(), "schedule"),
         count(app.effects.len(), "effect"),
-    ]
-    .join(" · ")
+    ];
+    counts.extend((!app.webhooks.is_empty()).then(|| count(app.webhooks.len(), "webhook")));
+    counts.join(" · ")
 }

@@ -4,6 +4,7 @@ use super::answer::Answer;
 use super::output::{Table, cell, tenant};
 use super::request::call;
 use super::{VerbError, print};
+use crate::cli::reference::is_on_command_line;
 use crate::cli::{NodeArguments, View, ViewChange, ViewSwitch};
 use cloudlysis_backends::admin::messages::views::{
     ChangedVersion, DiffQuery, OperationBody, ShownVersion, Versions,
@@ -20,7 +21,8 @@ pub(super) async fn run(command: View) -> Result<(), VerbError> {
                 call(&node, Operation::ViewDiff, &[&view], &DiffQuery { sample }).await?;
             Ok(diff.print(&node, |diff| describe(&diff))?)
         }
-        View::Rebuild { change, from_seq, no_promote } if has_tenant_flag() => {
+        // `CLOUDLYSIS_TENANT` is a default for all commands, so it must not turn a new version into the rebuild of one tenant.
+        View::Rebuild { change, from_seq, no_promote } if is_on_command_line("tenant") => {
             if from_seq.is_some() || no_promote {
                 let problem = "--from-seq and --no-promote build a version for all tenants: leave out --tenant, and choose the node with --target";
                 return Err(VerbError::Argument(problem.to_owned()));
@@ -54,12 +56,6 @@ pub(super) async fn run(command: View) -> Result<(), VerbError> {
             operate(change, Operation::ViewDrop, body, "is dropped").await
         }
     }
-}
-
-/// `CLOUDLYSIS_TENANT` is a default for all commands, so it must not turn a new version into the rebuild of one tenant.
-fn has_tenant_flag() -> bool {
-    let is_flag = |argument: &str| argument == "--tenant" || argument.starts_with("--tenant=");
-    std::env::args_os().any(|argument| argument.to_str().is_some_and(is_flag))
 }
 
 /// Changes a view. `result` says what has then happened to the version.

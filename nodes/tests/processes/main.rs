@@ -33,6 +33,8 @@
 //! | [`simulate`] | `cloudlysis simulate`, also with histories from a running node |
 //! | [`preconditions`] | conditional commands and idempotency keys |
 //! | [`signals`] | signals of clients at the gateway |
+//! | [`webhooks`] | incoming webhooks |
+//! | [`jobs`] | workers at the gateway |
 //! | [`client_verbs`] | `command`, `query` and `event` on the command line |
 //! | [`clients`] | async-nats on the broker of a running shop |
 //! | [`separate_nodes`] | each node as a separate process |
@@ -85,6 +87,7 @@ mod failover;
 mod foreign_data;
 mod gated;
 mod ids;
+mod jobs;
 mod kill;
 mod leaf_links;
 mod manifests;
@@ -121,6 +124,7 @@ mod topologies;
 mod traces;
 mod upgrade;
 mod views;
+mod webhooks;
 mod world;
 
 use world::World;

@@ -29,6 +29,8 @@ tests_with_broker!(
     names::a_single_tenant_or_a_subject_filter_keeps_other_tenants_out,
     names::dead_letters_are_logged_with_their_context_and_a_tenant_is_rebuilt,
     many_items::each_item_of_the_longest_list_counts_once_over_a_kill,
+    jobs::a_cancellation_reaches_the_jobs_of_a_separate_runner,
+    jobs::leases_and_progress_survive_the_loss_of_a_runner_with_two_partitions,
     signals::a_runner_that_is_behind_refuses_no_signal,
     orders::an_order_is_placed_and_shipped,
     orders::an_order_cancelled_while_its_card_is_charged_is_refunded,

@@ -75,7 +75,7 @@ async fn respond(State(api): State<Api>, uri: Uri, headers: HeaderMap, body: Str
     Json(json!({ "id": "charge-1" })).into_response()
 }
 
-fn write_secret(dir: &Path, name: &str, value: &str) {
+pub(crate) fn write_secret(dir: &Path, name: &str, value: &str) {
     let path = dir.join(name);
     std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
     std::fs::write(path, value).expect("written");
@@ -260,4 +260,43 @@ retry: { attempts_max: 1, then: fail }";
         if counts["counts"]["charge_card"]["once"] == 1 { Ok(()) } else { Err(output) }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_saga_gets_the_chosen_headers_and_the_unchanged_body_of_a_success() {
+    let saga = "
+saga: look
+correlate: { order.order_placed: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { work: [{ name: look, effect: { name: look } }] }
+  look.succeeded: { state: = event.payload, complete: true }
+  look.failed: { compensate: true }";
+    let effect = "
+effect: look
+http: { method: GET, url: 'http://HOST/', auth: { bearer: '${secret:key}' }, response_headers: [Content-Type, ETag] }
+succeeded: [401]";
+
+    let (_api, host) = Api::start().await;
+    let secrets = tempfile::tempdir().expect("a directory");
+    write_secret(secrets.path(), "key", "ordinary");
+    let mut world = World::without_broker();
+    world.application_with(&[
+        ("sagas/look.yaml", saga),
+        ("effects/look.yaml", &effect.replace("HOST", &host)),
+    ]);
+    let node = start_shop(&mut world, &host, "builtin: { body: { id: c-1 } }", secrets.path()).await;
+    node.shop().accepted(&Command::place("acme", "o-1")).await;
+
+    let state = eventually("the saga completes", async || {
+        let instance = node.shop().get_as("acme", "/admin/runner/sagas/look/o-1").await?.body;
+        if instance["status"] == "completed" {
+            Ok(instance["state"].clone())
+        } else {
+            Err(instance.to_string())
+        }
+    })
+    .await;
+    let headers = json!({ "content-type": "application/json", "etag": null });
+    assert_eq!(state, json!({ "headers": headers, "body": { "error": "invalid: Bearer ordinary" } }));
 }

@@ -94,6 +94,7 @@ impl Rows {
                 | Table::Timer
                 | Table::Recurring
                 | Table::EffectOpen
+                | Table::Job
                 | Table::EffectNeedsAttention
                 | Table::DeadLetter
                 | Table::DeadLetterKey

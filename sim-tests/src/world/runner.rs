@@ -137,6 +137,8 @@ impl Shell for Runner {
             | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
             | Output::Answered(_)
+            | Output::JobAnswered(_)
+            | Output::JobsQueued(_)
             | Output::Drained(_) => Ok(()),
         }
     }

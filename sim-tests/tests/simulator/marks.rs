@@ -14,6 +14,9 @@ use std::io::{self, Write};
 /// node that reads the accepted gap. The core's tests have two nodes (`aggregate::tests::gap`).
 const NEEDS_TWO_NODES: Mark = marks::AGGREGATE_GAP_ACCEPTED;
 
+/// These worlds have no workers. Those of `cloudlysis simulate` have.
+const NEED_WORKERS: [Mark; 3] = [marks::JOB_LEASE_LOST, marks::JOB_REPORT_REFUSED, marks::JOB_CANCELLED];
+
 /// Worlds that together reached everything, each with its seed. They run first, to save time. When the machines change, worlds
 /// change too: then the test searches, and prints the worlds to add.
 const FIRST: &[(Application, u64, Scenario)] = &[
@@ -39,7 +42,11 @@ const FIRST: &[(Application, u64, Scenario)] = &[
 
 /// The marks that no world hit.
 fn missed(summary: &Summary) -> Vec<Mark> {
-    summary.missed_marks().into_iter().filter(|mark| *mark != NEEDS_TWO_NODES).collect()
+    summary
+        .missed_marks()
+        .into_iter()
+        .filter(|mark| *mark != NEEDS_TWO_NODES && !NEED_WORKERS.contains(mark))
+        .collect()
 }
 
 /// How many marks and kinds of crash no world reached.

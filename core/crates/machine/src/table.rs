@@ -98,6 +98,8 @@ tables! {
     JsIndex = "js_index",
     /// Erased aggregate → its events are still searched for; with a saga instance → that instance still has its data.
     Erasure = "erasure",
+    /// Time, or queue and time → an open effect that is a job for workers.
+    Job = "job",
 }
 
 impl fmt::Display for Table {

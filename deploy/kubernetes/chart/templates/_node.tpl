@@ -21,7 +21,7 @@ spec:
 {{- define "cloudlysis.pod" -}}
 {{- $values := .root.Values }}
 {{- $own := get $values .kind }}
-{{- $hasEffectSecrets := and (eq .kind "runner") $values.effectSecrets -}}
+{{- $mountedSecrets := get (dict "runner" $values.effectSecrets "gateway" $values.webhookSecrets) .kind -}}
 metadata:
   labels: {{- include "cloudlysis.labels" . | nindent 4 }}
 spec:
@@ -80,7 +80,7 @@ spec:
         {{- if ne .kind "gateway" }}
         - { name: data, mountPath: /data }
         {{- end }}
-        {{- if $hasEffectSecrets }}
+        {{- if $mountedSecrets }}
         - { name: effect-secrets, mountPath: /run/secrets, readOnly: true }
         {{- end }}
   volumes:
@@ -95,8 +95,8 @@ spec:
     # Only a cache of the events.
     - { name: data, emptyDir: {} }
     {{- end }}
-    {{- if $hasEffectSecrets }}
-    - { name: effect-secrets, secret: { secretName: {{ $values.effectSecrets }} } }
+    {{- if $mountedSecrets }}
+    - { name: effect-secrets, secret: { secretName: {{ $mountedSecrets }} } }
     {{- end }}
 {{- end }}
 

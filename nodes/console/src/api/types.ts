@@ -20,7 +20,7 @@ export interface Caller {
   views: string[];
 }
 
-export type PartKind = "aggregate" | "command" | "event" | "view" | "saga" | "schedule" | "effect";
+export type PartKind = "aggregate" | "command" | "event" | "view" | "saga" | "schedule" | "effect" | "webhook";
 
 export interface Box {
   kind: PartKind;
@@ -64,6 +64,8 @@ export interface Cause {
 
 export type Stage = "open" | "parked" | "settled";
 
+export type JobStatus = { state: "queued" | "backoff" } | { state: "leased"; worker: string; cancelled: boolean };
+
 export interface AwaitedEffect {
   effect: string;
   stage: Stage;
@@ -73,6 +75,7 @@ export interface AwaitedEffect {
   last?: string | null;
   unauthorized?: boolean;
   held_by?: string;
+  job?: JobStatus;
 }
 
 export type WaitsFor =
@@ -157,6 +160,7 @@ export interface Effect extends AwaitedEffect {
   abandoned?: string | null;
   failures?: { attempt: number; at: number | null; error: string }[];
   payload?: unknown;
+  progress?: unknown;
 }
 
 export interface Schedule {

@@ -21,6 +21,8 @@ export function partHref({ kind, name, aggregate }: Box, maySend: boolean): stri
       return href("effects", { effect: name });
     case "schedule":
       return href("schedules");
+    case "webhook":
+      return href("events");
   }
 }
 

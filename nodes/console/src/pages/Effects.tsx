@@ -4,6 +4,7 @@ import { effectActions } from "../actions/effects";
 import { get } from "../api/http";
 import { EFFECTS, type Effect } from "../api/types";
 import { Actions } from "../components/Action";
+import { JobState } from "../components/Job";
 import { allOr, Choice, Heading, Loaded, Notice, type PageProps } from "../components/layout";
 import { List, Table } from "../components/Table";
 import { Facts, Id, InstanceLink, Json, Message, Status, Tenant, Time } from "../components/values";
@@ -83,6 +84,7 @@ export function EffectPage({ parameters: { id = "" } }: PageProps) {
                   Tenant: <Tenant id={effect.tenant_id} />,
                   Requested: <Time at={effect.since} />,
                   Attempts: `${effect.attempts}, of which ${effect.ambiguous} had no definite response`,
+                  Job: effect.job && <JobState job={effect.job} />,
                   Instance: effect.saga ? (
                     <InstanceLink tenant_id={effect.tenant_id} {...effect.saga} />
                   ) : (
@@ -111,6 +113,12 @@ export function EffectPage({ parameters: { id = "" } }: PageProps) {
                 ["Error", ({ error }) => <code>{error}</code>],
               ]}
             />
+            {effect.progress !== undefined && (
+              <>
+                <h2>Progress</h2>
+                <Json value={effect.progress} />
+              </>
+            )}
             {effect.payload !== undefined && (
               <>
                 <h2>Payload</h2>

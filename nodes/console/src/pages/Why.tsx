@@ -6,6 +6,7 @@ import { sagaActions } from "../actions/sagas";
 import { findKey, messageName } from "../api/deadLetters";
 import type { Instance, WaitsFor } from "../api/types";
 import { Actions } from "../components/Action";
+import { JobState } from "../components/Job";
 import { Notice } from "../components/layout";
 import { Id, Message, Time } from "../components/values";
 import { count } from "../format";
@@ -38,7 +39,7 @@ function WorkReason({ tenant, work, isFinished }: { tenant: string; work: Work; 
   return (
     <Notice tone={isParked ? "bad" : effect.last || effect.held_by ? "warning" : "busy"}>
       <p class="lead">
-        {start}. The effect {link} {isParked ? "is parked" : progress}.
+        {start}. The effect {link} {isParked ? "is parked" : effect.job ? <JobState job={effect.job} /> : progress}.
       </p>
       {effect.unauthorized && <p>The service did not accept the last ones. Replace the secret of the effect.</p>}
       {effect.held_by && (
@@ -46,7 +47,7 @@ function WorkReason({ tenant, work, isFinished }: { tenant: string; work: Work; 
           The circuit breaker of <Id>{effect.held_by}</Id> holds the call, because other calls have failed.
         </p>
       )}
-      {!isParked && !effect.held_by && effect.attempts === 0 && (
+      {!isParked && !effect.held_by && !effect.job && effect.attempts === 0 && (
         <p>Calls wait while their service is failing, or while their limits are reached.</p>
       )}
       {effect.reason && (

@@ -8,6 +8,7 @@
 
 pub mod admin;
 pub mod aggregate;
+pub mod jobs;
 pub mod projection;
 pub mod runner;
 pub mod upstream;

@@ -1,6 +1,7 @@
 //! The runner node: passes messages from three streams to its machine, and sends commands, messages and effects for it.
 
 use crate::aggregate::context_message;
+use crate::jobs::{JobAdapter, JobClient};
 use crate::upstream::{Call, Upstream};
 use cloudlysis_core::aggregate::Reply;
 use cloudlysis_core::drain::Report;
@@ -16,7 +17,6 @@ use cloudlysis_core::saga::Finished;
 use cloudlysis_core::wire::answer::publish_outcome;
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
-use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Outcome, Token};
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::clock::Clock;
@@ -108,19 +108,23 @@ impl Application {
     }
 
     /// Makes one call with an idempotency key.
-    async fn execute(&self, effect: &Name, request: EffectRequest, attempt: Attempt<'_>) -> CallResult {
+    async fn execute(&self, request: EffectRequest, attempt: Attempt<'_>) -> CallResult {
         let timeout = attempt.timeout;
         match request {
             EffectRequest::Http(request) => {
                 // If a reload has removed the definition of the effect, its call must not be repeated.
-                let delivery = self
-                    .app
-                    .effects
-                    .get(effect)
-                    .map_or(Delivery::AtMostOnce, |definition| definition.delivery);
+                let delivery =
+                    attempt.definition.map_or(Delivery::AtMostOnce, |definition| definition.delivery);
                 self.http.execute(&request, delivery, attempt).await
             }
             EffectRequest::Nats(request) => self.services.execute(&request, attempt).await,
+            EffectRequest::Job(_) => {
+                let not_sent = NotSent {
+                    detail: "a job needs a worker".to_owned(),
+                    obstacle: effect::Obstacle::Unreachable,
+                };
+                CallResult { outcome: Outcome::Refused(not_sent), no_answer: None }
+            }
             // A built-in effect calls nothing: its request contains the answer, and the delay before it.
             EffectRequest::Builtin(BuiltinRequest { status, body, delay_ms }) => {
                 let delay = Duration::from_millis(delay_ms);
@@ -169,6 +173,7 @@ pub struct RunnerAdapter {
     /// They outlive the consumers, which a failed commit replaces.
     redeliveries: BTreeMap<Source, Redeliveries>,
     waiting: PendingRequests,
+    jobs: JobAdapter,
     held_calls: watch::Sender<effect::HeldCalls>,
     tenants_behind: watch::Sender<Tenants>,
     drained: Option<Report>,
@@ -185,6 +190,7 @@ impl RunnerAdapter {
             consumers: BTreeMap::new(),
             redeliveries: BTreeMap::new(),
             waiting: PendingRequests::default(),
+            jobs: JobAdapter::new(),
             held_calls: watch::channel(effect::HeldCalls::new()).0,
             tenants_behind: watch::channel(Tenants::All).0,
             drained: None,
@@ -195,6 +201,12 @@ impl RunnerAdapter {
     #[must_use]
     pub fn operator(&self) -> OperatorClient {
         OperatorClient::new(self.inputs.clone(), self.waiting.clone())
+    }
+
+    /// The access of workers to this runner.
+    #[must_use]
+    pub fn jobs(&self) -> JobClient {
+        self.jobs.client(self.inputs.clone())
     }
 
     /// The calls that wait for a circuit breaker. They are updated together with the metrics.
@@ -300,8 +312,9 @@ impl RunnerAdapter {
         let work = async move {
             let started = Instant::now();
             let timeout = Duration::from_millis(timeout_ms);
-            let call = Attempt { tenant: &tenant, idempotency_key: &idempotency_key, timeout };
-            let result = application.execute(&effect, request, call).await;
+            let definition = application.app.effects.get(&effect).map(Arc::as_ref);
+            let call = Attempt { tenant: &tenant, idempotency_key: &idempotency_key, timeout, definition };
+            let result = application.execute(request, call).await;
 
             telemetry::effect_attempt(effect.as_str(), &result.outcome, started.elapsed());
             attention::failed_call(&result, &tenant, context.as_ref(), &effect, &idempotency_key, attempt);
@@ -370,18 +383,24 @@ impl Adapter<Runner> for RunnerAdapter {
             Output::OutOfOrder(instance) => attention::out_of_order(&instance),
             Output::KeyBlocked(blocked) => attention::dead_letter("runner", &blocked),
             Output::Answered(answered) => self.waiting.answered(*answered),
-            Output::Drained(report) => self.drained = Some(report),
+            Output::JobAnswered(answered) => self.jobs.answered(*answered),
+            Output::JobsQueued(queued) => self.jobs.queued(queued),
+            Output::Drained(report) => {
+                self.jobs.drained();
+                self.drained = Some(report);
+            }
         }
     }
 
     fn is_request(input: &Input) -> bool {
-        matches!(input, Input::OperatorRequest { .. })
+        matches!(input, Input::OperatorRequest { .. } | Input::JobRequest { .. })
     }
 
     fn recovered(&mut self, has_answered_all: bool) {
         if !has_answered_all {
             self.waiting.drop_all();
         }
+        self.jobs.recovered(has_answered_all);
         self.consumers.clear();
     }
 

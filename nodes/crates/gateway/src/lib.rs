@@ -9,5 +9,6 @@
 
 pub mod authentication;
 pub mod gateway;
+pub mod generate;
 pub mod graph;
 pub mod openapi;

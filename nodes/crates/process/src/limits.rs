@@ -27,6 +27,10 @@ pub enum Class {
     Queries,
     Operators,
     Live,
+    /// Workers that wait for a job.
+    IdleWorkers,
+    /// Heartbeats and results of workers. Idle workers cannot delay them.
+    JobReports,
 }
 
 #[derive(Debug, Default)]
@@ -44,7 +48,7 @@ struct Usage {
 pub struct Limits {
     started: Instant,
     /// By [`Class`].
-    usage: [Mutex<Usage>; 4],
+    usage: [Mutex<Usage>; 6],
 }
 
 /// One request in flight.
@@ -62,7 +66,7 @@ impl Limits {
         )
     }
 
-    /// A rate of zero means no limit. The requests of operators and live connections have no rate limit.
+    /// A rate of zero means no limit. The requests of operators, live connections and workers have no rate limit.
     pub fn new(commands_per_second: u64, queries_per_second: u64, in_flight_max: u64) -> Self {
         let usage =
             |per_second, in_flight_max| Mutex::new(Usage { per_second, in_flight_max, ..Usage::default() });
@@ -73,6 +77,8 @@ impl Limits {
                 usage(commands_per_second, in_flight_max),
                 usage(queries_per_second, in_flight_max),
                 usage(0, OPERATOR_REQUESTS_MAX),
+                usage(0, in_flight_max),
+                usage(0, in_flight_max),
                 usage(0, in_flight_max),
             ],
         }

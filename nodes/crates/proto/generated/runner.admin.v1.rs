@@ -522,6 +522,9 @@ pub struct Effect {
     /// For an effect that needs attention: why no saga needs it any more, if none does. Only in lists.
     #[prost(string, optional, tag = "14")]
     pub abandoned: ::core::option::Option<::prost::alloc::string::String>,
+    /// What it waits for, if it is an open job.
+    #[prost(string, optional, tag = "15")]
+    pub job: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EffectWaiter {
@@ -1199,6 +1202,9 @@ pub mod waits_for {
         /// The upstream whose circuit breaker holds the next attempt.
         #[prost(string, optional, tag = "8")]
         pub held_by: ::core::option::Option<::prost::alloc::string::String>,
+        /// What it waits for, if it is a job.
+        #[prost(string, optional, tag = "9")]
+        pub job: ::core::option::Option<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Timer {

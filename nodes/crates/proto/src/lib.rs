@@ -23,6 +23,9 @@ pub mod signal {
     include!("../generated/runner.gateway.v1.rs");
 }
 
+/// Jobs for workers. They are in the same package as signals.
+pub use signal as job;
+
 /// The API for operators of a runner.
 pub mod admin {
     include!("../generated/runner.admin.v1.rs");

@@ -431,6 +431,7 @@ pub fn runner_with(
     let snapshots = store.snapshots();
     let info = runner_parts::info(common, &store, application.clone());
     let admin_runner = runner_parts::admin(common, &application, &snapshots, &adapter);
+    let jobs = adapter.jobs();
     let check = http::store_check("runner", snapshots.clone());
 
     let erasures = Erasures::of(&store, &common.erased);
@@ -461,7 +462,7 @@ pub fn runner_with(
         deadline: common.settings.time(Key::DrainDeadlineMs),
     });
     let reloads = reloads.map(|context| common.reloaders.add(common.placed.partition(), context));
-    let services = runner_parts::services(common, admin_runner.sagas.clone(), erasures.erased());
+    let services = runner_parts::services(common, admin_runner.sagas.clone(), jobs, erasures.erased());
     let admin_runner = admin::Runner { reloads, ..admin_runner };
     let admin = Admin { http: http::runner(admin_runner.clone()).merge(check), runner: Some(admin_runner) };
     Ok(assemble(&common.settings, running, services, admin, info))

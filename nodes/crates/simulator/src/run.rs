@@ -82,6 +82,7 @@ fn act(action: &Action, world: &mut World) -> Result<Answer, NotDone> {
         Action::Command { aggregate, name, id, payload } => world.command(aggregate, id, name, payload),
         Action::Event { aggregate, name, id, payload } => world.append(aggregate, id, name, payload).map(Ok),
         Action::Signal { saga, name, id, payload } => world.signal(saga, id, name, payload),
+        Action::Webhook { webhook, body, headers } => world.webhook(webhook, body, headers),
         Action::Schedule { schedule } => world.trigger(schedule),
         Action::Answer { answers } => world.answer(answers).map(Ok),
         Action::Wait { ms, .. } => world.wait(*ms).map(Ok),

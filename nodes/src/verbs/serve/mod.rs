@@ -191,7 +191,7 @@ pub(super) async fn bind(
 }
 
 /// The secrets of a runner.
-fn secrets(settings: &Settings) -> Secrets {
+pub(super) fn secrets(settings: &Settings) -> Secrets {
     Secrets::new(Some(Path::new(settings.text(Key::SecretsDir))))
 }
 

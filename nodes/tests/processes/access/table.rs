@@ -15,6 +15,7 @@ use tonic::{Code, Request};
 const TABLE: &str = "\
 command          Submit !commands/{type}/{id}
 signal           Send !{id}/{name}
+job              !take !heartbeat !complete !fail
 query            Get List Watch {view} !{view} {view}/{id}
 view.list        views
 view.diff        diff
@@ -155,6 +156,7 @@ async fn http(caller: &Caller, method: &str, pattern: &str, tenant: &str) -> u16
         ("{view}", "order_summary"),
         ("{saga}", "alarm"),
         ("{name}", "stop"),
+        ("jobs/{effect}", "jobs/render"),
         ("{", ""),
         ("}", ""),
     ];
@@ -162,6 +164,12 @@ async fn http(caller: &Caller, method: &str, pattern: &str, tenant: &str) -> u16
     // Operator verbs refuse this body, so they change nothing.
     let body = if method == "GET" || path.starts_with("/v1/signal") || path.starts_with("/v1/query") {
         ""
+    } else if path.starts_with("/v1/jobs") {
+        match path.rsplit('/').next() {
+            Some("take") => r#"{"wait_ms": 0}"#,
+            Some("fail") => r#"{"id": "j", "lease": "l", "error": "e"}"#,
+            _ => r#"{"id": "j", "lease": "l"}"#,
+        }
     } else {
         r#"{"command": "cancel"}"#
     };
@@ -177,8 +185,9 @@ async fn http(caller: &Caller, method: &str, pattern: &str, tenant: &str) -> u16
 #[ignore = "slow: it sends 14,000 requests. Every run of CI has it, in the step `nats-server`"]
 async fn every_route_and_method_needs_its_right_for_its_tenant() {
     let mut endpoints = Vec::new();
-    // `/v1/me` needs no right. It is compared with the table below.
-    for route in ROUTES.iter().filter(|route| route.path != "/v1/me") {
+    // `/v1/me` needs no right. It is compared with the table below. A webhook needs a signature.
+    for route in ROUTES.iter().filter(|route| route.path != "/v1/me" && !route.path.starts_with("/v1/hooks"))
+    {
         let matches = |end: &str| {
             end.starts_with('!') == (route.method == "POST")
                 && route.path.ends_with(end.trim_start_matches('!'))
@@ -195,12 +204,14 @@ async fn every_route_and_method_needs_its_right_for_its_tenant() {
 
     // One role for each right, for the tenant acme. Some also for all tenants.
     let world = World::without_broker();
-    let app = world.application_with(&[("sagas/alarm.yaml", ALARM)]);
+    let app =
+        world.application_with(&[("sagas/alarm.yaml", ALARM), ("effects/render.yaml", crate::jobs::RENDER)]);
     let mut callers = vec![("runner".to_owned(), "node".to_owned(), "[acme]", "command")];
     for right in rights {
         let rule = match right {
             "command" => "commands: { order.cancel: {} }".to_owned(),
             "signal" => "signals: { alarm.stop: {} }".to_owned(),
+            "job" => "jobs: [render]".to_owned(),
             "query" => "views: { order_summary: {} }".to_owned(),
             verb => format!("admin: [{verb}]"),
         };

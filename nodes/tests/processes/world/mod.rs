@@ -182,7 +182,9 @@ impl World {
         std::fs::create_dir_all(&folder).expect("created");
         copy_folder(Path::new(SHOP), &folder);
         for (name, text) in manifests {
-            std::fs::write(folder.join(name), text).expect("written");
+            let path = folder.join(name);
+            std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
+            std::fs::write(path, text).expect("written");
         }
         folder
     }
@@ -221,7 +223,12 @@ impl World {
 
     /// Starts a gateway as a separate process. It has no state and no connection to the broker.
     pub(crate) async fn serve_gateway(&self, extra: &[&str]) -> Node {
-        let mut arguments = vec!["serve", "gateway", SHOP, "--listen", "127.0.0.1:0"];
+        self.serve_gateway_of(SHOP, extra).await
+    }
+
+    /// Like [`serve_gateway`](Self::serve_gateway), for another application.
+    pub(crate) async fn serve_gateway_of(&self, app: &str, extra: &[&str]) -> Node {
+        let mut arguments = vec!["serve", "gateway", app, "--listen", "127.0.0.1:0"];
         // There is no load balancer that must first notice the shutdown.
         arguments.extend(["--set", "shutdown_delay_ms=0"]);
         arguments.extend(extra);

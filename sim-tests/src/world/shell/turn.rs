@@ -239,6 +239,8 @@ impl World {
             Action::Submit { token, command } => self.submit_for_runner(token, command),
             Action::Reply { request, reply } => self.reply(id, request, reply)?,
             Action::Call(call) => self.call(*call),
+            // The applications of these worlds have no jobs.
+            Action::JobAnswered(_) | Action::JobsQueued(_) => {}
             Action::RunnerAnswered(answered) => self.on_operator_answered(&answered)?,
             Action::ProjectionAnswered(answered) => {
                 let answer = answered.answer.map(OperationResult::DeadLetters);

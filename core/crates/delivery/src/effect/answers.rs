@@ -139,12 +139,8 @@ impl Effects {
 
         Ok(match outcome {
             Outcome::Done(Answered { status, body, .. }) => match self.meaning(&definition, status) {
-                Meaning::Succeeded => {
-                    Some(self.settle(now, position, entry, EffectOutcome::Succeeded, body, cx))
-                }
-                Meaning::Failed => {
-                    self.on_refused(now, position, entry, json!({ "status": status, "body": body }), cx)
-                }
+                Meaning::Succeeded => Some(self.settle(now, entry, EffectOutcome::Succeeded, body, cx)),
+                Meaning::Failed => self.on_refused(now, entry, json!({ "status": status, "body": body }), cx),
                 Meaning::NotNow => {
                     self.retry_or_give_up(now, position, entry, &definition, retry_after_ms, cx);
                     None
@@ -156,7 +152,7 @@ impl Effects {
                 }
             },
             Outcome::Refused(NotSent { detail, obstacle: Obstacle::Forbidden }) => {
-                self.on_refused(now, position, entry, json!({ "error": detail }), cx)
+                self.on_refused(now, entry, json!({ "error": detail }), cx)
             }
             Outcome::Refused(NotSent {
                 obstacle: obstacle @ (Obstacle::Unreachable | Obstacle::Credentials),
@@ -255,10 +251,9 @@ impl Effects {
     }
 
     /// INV-EFF-9: after a refusal, an effect has definitely failed only if every earlier attempt had an answer.
-    fn on_refused<I>(
+    pub(super) fn on_refused<I>(
         &mut self,
         now: Now,
-        position: u64,
         mut entry: Entry,
         payload: Value,
         cx: &mut Cx<'_, I, Output>,
@@ -268,12 +263,12 @@ impl Effects {
 
             // Nothing would undo an earlier attempt that was carried out.
             if !entry.row.call.as_ref().is_some_and(|call| call.can_be_undone) {
-                self.hand_to_operator(position, entry, REFUSED_IN_DOUBT, cx);
+                self.hand_to_operator(entry, REFUSED_IN_DOUBT, cx);
                 return None;
             }
             entry.row.in_doubt = true;
         }
-        Some(self.settle(now, position, entry, EffectOutcome::Failed, payload, cx))
+        Some(self.settle(now, entry, EffectOutcome::Failed, payload, cx))
     }
 
     /// Counts an attempt that may have been carried out, and retries if the manifest allows it.
@@ -291,7 +286,7 @@ impl Effects {
             && !self.config.faults.has(faults::EFFECT_RETRY_AT_MOST_ONCE)
         {
             let reason = "it is an at-most-once effect, and may have been carried out";
-            self.hand_to_operator(position, entry, reason, cx);
+            self.hand_to_operator(entry, reason, cx);
             return;
         }
 
@@ -311,7 +306,7 @@ impl Effects {
     ) {
         let retry = definition.retry;
         if retry.attempts_max.is_some_and(|max| entry.row.attempts_used() >= max) {
-            self.give_up(now, position, entry, OUT_OF_ATTEMPTS, cx);
+            self.give_up(now, entry, OUT_OF_ATTEMPTS, cx);
             return;
         }
 
@@ -324,7 +319,7 @@ impl Effects {
         let until = now.mono.plus_ms(backoff_ms.max(retry_after_ms));
         if self.ends_at(now, position, &entry.row, retry).is_some_and(|end| until >= end) {
             let reason = if retry_after_ms > backoff_ms { RETRY_AFTER_TOO_LONG } else { OUT_OF_TIME };
-            self.end_out_of_time(now, position, entry, reason, cx);
+            self.end_out_of_time(now, entry, reason, cx);
             return;
         }
 

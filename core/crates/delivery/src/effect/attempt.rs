@@ -6,7 +6,7 @@ use super::open_effects::Entry;
 use super::registry::{faults, marks};
 use super::throttles::ThrottleId;
 use super::upstreams::Gates;
-use super::{Arrival, Effects, Ended, Output, State, keys};
+use super::{Arrival, Effects, Ended, Output, RESULTS_MAX, State, keys};
 use crate::retention::{self, FinishedKind};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
@@ -28,6 +28,9 @@ const OUT_OF_TIME_IN_QUEUE: &str = "its time limit is over: it waited because of
 
 /// Reason for manual action: the attempts are used up.
 pub(super) const OUT_OF_ATTEMPTS: &str = "the maximum number of attempts was made";
+
+/// Reason for manual action: the process ended during the call.
+const INTERRUPTED: &str = "it is an at-most-once effect, and an attempt was interrupted";
 
 impl Effects {
     /// Adds the effect of a command to the ledger, unless the ledger has it already.
@@ -92,27 +95,25 @@ impl Effects {
     pub(super) fn end_out_of_time<I>(
         &mut self,
         now: Now,
-        position: u64,
         entry: Entry,
         reason: &str,
         cx: &mut Cx<'_, I, Output>,
     ) {
         cx.mark(marks::EFFECT_OUT_OF_TIME);
-        self.give_up(now, position, entry, reason, cx);
+        self.give_up(now, entry, reason, cx);
     }
 
     /// The attempts or the time of an effect are used up: it is parked, or fails if its manifest says so.
     pub(super) fn give_up<I>(
         &mut self,
         now: Now,
-        position: u64,
         mut entry: Entry,
         reason: &str,
         cx: &mut Cx<'_, I, Output>,
     ) {
         let definition = self.config.definitions.get(&entry.row.effect);
         match definition.map_or(UsedUp::Park, |definition| definition.retry.then) {
-            UsedUp::Park => self.hand_to_operator(position, entry, reason, cx),
+            UsedUp::Park => self.hand_to_operator(entry, reason, cx),
             UsedUp::Fail => {
                 self.count_interrupted(&mut entry.row);
 
@@ -120,34 +121,29 @@ impl Effects {
                 entry.row.in_doubt = entry.row.ambiguous > 0;
                 let payload =
                     json!({ "error": reason, "attempts": entry.row.attempts, "last_error": entry.row.last });
-                let ended = self.settle(now, position, entry, EffectOutcome::Failed, payload, cx);
-                self.given_up.push(ended);
+                let ended = self.settle(now, entry, EffectOutcome::Failed, payload, cx);
+                self.results.push(ended);
             }
         }
     }
 
     /// Closes an open effect without a result: it needs attention until an operator decides.
-    pub(super) fn hand_to_operator<I>(
-        &mut self,
-        position: u64,
-        mut entry: Entry,
-        reason: &str,
-        cx: &mut Cx<'_, I, Output>,
-    ) {
+    pub(super) fn hand_to_operator<I>(&mut self, mut entry: Entry, reason: &str, cx: &mut Cx<'_, I, Output>) {
         cx.mark(marks::EFFECT_NEEDS_ATTENTION);
         self.count_interrupted(&mut entry.row);
+        self.close(&mut entry, cx);
         entry.row.phase = Phase::NeedsAttention { reason: reason.to_owned() };
         entry.write(cx);
         cx.put(Table::EffectNeedsAttention, &entry.key, b"");
         self.needing_attention += 1;
-        self.close(position, cx);
     }
 
     /// INV-EFF-5: if an earlier process started an attempt and ended before the answer, the attempt is counted as ambiguous.
     /// Returns whether there was such an attempt.
     pub(super) fn count_interrupted(&self, row: &mut LedgerRow) -> bool {
         let Phase::Started { incarnation } = row.phase else { return false };
-        if incarnation == self.attempts.last().incarnation {
+        // The lease of a job outlives the process.
+        if incarnation == self.attempts.last().incarnation || row.job.is_some() {
             return false;
         }
         row.phase = Phase::Open;
@@ -160,13 +156,12 @@ impl Effects {
     pub(super) fn settle<I>(
         &mut self,
         now: Now,
-        position: u64,
-        entry: Entry,
+        mut entry: Entry,
         outcome: EffectOutcome,
         payload: Value,
         cx: &mut Cx<'_, I, Output>,
     ) -> Ended {
-        self.close(position, cx);
+        self.close(&mut entry, cx);
         self.conclude(now, entry, outcome, payload, cx)
     }
 
@@ -218,7 +213,7 @@ impl Effects {
 
     /// Handles what is due: backoffs that are over, calls without an answer in time, and time limits of waiting effects.
     pub(super) fn wake<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
-        while self.given_up.is_empty()
+        while self.results.len() < RESULTS_MAX
             && let Some(position) = self.attempts.pop_due(now.mono)
         {
             let Some(tracked) = self.tracked.get_mut(&position) else { continue };
@@ -233,14 +228,14 @@ impl Effects {
                 State::AwaitingUpstream => {
                     self.leave_upstream(position);
                     if let Some(entry) = self.take_entry(position, cx.txn())? {
-                        self.end_out_of_time(now, position, entry, OUT_OF_TIME, cx);
+                        self.end_out_of_time(now, entry, OUT_OF_TIME, cx);
                     }
                 }
                 State::Queued { throttle, .. } => {
                     self.leave_throttle_queue(position);
                     self.update_throttle(now.mono, throttle);
                     if let Some(entry) = self.take_entry(position, cx.txn())? {
-                        self.end_out_of_time(now, position, entry, OUT_OF_TIME_IN_QUEUE, cx);
+                        self.end_out_of_time(now, entry, OUT_OF_TIME_IN_QUEUE, cx);
                     }
                 }
                 State::Ready | State::Selected { .. } => {}
@@ -255,19 +250,23 @@ impl Effects {
     /// Starts the ready effects, oldest first, while there is capacity. An effect may have to wait for its upstream or its
     /// throttle instead.
     pub(super) fn start_ready<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
-        while self.can_call() && self.given_up.is_empty() {
+        while self.can_call() && self.results.len() < RESULTS_MAX {
             let Some(position) = self.ready.pop_first() else { break };
             let Some(mut entry) = self.take_entry(position, cx.txn())? else { continue };
             let Some(definition) = self.config.definitions.get(&entry.row.effect).cloned() else {
-                self.hand_to_operator(position, entry, "the application does not define this effect", cx);
+                self.hand_to_operator(entry, "the application does not define this effect", cx);
                 continue;
             };
+            if definition.worker().is_some() {
+                self.turn_into_job(now, entry, &definition, cx);
+                continue;
+            }
 
             let gates = match self.assign_gates(now, position, &mut entry, &definition) {
                 Ok(gates) => gates,
                 Err(error) => {
                     let reason = format!("its upstream cannot be computed: {error}");
-                    self.hand_to_operator(position, entry, &reason, cx);
+                    self.hand_to_operator(entry, &reason, cx);
                     continue;
                 }
             };
@@ -300,7 +299,7 @@ impl Effects {
                 Ok(None) => self.put_back(position, entry),
                 Err(error) => {
                     let reason = format!("the key of its limits cannot be computed: {error}");
-                    self.hand_to_operator(position, entry, &reason, cx);
+                    self.hand_to_operator(entry, &reason, cx);
                 }
             }
 
@@ -310,6 +309,21 @@ impl Effects {
             }
         }
         Ok(())
+    }
+
+    /// The effect was requested as a call, and the manifest has changed since.
+    fn turn_into_job<I>(
+        &mut self,
+        now: Now,
+        mut entry: Entry,
+        definition: &EffectDef,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
+        if self.count_interrupted(&mut entry.row) && definition.delivery == Delivery::AtMostOnce {
+            return self.hand_to_operator(entry, INTERRUPTED, cx);
+        }
+        self.close(&mut entry, cx);
+        self.queue_job(now, entry, cx);
     }
 
     /// Starts an attempt. If the effect needs attention instead, another effect can probe the upstream.
@@ -344,15 +358,14 @@ impl Effects {
             if definition.delivery == Delivery::AtMostOnce
                 && !self.config.faults.has(faults::EFFECT_RETRY_AT_MOST_ONCE)
             {
-                let reason = "it is an at-most-once effect, and an attempt was interrupted";
-                return self.hand_to_operator(position, entry, reason, cx);
+                return self.hand_to_operator(entry, INTERRUPTED, cx);
             }
             if definition.retry.attempts_max.is_some_and(|max| entry.row.attempts_used() >= max) {
-                return self.give_up(now, position, entry, OUT_OF_ATTEMPTS, cx);
+                return self.give_up(now, entry, OUT_OF_ATTEMPTS, cx);
             }
         }
         if self.ends_at(now, position, &entry.row, definition.retry).is_some_and(|end| now.mono >= end) {
-            self.end_out_of_time(now, position, entry, OUT_OF_TIME, cx);
+            self.end_out_of_time(now, entry, OUT_OF_TIME, cx);
             return;
         }
 
@@ -361,7 +374,7 @@ impl Effects {
         let request = match self.build_request(&mut entry, definition) {
             Ok(request) => request,
             Err(error) => {
-                self.hand_to_operator(position, entry, &format!("the request cannot be built: {error}"), cx);
+                self.hand_to_operator(entry, &format!("the request cannot be built: {error}"), cx);
                 return;
             }
         };
@@ -420,7 +433,7 @@ impl Effects {
 
     /// INV-EFF-2: the key contains the tenant and the command, but not the attempt. Command ids are unique for one tenant
     /// only, and a service may work for several tenants.
-    fn idempotency_key(&self, tenant: &TenantId, command_id: &CommandId, attempt: u32) -> String {
+    pub(super) fn idempotency_key(&self, tenant: &TenantId, command_id: &CommandId, attempt: u32) -> String {
         let key = [tenant.token(), command_id.token()].join(":");
         if self.config.faults.has(faults::EFFECT_KEY_PER_ATTEMPT) { format!("{key}#{attempt}") } else { key }
     }

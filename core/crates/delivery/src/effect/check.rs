@@ -4,7 +4,7 @@
 //! changed. Both check the effects in memory, at most `tracked_max`.
 
 use super::registry::invariants;
-use super::{Effects, LedgerRow, Phase, State, keys};
+use super::{Effects, LedgerRow, Phase, State, job, keys};
 use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
@@ -18,7 +18,7 @@ impl Effects {
     /// # Errors
     /// [`Halt::Broken`] with the invariant that does not hold.
     pub fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
-        invariant!(self.given_up.is_empty(), invariants::EFF_4, "the failure of an effect was not passed on");
+        invariant!(self.results.is_empty(), invariants::EFF_4, "the result of an effect was not passed on");
 
         let needing_attention = count_prefix(txn, Table::EffectNeedsAttention, b"", u64::MAX)?;
         invariant!(
@@ -44,7 +44,19 @@ impl Effects {
             Ok(ControlFlow::Continue(()))
         })?;
 
+        self.check_jobs(txn)?;
         self.check_memory()
+    }
+
+    fn check_jobs(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        let open = job::Jobs::recover(txn)?.open();
+        let counted = self.jobs.open();
+        invariant!(open == counted, invariants::EFF_4, "{open} jobs are open, but the count is {counted}");
+
+        try_scan(txn, Table::Job, b"", &mut |key, row_key| {
+            job::check_entry(txn, key, row_key)?;
+            Ok(ControlFlow::Continue(()))
+        })
     }
 
     /// Checks the effects that a turn changed, and those in memory.
@@ -55,6 +67,12 @@ impl Effects {
         for key in changed.keys(Table::EffectNeedsAttention) {
             if txn.get(Table::EffectNeedsAttention, key)?.is_some() {
                 check_needs_attention(txn, key)?;
+            }
+        }
+
+        for key in changed.keys(Table::Job) {
+            if let Some(row_key) = txn.get(Table::Job, key)? {
+                job::check_entry(txn, key, row_key)?;
             }
         }
 

@@ -52,7 +52,7 @@ pub fn restore_row(key: &[u8], value: &[u8], out: &mut WriteBatch) -> Result<(),
 
     // The call that may have been made counts as one attempt without an answer.
     let phase = Phase::NeedsAttention { reason };
-    let row = LedgerRow { phase, attempts: row.attempts + 1, ambiguous: row.ambiguous + 1, ..row };
+    let row = LedgerRow { phase, attempts: row.attempts + 1, ambiguous: row.ambiguous + 1, job: None, ..row };
     out.put(Table::Effect, key, &row.encode());
     out.put(Table::EffectNeedsAttention, key, b"");
     Ok(())

@@ -7,6 +7,7 @@
 //! ```
 
 use super::Arrival;
+use super::job::{JobPlace, Lease};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::Table;
@@ -57,6 +58,12 @@ pub struct LedgerRow {
     /// What is needed to call the service. Removed when the effect is settled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub call: Option<Call>,
+    /// Set while it is an open job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobPlace>,
+    /// The last lease, if it is a job that a worker has taken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<Box<Lease>>,
 }
 
 /// An attempt that did not succeed.
@@ -113,6 +120,8 @@ impl Call {
             can_be_undone: *can_be_undone,
             context: context.clone(),
             arrival,
+            progress: None,
+            is_cancelled: false,
         }
     }
 }
@@ -132,6 +141,12 @@ pub struct Call {
     /// How the command arrived; its result is returned the same way.
     #[serde(default, skip_serializing_if = "Arrival::is_delivered")]
     pub arrival: Arrival,
+    /// The last progress that a worker has reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Value>,
+    /// It is a job, and its saga compensates.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cancelled: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -176,6 +191,8 @@ impl LedgerRow {
             intervention: None,
             answer: None,
             call: Some(call),
+            job: None,
+            lease: None,
         }
     }
 
@@ -194,6 +211,8 @@ impl LedgerRow {
             intervention: None,
             answer: None,
             call: None,
+            job: None,
+            lease: None,
         }
     }
 
@@ -228,6 +247,13 @@ impl LedgerRow {
     /// Attempts that count towards the limit: those since the last operator action.
     pub(super) fn attempts_used(&self) -> u32 {
         self.attempts - self.intervention.as_ref().map_or(0, |intervention| intervention.attempts)
+    }
+
+    /// The lease of the worker that has the job now.
+    #[must_use]
+    pub fn current_lease(&self) -> Option<&Lease> {
+        let is_leased = self.job.is_some() && matches!(self.phase, Phase::Started { .. });
+        self.lease.as_deref().filter(|_| is_leased)
     }
 
     /// Whether an operator decided how it ended.

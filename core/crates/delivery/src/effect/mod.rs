@@ -25,6 +25,8 @@
 //! limits waits while the calls under its key have reached them (`throttles`). Waiting uses no attempts and no capacity for
 //! calls, but the time limit continues to run.
 //!
+//! An effect with `worker` is not called. It is a [`job`] that a worker takes.
+//!
 //! Durable: `effect`, `effect_open`, `effect_parked`. Derived on recovery: how many effects are open, and how many need
 //! attention. Derived: the rows of effects in memory. Lost on purpose at a restart: attempts in flight, backoffs, circuit
 //! breakers, throttles, and the list of effects that the current step has closed.
@@ -66,6 +68,7 @@ mod circuit;
 mod doubt;
 mod evicted;
 mod held;
+pub mod job;
 pub mod keys;
 mod ledger;
 mod open_effects;
@@ -96,6 +99,7 @@ use cloudlysis_machine::wire::envelope::EffectResult;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_manifest::manifest::{EffectDef, EffectRequest};
 use evicted::EvictedEffects;
+use job::Jobs;
 use registry::faults;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -107,6 +111,9 @@ use upstreams::{Gates, Upstreams};
 
 /// How often one tick reads more effects from disk and starts them.
 const LOOKS_MAX: usize = 16;
+
+/// How many effects one tick can end. Each result can cause many steps of its saga.
+pub const RESULTS_MAX: usize = 32;
 
 /// Limits for the effects of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -298,8 +305,9 @@ pub struct Effects {
     upstreams: Upstreams,
     throttles: Throttles,
     evicted: EvictedEffects,
-    /// Effects that the current step has failed because their retries are used up: see [`Effects::take_given_up`].
-    given_up: Vec<Ended>,
+    jobs: Jobs,
+    /// See [`Effects::take_results`].
+    results: Vec<Ended>,
 }
 
 impl Effects {
@@ -340,7 +348,8 @@ impl Effects {
             closed_now: BTreeSet::new(),
             throttles: Throttles::default(),
             evicted: EvictedEffects::default(),
-            given_up: Vec::new(),
+            jobs: Jobs::recover(txn)?,
+            results: Vec::new(),
         })
     }
 
@@ -378,14 +387,15 @@ impl Effects {
                 break;
             }
         }
+        self.tick_jobs(now, cx)?;
         self.end_step();
         Ok(())
     }
 
-    /// The failures of effects with `then: fail`. The caller must pass them on at the end of each step, so that they are in
-    /// the same commit as their rows (INV-EFF-4). A tick adds at most one, because each can cause many steps.
-    pub fn take_given_up(&mut self) -> Vec<Ended> {
-        std::mem::take(&mut self.given_up)
+    /// The results of jobs, and the failures of effects with `then: fail`. The caller must pass them on at the end of each step, so that they are in
+    /// the same commit as their rows (INV-EFF-4).
+    pub fn take_results(&mut self) -> Vec<Ended> {
+        std::mem::take(&mut self.results)
     }
 
     /// Forgets which effects this step has closed: later steps see its deletions.
@@ -404,6 +414,7 @@ impl Effects {
         due.into_iter()
             .chain(self.upstreams.deadline())
             .chain(self.throttles.deadline())
+            .chain(self.jobs.deadline().filter(|_| !self.calls_paused))
             .min()
             .map(|at| (at, Timer::Retry))
     }
@@ -453,7 +464,7 @@ impl Effects {
         self.tracked.len() < self.config.limits.tracked_max
     }
 
-    /// Effects that are not settled, without those that need attention.
+    /// Effects that are not settled, without jobs and those that need attention.
     #[must_use]
     pub const fn open(&self) -> u64 {
         self.open
@@ -467,6 +478,6 @@ impl Effects {
     /// The state that a recovered machine must have too.
     #[must_use]
     pub const fn durable(&self) -> Durable {
-        Durable { open: self.open, parked: self.needing_attention }
+        Durable { open: self.open + self.jobs.open(), parked: self.needing_attention }
     }
 }

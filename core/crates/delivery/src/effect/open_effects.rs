@@ -34,6 +34,17 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// Reads the effect with this key from the ledger.
+    pub(super) fn read(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<Self>, Halt> {
+        let Some(row) = txn.get(Table::Effect, key)? else { return Ok(None) };
+        let corrupt = || Halt::Corrupt { table: Table::Effect, detail: "a key is invalid".into() };
+        let (tenant, command_id) = keys::parse_effect(key).ok_or_else(corrupt)?;
+
+        let bytes = row.len();
+        let row = Box::new(LedgerRow::decode(row)?);
+        Ok(Some(Self { key: key.to_vec(), tenant, command_id, row, bytes, address: None }))
+    }
+
     /// The value of `command` in the expressions of the manifest.
     pub(super) fn command(&self) -> Value {
         let payload = self.row.call.as_ref().map(|call| &call.payload);
@@ -56,6 +67,10 @@ impl Entry {
 impl Effects {
     /// Adds an effect after all open effects, and starts it if possible.
     pub(super) fn enqueue<I>(&mut self, now: Now, mut entry: Entry, cx: &mut Cx<'_, I, Output>) {
+        if self.job_definition(&entry.row.effect).is_some() {
+            return self.queue_job(now, entry, cx);
+        }
+
         let position = self.tail;
         if let Some(call) = &mut entry.row.call {
             call.position = position;
@@ -158,8 +173,13 @@ impl Effects {
         Ok(())
     }
 
-    /// Removes an effect from the index of open effects and from memory.
-    pub(super) fn close<I>(&mut self, position: u64, cx: &mut Cx<'_, I, Output>) {
+    /// Removes an open effect from its index and from memory. The caller writes its row.
+    pub(super) fn close<I>(&mut self, entry: &mut Entry, cx: &mut Cx<'_, I, Output>) {
+        if entry.row.job.is_some() {
+            return self.remove_job(entry, cx);
+        }
+
+        let Some(position) = entry.row.call.as_ref().map(|call| call.position) else { return };
         cx.delete(Table::EffectOpen, &keys::position(position));
         self.open -= 1;
         self.closed_now.insert(position);

@@ -133,15 +133,10 @@ impl Effects {
         cx: &mut Cx<'_, I, Output>,
     ) -> Result<CommandResult, Halt> {
         let Operation { tenant, command_id, verb } = operation;
-        let key = keys::effect(tenant, command_id);
-        let Some(row) = cx.txn().get(Table::Effect, &key)? else {
+        let Some(entry) = Entry::read(cx.txn(), &keys::effect(tenant, command_id))? else {
             return Ok(CommandResult::Refused(Refusal::NotFound { what: format!("effect `{command_id}`") }));
         };
 
-        let bytes = row.len();
-        let row = Box::new(LedgerRow::decode(row)?);
-        let entry =
-            Entry { key, tenant: tenant.clone(), command_id: command_id.clone(), row, bytes, address: None };
         let result = match verb {
             Verb::Retry { may_repeat, reason } => self.retry(now, entry, *may_repeat, reason, cx),
             Verb::Settle { outcome, payload, reason } => {
@@ -257,6 +252,11 @@ impl Effects {
             }
             Phase::Settled { .. } => return Ok(finished(&entry.command_id)),
             Phase::NeedsAttention { .. } => self.remove_from_attention_index(&entry, cx),
+            // A job can take hours, so the operator need not wait for it. Its worker loses the lease.
+            Phase::Open | Phase::Started { .. } if row.job.is_some() => {
+                row.ambiguous += u32::from(row.current_lease().is_some());
+                self.close(&mut entry, cx);
+            }
             Phase::Open | Phase::Started { .. } => {
                 let position = position.ok_or_else(|| Halt::Corrupt {
                     table: Table::Effect,
@@ -269,7 +269,7 @@ impl Effects {
 
                 // An attempt of an earlier process may have been carried out: the row must say so.
                 self.count_interrupted(row);
-                self.close(position, cx);
+                self.close(&mut entry, cx);
             }
         }
 

@@ -3,8 +3,8 @@
 //! Queries read committed rows only, so they can run beside the machine. Lists are limited. Each page contains the key at
 //! which the next page starts.
 
-use super::keys;
 use super::ledger::{LedgerRow, Phase};
+use super::{job, keys};
 use cloudlysis_consumer::of_tenant::OfTenant;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
@@ -150,12 +150,29 @@ pub fn list_newest(
 /// When a row cannot be read.
 pub fn has_open(txn: &dyn ReadTxn, effect: &Name) -> Result<bool, Halt> {
     let mut is_found = false;
-    try_scan(txn, Table::EffectOpen, b"", &mut |_, key| {
+    scan_open(txn, &mut |key| {
         let row = txn.get(Table::Effect, key)?.unwrap_or_default();
         is_found = LedgerRow::decode(row)?.effect == *effect;
         Ok(if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
     Ok(is_found)
+}
+
+/// Gets the key of a row.
+type Visit<'a> = dyn FnMut(&[u8]) -> Result<ControlFlow<()>, Halt> + 'a;
+
+/// Visits the open calls, and then the open jobs.
+fn scan_open(txn: &dyn ReadTxn, visit: &mut Visit<'_>) -> Result<(), Halt> {
+    let mut flow = ControlFlow::Continue(());
+    try_scan(txn, Table::EffectOpen, b"", &mut |_, key| {
+        flow = visit(key)?;
+        Ok(flow)
+    })?;
+
+    if flow.is_break() {
+        return Ok(());
+    }
+    job::scan_open(txn, &mut |_, key| visit(key))
 }
 
 /// The keys of the open effects that are in a range, from their index. One key more than a page may check is kept;
@@ -170,14 +187,14 @@ fn open_keys(
 ) -> Result<BTreeSet<Vec<u8>>, Halt> {
     let prefix = which.tenant.as_ref().map(keys::effect_prefix).unwrap_or_default();
     let mut keys = BTreeSet::new();
-    txn.scan(Table::EffectOpen, b"", &mut |_, key| {
+    scan_open(txn, &mut |key| {
         if key.starts_with(&prefix) && is_in_range(key) {
             keys.insert(key.to_vec());
         }
         if keys.len() > SCANNED_MAX + 1 {
             drop_farthest(&mut keys);
         }
-        ControlFlow::Continue(())
+        Ok(ControlFlow::Continue(()))
     })?;
     Ok(keys)
 }

@@ -19,6 +19,8 @@ cloudlysis_machine::register! {
         EFF_15 = "INV-EFF-15", "by default, credentials that a service does not accept make an effect wait, and do not end it";
         EFF_16 = "INV-EFF-16", "credentials that a service does not accept do not delay the first attempt of another tenant, or of an effect with another name";
         EFF_17 = "INV-EFF-17", "no value moves a call to another path or subject: the effect needs attention instead";
+        EFF_18 = "INV-EFF-18", "only the current lease can extend or end a job";
+        EFF_19 = "INV-EFF-19", "no worker gets a job after it was cancelled";
     }
 
     faults: InjectedFault {
@@ -45,6 +47,8 @@ cloudlysis_machine::register! {
         EFFECT_IGNORE_RATE = "EffectIgnoreRate", "a call starts although the maximum number of calls per second has started for its key";
         EFFECT_START_NOT_STORED = "EffectStartNotStored", "an attempt is released although its start is not stored";
         EFFECT_COUNTS_COMMIT = "EffectCountsCommit", "the time of a slow commit counts towards the timeout of a call";
+        JOB_ACCEPT_LOST_LEASE = "JobAcceptLostLease", "a worker that has lost its lease can end the job";
+        JOB_IGNORE_CANCEL = "JobIgnoreCancel", "a cancelled job stays in its queue";
         RETENTION_FORGETS_EFFECT = "RetentionForgetsEffect", "a settled effect is not indexed, and is never removed";
     }
 
@@ -70,5 +74,8 @@ cloudlysis_machine::register! {
         EFFECT_THROTTLES_CROWDED = "effect_lanes_crowded", "an effect waited because too many keys with limits were in use";
         EFFECT_HANDED_BACK = "effect_handed_back", "an effect that was dispatched inside a commit returned its result inside a commit";
         EFFECT_QUEUED = "effect_queued", "an effect waited on disk because the maximum number of effects was in memory";
+        JOB_LEASE_LOST = "job_lease_lost", "a lease ended because of a missing heartbeat or its timeout";
+        JOB_REPORT_REFUSED = "job_report_refused", "a worker reported about a job whose lease it had lost";
+        JOB_CANCELLED = "job_cancelled", "a job was cancelled because its saga compensates";
     }
 }

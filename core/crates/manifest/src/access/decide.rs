@@ -32,7 +32,23 @@ pub enum Action<'a> {
     Query {
         view: &'a str,
     },
+    /// A request of a worker.
+    Job {
+        effect: &'a str,
+        step: JobStep,
+    },
+    /// A command or a signal from a webhook. Its signature allows it, and no role does.
+    Webhook(Message<'a>),
     Admin(AdminVerb),
+}
+
+/// What a worker does. One rule allows all steps.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum JobStep {
+    Take,
+    Heartbeat,
+    /// It completes or fails the job.
+    End,
 }
 
 impl Action<'_> {
@@ -42,6 +58,8 @@ impl Action<'_> {
             Self::Command(_) | Self::RunnerCommand(_) => "command",
             Self::Signal(_) => "signal",
             Self::Query { .. } => "query",
+            Self::Job { .. } => "job",
+            Self::Webhook(_) => "webhook",
             Self::Admin(_) => "admin",
         }
     }
@@ -49,7 +67,13 @@ impl Action<'_> {
     #[must_use]
     pub const fn scope(&self) -> Scope {
         match self {
-            Self::Command(_) | Self::RunnerCommand(_) | Self::Signal(_) | Self::Query { .. } => Scope::Tenant,
+            Self::Command(_)
+            | Self::RunnerCommand(_)
+            | Self::Signal(_)
+            | Self::Query { .. }
+            | Self::Job { step: JobStep::Heartbeat | JobStep::End, .. }
+            | Self::Webhook(_) => Scope::Tenant,
+            Self::Job { step: JobStep::Take, .. } => Scope::TenantOrAll,
             Self::Admin(verb) => verb.scope(),
         }
     }
@@ -59,10 +83,14 @@ impl Action<'_> {
 impl fmt::Display for Action<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Command(message) | Self::RunnerCommand(message) | Self::Signal(message) => {
+            Self::Command(message)
+            | Self::RunnerCommand(message)
+            | Self::Signal(message)
+            | Self::Webhook(message) => {
                 write!(f, "{}.{}", message.receiver, message.name)
             }
             Self::Query { view } => f.write_str(view),
+            Self::Job { effect, .. } => f.write_str(effect),
             Self::Admin(verb) => f.write_str(verb.name()),
         }
     }
@@ -254,7 +282,8 @@ fn verdict<'r>(
     let (rules, message) = match action {
         Action::Command(message) => (&role.commands, message),
         Action::Signal(message) => (&role.signals, message),
-        Action::RunnerCommand(_) => return Verdict::NoRule,
+        Action::RunnerCommand(_) | Action::Webhook(_) => return Verdict::NoRule,
+        Action::Job { effect, .. } => return role.jobs.get(*effect).map_or(Verdict::NoRule, Verdict::Allows),
         Action::Admin(verb) => return role.admin.get(verb).map_or(Verdict::NoRule, Verdict::Allows),
         Action::Query { view } => {
             return match role.views.get(*view) {

@@ -5,6 +5,7 @@
 //! commands: { order.place: {}, order.cancel: { when: payload.reason != "" }, stock.*: {} }
 //! signals: { checkout.hurry: {} }
 //! views: { order_summary: { rows: row.clerk == caller.id, hide: [margin] } }
+//! jobs: [render_pdf]
 //! admin: [read, saga.show]
 //! ```
 //!
@@ -48,6 +49,8 @@ pub struct Role {
     pub(crate) signals: Rules,
     /// With the origin of each rule.
     pub(crate) views: BTreeMap<String, (Arc<str>, Arc<RowRule>)>,
+    /// The effects whose jobs it may take, with the origin of each.
+    pub(crate) jobs: BTreeMap<String, Arc<str>>,
     /// With the origin of each verb.
     pub(super) admin: BTreeMap<AdminVerb, Arc<str>>,
 }
@@ -58,6 +61,8 @@ pub(crate) struct Targets<'a> {
     pub(crate) signals: Messages<'a>,
     /// Each view, with the fields that its rows are known to have, and their type.
     pub(crate) views: BTreeMap<&'a str, (&'a KnownFields, Type)>,
+    /// The effects with `worker`.
+    pub(crate) jobs: Vec<&'a str>,
 }
 
 pub(crate) fn read_all(
@@ -89,6 +94,12 @@ pub(crate) fn read_all(
             if let Some(rule) = RowRule::read(rule, node.field("define"), row_fields, reader) {
                 let rule = rule.with_type(row_type, reader);
                 role.views.insert(key.text.clone(), (reader.line_of(key.span).into(), Arc::new(rule)));
+            }
+        }
+
+        for item in fields.optional("jobs").map(|jobs| reader.items(jobs)).unwrap_or_default() {
+            if let Some(effect) = reader.one_of(item, "effect with `worker`", targets.jobs.iter().copied()) {
+                role.jobs.insert(effect.to_owned(), reader.line_of(item.span).into());
             }
         }
 

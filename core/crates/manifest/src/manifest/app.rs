@@ -23,6 +23,7 @@ use super::saga::SagaDef;
 use super::schedule::ScheduleDef;
 use super::types::{Subject, Types};
 use super::variables::{Overrides, Variables};
+use super::webhook::WebhookDef;
 use super::{schemas, secret};
 use crate::access::{Roles, role};
 use crate::cel::Type;
@@ -45,8 +46,8 @@ pub struct DevService {
     pub name: String,
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// A URL that answers with status 200 when the service is ready.
-    pub ready: String,
+    /// A URL that answers with status 200 when the service is ready. A worker has none.
+    pub ready: Option<String>,
 }
 
 /// A checked application.
@@ -64,6 +65,7 @@ pub struct App {
     pub retentions: BTreeSet<Name>,
     pub effects: BTreeMap<Name, Arc<EffectDef>>,
     pub schedules: BTreeMap<Name, Arc<ScheduleDef>>,
+    pub webhooks: BTreeMap<Name, Arc<WebhookDef>>,
     pub roles: Roles,
     /// The types of its states, rows and payloads.
     pub types: Types,
@@ -156,6 +158,7 @@ impl App {
             effects: parts.effects.into_defs(),
             natives: natives.clone(),
             schedules: parts.schedules.into_defs(),
+            webhooks: parts.webhooks.into_defs(),
             roles: Roles::new(),
             types,
             schema_files,
@@ -165,6 +168,11 @@ impl App {
             warnings,
         };
         app.with_roles(&roles)
+    }
+
+    /// The effects whose calls are jobs for workers.
+    pub fn jobs(&self) -> impl Iterator<Item = &EffectDef> {
+        self.effects.values().map(Arc::as_ref).filter(|effect| effect.worker().is_some())
     }
 
     /// The type of the state of an aggregate, also before its first event.
@@ -222,10 +230,10 @@ fn read_service(node: &Node, reader: &mut Reader<'_>) -> Option<DevService> {
     let mut fields = Fields::of(node, "dev service", reader);
     let name = fields.required("name", reader);
     let command = fields.required("command", reader);
-    let ready = fields.required("ready", reader);
+    let ready = fields.optional("ready");
     fields.finish(reader);
     let name = reader.text(name?)?;
-    let ready = reader.text(ready?)?;
+    let ready = ready.and_then(|ready| reader.text(ready));
     let command: Vec<String> = reader.items(command?).iter().filter_map(|item| reader.text(item)).collect();
     (!command.is_empty()).then_some(DevService { name, command, ready })
 }
@@ -273,7 +281,7 @@ impl<'f> Manifests<'f> {
                 .with_schema_files(schema_files)
                 .with_keys(&node);
             vars.substitute(&mut node, &mut reader);
-            secret::only_in_headers(&node, file.path.starts_with("effects/"), &mut reader);
+            secret::check_places(&node, &file.path, &mut reader);
 
             if shared_definitions::is_file(&file.path) {
                 shared = SharedDefinitions::read(&node, &mut reader);
@@ -310,8 +318,7 @@ fn read_main(main: &SourceFile, overrides: &Overrides, errors: &mut Vec<Diagnost
     let mut reader = Reader::new(&main.path, errors);
     let mut vars = Variables::read(&node, overrides, &mut reader);
     vars.substitute(&mut node, &mut reader);
-    // `false`: this file is not an effect, so it may contain no secret at all.
-    secret::only_in_headers(&node, false, &mut reader);
+    secret::check_places(&node, &main.path, &mut reader);
     (Header::read(&node, &mut reader), vars)
 }
 

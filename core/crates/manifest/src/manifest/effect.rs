@@ -33,6 +33,7 @@ use super::provider::Provider;
 use super::request::{EffectRequest, INPUTS};
 use super::schemas;
 use super::secret::SecretHeader;
+use super::worker::WorkerOptions;
 use crate::cel::Variables;
 use crate::program::dag::Expression;
 use crate::program::payload::PayloadSchema;
@@ -110,7 +111,7 @@ pub enum Meaning {
 #[derive(Clone, PartialEq, Debug)]
 enum Upstream {
     /// No service is called.
-    Builtin,
+    Absent,
     /// The same for all calls.
     Fixed(String),
     /// The host and port of the computed URL, or the computed subject.
@@ -151,11 +152,16 @@ impl EffectDef {
         shared_definitions::accept(&mut fields);
         fields.finish(reader);
 
+        let worker = provider.as_ref().and_then(Provider::worker);
+        if worker.is_some() {
+            WorkerOptions::refuse_fields_of_calls(node, reader);
+        }
+
         let timeout_ms = timeout_ms.map_or(Some(10_000), |node| read_timeout_ms(node, reader));
         let delivery = delivery.map_or(Some(Delivery::AtLeastOnce), |node| read_delivery(node, reader));
-        let retry = read_retry(retry, reader);
+        let retry = read_retry(retry, worker, reader);
         let limits = limits.map(|node| EffectLimits::read(node, reader));
-        let upstream = read_upstream(upstream, provider.as_ref(), reader);
+        let upstream = read_upstream(upstream.filter(|_| worker.is_none()), provider.as_ref(), reader);
         let succeeded = succeeded.map(|node| read_statuses(node, &[], reader));
         let failed = failed.map(|node| read_statuses(node, succeeded.as_deref().unwrap_or_default(), reader));
 
@@ -233,11 +239,11 @@ impl EffectDef {
         self.provider.fill(address, command, gas)
     }
 
-    /// The name of the upstream for operators: the name of the effect if it is computed, and `None` for `builtin`.
+    /// The name of the upstream for operators: the name of the effect if it is computed, and `None` for `builtin` and `worker`.
     #[must_use]
     pub fn upstream(&self) -> Option<&str> {
         match &self.upstream {
-            Upstream::Builtin => None,
+            Upstream::Absent => None,
             Upstream::Fixed(name) => Some(name.as_str()),
             Upstream::OfTarget | Upstream::Computed(_) => Some(self.name.as_str()),
         }
@@ -260,7 +266,7 @@ impl EffectDef {
         gas: &mut Gas,
     ) -> Result<Option<String>, ProgramError> {
         match &self.upstream {
-            Upstream::Builtin | Upstream::Fixed(_) => Ok(None),
+            Upstream::Absent | Upstream::Fixed(_) => Ok(None),
             Upstream::OfTarget => {
                 let name = address.and_then(|address| self.provider.upstream_of(address));
                 Ok(name.filter(|name| name.len() <= KEY_BYTES_MAX))
@@ -284,6 +290,18 @@ impl EffectDef {
     #[must_use]
     pub fn http_options(&self) -> Option<&HttpOptions> {
         self.provider.http_options()
+    }
+
+    /// The headers that the payload of a success has beside the body.
+    #[must_use]
+    pub fn response_headers(&self) -> &[String] {
+        self.http_options().map_or(&[], |options| &options.response_headers)
+    }
+
+    /// `None` unless its calls are jobs for workers.
+    #[must_use]
+    pub const fn worker(&self) -> Option<WorkerOptions> {
+        self.provider.worker()
     }
 
     /// The URL, unless an expression computes it.
@@ -342,7 +360,7 @@ fn read_upstream(
         None if provider.sends_request() => {
             Some(provider.upstream().map_or(Upstream::OfTarget, Upstream::Fixed))
         }
-        None => Some(Upstream::Builtin),
+        None => Some(Upstream::Absent),
     }
 }
 
@@ -369,10 +387,12 @@ fn read_delivery(node: &Node, reader: &mut Reader<'_>) -> Option<Delivery> {
     }
 }
 
-fn read_retry(node: Option<&Node>, reader: &mut Reader<'_>) -> Option<Retry> {
+fn read_retry(node: Option<&Node>, worker: Option<WorkerOptions>, reader: &mut Reader<'_>) -> Option<Retry> {
+    // The time that one job may take must not use up the time for its retries.
+    let total_ms_max = KEY_RETENTION_MS + worker.map_or(0, |worker| worker.timeout_ms);
     let default = Retry {
         attempts_max: None,
-        total_ms_max: KEY_RETENTION_MS,
+        total_ms_max,
         backoff_ms: 100,
         backoff_ms_max: 10_000,
         then: UsedUp::Park,
@@ -392,7 +412,8 @@ fn read_retry(node: Option<&Node>, reader: &mut Reader<'_>) -> Option<Retry> {
         Some(node) => Some(u32::try_from(reader.integer(node, 1, 1_000)?).unwrap_or(1_000)),
         None => None,
     };
-    let total_ms_max = total.map_or(Some(KEY_RETENTION_MS), |node| reader.integer(node, 1, TOTAL_MS_MAX))?;
+    let total_ms_max =
+        total.map_or(Some(default.total_ms_max), |node| reader.integer(node, 1, TOTAL_MS_MAX))?;
     let backoff_ms = backoff.map_or(Some(default.backoff_ms), |node| reader.integer(node, 1, 3_600_000))?;
     let backoff_ms_max = backoff_max.map_or(Some(default.backoff_ms_max.max(backoff_ms)), |node| {
         reader.integer(node, backoff_ms, 86_400_000)

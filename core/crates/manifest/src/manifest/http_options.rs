@@ -20,6 +20,8 @@ pub struct HttpOptions {
     pub ca: Option<Credential>,
     /// The keys for signatures as Standard Webhooks defines them, separated by spaces.
     pub signing_keys: Option<Credential>,
+    /// The headers of a successful response that the saga gets beside its body, in lower case.
+    pub response_headers: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -16,6 +16,7 @@ use super::encoding::{self, BodyFormat, Lists};
 use super::http_options::{Auth, HttpOptions, OAuth2, SIGNATURE_HEADERS};
 use super::request::{INPUTS, check_url, is_valid_header_name};
 use super::secret::{Credential, SecretHeader, SecretPart};
+use super::verify::read_header_name;
 use crate::program::dag::ValueTemplate;
 use crate::program::reader::{Fields, Reader};
 use crate::program::{Expected, Gas, Inputs, ProgramError};
@@ -58,6 +59,10 @@ impl HttpParts {
         let mut bearer = None;
         if let Some(node) = fields.optional("idempotency_header") {
             options.idempotency_header = read_idempotency_header(node, http, reader);
+        }
+        if let Some(node) = fields.optional("response_headers") {
+            let names = reader.items(node).iter();
+            options.response_headers = names.filter_map(|name| read_header_name(name, reader)).collect();
         }
         if let Some(node) = fields.optional("auth") {
             refuse_header(http, "authorization", "auth", reader);

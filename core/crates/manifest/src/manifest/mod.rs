@@ -10,6 +10,7 @@
 //!   sagas/*.yaml         correlation, on_event, timers, signals, compensation
 //!   schedules/*.yaml     sagas, commands and effects that are started regularly
 //!   effects/*.yaml       calls to services: request, timeout, retry, meaning of statuses
+//!   webhooks/*.yaml      signed requests of other services, and what they become
 //!   access/*.yaml        roles: what callers may do
 //! ```
 //!
@@ -51,6 +52,9 @@ mod trigger;
 mod types;
 mod unhandled;
 mod variables;
+mod verify;
+mod webhook;
+mod worker;
 
 #[cfg(test)]
 mod tests;
@@ -80,3 +84,6 @@ pub use secret::{Credential, SecretHeader, SecretName, SecretPart};
 pub use trigger::{Trigger, WorkKind, WorkOutcome};
 pub use types::{Subject, Types};
 pub use variables::Overrides;
+pub use verify::{HmacAlgorithm, HmacScheme, Scheme, SignatureEncoding, Verify};
+pub use webhook::{MessageKind, WebhookCase, WebhookDef, WebhookDelivery, WebhookMessage};
+pub use worker::WorkerOptions;

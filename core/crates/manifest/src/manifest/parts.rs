@@ -15,6 +15,7 @@ use super::schedule::{ROWS_MAX, ScheduleDef, ScheduleTarget};
 use super::trigger::{Trigger, WorkKind, WorkOutcome};
 use super::types::{self, Subject, Types};
 use super::variables::Overrides;
+use super::webhook::{MessageKind, WebhookCase, WebhookDef};
 use super::{personal, retention, unhandled};
 use crate::program::reader::Reader;
 use crate::source::SourceFile;
@@ -111,6 +112,7 @@ pub(super) struct Parts {
     pub(super) sagas: Kind<SagaDef>,
     pub(super) effects: Kind<EffectDef>,
     pub(super) schedules: Kind<ScheduleDef>,
+    pub(super) webhooks: Kind<WebhookDef>,
 }
 
 impl Default for Parts {
@@ -121,6 +123,7 @@ impl Default for Parts {
             sagas: Kind::new("saga", SagaDef::read, |def| &def.name),
             effects: Kind::new("effect", EffectDef::read, |def| &def.name),
             schedules: Kind::new("schedule", ScheduleDef::read, |def| &def.name),
+            webhooks: Kind::new("webhook", WebhookDef::read, |def| &def.name),
         }
     }
 }
@@ -134,8 +137,9 @@ impl Parts {
             "sagas" => self.sagas.add(file, node, reader),
             "effects" => self.effects.add(file, node, reader),
             "schedules" => self.schedules.add(file, node, reader),
+            "webhooks" => self.webhooks.add(file, node, reader),
             folder => {
-                let help = "manifests must be in aggregates/, projections/, sagas/, schedules/ or effects/"
+                let help = "manifests must be in aggregates/, projections/, sagas/, schedules/, effects/ or webhooks/"
                     .to_owned();
                 reader.error(Span::default(), format!("unexpected file or folder `{folder}`"), Some(help));
             }
@@ -197,6 +201,7 @@ impl Parts {
             "sagas" => self.sagas.add_invalid(file),
             "effects" => self.effects.add_invalid(file),
             "schedules" => self.schedules.add_invalid(file),
+            "webhooks" => self.webhooks.add_invalid(file),
             _ => {}
         }
     }
@@ -212,6 +217,12 @@ impl Parts {
         }
         for (file, node, def) in self.sagas.defs.values() {
             self.resolve_saga(node, def, &mut Reader::new(file, errors));
+        }
+
+        for (file, _, def) in self.webhooks.entries() {
+            for case in &def.cases {
+                self.check_case(case, &mut Reader::new(file, errors));
+            }
         }
 
         self.resolve_schedules(errors);
@@ -305,6 +316,28 @@ impl Parts {
                     self.check_effect(effect, field_span(node, "effect"), &mut reader);
                 }
             }
+        }
+    }
+
+    /// Checks the command or the signal that a case of a webhook sends.
+    fn check_case(&self, case: &WebhookCase, reader: &mut Reader<'_>) {
+        let WebhookCase { kind, receiver, name, span, .. } = case;
+        if *kind == MessageKind::Command {
+            return self.check_command(receiver, name, *span, reader);
+        }
+
+        let Some(saga) = self.sagas.get(receiver) else {
+            return self.sagas.report_unknown(receiver, *span, reader);
+        };
+        let signals = || saga.on_event.keys().filter_map(Trigger::signal);
+        if !signals().any(|signal| signal == name) {
+            report_unknown(
+                format!("saga `{receiver}` has no signal `{name}`"),
+                name,
+                signals(),
+                *span,
+                reader,
+            );
         }
     }
 

@@ -1,4 +1,4 @@
-//! `http`, `nats` and `builtin` of an effect: the kinds of calls, and the request that is built from a command.
+//! `http`, `nats`, `worker` and `builtin` of an effect: the kinds of calls, and the request that is built from a command.
 //!
 //! ```yaml
 //! http:                                    # a request with `Idempotency-Key`
@@ -10,13 +10,14 @@
 //!   subject: "payments.charge"
 //!   headers: { x-shop: "= command.tenant_id" }
 //!   body: { order: = command.payload.order }
+//! worker: { timeout: 2h }                  # no request: a worker takes a job
 //! builtin:                                 # for development and benchmarks: no service is called
 //!   status: 200
 //!   body: { charge: "= 'c-' + command.payload.order" }
 //!   delay_ms: 50
 //! ```
 //!
-//! Exactly one of them is required. Each gives a status. For a NATS service, it is the `Nats-Service-Error-Code`, or 200 if
+//! Exactly one of them is required. Each request gives a status. For a NATS service, it is the `Nats-Service-Error-Code`, or 200 if
 //! there is none. A literal header may contain [secrets](super::secret). It is an error if a literal value can never be
 //! sent, or if `egress` does not allow a literal target.
 //!
@@ -31,6 +32,7 @@ use super::request::{
     is_valid_header_name,
 };
 use super::secret::SecretHeader;
+use super::worker::WorkerOptions;
 use crate::program::dag::ValueTemplate;
 use crate::program::reader::{Fields, Reader};
 use crate::program::{Expected, Gas, Inputs, ProgramError};
@@ -54,6 +56,7 @@ pub(super) enum Provider {
     Http { method: &'static str, url: ValueTemplate, message: Message, parts: Box<HttpParts> },
     Nats { subject: ValueTemplate, message: Message },
     Builtin { status: Option<ValueTemplate>, body: Option<ValueTemplate>, delay_ms: u64 },
+    Worker(WorkerOptions),
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -69,22 +72,24 @@ struct Filled {
 }
 
 impl Provider {
-    /// Reads `http`, `nats` or `builtin` from the fields of an effect.
+    /// Reads `http`, `nats`, `worker` or `builtin` from the fields of an effect.
     pub(super) fn read(fields: &mut Fields<'_>, span: Span, reader: &mut Reader<'_>) -> Option<Self> {
         let http = fields.optional("http");
         let nats = fields.optional("nats");
         let builtin = fields.optional("builtin");
-        match (http, nats, builtin) {
-            (Some(node), None, None) => Self::read_http(node, reader),
-            (None, Some(node), None) => Self::read_nats(node, reader),
-            (None, None, Some(node)) => Self::read_builtin(node, reader),
-            (None, None, None) => {
-                let help = Some("add `http`, `nats` or `builtin`".to_owned());
+        let worker = fields.optional("worker");
+        match (http, nats, builtin, worker) {
+            (Some(node), None, None, None) => Self::read_http(node, reader),
+            (None, Some(node), None, None) => Self::read_nats(node, reader),
+            (None, None, Some(node), None) => Self::read_builtin(node, reader),
+            (None, None, None, Some(node)) => WorkerOptions::read(node, reader).map(Self::Worker),
+            (None, None, None, None) => {
+                let help = Some("add `http`, `nats`, `worker` or `builtin`".to_owned());
                 reader.error(span, "the effect does not say how it is carried out".into(), help);
                 None
             }
             (..) => {
-                let message = "only one of `http`, `nats` and `builtin` is allowed".to_owned();
+                let message = "only one of `http`, `nats`, `worker` and `builtin` is allowed".to_owned();
                 reader.error(span, message, None);
                 None
             }
@@ -101,6 +106,7 @@ impl Provider {
                 .collect(),
             Self::Nats { subject, message } => [subject].into_iter().chain(message.templates()).collect(),
             Self::Builtin { status, body, .. } => status.iter().chain(body).collect(),
+            Self::Worker(_) => Vec::new(),
         }
     }
 
@@ -112,6 +118,7 @@ impl Provider {
             }
             Self::Nats { subject, message } => [subject].into_iter().chain(message.templates_mut()).collect(),
             Self::Builtin { status, body, .. } => status.iter_mut().chain(body).collect(),
+            Self::Worker(_) => Vec::new(),
         }
     }
 
@@ -154,7 +161,7 @@ impl Provider {
         match self {
             Self::Http { url, .. } => authority(url.literal()?),
             Self::Nats { subject, .. } => Some(format!("{NATS}{}", subject.literal()?)),
-            Self::Builtin { .. } => None,
+            Self::Builtin { .. } | Self::Worker(_) => None,
         }
     }
 
@@ -163,7 +170,7 @@ impl Provider {
         match self {
             Self::Http { .. } => authority(&address.text),
             Self::Nats { .. } => Some(format!("{NATS}{}", address.text)),
-            Self::Builtin { .. } => None,
+            Self::Builtin { .. } | Self::Worker(_) => None,
         }
     }
 
@@ -176,7 +183,7 @@ impl Provider {
         match self {
             Self::Http { url, .. } => egress::target(&authority(&known(url)?)?).ok(),
             Self::Nats { subject, .. } => Some(format!("{NATS}{}", known(subject)?)),
-            Self::Builtin { .. } => None,
+            Self::Builtin { .. } | Self::Worker(_) => None,
         }
     }
 
@@ -190,14 +197,14 @@ impl Provider {
     pub(super) fn secret_headers(&self) -> &[SecretHeader] {
         match self {
             Self::Http { message, .. } | Self::Nats { message, .. } => &message.secret_headers,
-            Self::Builtin { .. } => &[],
+            Self::Builtin { .. } | Self::Worker(_) => &[],
         }
     }
 
     pub(super) fn http_options(&self) -> Option<&HttpOptions> {
         match self {
             Self::Http { parts, .. } => Some(&parts.options),
-            Self::Nats { .. } | Self::Builtin { .. } => None,
+            Self::Nats { .. } | Self::Builtin { .. } | Self::Worker(_) => None,
         }
     }
 
@@ -205,15 +212,19 @@ impl Provider {
     pub(super) fn literal_url(&self) -> Option<&str> {
         match self {
             Self::Http { url, .. } => url.literal(),
-            Self::Nats { .. } | Self::Builtin { .. } => None,
+            Self::Nats { .. } | Self::Builtin { .. } | Self::Worker(_) => None,
         }
+    }
+
+    pub(super) const fn worker(&self) -> Option<WorkerOptions> {
+        if let Self::Worker(options) = self { Some(*options) } else { None }
     }
 
     /// Whether a service is called.
     pub(super) const fn sends_request(&self) -> bool {
         match self {
             Self::Http { .. } | Self::Nats { .. } => true,
-            Self::Builtin { .. } => false,
+            Self::Builtin { .. } | Self::Worker(_) => false,
         }
     }
 
@@ -221,7 +232,7 @@ impl Provider {
         let (template, what) = match self {
             Self::Http { url, .. } => (url, "the URL"),
             Self::Nats { subject, .. } => (subject, "the subject"),
-            Self::Builtin { .. } => return Ok(Address::default()),
+            Self::Builtin { .. } | Self::Worker(_) => return Ok(Address::default()),
         };
         let (value, pieces) = template.run_in_pieces(&[("command", command)], gas)?;
         let text = one_line(&value, what).map_err(|error| error.at(template.location()))?;
@@ -237,7 +248,7 @@ impl Provider {
             Self::Nats { subject, .. } => {
                 address::check_subject(text, pieces).map_err(|error| error.at(subject.location()))
             }
-            Self::Builtin { .. } => Ok(()),
+            Self::Builtin { .. } | Self::Worker(_) => Ok(()),
         }
     }
 
@@ -273,6 +284,7 @@ impl Provider {
                 let body = body.as_ref().map(|body| body.run(inputs, gas)).transpose()?.unwrap_or_default();
                 Ok(EffectRequest::Builtin(BuiltinRequest { status, body, delay_ms: *delay_ms }))
             }
+            Self::Worker(_) => Ok(EffectRequest::Job(command["payload"].clone())),
         }
     }
 }

@@ -16,6 +16,8 @@ pub enum EffectRequest {
     Nats(NatsRequest),
     /// No service is called.
     Builtin(BuiltinRequest),
+    /// The payload that a worker gets. The runner does not send it; simulated workers treat it as a call.
+    Job(Value),
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -61,6 +63,7 @@ impl EffectRequest {
             Self::Http(request) => &request.url,
             Self::Nats(request) => &request.subject,
             Self::Builtin(_) => "builtin",
+            Self::Job(_) => "worker",
         }
     }
 
@@ -71,6 +74,7 @@ impl EffectRequest {
             Self::Http(request) => request.body.as_ref(),
             Self::Nats(request) => request.body.as_ref(),
             Self::Builtin(request) => Some(&request.body),
+            Self::Job(payload) => Some(payload),
         }
     }
 
@@ -81,7 +85,7 @@ impl EffectRequest {
             Self::Http(request) => why_forbidden(&request.url, egress),
             Self::Nats(NatsRequest { subject, .. }) => (!egress.allows_subject(subject))
                 .then(|| format!("{NATS}{subject} is not in the application's egress list")),
-            Self::Builtin(_) => None,
+            Self::Builtin(_) | Self::Job(_) => None,
         }
     }
 
@@ -91,7 +95,7 @@ impl EffectRequest {
         match self {
             Self::Http(request) => &request.headers,
             Self::Nats(request) => &request.headers,
-            Self::Builtin(_) => &[],
+            Self::Builtin(_) | Self::Job(_) => &[],
         }
     }
 }

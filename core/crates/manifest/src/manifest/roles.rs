@@ -11,7 +11,12 @@ pub(super) fn targets(app: &App) -> Targets<'_> {
     let views = app.projections.iter();
     let views = views
         .map(|(name, view)| (name.as_str(), (&view.nested_row, app.types.of(&Subject::Row(name.clone())))));
-    Targets { commands: commands(app), signals: signals(app), views: views.collect() }
+    Targets {
+        commands: commands(app),
+        signals: signals(app),
+        views: views.collect(),
+        jobs: app.jobs().map(|effect| effect.name.as_str()).collect(),
+    }
 }
 
 fn commands(app: &App) -> Messages<'_> {
@@ -37,7 +42,7 @@ fn payloads<'a>(
 }
 
 impl App {
-    /// The commands, signals and views that no role allows. Commands that sagas or schedules send are left out. It is empty
+    /// The commands, signals, views and jobs that no role allows. What sagas, schedules or webhooks send is left out. It is empty
     /// for an application without roles.
     #[must_use]
     pub fn without_role(&self) -> Vec<String> {
@@ -57,7 +62,12 @@ impl App {
             }
         }
 
+        for case in self.webhooks.values().flat_map(|webhook| &webhook.cases) {
+            reached.insert(format!("{} {}.{}", case.kind.as_str(), case.receiver, case.name));
+        }
+
         for role in self.roles.values() {
+            reached.extend(role.jobs.keys().map(|effect| format!("job {effect}")));
             reached.extend(role.views.keys().map(|view| format!("view {view}")));
             for (kind, rules) in [("command", &role.commands), ("signal", &role.signals)] {
                 for (receiver, rules) in rules {
@@ -68,7 +78,7 @@ impl App {
         self.actions().into_iter().filter(|action| !reached.contains(action)).collect()
     }
 
-    /// Everything that clients can request: `command order.place`, `signal checkout.hurry`, `view orders`.
+    /// Everything that clients can request: `command order.place`, `signal checkout.hurry`, `view orders`, `job render`.
     #[must_use]
     pub fn actions(&self) -> Vec<String> {
         let mut all = Vec::new();
@@ -78,6 +88,7 @@ impl App {
             }
         }
         all.extend(self.projections.keys().map(|view| format!("view {view}")));
+        all.extend(self.jobs().map(|effect| format!("job {}", effect.name)));
         all
     }
 }

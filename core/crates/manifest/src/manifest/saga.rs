@@ -68,6 +68,15 @@ pub struct SagaDef {
 }
 
 impl SagaDef {
+    /// The effect that a work item requests; `None` if it is a command.
+    #[must_use]
+    pub fn effect_of(&self, work: &Name) -> Option<&Name> {
+        match self.works.get(work)? {
+            (WorkKind::Effect { effect }, _) => Some(effect),
+            (WorkKind::Command { .. }, _) => None,
+        }
+    }
+
     pub(super) fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut fields = Fields::of(node, "saga", reader);
         let name = fields.required("saga", reader).and_then(|name| reader.name(name));

@@ -185,7 +185,7 @@ impl ScheduleDef {
 }
 
 /// Reads a duration such as `10m`. The limits and the result are in milliseconds.
-fn read_duration(node: &Node, min: u64, max: u64, reader: &mut Reader<'_>) -> Option<u64> {
+pub(super) fn read_duration(node: &Node, min: u64, max: u64, reader: &mut Reader<'_>) -> Option<u64> {
     if let Yaml::Int(_) | Yaml::Float(_) = node.value {
         let number = node.to_json();
         let help = format!("write `{number}s` for seconds; the units are `ms`, `s`, `m` and `h`");

@@ -5,7 +5,7 @@
 //!   headers: { Authorization: "Bearer ${secret:payments_token}" }
 //! ```
 //!
-//! Secrets are allowed only in literal header values, and in `auth`, `tls` and `sign`. Everywhere else they are an error, because expressions, URLs, subjects
+//! Secrets are allowed only in literal header values, and in `auth`, `tls`, `sign` and `verify`. Everywhere else they are an error, because expressions, URLs, subjects
 //! and bodies are written to store rows, logs and dead letters. This crate knows only the names of secrets. The adapter that
 //! makes the call inserts the value, and nothing stores it.
 
@@ -115,7 +115,7 @@ impl fmt::Display for SecretPart {
     }
 }
 
-/// A value in `auth`, `tls` or `sign`, which may contain secrets.
+/// A value in `auth`, `tls`, `sign` or `verify`, which may contain secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Credential {
     /// The path of its field below `http`.
@@ -191,14 +191,21 @@ fn text_with_secret(node: &Node) -> Option<&str> {
 enum Section {
     /// The top level of an effect.
     Effect,
+    /// The top level of a webhook.
+    Webhook,
     /// The `http` or `nats` section of an effect.
     Provider,
     Elsewhere,
 }
 
-/// Adds an error for every secret outside the headers and credentials of an effect.
-pub(super) fn only_in_headers(node: &Node, is_effect: bool, reader: &mut Reader<'_>) {
-    check_section(node, if is_effect { Section::Effect } else { Section::Elsewhere }, reader);
+/// Adds an error for every secret outside the headers and credentials of an effect, and the key of a webhook.
+pub(super) fn check_places(node: &Node, path: &str, reader: &mut Reader<'_>) {
+    let section = match path.split_once('/') {
+        Some(("effects", _)) => Section::Effect,
+        Some(("webhooks", _)) => Section::Webhook,
+        Some(_) | None => Section::Elsewhere,
+    };
+    check_section(node, section, reader);
 }
 
 fn check_section(node: &Node, section: Section, reader: &mut Reader<'_>) {
@@ -207,9 +214,10 @@ fn check_section(node: &Node, section: Section, reader: &mut Reader<'_>) {
             for (Key { text, .. }, value) in entries {
                 match (section, text.as_str()) {
                     // These check their own secrets.
-                    (Section::Provider, "headers" | "auth" | "tls" | "sign") => {}
+                    (Section::Provider, "headers" | "auth" | "tls" | "sign")
+                    | (Section::Webhook, "verify") => {}
                     (Section::Effect, "http" | "nats") => check_section(value, Section::Provider, reader),
-                    (Section::Effect | Section::Provider | Section::Elsewhere, _) => {
+                    (Section::Effect | Section::Webhook | Section::Provider | Section::Elsewhere, _) => {
                         check_section(value, Section::Elsewhere, reader)
                     }
                 }
@@ -218,7 +226,7 @@ fn check_section(node: &Node, section: Section, reader: &mut Reader<'_>) {
         Yaml::List(items) => items.iter().for_each(|item| check_section(item, Section::Elsewhere, reader)),
         Yaml::Text(_) if text_with_secret(node).is_some() => {
             let help = Some(
-                "secrets are allowed only in `headers`, `auth`, `tls` and `sign` of an effect".to_owned(),
+                "secrets are allowed only in `headers`, `auth`, `tls` and `sign` of an effect, and in `verify`".to_owned(),
             );
             reader.error(node.span, "a secret cannot be used here".into(), help);
         }

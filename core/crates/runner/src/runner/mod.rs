@@ -41,6 +41,7 @@ mod discarded;
 pub mod erased_aggregates;
 mod erased_tenants;
 mod given_up;
+mod jobs;
 mod occurrence;
 mod old_signals;
 pub mod operate;
@@ -65,6 +66,7 @@ mod waiting_timers;
 pub use cloudlysis_consumer::dead_letters::KeyBlocked;
 pub use config::Config;
 pub use correlate::HAPPENED_MAX;
+pub use jobs::JobAnswered;
 pub use occurrence::OccurrenceEnded;
 pub use source::{Mode, Source};
 
@@ -80,6 +82,7 @@ use cloudlysis_consumer::consumer::{
 use cloudlysis_consumer::dead_letters::{self, Cause, DeadLetters};
 use cloudlysis_consumer::fairness::{self, Due, Fairness, Flow};
 use cloudlysis_consumer::placement::{self, Tenants};
+use cloudlysis_delivery::effect::job::{JobRequest, JobsQueued};
 use cloudlysis_delivery::effect::{self, Arrival, Effects};
 use cloudlysis_delivery::outbox::{self, Entry, Outbox};
 use cloudlysis_machine::cx::{ChangedRows, Cx, Machine, Tick};
@@ -87,7 +90,7 @@ use cloudlysis_machine::drain::{Drain, Report};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::{Mono, Now};
-use cloudlysis_machine::wire::envelope::EffectCommand;
+use cloudlysis_machine::wire::envelope::{EffectCommand, JobCancellation};
 use cloudlysis_machine::wire::stream::ConsumerName;
 use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
 use erased_aggregates::Erasures;
@@ -136,6 +139,12 @@ pub enum Input {
         ticket: u64,
         operation: Box<Operation>,
     },
+    /// A request of a worker.
+    JobRequest {
+        /// The answer has the same ticket.
+        ticket: u64,
+        request: Box<JobRequest>,
+    },
     /// A message for a saga instance that is never deferred: the instance reacts now, unless it is blocked.
     SagaReceived(Incoming),
     /// A message for a saga instance that can still be deferred, if its flow must wait. Otherwise it is handled like
@@ -179,6 +188,8 @@ pub enum Input {
     EffectDispatched(Box<EffectCommand>),
     /// A requested effect that may have been called before the store was lost.
     EffectDoubtful(Box<EffectCommand>),
+    /// Jobs that were dispatched inside a commit are not wanted any more.
+    JobsCancelled(Box<JobCancellation>),
     /// The work of an occurrence of a schedule has ended.
     OccurrenceEnded(Box<OccurrenceEnded>),
     /// Everything that a delivery causes is staged.
@@ -212,6 +223,9 @@ pub enum Output {
     /// A key is blocked from now on: for the log.
     KeyBlocked(Box<KeyBlocked>),
     Answered(Box<Answered>),
+    JobAnswered(Box<JobAnswered>),
+    /// For workers that wait.
+    JobsQueued(JobsQueued),
     /// The drain has ended.
     Drained(Report),
 }
@@ -290,7 +304,8 @@ impl Machine for Runner {
 
     /// The events of one message, timers that fire at once, and messages that a pause held are applied in one step
     /// each.
-    const CASCADE_STEPS_MAX: usize = 1_024 + HAPPENED_MAX * (1 + WORK_MAX + 2 * TIMERS_MAX);
+    const CASCADE_STEPS_MAX: usize =
+        1_024 + (HAPPENED_MAX + effect::RESULTS_MAX) * (1 + WORK_MAX + 2 * TIMERS_MAX);
 
     fn recover(config: Config, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let config = Config { tenants: config.tenants.without(&config.erased), ..config };
@@ -356,8 +371,11 @@ impl Machine for Runner {
         self.sagas.set_past(self.seen_events(), self.ids_by_cause());
         self.sagas.set_awaits_old_signals(self.awaits_old_signals(now));
         self.handle_input(now, input, cx)?;
-        for ended in self.effects.take_given_up() {
+        for ended in self.effects.take_results() {
             self.on_effect_ended(now, ended, cx);
+        }
+        for queued in self.effects.take_queued() {
+            cx.emit(Output::JobsQueued(queued));
         }
 
         self.note_waiting_for_signals(now, cx)?;
@@ -560,6 +578,8 @@ impl Runner {
                 self.effects.on_command(now, &command, Arrival::HandedOver, cx)
             }),
             Input::EffectDoubtful(command) => self.on_doubtful_effect(now, &command, Arrival::HandedOver, cx),
+            Input::JobRequest { ticket, request } => self.on_job_request(now, ticket, *request, cx),
+            Input::JobsCancelled(cancellation) => self.on_jobs_cancelled(now, &cancellation, cx),
 
             // The runner as a whole.
             Input::OperatorRequest { ticket, operation } => self.on_operation(now, ticket, *operation, cx),

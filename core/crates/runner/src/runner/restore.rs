@@ -35,7 +35,8 @@ pub fn convert_row(
     let (table, key, value) = row;
     // No effect stays open, and the consumers record again what the streams contain.
     let is_of_earlier_recovery = keys::is_previous_owner(key) || key.starts_with(ERASED_AT);
-    let is_dropped = table == Table::EffectOpen || (table == Table::Meta && is_of_earlier_recovery);
+    let is_dropped =
+        matches!(table, Table::EffectOpen | Table::Job) || (table == Table::Meta && is_of_earlier_recovery);
 
     // Injected fault: every row is copied unchanged.
     if faults.has(faults::RESTORE_TRUSTS_BACKUP) {

@@ -22,7 +22,8 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::envelope::{
-    DecodeError, EffectCommand, EffectOutcome, EffectResult, EventMessage, Occurrence, WorkflowEvent,
+    DecodeError, EffectCommand, EffectOutcome, EffectResult, EventMessage, JobCancellation, Occurrence,
+    WorkflowEvent,
 };
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::id::Name;
@@ -203,6 +204,10 @@ impl Runner {
         stream_seq: u64,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
+        if let Some(cancellation) = JobCancellation::of_command(command) {
+            return self.on_jobs_cancelled(now, &cancellation, cx);
+        }
+
         // If our own ledger was never lost, it knows whether the effect was called.
         let is_doubtful = self
             .previous_owner(Source::Commands)
@@ -318,7 +323,7 @@ impl Runner {
 
     /// Handles the requests of a saga: work items go to the outbox or to the effects, timers are set or cancelled.
     pub(super) fn on_requested(&mut self, now: Now, requested: Requests, cx: &mut Cx<'_, Input, Output>) {
-        let Requests { work, timers, next, finished, ignored } = requested;
+        let Requests { work, unwanted, timers, next, finished, ignored } = requested;
         if let Some(ignored) = ignored {
             cx.emit(Output::StartIgnored(ignored));
         }
@@ -341,6 +346,10 @@ impl Runner {
                 WorkRequest::InCommit(command) => Input::EffectDispatched(Box::new(command)),
                 WorkRequest::Doubtful(command) => Input::EffectDoubtful(Box::new(command)),
             });
+        }
+
+        for unwanted in unwanted {
+            self.on_unwanted(now, unwanted, cx);
         }
 
         if let Some(next) = next {

@@ -25,7 +25,7 @@ const PAGE_BYTES_MAX: usize = 4 << 20;
 pub type CheckRow = fn(&dyn ReadTxn, &[u8], &[u8]) -> Result<(), Halt>;
 
 /// The tables in the order in which they are checked. A start reads the definitions, schedules and deferred messages.
-const TABLES: [(Table, CheckRow); 11] = [
+const TABLES: [(Table, CheckRow); 12] = [
     (Table::Saga, instance),
     (Table::SagaDone, |txn, key, _| Sagas::check_owner_of_stored_work(txn, key)),
     (Table::SagaHeld, held_message),
@@ -34,6 +34,7 @@ const TABLES: [(Table, CheckRow); 11] = [
     (Table::Outbox, |_, _, row| outbox::Row::decode(row).map(drop)),
     (Table::Effect, |_, _, row| LedgerRow::decode(row).map(drop)),
     (Table::EffectOpen, |txn, key, row| effect::check_is_open(txn, keys::parse_position(key), row).map(drop)),
+    (Table::Job, effect::job::check_entry),
     (Table::EffectNeedsAttention, |txn, key, _| effect::check_needs_attention(txn, key)),
     (Table::TimerDue, timer),
     (Table::DeadLetterKey, |txn, key, _| {

@@ -108,6 +108,7 @@ mod stuck;
 pub(crate) mod tests;
 mod timers;
 mod transition;
+mod unwanted;
 
 pub use abandoned::abandoned;
 pub use buffer::{Incoming, Paused};
@@ -132,6 +133,7 @@ pub use starts::IgnoredStart;
 pub use steps::Steps;
 pub use timers::TimerFired;
 pub use transition::{InstanceEvent, SagaConfig, Sagas, WorkEnded};
+pub use unwanted::Unwanted;
 
 use crate::schedule::Timer;
 use cloudlysis_consumer::dead_letters::Cause;
@@ -160,6 +162,8 @@ pub const WAITING_MAX: usize = 128;
 pub struct Requests {
     /// Work items, in order.
     pub work: Vec<WorkRequest>,
+    /// The effects in flight, if this reaction started the compensation.
+    pub unwanted: Vec<Unwanted>,
     /// Changes to the schedule, in order.
     pub timers: Vec<TimerChange>,
     /// The next compensation step, if it is not part of this reaction: it failed, or it comes later.

@@ -133,6 +133,8 @@ pub struct EffectWaited {
     /// The upstream whose circuit breaker holds the next attempt. Only [`mark_held_calls`] sets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_by: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<effect::job::JobStatus>,
 }
 
 impl Status {
@@ -335,11 +337,12 @@ fn remedies(first: Option<&Incoming>, cause: &Cause, instance: &Instance) -> (&'
 
 fn awaited_effect(row: LedgerRow) -> EffectWaited {
     let unauthorized = row.is_unauthorized();
+    let job = row.job_status();
     let LedgerRow { effect, phase, attempts, ambiguous, last, .. } = row;
     let stage = phase.stage();
     let reason = match phase {
         Phase::NeedsAttention { reason } => Some(reason),
         Phase::Open | Phase::Started { .. } | Phase::Settled { .. } => None,
     };
-    EffectWaited { effect, stage, attempts, ambiguous, reason, last, unauthorized, held_by: None }
+    EffectWaited { effect, stage, attempts, ambiguous, reason, last, unauthorized, held_by: None, job }
 }

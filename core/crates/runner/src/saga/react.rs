@@ -148,6 +148,15 @@ impl Sagas {
 
         let mut timers =
             instance.change_timers(now, transition, &reaction.cancel, reaction.timers, self.config.faults)?;
+
+        // Work that this reaction requests is wanted, even if it also starts the compensation.
+        let unwanted = match reaction.then {
+            Then::Continue | Then::Complete => Vec::new(),
+            Then::Compensate => instance
+                .unwanted(transition, cx.txn())
+                .map_err(|halt| Cause { kind: "decode".into(), detail: halt.to_string() })?,
+        };
+
         // `false`: these work items compensate nothing.
         let mut work = self.request_work(now, transition, instance, reaction.work, false)?;
         let mut next = None;
@@ -167,7 +176,7 @@ impl Sagas {
         }
 
         self.classify_old_timers(transition, instance);
-        Ok(Requests { work, timers, next, ..Requests::default() })
+        Ok(Requests { work, unwanted, timers, next, ..Requests::default() })
     }
 
     /// Adds work items to the instance, and turns them into outbox entries and effects.

@@ -64,7 +64,7 @@ pub const fn removal(table: Table) -> Removal {
         Table::Recurring => Removal::Swept(Phase::InMemory, Search::Scan(schedule)),
         Table::DeadLetterKey => Removal::Swept(Phase::InMemory, Search::DeadLetters),
         Table::Deferred | Table::Erasure => Removal::Swept(Phase::InMemory, ALONE),
-        Table::EffectOpen => Removal::Swept(Phase::InMemory, Search::Scan(open)),
+        Table::EffectOpen | Table::Job => Removal::Swept(Phase::InMemory, Search::Scan(open)),
         Table::EffectNeedsAttention => {
             Removal::Swept(Phase::InMemory, Search::ByTenant(1, |key, _| Some((Table::Effect, key.to_vec()))))
         }
@@ -158,6 +158,7 @@ pub(super) const fn row_name(table: Table) -> Option<&'static str> {
         | Table::SagaForgotten
         | Table::Ended
         | Table::EffectOpen
+        | Table::Job
         | Table::EffectNeedsAttention
         | Table::TimerDue
         | Table::DeadLetterKey

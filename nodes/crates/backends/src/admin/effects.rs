@@ -12,6 +12,7 @@ use cloudlysis_core::effect::keys;
 use cloudlysis_core::effect::operate::{EffectAfterCommand, Operation, Verb};
 use cloudlysis_core::effect::queries::{self, EffectFilter, ListedEffect, Stage};
 use cloudlysis_core::placement::Tenants;
+use cloudlysis_core::wire::envelope::JobCancellation;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
@@ -193,7 +194,8 @@ impl Effects {
                 let Some(Route::Effect { tenant: owner, command, .. }) = Route::parse(subject) else {
                     continue;
                 };
-                if tenant.is_some_and(|tenant| *tenant != owner) || !tenants_here.has(&owner) {
+                let is_wanted = tenant.is_none_or(|tenant| *tenant == owner) && tenants_here.has(&owner);
+                if !is_wanted || JobCancellation::has_id(&command) {
                     continue;
                 }
 

@@ -14,9 +14,13 @@
 //! | `enforce` | the rules | the rules |
 
 mod caller;
+mod webhook;
+
+pub(super) use webhook::SignatureError;
 
 use super::audit::{Audit, AuditStream, Decision, Record};
 use super::description::CurrentDescription;
+use super::jobs::Queues;
 use super::partitions::PartitionNodes;
 use super::replicas::Replicas;
 use super::{Upstreams, readiness};
@@ -26,9 +30,12 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::upstream::{Call, Upstream};
-use cloudlysis_core::access::{Action, AdminVerb, Allowed, Denied, Rights, RowRule, RowRules, Scope, decide};
+use cloudlysis_core::access::{
+    Action, AdminVerb, Allowed, Denied, JobStep, Rights, RowRule, RowRules, Scope, decide,
+};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_process::application::{ApplicationError, CurrentApp};
 use cloudlysis_process::context::{REQUEST_ID_HEADER, RequestContext};
 use cloudlysis_process::limits::{Class, Limits, Slot};
@@ -48,10 +55,14 @@ const ADMIN_DEADLINE: Duration = Duration::from_secs(90);
 /// The same for a drain or a reload, which an operator can allow an hour.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(3_660);
 
+/// The kind of the routes whose requests are signed.
+pub(super) const WEBHOOK: &str = "webhook";
+
 pub(super) struct Nodes {
     pub(super) aggregate: Upstream,
     pub(super) projections: Replicas,
     pub(super) runners: PartitionNodes,
+    pub(super) queues: Arc<Queues>,
 }
 
 enum Access {
@@ -68,6 +79,8 @@ pub struct Gateway {
     app: CurrentApp,
     description: CurrentDescription,
     access: Access,
+    /// The keys of webhooks.
+    secrets: Secrets,
     tenancy: Tenancy,
     limits: Limits,
     audit: Audit,
@@ -98,6 +111,7 @@ impl Gateway {
         guard: Guard,
         upstreams: Upstreams,
         app: CurrentApp,
+        secrets: Secrets,
         stream: Option<AuditStream>,
     ) -> Result<Arc<Self>, ApplicationError> {
         let access = match settings.file(Key::AccessFile) {
@@ -121,11 +135,13 @@ impl Gateway {
             nodes: Nodes {
                 aggregate,
                 projections: Replicas::new(projections),
+                queues: Queues::follow(runners.clone(), Arc::clone(&app)),
                 runners: PartitionNodes::new(runners),
             },
             description: CurrentDescription::new(Arc::clone(&app)),
             app,
             access,
+            secrets,
             tenancy: settings.tenancy(),
             limits: Limits::of(settings),
             audit: Audit(stream),
@@ -161,6 +177,12 @@ impl Gateway {
                 findings.not_ready.extend(of_rules.not_ready);
             } else {
                 findings.warnings.extend(of_rules.not_ready);
+            }
+        }
+
+        for webhook in (self.app)().webhooks.values().filter(|webhook| !webhook.verify.is_per_tenant()) {
+            if let Err(error) = self.secrets.line(&TenantId::default_tenant(), &webhook.verify.secret) {
+                findings.warnings.push(format!("webhook `{}` refuses all deliveries: {error}", webhook.name));
             }
         }
         findings
@@ -226,6 +248,10 @@ enum Identity {
     Known(Arc<Rights>),
     /// The authentication has failed, but the rules only report.
     Unknown(AuthenticationError),
+    /// A webhook whose signature is not checked yet. It may do nothing.
+    Unverified,
+    /// A webhook with a valid signature, as `webhook:NAME`.
+    Webhook(Arc<str>),
 }
 
 /// A request that has passed the authentication.
@@ -250,10 +276,11 @@ pub(super) struct Ids<'a> {
 }
 
 impl Incoming {
-    fn caller(&self) -> Option<&str> {
+    pub(super) fn caller(&self) -> Option<&str> {
         match &self.identity {
             Identity::Known(rights) => Some(&rights.caller.name),
-            Identity::Anonymous | Identity::Unknown(_) => None,
+            Identity::Webhook(name) => Some(name),
+            Identity::Anonymous | Identity::Unknown(_) | Identity::Unverified => None,
         }
     }
 
@@ -277,6 +304,9 @@ impl Incoming {
     /// Finds out who the caller is. Without rules everyone is `Anonymous`, also an operator who has passed the guard.
     async fn authenticate(&self, request: &Parts) -> Result<Identity, Problem> {
         let problem = match &self.gateway.access {
+            Access::Open(_) | Access::Rules { .. } if self.route.kind == WEBHOOK => {
+                return Ok(Identity::Unverified);
+            }
             Access::Open(_) if !self.route.is_for_operators => return Ok(Identity::Anonymous),
             Access::Open(Some(guard)) => match guard.check(&request.headers, &request.extensions) {
                 Ok(()) => return Ok(Identity::Anonymous),
@@ -392,7 +422,8 @@ impl Incoming {
         };
 
         let rights = match &self.identity {
-            Identity::Anonymous => return Ok(without_rules()),
+            Identity::Anonymous | Identity::Webhook(_) => return Ok(without_rules()),
+            Identity::Unverified => return Err(unauthenticated(AuthenticationError::Missing)),
             Identity::Unknown(error) => {
                 return Ok(report(unauthenticated(*error).code(), &error.to_string()));
             }
@@ -427,7 +458,7 @@ impl Incoming {
     fn treatment(&self, action: &Action<'_>) -> Treatment {
         let gateway = &*self.gateway;
         match *action {
-            Action::Command(_) | Action::Signal(_) => Treatment {
+            Action::Command(_) | Action::Signal(_) | Action::Webhook(_) => Treatment {
                 class: Some(Class::Commands),
                 deadline: gateway.command_deadline,
                 is_audited: true,
@@ -436,6 +467,11 @@ impl Incoming {
             Action::RunnerCommand(_) => {
                 Treatment { class: None, deadline: gateway.command_deadline, is_audited: true }
             }
+            Action::Job { step, .. } => Treatment {
+                class: Some(if step == JobStep::Take { Class::IdleWorkers } else { Class::JobReports }),
+                deadline: gateway.command_deadline,
+                is_audited: step == JobStep::End,
+            },
             Action::Query { .. } => {
                 // A live query is counted once, by its live slot, and not in each round.
                 let class = (!self.is_continued).then_some(Class::Queries);
@@ -547,7 +583,7 @@ impl Permit<'_> {
     pub(super) fn allows(&self, verb: AdminVerb) -> bool {
         match &self.incoming.identity {
             Identity::Anonymous => true,
-            Identity::Unknown(_) => false,
+            Identity::Unknown(_) | Identity::Unverified | Identity::Webhook(_) => false,
             Identity::Known(rights) => {
                 decide(&self.app().roles, rights, self.tenant.as_ref(), &Action::Admin(verb)).is_ok()
             }

@@ -103,9 +103,15 @@ pub(super) async fn forward(
     } = &message;
     traces::record_ids(&Span::current(), [("aggregate", receiver), ("id", id), ("command_id", command_id)]);
 
-    // Only sagas and schedules have their refusals recorded, and their commands need the right of a runner.
-    let is_from_runner = message.record_refusal;
-    let action = if is_from_runner { Action::RunnerCommand } else { Action::Command };
+    // Besides webhooks, only sagas and schedules have their refusals recorded. That needs the right of a runner.
+    let is_from_runner = message.record_refusal && !incoming.is_from_webhook();
+    let action = if incoming.is_from_webhook() {
+        Action::Webhook
+    } else if is_from_runner {
+        Action::RunnerCommand
+    } else {
+        Action::Command
+    };
     let permit = incoming.permit(
         tenant,
         action(Message { receiver, name, id, payload }),
@@ -157,7 +163,7 @@ fn versions(condition: Versions) -> wire::Versions {
 }
 
 /// The HTTP response for the outcome of a command. `None` means that the outcome is unknown.
-fn answer(
+pub(super) fn answer(
     outcome: Option<Outcome>,
     command_id: &CommandId,
     correlation_id: &str,

@@ -43,14 +43,19 @@ pub(super) async fn body(body: Body, bytes_max: usize, payload_bytes_max: usize)
 
 /// Checks the payload and returns it as the client wrote it; empty if there is none.
 pub(super) fn payload(payload: Option<&RawValue>) -> Result<Vec<u8>, Problem> {
+    json_field("payload", payload)
+}
+
+/// The same for a field with another name.
+pub(super) fn json_field(field: &str, payload: Option<&RawValue>) -> Result<Vec<u8>, Problem> {
+    let invalid = |detail: &dyn Display| bad_request(&format!("invalid_{field}"), detail);
     let payload = payload.map(RawValue::get).unwrap_or_default();
-    exact::check_json("payload", payload).map_err(|error| bad_request("invalid_payload", error))?;
+    exact::check_json(field, payload).map_err(|error| invalid(&error))?;
     if payload.len() > PAYLOAD_BYTES_MAX {
-        let detail = format!("payload: {} bytes; at most {PAYLOAD_BYTES_MAX} are allowed", payload.len());
+        let detail = format!("{field}: {} bytes; at most {PAYLOAD_BYTES_MAX} are allowed", payload.len());
         return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", detail));
     }
-    check_payload_depth(payload.as_bytes())
-        .map_err(|error| bad_request("invalid_payload", format!("payload: {error}")))?;
+    check_payload_depth(payload.as_bytes()).map_err(|error| invalid(&format!("{field}: {error}")))?;
     Ok(payload.as_bytes().to_vec())
 }
 

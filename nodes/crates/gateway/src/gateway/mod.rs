@@ -9,7 +9,7 @@
 //! |---|---|
 //! | [`routes`], `grpc` | all HTTP routes and gRPC methods |
 //! | `admission` | the checks of every request. A handler reaches the nodes only with the `Permit` for an action |
-//! | `commands`, `signals`, `queries`, `admin`, `nodes`, `description` | the handlers |
+//! | `commands`, `signals`, `queries`, `hooks`, `jobs`, `admin`, `nodes`, `description` | the handlers |
 //! | `console` | the files of the web console |
 //! | `redact` | removes error texts that may contain hidden values |
 //! | `partitions`, `replicas` | find the runner or the projection node that has a tenant |
@@ -24,7 +24,9 @@ mod commands;
 pub mod console;
 mod description;
 mod grpc;
+mod hooks;
 mod input;
+pub(crate) mod jobs;
 mod live;
 mod nodes;
 mod partitions;

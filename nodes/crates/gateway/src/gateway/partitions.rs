@@ -12,11 +12,12 @@
 //! Limit: the gateway remembers the nodes of [`KNOWN_MAX`] tenants. Then it forgets all of them and starts again.
 
 use axum::http::StatusCode;
-use cloudlysis_backends::upstream::{Upstream, standby_of, was_not_sent};
+use cloudlysis_backends::upstream::{Call, Retry, Upstream, standby_of, was_not_sent};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_process::problem::{CODE_METADATA, Problem};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use prost::Message;
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -73,6 +74,18 @@ impl PartitionNodes {
     /// Each address of a host name counts as a node.
     pub(super) fn each_address(&self) -> Vec<Upstream> {
         self.nodes.iter().flat_map(Upstream::each_address).collect()
+    }
+
+    /// Calls a method of the runner that has the tenant.
+    pub(super) async fn call<A: Message + Default>(
+        &self,
+        tenant: &TenantId,
+        path: &'static str,
+        message: &impl Message,
+        call: Call<'_>,
+    ) -> Result<A, PartitionError> {
+        let nodes = Vec::from_iter(self.each_address().into_iter().map(|node| node.of_tenant(tenant)));
+        self.send(&nodes, tenant, |node| node.call(path, message, Retry::IfNotSent, call)).await
     }
 
     /// Sends a request to the one of `nodes` that has the tenant.
@@ -132,7 +145,7 @@ impl PartitionNodes {
                     return Ok(answer);
                 }
                 Err(status) if is_elsewhere(&status) => {}
-                // A runner that only executes effects has no signals.
+                // A runner that only executes effects has no signals, and one that only runs sagas has no jobs.
                 Err(status) if status.code() == Code::Unimplemented => not_served = Some(status),
                 // The tenant may be on this node. But another node may have it and answer.
                 Err(status) if is_no_answer(&status) => {

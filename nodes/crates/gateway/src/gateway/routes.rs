@@ -3,11 +3,13 @@
 //! The routes for operators come from the table of operations ([`cloudlysis_backends::admin::verbs`]).
 //!
 //! Open to everyone are only `/health` and `/ready` with their aliases, the files of the console, gRPC health checks and
-//! reflection, and CORS preflights. `/v1/me` needs credentials, but no right.
+//! reflection, and CORS preflights. `/v1/me` needs credentials, but no right. A webhook needs a signature instead of credentials.
 //! `/admin/…` is the same as `/v1/admin/…`, so the command line can use a gateway like a node.
 
-use super::admission::{Gateway, Ids, Incoming, RouteInfo, is_for_operators};
-use super::{GRPC_SERVICES, admin, commands, console, description, grpc, nodes, queries, signals};
+use super::admission::{Gateway, Ids, Incoming, RouteInfo, WEBHOOK, is_for_operators};
+use super::{
+    GRPC_SERVICES, admin, commands, console, description, grpc, hooks, jobs, nodes, queries, signals,
+};
 use crate::graph::{Diagram, Graph};
 use axum::extract::Request;
 use axum::http::{HeaderName, Method, StatusCode};
@@ -37,6 +39,11 @@ pub struct Route {
 enum Handler {
     Command,
     Signal,
+    Webhook,
+    TakeJob,
+    Heartbeat,
+    CompleteJob,
+    FailJob,
     Row,
     Page,
     Openapi,
@@ -59,6 +66,12 @@ const fn route(method: &'static str, path: &'static str, handler: Handler) -> Ro
 const OWN_ROUTES: &[Route] = &[
     route(POST, traces::COMMANDS, Handler::Command),
     route(POST, traces::SIGNALS, Handler::Signal),
+    route(POST, "/v1/hooks/{webhook}", Handler::Webhook),
+    route(POST, "/v1/hooks/{webhook}/{tenant}", Handler::Webhook),
+    route(POST, "/v1/jobs/{effect}/take", Handler::TakeJob),
+    route(POST, "/v1/jobs/{effect}/heartbeat", Handler::Heartbeat),
+    route(POST, "/v1/jobs/{effect}/complete", Handler::CompleteJob),
+    route(POST, "/v1/jobs/{effect}/fail", Handler::FailJob),
     route(GET, "/v1/query/{view}", Handler::Page),
     route(POST, "/v1/query/{view}", Handler::Page),
     route(GET, "/v1/query/{view}/{id}", Handler::Row),
@@ -96,6 +109,8 @@ impl Route {
         let (kind, is_for_operators) = match self.handler {
             Handler::Command => ("command", false),
             Handler::Signal => ("signal", false),
+            Handler::Webhook => (WEBHOOK, false),
+            Handler::TakeJob | Handler::Heartbeat | Handler::CompleteJob | Handler::FailJob => ("job", false),
             Handler::Row | Handler::Page => ("query", false),
             Handler::Openapi | Handler::Graph | Handler::Caller | Handler::Metrics | Handler::Info => {
                 ("admin", false)
@@ -117,6 +132,11 @@ impl Route {
         match self.handler {
             Handler::Command => Box::pin(commands::submit(&incoming, request)).await,
             Handler::Signal => Box::pin(signals::send(&incoming, request)).await,
+            Handler::Webhook => Box::pin(hooks::receive(&incoming, request)).await,
+            Handler::TakeJob => Box::pin(jobs::take(&incoming, request, probes.draining())).await,
+            Handler::Heartbeat => Box::pin(jobs::heartbeat(&incoming, request)).await,
+            Handler::CompleteJob => Box::pin(jobs::complete(&incoming, request)).await,
+            Handler::FailJob => Box::pin(jobs::fail(&incoming, request)).await,
             Handler::Row => Box::pin(queries::one(&incoming, request.into_parts().0)).await,
             Handler::Page => Box::pin(queries::list(&incoming, request, &probes)).await,
             Handler::Openapi => Ok(description::show(&permit(AdminVerb::Openapi)?, request.headers())),

@@ -15,7 +15,7 @@ use super::{precondition, response};
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
-use cloudlysis_backends::upstream::{Retry, was_not_sent};
+use cloudlysis_backends::upstream::was_not_sent;
 use cloudlysis_core::access::{Action, Message};
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
@@ -83,20 +83,16 @@ pub(super) async fn forward(
 ) -> Result<SendResponse, Problem> {
     let SendRequest { saga: receiver, correlation: id, signal: name, payload, signal_id, .. } = &message;
     traces::record_ids(&Span::current(), [("saga", receiver), ("id", id), ("signal_id", signal_id)]);
+    let action = if incoming.is_from_webhook() { Action::Webhook } else { Action::Signal };
     let permit = incoming.permit(
         tenant,
-        Action::Signal(Message { receiver, name, id, payload }),
+        action(Message { receiver, name, id, payload }),
         Ids { id: Some(id), command_id: Some(signal_id) },
     )?;
     message.tenant_id = permit.one_tenant().to_string();
 
     let path = "/runner.gateway.v1.SignalService/Send";
-    let runners = &permit.nodes().runners;
-    let nodes =
-        Vec::from_iter(runners.each_address().into_iter().map(|node| node.of_tenant(permit.one_tenant())));
-    let answer = runners
-        .send(&nodes, permit.one_tenant(), |node| node.call(path, &message, Retry::IfNotSent, permit.call))
-        .await;
+    let answer = permit.nodes().runners.call(permit.one_tenant(), path, &message, permit.call).await;
 
     let context = &incoming.request.context;
     let logged_problem = |status: &Status| {

@@ -60,7 +60,7 @@ const fn column(kind: Kind) -> usize {
     match kind {
         Kind::View => VIEWS,
         Kind::Aggregate | Kind::Command | Kind::Event => AGGREGATES,
-        Kind::Saga | Kind::Schedule => SAGAS,
+        Kind::Saga | Kind::Schedule | Kind::Webhook => SAGAS,
         Kind::Effect => EFFECTS,
     }
 }

@@ -14,7 +14,7 @@ pub fn write(graph: &Graph) -> String {
             Kind::Event => format!("    n{at}([{label}])"),
             Kind::View => format!("  n{at}[({label})]"),
             Kind::Saga => format!("  n{at}[[{label}]]"),
-            Kind::Schedule => format!("  n{at}{{{{{label}}}}}"),
+            Kind::Schedule | Kind::Webhook => format!("  n{at}{{{{{label}}}}}"),
             Kind::Effect => format!("  n{at}[/{label}/]"),
         });
 

@@ -13,7 +13,7 @@ mod tests;
 
 pub use layout::Diagram;
 
-use cloudlysis_core::manifest::{App, ScheduleTarget, WorkKind};
+use cloudlysis_core::manifest::{App, MessageKind, ScheduleTarget, WorkKind};
 use cloudlysis_core::wire::id::Name;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -28,6 +28,7 @@ enum Kind {
     Saga,
     Schedule,
     Effect,
+    Webhook,
 }
 
 impl Kind {
@@ -40,6 +41,7 @@ impl Kind {
             Self::Saga => "saga",
             Self::Schedule => "schedule",
             Self::Effect => "effect",
+            Self::Webhook => "webhook",
         }
     }
 }
@@ -117,6 +119,17 @@ impl Graph {
             edges.insert((Part::new(Kind::Schedule, name), target));
             parts.push(Part::new(Kind::Schedule, name));
         }
+        for (name, webhook) in &app.webhooks {
+            for case in &webhook.cases {
+                let target = match case.kind {
+                    MessageKind::Command => Part::inside(&case.receiver, Kind::Command, &case.name),
+                    MessageKind::Signal => Part::new(Kind::Saga, &case.receiver),
+                };
+                edges.insert((Part::new(Kind::Webhook, name), target));
+            }
+            parts.push(Part::new(Kind::Webhook, name));
+        }
+
         parts.extend(app.effects.keys().map(|name| Part::new(Kind::Effect, name)));
 
         // A manifest can name the events that the platform writes, such as `command_refused`. They have no part, so their

@@ -14,6 +14,8 @@
 //! - A new command, view or schema does not change the names of the others, unless a generator could confuse their names.
 
 mod commands;
+mod hooks;
+mod jobs;
 mod names;
 mod queries;
 mod responses;
@@ -54,12 +56,16 @@ struct Document<'a> {
     operations: Names,
 }
 
-fn document(app: &App) -> Value {
+/// The OpenAPI document of an application.
+#[must_use]
+pub fn document(app: &App) -> Value {
     let components = Components::new(&app.schema_files, responses::schemas());
     let mut document = Document { paths: Map::new(), components, operations: Names::default() };
     commands::add(app, &mut document);
     queries::add(app, &mut document);
     signals::add(app, &mut document);
+    jobs::add(app, &mut document);
+    hooks::add(app, &mut document);
 
     let mut document = json!({
         "openapi": SPECIFICATION,

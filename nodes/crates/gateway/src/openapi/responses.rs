@@ -236,6 +236,9 @@ pub(super) fn add_access(document: &mut Value) {
         document["components"]["responses"][component(&codes[..1])] = problem(meaning, codes.iter().copied());
         let paths = document["paths"].as_object_mut().into_iter().flat_map(Map::values_mut);
         let operations = paths.filter_map(Value::as_object_mut).flat_map(Map::values_mut);
+
+        // A webhook has no credentials.
+        let operations = operations.filter(|operation| operation.get("security").is_none());
         for responses in operations.filter_map(|operation| operation.get_mut("responses")) {
             responses[status] = known_problem(codes[0]);
         }

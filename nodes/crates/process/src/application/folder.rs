@@ -30,7 +30,9 @@ pub(super) const SCHEMAS: &str = "schemas";
 /// The folder with the roles.
 pub(super) const ACCESS: &str = "access";
 /// The folders with the other manifests.
-pub(super) const FOLDERS: [&str; 5] = ["aggregates", "projections", "sagas", "schedules", "effects"];
+pub(super) const FOLDERS: [&str; 6] =
+    ["aggregates", "projections", "sagas", "schedules", "effects", WEBHOOKS];
+const WEBHOOKS: &str = "webhooks";
 /// The maximum number of manifests in an application.
 pub(super) const FILES_MAX: usize = 10_000;
 
@@ -144,6 +146,8 @@ impl Found {
                 }
             } else if name == SCHEMAS && path.is_dir() {
                 found.read_schemas(&path)?;
+            } else if name == WEBHOOKS && !has_webhook(&path) {
+                // Earlier releases ignored this folder, so an application can have its own code in it.
             } else if FOLDERS.contains(&name.as_str()) || (name == ACCESS && path.is_dir()) {
                 found.read_manifests(&path, &name)?;
             } else {
@@ -339,4 +343,17 @@ impl Found {
         let diagnostic = Diagnostic { help: Some(help), ..Diagnostic::new(file, Span::default(), message) };
         self.diagnostics.push(SourceDiagnostic::new(diagnostic, ""));
     }
+}
+
+/// Whether a folder has a file that is meant as the manifest of a webhook.
+fn has_webhook(folder: &Path) -> bool {
+    let is_manifest = |name: &String| {
+        let path = folder.join(name);
+        let is_readable = matches!(kind(&path), Ok(Kind::File(_)))
+            && (Extension::of(name) != Extension::Other || name.ends_with(".json"));
+        let text = is_readable.then(|| std::fs::read(&path).ok()).flatten().unwrap_or_default();
+        let text = String::from_utf8_lossy(&text);
+        ["webhook", "verify", "cases"].iter().filter(|field| text.contains(**field)).count() >= 2
+    };
+    names(folder).is_ok_and(|names| names.iter().any(is_manifest))
 }

@@ -170,7 +170,7 @@ keys! {
     CorsOrigins = "cors.origins", GATEWAY, Kind::Origins, "", "The websites whose scripts may call the gateway.";
     CommandsPerSecond = "limits.commands_per_second", GATEWAY, number((0, 10_000_000)), "0", "The commands and signals of one tenant that this gateway accepts in a second. 0 means no limit.";
     QueriesPerSecond = "limits.queries_per_second", GATEWAY, number((0, 10_000_000)), "0", "The queries of one tenant that this gateway accepts in a second. 0 means no limit.";
-    InFlightMax = "limits.in_flight_max", GATEWAY, number((1, 1_000_000)), "4096", "The limit of commands in flight, and the same for queries and for live queries. The last eighth is reserved for tenants with fewer requests than that.";
+    InFlightMax = "limits.in_flight_max", GATEWAY, number((1, 1_000_000)), "4096", "The limit of commands in flight, and the same for queries, live queries, idle workers and reports of workers. The last eighth is reserved for tenants with fewer requests than that.";
     AuditStream = "audit.stream", GATEWAY, Kind::Switch, "false", "Also writes the audit log to the stream ACCESS_AUDIT. Only then does a gateway connect to `broker`.";
     AuditStreamMib = "audit.stream_mib", GATEWAY, number((1, 1 << 30)), "1024", "The size limit in MiB with which that stream is created. The oldest records are removed.";
     Broker = "broker", EVERY, Kind::Broker, "nats://127.0.0.1:4222", "The NATS server. JetStream must be enabled. With authentication: `nats://user:password@host` or `nats://token@host`. The environment variable may also be called `NATS_URL`, after the node's prefix.";
@@ -207,7 +207,7 @@ keys! {
     Partitions = "partitions", RUNNER, number((1, HASHED_MAX as u64)), "1", "With `journal = stream`: the runners split their partitions until this many have a range of hashes. They never merge partitions.";
     BalanceAfterMs = "balance_after_ms", RUNNER, number((1_000, 86_400_000)), "30000", "Runners hand partitions over to each other when none of them has come or gone for this time.";
     // Docker Swarm and Docker Compose store secrets there.
-    SecretsDir = "secrets_dir", RUNNER, Kind::Text, "/run/secrets", "The directory with one file for each secret. A secret without a file is read from the variable `CLOUDLYSIS_SECRETS__NAME`.";
+    SecretsDir = "secrets_dir", CALLERS, Kind::Text, "/run/secrets", "The directory with one file for each secret. A secret without a file is read from the variable `CLOUDLYSIS_SECRETS__NAME`.";
     // Longer than all attempts of an aggregate node together, so that the caller gets its answer and not a timeout.
     CommandDeadlineMs = "command_deadline_ms", CALLERS, number(WAIT_MS), "30000", "The deadline of a command that the node submits.";
     QueryDeadlineMs = "query_deadline_ms", GATEWAY, number((100, 600_000)), "5000", "The deadline of a query.";

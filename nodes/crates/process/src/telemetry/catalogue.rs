@@ -98,7 +98,7 @@ pub const CATALOGUE: &[Metric] = &[
         "cloudlysis_effect_attempts_total",
         Kind::Counter,
         &["effect", "outcome"],
-        "Calls to services, by outcome: `answered_2xx` and so on (the HTTP status), `not_sent`, or `unknown` (no response).",
+        "Calls to services, by outcome: `answered_2xx` and so on (the HTTP status), `not_sent`, or `unknown` (no response). For jobs: `completed` or `failed`.",
     ),
     metric(
         "cloudlysis_effect_circuit_state",
@@ -138,6 +138,12 @@ pub const CATALOGUE: &[Metric] = &[
         Kind::Counter,
         &["route", "status"],
         "Requests at the gateway, by HTTP status.",
+    ),
+    metric(
+        "cloudlysis_gateway_webhooks_total",
+        Kind::Counter,
+        &["webhook", "outcome"],
+        "Deliveries of webhooks, by outcome: `accepted`, `duplicate`, `refused`, `ignored`, `unauthenticated` or `failed`.",
     ),
     metric(
         "cloudlysis_journal_append_duration_seconds",

@@ -36,6 +36,12 @@ pub fn begin() {
     audit_dropped(0);
 }
 
+/// Counts a delivery of a webhook that the application has.
+pub fn webhook(name: &str, outcome: &'static str) {
+    counter!("cloudlysis_gateway_webhooks_total", "webhook" => name.to_owned(), "outcome" => outcome)
+        .increment(1);
+}
+
 /// Counts an answered request, and records its duration.
 pub fn request(action: &'static str, status: StatusCode, took: Duration) {
     thread_local! {

@@ -361,7 +361,11 @@ pub fn effect_attempt(effect: &str, outcome: &Outcome<Answered, NotSent>, took: 
         },
         Outcome::Refused(_) | Outcome::Unknown => call_outcome_name(outcome),
     };
+    count_attempt(effect, outcome, took);
+}
 
+/// Counts an attempt of a call or a job.
+pub fn count_attempt(effect: &str, outcome: &'static str, took: Duration) {
     let effect = effect.to_owned();
     counter!("cloudlysis_effect_attempts_total", "effect" => effect.clone(), "outcome" => outcome)
         .increment(1);

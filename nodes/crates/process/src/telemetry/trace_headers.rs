@@ -15,7 +15,7 @@ pub fn add_context_headers(span: &Span, context: Option<&Context>, request: &mut
     let headers = match request {
         EffectRequest::Http(request) => &mut request.headers,
         EffectRequest::Nats(request) => &mut request.headers,
-        EffectRequest::Builtin(_) => return,
+        EffectRequest::Builtin(_) | EffectRequest::Job(_) => return,
     };
     let Some(context) = context else { return };
     let has = |headers: &[(String, String)], wanted| {
@@ -68,7 +68,7 @@ mod tests {
         match request {
             EffectRequest::Http(HttpRequest { headers, .. })
             | EffectRequest::Nats(NatsRequest { headers, .. }) => headers,
-            EffectRequest::Builtin(_) => Vec::new(),
+            EffectRequest::Builtin(_) | EffectRequest::Job(_) => Vec::new(),
         }
     }
 

@@ -4,7 +4,6 @@
 
 use super::{Common, NodeServices, describe_consumer, names};
 use crate::node_store::seed;
-use axum::Router;
 use cloudlysis_backends::admin;
 use cloudlysis_backends::admin::dlq::DeadLetterReader;
 use cloudlysis_backends::admin::effects::Effects;
@@ -12,6 +11,7 @@ use cloudlysis_backends::admin::redrive::Redrive;
 use cloudlysis_backends::admin::sagas::Sagas;
 use cloudlysis_backends::admin::schedules::Schedules;
 use cloudlysis_backends::admin::signal_service::Signals;
+use cloudlysis_backends::jobs::{JobClient, Jobs};
 use cloudlysis_backends::runner::{Application, RunnerAdapter};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::fairness;
@@ -26,6 +26,7 @@ use cloudlysis_process::probes::Info;
 use cloudlysis_process::settings::Key;
 use cloudlysis_process::{server, telemetry};
 use cloudlysis_proto::admin::runner_admin_server;
+use cloudlysis_proto::job::job_service_server::{self, JobServiceServer};
 use cloudlysis_proto::signal::signal_service_server::{self, SignalServiceServer};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -155,6 +156,11 @@ pub(super) fn config(
         }
         telemetry::create_saga_counters(sagas.keys().map(Name::as_str), effects.keys().map(Name::as_str));
 
+        // A runner that only runs sagas must know which effects it can cancel.
+        if !runs_effects(mode) {
+            effects.extend(app.jobs().map(|job| (job.name.clone(), Arc::new(job.clone()))));
+        }
+
         Config {
             sagas,
             natives: app.natives.clone(),
@@ -216,23 +222,39 @@ pub(super) fn follow_partitions(
 
 /// The names of all gRPC services of a runner.
 pub(crate) const fn service_names(mode: Mode) -> &'static [&'static str] {
-    if runs_sagas(mode) {
-        &[runner_admin_server::SERVICE_NAME, signal_service_server::SERVICE_NAME]
-    } else {
-        &[runner_admin_server::SERVICE_NAME]
+    const ADMIN: &str = runner_admin_server::SERVICE_NAME;
+    match mode {
+        Mode::Combined(_) => &[ADMIN, signal_service_server::SERVICE_NAME, job_service_server::SERVICE_NAME],
+        Mode::Sagas => &[ADMIN, signal_service_server::SERVICE_NAME],
+        Mode::Effects => &[ADMIN, job_service_server::SERVICE_NAME],
     }
 }
 
-/// The services for other nodes. Only a runner with sagas accepts signals.
+/// The services for other nodes. A runner with sagas accepts signals, and one with effects has jobs.
 pub(super) fn services(
     common: &Common,
     sagas: Option<Sagas>,
+    client: JobClient,
     erased: watch::Receiver<Erased>,
 ) -> NodeServices {
-    let names = service_names(common.settings.mode());
-    let Some(sagas) = sagas else { return NodeServices { router: Router::new(), names } };
+    let mode = common.settings.mode();
+    let tenants = common.placed.tenants();
 
-    let signals =
-        Signals { sagas, tenants: common.placed.tenants(), erased, tenancy: common.settings.tenancy() };
-    NodeServices { router: server::grpc(Routes::new(SignalServiceServer::new(signals))), names }
+    let mut routes = Routes::builder();
+    if runs_effects(mode) {
+        routes.add_service(JobServiceServer::new(Jobs {
+            client,
+            tenants: tenants.clone(),
+            erased: erased.clone(),
+        }));
+    }
+    if let Some(sagas) = sagas {
+        routes.add_service(SignalServiceServer::new(Signals {
+            sagas,
+            tenants,
+            erased,
+            tenancy: common.settings.tenancy(),
+        }));
+    }
+    NodeServices { router: server::grpc(routes.routes()), names: service_names(mode) }
 }

@@ -14,6 +14,8 @@ mod node;
 mod outages;
 mod settings;
 mod signal;
+pub(crate) mod webhook;
+mod workers;
 
 pub(crate) use node::{NodeFault, NodeId};
 
@@ -69,7 +71,7 @@ pub(crate) enum Observation {
     Command { token: Token, command: Box<Command> },
     /// The aggregate node answers a command.
     Reply { request: RequestId, reply: Reply },
-    /// The runner calls a service.
+    /// The runner calls a service, or a worker has taken a job.
     Call(Box<effect::Output>),
     /// The runner answers an operator.
     Operated(Box<Answered>),
@@ -91,6 +93,7 @@ pub(crate) struct Cluster {
     /// The number of turns of all nodes so far.
     pub(crate) turns: u64,
     outages: Outages,
+    workers: workers::Workers,
     clock: Clock,
     to_broker: VecDeque<jetstream::Input>,
 }
@@ -116,6 +119,7 @@ impl Cluster {
             observations: VecDeque::new(),
             turns: 0,
             outages: Outages::default(),
+            workers: workers::Workers::default(),
             clock: Clock::started(0, offset_ms),
             to_broker: VecDeque::new(),
         };
@@ -131,7 +135,11 @@ impl Cluster {
     pub(crate) fn next_ns(&self) -> Option<u64> {
         let nodes = [self.aggregate.deadline(), self.projection.deadline(), self.runner.deadline()];
         let nodes = nodes.into_iter().flatten().map(|at| self.clock.world_ns(at));
-        nodes.chain(self.broker.deadline_ns()).min()?.checked_next_multiple_of(MS)
+        nodes
+            .chain(self.broker.deadline_ns())
+            .chain(self.workers.next_ns())
+            .min()?
+            .checked_next_multiple_of(MS)
     }
 
     /// Runs one turn of the broker or of a node. Returns `false` if nothing is left to do at this time.
@@ -150,7 +158,7 @@ impl Cluster {
         } else if self.broker.deadline_ns().is_some_and(|at| at <= self.now_ns) {
             self.broker_turn(jetstream::Input::Tick(Tick))?;
         } else {
-            return Ok(false);
+            return Ok(self.send_heartbeats());
         }
         self.turns += 1;
         Ok(true)

@@ -148,6 +148,8 @@ impl Cluster {
             }
             Action::Call(call) => self.observations.push_back(Observation::Call(call)),
             Action::RunnerAnswered(answer) => self.observations.push_back(Observation::Operated(answer)),
+            Action::JobAnswered(answer) => self.on_job_answered(*answer),
+            Action::JobsQueued(queued) => self.on_jobs_queued(queued),
             // Nobody operates the projection node of a cluster, or drains a node.
             Action::ProjectionAnswered(_) | Action::Drained(_) => {}
         }

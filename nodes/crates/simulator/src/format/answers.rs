@@ -75,7 +75,21 @@ fn answer(node: &Node, def: &EffectDef, reader: &mut Reader<'_>) -> Option<Answe
             return None;
         }
     };
+    if let Some(error) = refused_result(def, status, &body) {
+        reader.error(
+            first_byte(node),
+            format!("a worker cannot complete the job with this result: {error}"),
+            None,
+        );
+    }
     Some(Answered::new(status, body))
+}
+
+/// Why the runner would refuse this as the result of a job.
+pub(crate) fn refused_result(def: &EffectDef, status: u16, body: &Value) -> Option<String> {
+    let is_result = def.worker().is_some() && def.meaning(status) == Meaning::Succeeded;
+    let schema = def.response.as_ref().filter(|_| is_result)?;
+    schema.check("result", body).err().map(|error| error.to_string())
 }
 
 /// A status with this meaning for the effect: 200 or 422 if one of them has it, or else the lowest.

@@ -7,6 +7,8 @@
 //!   then: …
 //! - signal: reservation.waive              # to a saga instance
 //!   id: b-1
+//! - webhook: stripe                        # a delivery with a valid signature
+//!   body: { id: evt_1 }
 //! - schedule: nightly                      # fires one occurrence now
 //! - respond: { charge: { succeeded: {} } }  # as `effects` of a test, from now on; calls in flight are answered first
 //! - wait: 15m
@@ -28,8 +30,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// The fields that a step may have.
-const FIELDS: [&str; 11] =
-    ["command", "event", "signal", "schedule", "respond", "answer", "wait", "until", "id", "payload", "then"];
+const FIELDS: [&str; 14] = [
+    "command", "event", "signal", "webhook", "body", "headers", "schedule", "respond", "answer", "wait",
+    "until", "id", "payload", "then",
+];
 
 /// The year 2500. The broker counts nanoseconds in 64 bits, which end in 2554.
 const LATEST: Wall = Wall::from_ms(16_725_225_600_000);
@@ -66,6 +70,11 @@ pub(crate) enum Action {
         id: EntityId,
         payload: Value,
     },
+    Webhook {
+        webhook: Name,
+        body: Value,
+        headers: Value,
+    },
     Schedule {
         schedule: Name,
     },
@@ -88,6 +97,7 @@ impl fmt::Display for Action {
             Self::Command { aggregate, name, id, .. } => write!(f, "command {aggregate}.{name} {id}"),
             Self::Event { aggregate, name, id, .. } => write!(f, "event {aggregate}.{name} {id}"),
             Self::Signal { saga, name, id, .. } => write!(f, "signal {saga}.{name} {id}"),
+            Self::Webhook { webhook, .. } => write!(f, "webhook {webhook}"),
             Self::Schedule { schedule } => write!(f, "schedule {schedule}"),
             Self::Answer { answers } => {
                 let effects: Vec<&str> = answers.keys().map(Name::as_str).collect();
@@ -102,23 +112,29 @@ impl fmt::Display for Action {
 /// The fields of a step, before they are read.
 #[derive(Default)]
 pub(crate) struct Parts<'n> {
-    actions: [(&'static str, Option<&'n Node>); 7],
+    actions: [(&'static str, Option<&'n Node>); 8],
     id: Option<&'n Node>,
     payload: Option<&'n Node>,
+    body: Option<&'n Node>,
+    headers: Option<&'n Node>,
     then: Option<&'n Node>,
 }
 
 impl<'n> Parts<'n> {
     pub(crate) fn of(fields: &mut Fields<'n>) -> Self {
         let actions =
-            ["command", "event", "signal", "schedule", "respond", "wait", "until"].map(|name| match name {
-                "respond" => (name, fields.optional_with_alias(name, "answer")),
-                _ => (name, fields.optional(name)),
+            ["command", "event", "signal", "webhook", "schedule", "respond", "wait", "until"].map(|name| {
+                match name {
+                    "respond" => (name, fields.optional_with_alias(name, "answer")),
+                    _ => (name, fields.optional(name)),
+                }
             });
         Self {
             actions,
             id: fields.optional("id"),
             payload: fields.optional("payload"),
+            body: fields.optional("body"),
+            headers: fields.optional("headers"),
             then: fields.optional("then"),
         }
     }
@@ -141,7 +157,8 @@ impl<'n> Parts<'n> {
             [] if has_unknown_field(node, &[&FIELDS[..], &TEST_FIELDS].concat()) => return None,
             [] => {
                 let help =
-                    "add `command`, `event`, `signal`, `schedule`, `respond`, `wait` or `until`".to_owned();
+                    "add `command`, `event`, `signal`, `webhook`, `schedule`, `respond`, `wait` or `until`"
+                        .to_owned();
                 reader.error(first_byte(node), "this step does nothing".into(), Some(help));
                 return None;
             }
@@ -165,6 +182,15 @@ impl<'n> Parts<'n> {
         app: &App,
         reader: &mut Reader<'_>,
     ) -> Option<Action> {
+        for (name, extra) in [("body", self.body), ("headers", self.headers)] {
+            if let Some(extra) = extra.filter(|_| word != "webhook") {
+                reader.error(
+                    extra.span,
+                    format!("`{word}` has no `{name}`"),
+                    Some("only `webhook` has it".into()),
+                );
+            }
+        }
         if matches!(word, "command" | "event" | "signal") {
             return self.message(word, value, node, app, reader);
         }
@@ -180,6 +206,14 @@ impl<'n> Parts<'n> {
                 let text = reader.text(value)?;
                 let (schedule, _) = names::find("schedule", &text, &app.schedules, value.span, reader)?;
                 Action::Schedule { schedule }
+            }
+            "webhook" => {
+                let text = reader.text(value)?;
+                let (webhook, _) = names::find("webhook", &text, &app.webhooks, value.span, reader)?;
+                let headers = self.headers.map(|node| reader.entries(node)).unwrap_or_default();
+                let headers =
+                    headers.iter().map(|(key, value)| (key.text.as_str(), value.to_json())).collect();
+                Action::Webhook { webhook, body: self.body.map_or(Value::Null, Node::to_json), headers }
             }
             "respond" => Action::Answer { answers: answers::read(value, app, reader) },
             "wait" => Action::Wait { ms: duration(word, value, reader)?, text: reader.text(value)? },

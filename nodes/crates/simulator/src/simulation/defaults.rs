@@ -14,6 +14,7 @@ use cloudlysis_core::manifest::{App, Delivery, EffectDef, ScheduleTarget, Trigge
 use cloudlysis_core::program::contract::after_ms;
 use cloudlysis_core::program::payload::PayloadSchema;
 use cloudlysis_core::wire::id::{Name, TenantId};
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -172,10 +173,18 @@ fn leading_identifier(text: &str) -> String {
 /// A service that succeeds, and whose answers have the fields that sagas read.
 fn service(def: &EffectDef, app: &App, sources: &Sources) -> Service {
     let fields = |outcome, prefix| fields_read(&def.name, outcome, prefix, app, sources).into_iter();
+    let refused = |prefix| fields("failed", prefix).map(|field| (field, "refused")).collect::<Value>();
+    let refusal = match def.worker() {
+        Some(_) => json!({ "error": "refused", "details": refused("event.payload.details.") }),
+        None => refused("event.payload.body."),
+    };
+    let body = if def.response_headers().is_empty() { "event.payload." } else { "event.payload.body." };
+
     Service {
         answer: None,
-        fields_read: fields("succeeded", "event.payload.").collect(),
-        refusal: fields("failed", "event.payload.body.").map(|field| (field, "refused")).collect(),
+        callback: None,
+        fields_read: fields("succeeded", body).collect(),
+        refusal,
         // The worst service that the delivery allows: `at_most_once` is for those that ignore idempotency keys.
         keys_ms: if def.delivery == Delivery::AtMostOnce { 0 } else { u64::MAX },
         latency_ms: def.timeout_ms.min(10),

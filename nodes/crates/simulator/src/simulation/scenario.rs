@@ -72,7 +72,7 @@ pub(super) struct Request {
 }
 
 named_enum! {
-    /// What goes wrong with one attempt of a command or a call.
+    /// What goes wrong with one attempt of a command or a call, or with a webhook.
     RequestFault {
         /// The request does not arrive.
         Lost = "lost",
@@ -94,6 +94,11 @@ named_enum! {
         Conflict = "conflict",
         /// The runner crashes while the call is in flight.
         RunnerCrash = "runner_crash",
+        /// The webhook of the service arrives before its response.
+        WebhookEarly = "webhook_early",
+        WebhookLate = "webhook_late",
+        WebhookTwice = "webhook_twice",
+        WebhookNever = "webhook_never",
     }
 }
 
@@ -102,7 +107,19 @@ impl RequestFault {
     pub(super) const OF_COMMANDS: [Self; 4] = [Self::Lost, Self::AnswerLost, Self::Slow, Self::AnswerLate];
 
     pub(super) const fn has_duration(self) -> bool {
-        matches!(self, Self::Slow | Self::AnswerLate | Self::RateLimited | Self::RunnerCrash)
+        matches!(
+            self,
+            Self::Slow
+                | Self::AnswerLate
+                | Self::RateLimited
+                | Self::RunnerCrash
+                | Self::WebhookLate
+                | Self::WebhookTwice
+        )
+    }
+
+    pub(super) const fn is_of_webhook(self) -> bool {
+        matches!(self, Self::WebhookEarly | Self::WebhookLate | Self::WebhookTwice | Self::WebhookNever)
     }
 }
 

@@ -4,8 +4,10 @@
 //! occurrence through the machine of the schedules. Each action ends when everything that it caused has ended.
 
 use super::{Caller, MS, Stuck, World};
+use crate::cluster::webhook;
 use crate::format::answers::Answers;
 use cloudlysis_core::aggregate::{Input as AggregateInput, Record, Reply, RequestId, keys};
+use cloudlysis_core::manifest::{MessageKind, WebhookMessage};
 use cloudlysis_core::operator::{self, Reason};
 use cloudlysis_core::program::contract::{Refusal, TIMER_MS_MAX};
 use cloudlysis_core::runner::operate::Operation;
@@ -39,6 +41,17 @@ pub(crate) enum NotDone {
     TooLate,
 }
 
+fn answer_of(reply: Reply) -> Result<Answer, NotDone> {
+    match reply {
+        Reply::Accepted { .. } => Ok(Ok(())),
+        Reply::Refused(refusal) | Reply::Invalid(refusal) => Ok(Err(refusal)),
+        Reply::Unreadable { detail } => Err(NotDone::Unreadable { detail }),
+        reply @ (Reply::Busy { .. } | Reply::Unknown | Reply::PreconditionFailed { .. }) => {
+            Err(NotDone::Unanswered { reason: format!("{reply:?}") })
+        }
+    }
+}
+
 impl World {
     /// A new id for something that the test sends. It is the same in every run.
     fn next_id(&mut self) -> CommandId {
@@ -61,12 +74,28 @@ impl World {
         name: &Name,
         payload: &Value,
     ) -> Result<Answer, NotDone> {
-        match self.ask(aggregate, id, name, payload, None)? {
-            Reply::Accepted { .. } => Ok(Ok(())),
-            Reply::Refused(refusal) | Reply::Invalid(refusal) => Ok(Err(refusal)),
-            Reply::Unreadable { detail } => Err(NotDone::Unreadable { detail }),
-            reply @ (Reply::Busy { .. } | Reply::Unknown | Reply::PreconditionFailed { .. }) => {
-                Err(NotDone::Unanswered { reason: format!("{reply:?}") })
+        answer_of(self.ask(aggregate, id, name, payload, None)?)
+    }
+
+    /// Delivers a webhook as if its signature were valid.
+    pub(crate) fn webhook(&mut self, name: &Name, body: &Value, headers: &Value) -> Result<Answer, NotDone> {
+        let delivery_id = self.next_id();
+        let def = &self.cluster.app.webhooks[name];
+        let message = match webhook::message(def, &self.tenant, body, headers, delivery_id.as_str()) {
+            Ok(Some(message)) => message,
+            Ok(None) => return Ok(Ok(())),
+            Err(error) => return Ok(Err(Refusal::new("program_failed", error))),
+        };
+
+        match message.kind {
+            MessageKind::Command => answer_of(self.reply_to(webhook::command(&message))?),
+            // The gateway knows a repeated signal by its id, even if it would have no effect now.
+            MessageKind::Signal if self.delivered.contains(&message.message_id) => Ok(Ok(())),
+            MessageKind::Signal => {
+                let WebhookMessage { receiver, id, name, payload, message_id, .. } = message;
+                let answer = self.signal_with_id((&receiver, &id), message_id.clone(), &name, &payload)?;
+                self.delivered.extend(answer.is_ok().then_some(message_id));
+                Ok(answer)
             }
         }
     }
@@ -93,6 +122,10 @@ impl World {
             precondition,
         };
 
+        self.reply_to(command)
+    }
+
+    fn reply_to(&mut self, command: Command) -> Result<Reply, NotDone> {
         self.submit(Caller::Test, command);
         self.run_until(self.cluster.now_ns)?;
         self.reply.take().ok_or_else(|| NotDone::Unanswered { reason: "the aggregate is busy".to_owned() })
@@ -167,6 +200,16 @@ impl World {
         payload: &Value,
     ) -> Result<Answer, NotDone> {
         let id = self.next_id();
+        self.signal_with_id((saga, correlation), id, signal, payload)
+    }
+
+    fn signal_with_id(
+        &mut self,
+        (saga, correlation): (&Name, &EntityId),
+        id: CommandId,
+        signal: &Name,
+        payload: &Value,
+    ) -> Result<Answer, NotDone> {
         let answer = self
             .cluster
             .signal((&self.tenant, saga, correlation), id, signal, payload)

@@ -13,7 +13,7 @@
 use super::{MS, World};
 use crate::format::answers::Answers;
 use cloudlysis_core::effect::queries::{self, EffectFilter, ListedEffect, Stage};
-use cloudlysis_core::effect::{Answered, Input, NotSent, Output, Phase};
+use cloudlysis_core::effect::{Answered, NotSent, Output, Phase};
 use cloudlysis_core::manifest::{App, BuiltinRequest, EffectRequest};
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{Outcome, Token};
@@ -127,11 +127,11 @@ impl Calls {
     }
 
     /// Removes and returns the calls that have ended by now.
-    pub(super) fn ended(&mut self, now_ns: u64) -> impl Iterator<Item = Input> {
+    pub(super) fn ended(&mut self, now_ns: u64) -> impl Iterator<Item = (Token, Outcome<Answered, NotSent>)> {
         std::iter::from_fn(move || {
             let due = self.ending.first_entry().filter(|entry| entry.key().0 <= now_ns)?;
             let ((_, token), outcome) = due.remove_entry();
-            Some(Input::Returned { token, outcome, why: None })
+            Some((token, outcome))
         })
     }
 }
@@ -143,7 +143,7 @@ fn builtin_outcome(request: &EffectRequest, timeout_ms: u64) -> Option<(u64, Out
             Some((*delay_ms, Outcome::Done(Answered::new(*status, body.clone()))))
         }
         EffectRequest::Builtin(_) => Some((timeout_ms, Outcome::Unknown)),
-        EffectRequest::Http(_) | EffectRequest::Nats(_) => None,
+        EffectRequest::Http(_) | EffectRequest::Nats(_) | EffectRequest::Job(_) => None,
     }
 }
 

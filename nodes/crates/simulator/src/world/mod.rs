@@ -26,10 +26,9 @@ use crate::format::answers::Answers;
 use calls::Calls;
 use cloudlysis_core::aggregate::{Reply, RequestId};
 use cloudlysis_core::manifest::App;
-use cloudlysis_core::runner::Input as RunnerInput;
 use cloudlysis_core::runner::operate::Answered;
 use cloudlysis_core::wire::envelope::Command;
-use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::{Halt, InjectedFaults, Now, Token, Wall};
 use cloudlysis_io_sim::store::Change;
 use observe::Baseline;
@@ -80,6 +79,8 @@ pub(crate) struct World {
     commands: u64,
     /// The number of things that the test has sent; their ids derive from it.
     sent: u64,
+    /// The ids of the signals that webhooks have sent.
+    delivered: BTreeSet<CommandId>,
     reply: Option<Reply>,
     operated: Option<Box<Answered>>,
     calls: Calls,
@@ -100,6 +101,7 @@ impl World {
             callers: BTreeMap::new(),
             commands: 0,
             sent: 0,
+            delivered: BTreeSet::new(),
             reply: None,
             operated: None,
             calls: Calls::default(),
@@ -208,8 +210,8 @@ impl World {
     /// Gives the results of calls that are due to the runner. Returns whether there were any.
     fn return_calls(&mut self) -> bool {
         let mut has_returned = false;
-        for input in self.calls.ended(self.cluster.now_ns) {
-            self.cluster.runner.send(RunnerInput::Effect(input));
+        for (token, outcome) in self.calls.ended(self.cluster.now_ns) {
+            self.cluster.end_call(token, outcome);
             has_returned = true;
         }
         has_returned

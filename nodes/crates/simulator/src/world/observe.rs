@@ -330,6 +330,11 @@ fn request(SentRequest { effect, request, attempts, .. }: &SentRequest) -> Value
             out["subject"] = request.subject.clone().into();
             &request.secret_headers[..]
         }
+        EffectRequest::Job(payload) => {
+            out["body"] = payload.clone();
+            out["attempts"] = (*attempts).into();
+            return out;
+        }
         // No request is sent, so there is only the effect.
         EffectRequest::Builtin(_) => {
             out["attempts"] = (*attempts).into();

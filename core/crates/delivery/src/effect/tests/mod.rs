@@ -7,6 +7,7 @@ mod credentials;
 mod doubt;
 mod exhaustive;
 mod held;
+mod jobs;
 mod operate;
 mod ops;
 mod properties;
@@ -16,6 +17,7 @@ mod time;
 mod upstreams;
 mod used_up;
 
+use super::job::{JobAnswer, JobRefusal, JobRequest};
 use super::operate::{CommandResult, Operation};
 use super::{
     Answered, Arrival, CircuitLimits, Config, Effects, Ended, LedgerRow, Limits, NotSent, Output, Phase,
@@ -27,6 +29,8 @@ use crate::shop::shop_with;
 use cloudlysis_machine::cx::{Cx, Machine, Tick};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::testkit::{Committed, Harness, MutationTests, injected_faults, rows, test_mutations};
+use cloudlysis_machine::wire::id::CommandId;
+use std::collections::BTreeSet;
 
 use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::store::{ReadTxn, Table};
@@ -70,6 +74,8 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::EFFECT_IGNORE_TIME, time::an_effect_needs_attention_after_its_time_limit),
     (faults::EFFECT_COUNTS_COMMIT, time::a_slow_commit_does_not_use_up_the_time_of_an_attempt),
     (faults::EFFECT_CURSOR_STAYS, circuit::closed_effects_behind_an_evicted_one_cause_no_further_reads),
+    (faults::JOB_ACCEPT_LOST_LEASE, jobs::a_worker_that_lost_its_lease_cannot_end_the_job),
+    (faults::JOB_IGNORE_CANCEL, jobs::a_cancelled_job_is_not_taken_or_retried),
     (faults::EFFECT_START_NOT_STORED, script::a_command_is_stored_called_and_settled_with_its_result),
 ];
 
@@ -146,15 +152,17 @@ retry: { attempts_max: 2, total_ms_max: 1000, backoff_ms: 100, backoff_ms_max: 1
 limits: { in_flight_max: 1 }
 ";
 
-/// The effects, the answer to the last operator action, and a table with the results in order.
+/// The effects, the answers to the last operator and the last worker, and a table with the results in order.
 #[derive(Clone, PartialEq, Debug)]
-struct TestRunner(Effects, Option<CommandResult>);
+struct TestRunner(Effects, Option<CommandResult>, Option<Result<JobAnswer, JobRefusal>>);
 
 #[derive(Clone, PartialEq, Debug)]
 enum Input {
     Command(Box<EffectCommand>),
     Effect(super::Input),
     OperatorVerb(Box<Operation>),
+    Job(Box<JobRequest>),
+    Cancel(BTreeSet<CommandId>),
     Tick(Tick),
 }
 
@@ -164,9 +172,10 @@ impl From<Tick> for Input {
     }
 }
 
-fn store_result(Ended { result, arrival }: Ended, cx: &mut Cx<'_, Input, Output>) {
+/// `nth` counts the results of this step.
+fn store_result((nth, Ended { result, arrival }): (usize, Ended), cx: &mut Cx<'_, Input, Output>) {
     assert_eq!(arrival, Arrival::Delivered);
-    let position = rows(cx.txn(), Table::View).len() as u64;
+    let position = rows(cx.txn(), Table::View).len() as u64 + nth as u64;
     let subject = result.route().subject().to_string();
     let value: Value = serde_json::from_slice(&result.encode()).expect("JSON");
     let row = json!({ "subject": subject, "result": value });
@@ -181,7 +190,7 @@ impl Machine for TestRunner {
     type Durable = super::Durable;
 
     fn recover(config: Config, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
-        Ok(Self(Effects::recover(config, incarnation, txn)?, None))
+        Ok(Self(Effects::recover(config, incarnation, txn)?, None, None))
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
@@ -189,21 +198,26 @@ impl Machine for TestRunner {
             Input::Command(command) => self.0.on_command(now, &command, Arrival::Delivered, cx),
             Input::Effect(input) => {
                 let ended = self.0.handle(now, input, cx)?;
-                ended.into_iter().for_each(|ended| store_result(ended, cx));
+                ended.into_iter().enumerate().for_each(|ended| store_result(ended, cx));
                 Ok(())
             }
             Input::OperatorVerb(operation) => {
                 let result = self.0.operate(now, &operation, cx)?;
                 if let CommandResult::Done { ended: Some(ended), .. } = &result {
-                    store_result((**ended).clone(), cx);
+                    store_result((0, (**ended).clone()), cx);
                 }
                 self.1 = Some(result);
                 Ok(())
             }
+            Input::Job(request) => {
+                self.2 = Some(self.0.on_job_request(now, *request, cx)?);
+                Ok(())
+            }
+            Input::Cancel(ids) => self.0.cancel_jobs(now, &tenant(), &ids, cx),
             Input::Tick(Tick) => self.0.tick(now, cx),
         };
 
-        self.0.take_given_up().into_iter().for_each(|ended| store_result(ended, cx));
+        self.0.take_results().into_iter().enumerate().for_each(|ended| store_result(ended, cx));
         result
     }
 
@@ -232,6 +246,7 @@ fn config() -> Config {
         ("beat", BEAT),
         ("knock", KNOCK),
         ("notify", NOTIFY),
+        ("render", jobs::RENDER),
     ];
     let effects = effects.map(|(name, text)| (format!("effects/{name}.yaml"), text));
     let mut files: Vec<(&str, &str)> = effects.iter().map(|(path, text)| (path.as_str(), *text)).collect();

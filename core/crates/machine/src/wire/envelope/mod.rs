@@ -13,6 +13,7 @@
 //! | gateway command | gRPC `CommandService`, HTTP | [`Command`] |
 
 mod aggregate_event;
+mod cancellation;
 mod command;
 mod effect;
 mod erasure;
@@ -20,6 +21,7 @@ mod gap;
 mod workflow_event;
 
 pub use aggregate_event::{COMMAND_REFUSED, Event, EventMessage};
+pub use cancellation::JobCancellation;
 pub use command::Command;
 pub use effect::{EffectCommand, EffectOutcome, EffectResult, SagaRef};
 pub use erasure::{AGGREGATE_ERASED, ERASED, is_erasure};

@@ -13,8 +13,18 @@ pub(super) fn app() -> Value {
         "dev service",
         vec![
             field("name", "required", "the name of the service, for messages", text()),
-            field("command", "required", "the program and its arguments", list(text())),
-            field("ready", "required", "a URL that returns 200 when the service is ready", text()),
+            field(
+                "command",
+                "required",
+                "the program and its arguments. `CLOUDLYSIS_URL` has the address of the gateway",
+                list(text()),
+            ),
+            field(
+                "ready",
+                "none",
+                "a URL that returns 200 when the service is ready. A worker needs none",
+                text(),
+            ),
         ],
     );
     let services = "programs that `cloudlysis dev --services` starts";
@@ -242,6 +252,7 @@ pub(super) fn role() -> Value {
                 rules,
             ),
             field("views", "none", "a view that the role may query", by_name(view)),
+            field("jobs", "none", "the effects whose jobs the role may take", list(name())),
             field("admin", "none", "operator verbs, or groups of them", list(choice(&verbs))),
             define(),
         ],

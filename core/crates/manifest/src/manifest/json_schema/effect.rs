@@ -51,8 +51,14 @@ pub(super) fn effect() -> Value {
         "effect",
         vec![
             field("effect", "required", "the name", name()),
-            field("http", "", "an HTTP request. One of `http`, `nats` and `builtin` is required", http),
+            field(
+                "http",
+                "",
+                "an HTTP request. One of `http`, `nats`, `worker` and `builtin` is required",
+                http,
+            ),
             field("nats", "", "a request to a NATS service, with `headers` and `body` as for `http`", nats),
+            field("worker", "", "a job that a program of yours takes from the gateway", worker()),
             field("builtin", "", "no call, for development", builtin),
             field("timeout_ms", "10000", "how long one attempt may take", whole(1, effect::TIMEOUT_MS_MAX)),
             field("delivery", "`at_least_once`", delivery, choice(&["at_least_once", "at_most_once"])),
@@ -78,7 +84,7 @@ pub(super) fn effect() -> Value {
             define(),
         ],
     );
-    with_one_of(effect, &["http", "nats", "builtin"])
+    with_one_of(effect, &["http", "nats", "worker", "builtin"])
 }
 
 /// The fields that HTTP requests and NATS requests have in common.
@@ -91,7 +97,7 @@ fn message() -> [Field; 2] {
     ]
 }
 
-fn encoding() -> [Field; 5] {
+fn encoding() -> [Field; 6] {
     let lists = "`indexed` sends a list as `a[0]=x&a[1]=y`, and `repeated` as `a=x&a=y`";
     [
         field("form", "none", "instead of `body`: fields that are sent as a form", object_or_expression()),
@@ -99,6 +105,12 @@ fn encoding() -> [Field; 5] {
         field("query", "none", "parameters that are encoded, and added to the URL", object_or_expression()),
         field("lists", "indexed in a form, repeated in a query", lists, choice(&["indexed", "repeated"])),
         field("idempotency_header", "Idempotency-Key", "the header with the idempotency key", text()),
+        field(
+            "response_headers",
+            "none",
+            "with it, the payload of a success has these `headers`, and the `body`",
+            list(text()),
+        ),
     ]
 }
 
@@ -151,6 +163,21 @@ fn credentials() -> [Field; 3] {
         field("tls", "", "certificates for `https`", object("TLS settings", tls)),
         field("sign", "none", "signs the request as a webhook", object("signature", sign)),
     ]
+}
+
+fn worker() -> Value {
+    object(
+        "worker",
+        vec![
+            field(
+                "heartbeat",
+                "`30s`",
+                "a lease ends after this time without a heartbeat: 1 s to 1 h",
+                text(),
+            ),
+            field("timeout", "`1h`", "how long one attempt may take: 1 s to 7 days", text()),
+        ],
+    )
 }
 
 fn retry() -> Value {

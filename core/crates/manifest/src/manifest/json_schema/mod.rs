@@ -12,6 +12,7 @@ mod programs;
 mod schedule;
 mod simulation;
 mod test_file;
+mod webhook;
 
 use parts::reference;
 use serde_json::{Map, Value, json};
@@ -25,6 +26,7 @@ pub enum FileKind {
     Saga,
     Effect,
     Schedule,
+    Webhook,
     /// `access/*.yaml`.
     Role,
     /// `definitions.yaml`.
@@ -36,13 +38,14 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::App,
         Self::Aggregate,
         Self::Projection,
         Self::Saga,
         Self::Effect,
         Self::Schedule,
+        Self::Webhook,
         Self::Role,
         Self::Definitions,
         Self::Test,
@@ -58,6 +61,7 @@ impl FileKind {
             Self::Projection => "projection",
             Self::Saga => "saga",
             Self::Effect => "effect",
+            Self::Webhook => "webhook",
             Self::Schedule => "schedule",
             Self::Role => "role",
             Self::Definitions => "definitions",
@@ -74,6 +78,7 @@ impl FileKind {
             Self::Saga => application::saga(),
             Self::Effect => effect::effect(),
             Self::Schedule => schedule::schedule(),
+            Self::Webhook => webhook::webhook(),
             Self::Role => application::role(),
             Self::Definitions => application::definitions(),
             Self::Test => test_file::tests(),
@@ -93,8 +98,9 @@ pub fn schema_of(kind: FileKind) -> Value {
 pub fn schema() -> Value {
     // A schedule can also have the fields `saga` and `effect`, so it comes first. The other fields recognise a manifest
     // whose first field is misspelt.
-    const KINDS: [(FileKind, &[&str], &str); 8] = [
+    const KINDS: [(FileKind, &[&str], &str); 9] = [
         (FileKind::Schedule, &["schedule", "cron"], "What happens at certain times."),
+        (FileKind::Webhook, &["webhook", "verify"], "Signed requests of another service."),
         (
             FileKind::Aggregate,
             &["aggregate", "initial_state"],

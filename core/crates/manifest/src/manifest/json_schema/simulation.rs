@@ -6,7 +6,7 @@ use super::parts::{
 };
 use serde_json::{Value, json};
 
-const CALL_FAULTS: [&str; 12] = [
+const CALL_FAULTS: [&str; 16] = [
     "lost",
     "response_lost",
     "slow",
@@ -17,6 +17,10 @@ const CALL_FAULTS: [&str; 12] = [
     "rate_limited",
     "conflict",
     "runner_crash",
+    "webhook_early",
+    "webhook_late",
+    "webhook_twice",
+    "webhook_never",
     // Earlier names.
     "answer_lost",
     "answer_late",
@@ -106,6 +110,12 @@ fn service() -> Value {
                 value(),
             ),
             alias("answer", "response", value()),
+            field(
+                "callback",
+                "none",
+                "a program that gives the `webhook` and the `body` that follow a success, and `headers` and `after`",
+                value(),
+            ),
             field("refusal", "", "the body of the fault `refused`", value()),
             field(
                 "keys",

@@ -6,7 +6,8 @@ use super::parts::{
 use serde_json::{Value, json};
 
 /// The fields of which a step has exactly one.
-const ACTIONS: [&str; 8] = ["command", "event", "signal", "schedule", "respond", "answer", "wait", "until"];
+const ACTIONS: [&str; 9] =
+    ["command", "event", "signal", "webhook", "schedule", "respond", "answer", "wait", "until"];
 
 pub(super) fn tests() -> Value {
     let steps = with_one_of(object("step", step()), &ACTIONS);
@@ -48,6 +49,9 @@ fn step() -> Vec<Field> {
     let mut fields = target();
     fields.extend([
         field("signal", "", "sends a signal to a saga instance: `SAGA.NAME`", text()),
+        field("webhook", "", "delivers this webhook, as if its signature were valid", name()),
+        field("body", "none", "the body of the `webhook`", value()),
+        field("headers", "none", "the headers of the `webhook`", json!({ "type": "object" })),
         field("schedule", "", "fires one occurrence of this schedule", name()),
         alias("answer", "respond", answers()),
         field(

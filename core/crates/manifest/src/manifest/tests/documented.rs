@@ -16,7 +16,7 @@ pub(super) fn application_in(page: &str) -> Vec<SourceFile> {
 #[test]
 fn the_examples_of_the_manifest_reference_are_a_valid_application() {
     let files = application_in(include_str!("../../../../../../docs/reference/manifests.md"));
-    assert_eq!(files.len(), 11);
+    assert_eq!(files.len(), 12);
     let app = App::load(&files, &BTreeMap::new()).expect("they are valid");
     assert_eq!(app.warnings, []);
     assert_eq!((app.aggregates.len(), app.sagas.len(), app.effects.len(), app.schedules.len()), (3, 1, 2, 1));
@@ -27,6 +27,17 @@ fn the_examples_of_the_guide_on_apis_are_a_valid_application() {
     let files = application_in(include_str!("../../../../../../docs/guides/apis.md"));
     let app = App::load(&files, &BTreeMap::new()).expect("they are valid");
     assert_eq!((app.effects.len(), app.warnings), (4, Vec::new()));
+}
+
+#[test]
+fn the_examples_of_the_guides_on_webhooks_and_workers_are_a_valid_application() {
+    let invoice = "aggregate: invoice\ninitial_state: {}\nevents: { paid: {} }\ncommands: { record_payment: { events: [{ type: paid }] } }";
+    let mut files = vec![super::file("app.yaml", "app: billing"), super::file("aggregates/invoice.yaml", invoice)];
+    files.extend(application_in(include_str!("../../../../../../docs/guides/webhooks.md")));
+    files.extend(application_in(include_str!("../../../../../../docs/guides/workers.md")));
+
+    let app = App::load(&files, &BTreeMap::new()).expect("they are valid");
+    assert_eq!((app.webhooks.len(), app.jobs().count(), app.roles.len(), app.warnings), (3, 1, 1, Vec::new()));
 }
 
 #[test]

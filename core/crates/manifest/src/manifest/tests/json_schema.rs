@@ -18,7 +18,19 @@ const COMMON: [&str; 2] = ["Programs", "Definitions"];
 const UNKNOWN: &str = "qqqqqqqqqqqq";
 
 /// Manifests with all objects that `examples/shop` does not have.
-const MORE: [(&str, &str); 8] = [
+const MORE: [(&str, &str); 10] = [
+    ("effects/render.yaml", "effect: render\nworker: { heartbeat: 1s }\n"),
+    (
+        "webhooks/bank.yaml",
+        "
+webhook: bank
+verify: { scheme: hmac, secret: '${secret:a}', header: a }
+id: = body.id
+cases:
+  - { when: body.a, command: { aggregate: room, id: a, name: open } }
+  - signal: { saga: stay, id: a, name: leave }
+",
+    ),
     (
         "aggregates/room.yaml",
         "
@@ -61,6 +73,7 @@ on_event:
         command: { aggregate: room, id: a, name: open, payload: {} }
       - { name: pay, effect: { name: ask, payload: {} } }
     timers: [{ if: 'true', name: late, after: 15m }, { name: soon, at: 2026-11-21T05:00:00Z }]
+  signal.leave: { complete: true }
   late.fired: { cancel: [soon], complete: true }
   soon.fired: { steps: { one: '1' }, cases: [{ when: one > 1, compensate: true }, { set: { n: = one } }] }
   room.opened:
@@ -330,6 +343,7 @@ fn the_page_describes_every_field_with_the_text_of_the_schema() {
         (FileKind::Saga, "Sagas"),
         (FileKind::Effect, "Effects"),
         (FileKind::Schedule, "Schedules"),
+(FileKind::Webhook, "Webhooks"),
         (FileKind::Role, "Roles"),
     ] {
         let mut fields = Documented::new();

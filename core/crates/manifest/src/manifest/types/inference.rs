@@ -10,8 +10,8 @@ use super::{Subject, Types};
 use crate::cel::{Kind, Object, Type};
 use crate::manifest::parts::Parts;
 use crate::manifest::{
-    AggregateDef, EffectDef, ProjectionDef, SagaDef, SagaProgram, ScheduleDef, ScheduleTarget, Trigger,
-    WorkKind, WorkOutcome,
+    AggregateDef, EffectDef, MessageKind, ProjectionDef, SagaDef, SagaProgram, ScheduleDef, ScheduleTarget,
+    Trigger, WebhookDef, WorkKind, WorkOutcome,
 };
 use crate::program::Reads;
 use crate::program::dag::{DagProgram, Written};
@@ -276,6 +276,9 @@ impl Inference {
                 ["command", "effect"].into_iter().find_map(|name| node.field(name)).unwrap_or(node).span;
             in_file(file, &mut |inference, reader| inference.schedule(def, target, reader));
         }
+        for (file, _, def) in parts.webhooks.entries_mut() {
+            in_file(file, &mut |inference, reader| inference.webhook(def, reader));
+        }
         for (file, _, def) in parts.sagas.entries_mut() {
             in_file(file, &mut |inference, reader| inference.saga(def, reader));
         }
@@ -462,6 +465,27 @@ impl Inference {
         }
         let payload = payload.infer(&inputs, reader);
         self.write(subject, payload, (target, true), reader);
+    }
+
+    fn webhook(&mut self, def: &mut WebhookDef, reader: &mut Reader<'_>) {
+        let inputs = inputs::delivery();
+        for template in def.tenant.iter_mut().chain(&mut def.id) {
+            template.infer(&inputs, reader);
+        }
+
+        for case in &mut def.cases {
+            if let Some(when) = &mut case.when {
+                when.infer(&inputs, reader);
+            }
+            case.id.infer(&inputs, reader);
+
+            let payload = case.payload.as_mut().map(|payload| payload.infer(&inputs, reader));
+            let subject = match case.kind {
+                MessageKind::Command => Subject::Command(case.receiver.clone(), case.name.clone()),
+                MessageKind::Signal => Subject::Signal(case.receiver.clone(), case.name.clone()),
+            };
+            self.write(subject, payload.unwrap_or_else(|| Kind::Null.into()), (case.span, true), reader);
+        }
     }
 
     fn effect(&self, def: &mut EffectDef, reader: &mut Reader<'_>) {

@@ -29,6 +29,11 @@ pub(super) fn call(payload: Type) -> Type {
     record(&["name", "command_id", "tenant_id"], [("payload", payload), ("timestamp", time())])
 }
 
+/// The inputs of a webhook.
+pub(super) fn delivery() -> Variables {
+    variables([("body", Type::dynamic()), ("headers", Type::dynamic()), ("tenant_id", string())])
+}
+
 /// An event of an aggregate.
 pub(in crate::manifest) fn event(payload: Type) -> Type {
     message(&["aggregate_type", "aggregate_id"], payload, [("version", Kind::Int.into())])

@@ -387,6 +387,7 @@ impl World {
                 self.finished.push(format!("{} {}", finished.saga, finished.correlation));
                 None
             }
+            Output::JobAnswered(_) | Output::JobsQueued(_) => None,
             Output::Answered(answered) => {
                 self.answered.push(*answered);
                 None

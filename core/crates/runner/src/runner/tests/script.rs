@@ -44,6 +44,8 @@ fn answers(outputs: &[Output]) -> Vec<String> {
         | Output::StartIgnored(_)
         | Output::OutOfOrder(_)
         | Output::Answered(_)
+        | Output::JobAnswered(_)
+        | Output::JobsQueued(_)
         | Output::Drained(_)
         | Output::KeyBlocked(_)
         | Output::EntryEnded(_) => None,

@@ -240,7 +240,7 @@ fn input(incoming: Incoming) -> Input {
 
 /// Emits what a reaction requests, and stores the outbox entries.
 fn emit_requests(requests: Requests, cx: &mut Cx<'_, Input, Reported>) {
-    let Requests { work, timers, next, finished: _, ignored } = requests;
+    let Requests { work, unwanted: _, timers, next, finished: _, ignored } = requests;
     if let Some(ignored) = ignored {
         cx.emit(format!("ignores {}", ignored.trigger));
     }

@@ -68,6 +68,7 @@ pub(super) fn show(
 }
 
 fn wire_effect(ListedEffect { tenant, command_id, row }: ListedEffect) -> wire::Effect {
+    let job = row.job_status().map(|job| job.to_string());
     let LedgerRow {
         effect,
         phase,
@@ -81,6 +82,8 @@ fn wire_effect(ListedEffect { tenant, command_id, row }: ListedEffect) -> wire::
         failures: _,
         answer: _,
         call,
+        job: _,
+        lease: _,
     } = row;
 
     let stage = wire_stage(phase.stage()).into();
@@ -112,6 +115,7 @@ fn wire_effect(ListedEffect { tenant, command_id, row }: ListedEffect) -> wire::
         last,
         in_doubt,
         abandoned: None,
+        job,
     }
 }
 

@@ -164,7 +164,8 @@ fn timer(PendingTimer { id, name, due }: PendingTimer) -> wire::PendingTimer {
 }
 
 fn wire_effect_waited(effect: EffectWaited) -> waits_for::EffectWaited {
-    let EffectWaited { effect, stage, attempts, ambiguous, reason, last, unauthorized, held_by } = effect;
+    let EffectWaited { effect, stage, attempts, ambiguous, reason, last, unauthorized, held_by, job } =
+        effect;
     let stage = wire_stage(stage).into();
     waits_for::EffectWaited {
         effect: effect.to_string(),
@@ -175,6 +176,7 @@ fn wire_effect_waited(effect: EffectWaited) -> waits_for::EffectWaited {
         last,
         unauthorized,
         held_by,
+        job: job.map(|job| job.to_string()),
     }
 }
 

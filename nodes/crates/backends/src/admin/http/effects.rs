@@ -61,14 +61,15 @@ pub(super) async fn list(
 
 fn shown_effect(queries::ListedEffect { tenant, command_id, row }: queries::ListedEffect) -> ShownEffect {
     let stage = row.phase.stage();
+    let job = row.job_status();
     let (outcome, reason) = match row.phase {
         Phase::Open | Phase::Started { .. } => (None, None),
         Phase::Settled { outcome } => (Some(outcome), None),
         Phase::NeedsAttention { reason } => (None, Some(reason)),
     };
     let (saga, call) = match row.call {
-        Some(effect::Call { saga, payload, context, .. }) => {
-            (saga, Some(Call { payload, correlation_id: context.correlation_id }))
+        Some(effect::Call { saga, payload, context, progress, .. }) => {
+            (saga, Some(Call { payload, correlation_id: context.correlation_id, progress }))
         }
         None => (None, None),
     };
@@ -93,6 +94,7 @@ fn shown_effect(queries::ListedEffect { tenant, command_id, row }: queries::List
         failures: row.failures,
         saga,
         intervention,
+        job,
     };
     ShownEffect { effect, call }
 }

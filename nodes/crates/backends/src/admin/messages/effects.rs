@@ -3,6 +3,7 @@
 pub use crate::admin::effects::{AuditPage, UnknownCommands};
 
 use super::{Rfc3339, page};
+use cloudlysis_core::effect::job::JobStatus;
 use cloudlysis_core::effect::queries::Stage;
 use cloudlysis_core::effect::{FailedAttempt, OperatorAction};
 use cloudlysis_core::wire::envelope::{EffectOutcome, SagaRef};
@@ -69,6 +70,9 @@ pub struct EffectState {
     pub saga: Option<SagaRef>,
     /// The last operation of an operator.
     pub intervention: Option<Intervention>,
+    /// Present if it is an open job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobStatus>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -101,6 +105,9 @@ pub struct ShownEffect {
 pub struct Call {
     pub payload: Value,
     pub correlation_id: String,
+    /// The last progress that a worker has reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Value>,
 }
 
 /// An operation on an effect. Which fields are used depends on the verb in the path.

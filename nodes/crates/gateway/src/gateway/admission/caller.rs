@@ -58,7 +58,7 @@ impl Incoming {
         let AdminTokenCheck { is_operator, accepts_token } = self.check_admin_token(request)?;
         let rights = match &self.identity {
             Identity::Known(rights) => Some(&**rights),
-            Identity::Anonymous | Identity::Unknown(_) => None,
+            Identity::Anonymous | Identity::Unknown(_) | Identity::Unverified | Identity::Webhook(_) => None,
         };
         let tenants = rights.and_then(tenants);
 

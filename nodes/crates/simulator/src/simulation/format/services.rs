@@ -23,9 +23,21 @@ const ANSWER: Contract = Contract {
     ],
 };
 
+const CALLBACK: Contract = Contract {
+    inputs: &["payload", "request", "response", "n", "tenant_id"],
+    sections: &[
+        Section::Template("webhook"),
+        Section::Template("body"),
+        Section::Template("headers"),
+        Section::Template("after"),
+    ],
+};
+
 #[derive(Clone, Debug)]
 pub(in crate::simulation) struct Service {
     pub(crate) answer: Option<(DagProgram, Location)>,
+    /// Gives the webhook that follows a success.
+    pub(crate) callback: Option<(DagProgram, Location)>,
     /// The fields of an answer that sagas read. Without `answer`, each is a made-up text.
     pub(crate) fields_read: Vec<String>,
     /// The body of the fault `refused`.
@@ -51,7 +63,13 @@ pub(super) fn read(
 
         let mut fields = Fields::of(node, "service", reader);
         if let Some(node) = fields.optional_with_alias("response", "answer") {
-            service.answer = Some((read_answer(node, &effect, app, reader), Location::of(file, node.span)));
+            service.answer =
+                Some((read_program(node, ANSWER, &effect, app, reader), Location::of(file, node.span)));
+        }
+        if let Some(node) = fields.optional("callback") {
+            check_webhook_names(node, app, reader);
+            service.callback =
+                Some((read_program(node, CALLBACK, &effect, app, reader), Location::of(file, node.span)));
         }
         if let Some(node) = fields.optional("refusal") {
             service.refusal = node.to_json();
@@ -73,8 +91,24 @@ pub(super) fn read(
     }
 }
 
-/// Compiles `response`, and checks its types.
-fn read_answer(node: &Node, effect: &Name, app: &App, reader: &mut Reader<'_>) -> DagProgram {
+/// Checks the names of webhooks that `callback` and its cases have as literals.
+fn check_webhook_names(callback: &Node, app: &App, reader: &mut Reader<'_>) {
+    let cases = callback.field("cases").map(|cases| reader.items(cases)).unwrap_or_default();
+    for node in cases.iter().chain([callback]).filter_map(|case| case.field("webhook")) {
+        if let Some(name) = reader.text(node).filter(|name| !name.starts_with('=')) {
+            names::find("webhook", &name, &app.webhooks, node.span, reader);
+        }
+    }
+}
+
+/// Compiles `response` or `callback`, and checks its types.
+fn read_program(
+    node: &Node,
+    contract: Contract,
+    effect: &Name,
+    app: &App,
+    reader: &mut Reader<'_>,
+) -> DagProgram {
     let inputs = [
         ("payload", app.types.of(&Subject::Call(effect.clone()))),
         ("effects", Collection::Effects.type_of(app)),
@@ -82,7 +116,7 @@ fn read_answer(node: &Node, effect: &Name, app: &App, reader: &mut Reader<'_>) -
         ("tenant_id", Kind::String.into()),
     ];
 
-    let mut program = DagProgram::compile(node, ANSWER, reader);
+    let mut program = DagProgram::compile(node, contract, reader);
     program.infer(&inputs.into_iter().map(|(name, of)| (name.to_owned(), of)).collect(), reader);
     program
 }

@@ -4,6 +4,7 @@ mod checks;
 mod files;
 mod histories;
 mod order;
+mod outside;
 mod payloads;
 
 use super::world::World;
@@ -38,7 +39,16 @@ impl Example {
                 .collect()
         };
         Self {
-            manifests: files(&["", "aggregates", "projections", "sagas", "effects", "schedules", "schemas"]),
+            manifests: files(&[
+                "",
+                "aggregates",
+                "projections",
+                "sagas",
+                "effects",
+                "schedules",
+                "schemas",
+                "webhooks",
+            ]),
             simulations: files(&["simulation"]),
         }
     }

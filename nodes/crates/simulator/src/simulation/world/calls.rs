@@ -6,26 +6,24 @@
 //! | still being processed | answers 409 with `Retry-After` |
 //! | known | repeats its answer |
 //!
+//! A worker counts as a service that gets its job as a call.
+//!
 //! Rules see what services have really done, whatever the runner was told. The operator asks the service, and settles the
 //! effect accordingly. If the service has not decided anything, the operator retries the effect.
 
 use super::{CheckResult, Event, WorkKey, World};
 use crate::format::answers::status_with;
 use crate::simulation::format::Collection;
-use crate::simulation::payloads;
 use crate::simulation::scenario::RequestFault;
 use crate::simulation::story::{Violation, duration_text, payload_text};
 use cloudlysis_core::effect::operate::{Operation as EffectOperation, Verb};
-use cloudlysis_core::effect::{Answered, Input, NotSent, Output, Phase, queries};
+use cloudlysis_core::effect::{Answered, NotSent, Output, Phase, queries};
 use cloudlysis_core::manifest::{Delivery, EffectDef, EffectRequest, Meaning};
 use cloudlysis_core::operator::Reason;
-use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, Program as _};
-use cloudlysis_core::runner::Input as RunnerInput;
 use cloudlysis_core::runner::operate::Operation;
 use cloudlysis_core::wire::envelope::EffectOutcome;
 use cloudlysis_core::wire::id::{CommandId, Name};
 use cloudlysis_core::{Outcome, Token};
-use cloudlysis_io_sim::rng::Rng;
 use serde_json::{Value, json};
 
 /// How long the operator needs to look at an effect.
@@ -50,14 +48,20 @@ pub(super) struct Execution {
 
 #[derive(Clone, Debug)]
 pub(super) struct Call {
-    key: WorkKey,
+    pub(super) key: WorkKey,
     token: Token,
-    effect: Name,
-    payload: Value,
-    request: EffectRequest,
+    pub(super) effect: Name,
+    pub(super) payload: Value,
+    pub(super) request: EffectRequest,
     fault: Option<(RequestFault, u64)>,
     /// When the runner stops waiting.
     timeout_at_ms: u64,
+}
+
+impl Call {
+    pub(super) const fn is_job(&self) -> bool {
+        matches!(self.request, EffectRequest::Job(_))
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -76,7 +80,15 @@ impl RequestFault {
             Self::ErrorAfterWork => Some(500),
             Self::RateLimited => Some(429),
             Self::Conflict => Some(409),
-            Self::Lost | Self::AnswerLost | Self::Slow | Self::AnswerLate | Self::RunnerCrash => None,
+            Self::Lost
+            | Self::AnswerLost
+            | Self::Slow
+            | Self::AnswerLate
+            | Self::RunnerCrash
+            | Self::WebhookEarly
+            | Self::WebhookLate
+            | Self::WebhookTwice
+            | Self::WebhookNever => None,
         }
     }
 }
@@ -119,13 +131,15 @@ impl World<'_> {
         let step = self.observed.steps.get(key);
         let compensates = step.is_some_and(|step| step.work.compensates);
         let is_possible = |fault: &RequestFault| match fault.status(def).map(|status| def.meaning(status)) {
+            // A worker has no way to say that an attempt did nothing.
+            Some(Meaning::NotNow) if def.worker().is_some() => false,
             // The manifest says that the service uses this status for work that is done.
             Some(Meaning::Succeeded) => false,
             // A refused compensation always needs an operator, so it would show nothing.
             Some(Meaning::Failed) => !compensates,
             Some(Meaning::NotNow | Meaning::Unclear) => true,
             // The fault has no status. For a refusal this means that the manifest has none for failures.
-            None => *fault != RequestFault::Refused,
+            None => *fault != RequestFault::Refused && !fault.is_of_webhook(),
         };
 
         let service = &self.simulation.services[effect];
@@ -141,6 +155,10 @@ impl World<'_> {
         let effect = &call.effect;
 
         match fault {
+            RequestFault::Lost if call.is_job() => {
+                self.tell(tenant, || format!("FAULT: the worker of {effect} dies before its work"));
+                self.end_without_answer(&call, 0);
+            }
             RequestFault::Lost => {
                 self.tell(tenant, || format!("FAULT: the call of {effect} is lost"));
                 self.time_out(&call);
@@ -162,7 +180,11 @@ impl World<'_> {
             | RequestFault::Slow
             | RequestFault::AnswerLate
             | RequestFault::Refused
-            | RequestFault::ErrorAfterWork => self.receive(call),
+            | RequestFault::ErrorAfterWork
+            | RequestFault::WebhookEarly
+            | RequestFault::WebhookLate
+            | RequestFault::WebhookTwice
+            | RequestFault::WebhookNever => self.receive(call),
         }
     }
 
@@ -210,10 +232,11 @@ impl World<'_> {
 
     /// Tells the runner at the timeout of the call that its outcome is unknown.
     fn time_out(&mut self, call: &Call) {
-        self.after(
-            call.timeout_at_ms - self.now_ms(),
-            Event::Call(CallEvent::Returned(call.token, Outcome::Unknown)),
-        );
+        self.end_without_answer(call, call.timeout_at_ms - self.now_ms());
+    }
+
+    fn end_without_answer(&mut self, call: &Call, delay_ms: u64) {
+        self.after(delay_ms, Event::Call(CallEvent::Returned(call.token, Outcome::Unknown)));
     }
 
     /// Sends an answer to the runner, if it still waits and no fault prevents it.
@@ -225,6 +248,10 @@ impl World<'_> {
         let Some(left_ms) = call.timeout_at_ms.checked_sub(self.now_ms()) else { return };
 
         if let Some((RequestFault::AnswerLost, _)) = call.fault {
+            if call.is_job() {
+                self.tell(tenant, || format!("FAULT: the worker of {effect} dies after its work"));
+                return self.end_without_answer(call, 0);
+            }
             self.tell(tenant, || format!("FAULT: the response of {effect} is lost"));
 
             // It never arrives, so the call times out below.
@@ -254,7 +281,7 @@ impl World<'_> {
             CallEvent::Processed(call) => self.process(&call),
             CallEvent::OperatorLooks(key) => self.handle_manually(key),
             CallEvent::Returned(token, outcome) => {
-                self.cluster.runner.send(RunnerInput::Effect(Input::Returned { token, outcome, why: None }));
+                self.cluster.end_call(token, outcome);
                 Ok(())
             }
         }
@@ -262,6 +289,14 @@ impl World<'_> {
 
     /// The service decides a call, and does the work.
     fn process(&mut self, call: &Call) -> CheckResult {
+        if self.cluster.is_lease_lost(call.token) {
+            self.tell(Some(&call.key.0), || {
+                format!("the worker of {} has lost its lease, and stops", call.effect)
+            });
+            self.end_work(call);
+            return Ok(());
+        }
+
         let def = &self.simulation.app.effects[&call.effect];
         let refusal = match call.fault {
             Some((RequestFault::Refused, _)) => RequestFault::Refused.status(def),
@@ -280,20 +315,34 @@ impl World<'_> {
         });
 
         self.remember_answer(call, &answer, meaning)?;
+        let mut delay_ms = 0;
         if meaning == Meaning::Succeeded {
+            let inputs = [
+                ("payload", &call.payload),
+                ("request", body(&call.request)),
+                ("response", &answer.body),
+                ("n", &json!(self.nth_call(call))),
+                ("tenant_id", &json!(call.key.0)),
+            ];
             self.carry_out(call, &answer, def)?;
+            delay_ms = self.call_back(&call.key, &call.effect, &inputs)?;
         }
-        self.return_answer(call, answer, 0);
+        self.return_answer(call, answer, delay_ms);
         Ok(())
+    }
+
+    /// The service stays busy if it still works on a later call with this key.
+    fn end_work(&mut self, call: &Call) -> &mut Execution {
+        let now_ms = self.now_ms();
+        let execution = self.executions.entry(call.key.clone()).or_default();
+        execution.busy_until_ms.take_if(|until_ms| *until_ms <= now_ms);
+        execution
     }
 
     /// Updates what the service knows of the effect.
     fn remember_answer(&mut self, call: &Call, answer: &Answered, meaning: Meaning) -> CheckResult {
         let now_ms = self.now_ms();
-        let execution = self.executions.entry(call.key.clone()).or_default();
-
-        // The service stays busy if it still works on a later call with this key.
-        execution.busy_until_ms.take_if(|until_ms| *until_ms <= now_ms);
+        let execution = self.end_work(call);
 
         execution.undecided += u32::from(matches!(meaning, Meaning::NotNow | Meaning::Unclear));
         if execution.undecided > UNDECIDED_MAX {
@@ -335,84 +384,6 @@ impl World<'_> {
         });
         self.data.push(&key.0, Collection::Effects, effect, item);
         Ok(())
-    }
-
-    /// The answer of a service that has no fault: the recorded one, that of the simulation's program, or a made-up one.
-    fn decide(&self, call: &Call, def: &EffectDef) -> CheckResult<Answered> {
-        // The flag says whether the step was done. The payload of a failure holds the status and the body of the answer.
-        match self.recorded_outcome(&call.key) {
-            Some((true, body)) => return Ok(Answered::new(success_status(def), body)),
-            Some((false, result)) => {
-                let status = status_in(&result["status"]).unwrap_or_else(|| failure_status(def));
-                return Ok(Answered::new(status, result["body"].clone()));
-            }
-            None => {}
-        }
-
-        let effects = self.data.get(&call.key.0, Collection::Effects);
-        let nth_call = effects[call.effect.as_str()].as_array().map_or(0, Vec::len) + 1;
-        if let Some(answer) = self.programmed_answer(call, def, nth_call)? {
-            return Ok(answer);
-        }
-
-        Ok(match &call.request {
-            EffectRequest::Builtin(builtin) => Answered::new(builtin.status, builtin.body.clone()),
-            EffectRequest::Http(_) | EffectRequest::Nats(_) => {
-                Answered::new(success_status(def), self.made_up_body(def, nth_call)?)
-            }
-        })
-    }
-
-    /// A body that matches the schema of the response. Without a schema, it has a string in each field that sagas read.
-    fn made_up_body(&self, def: &EffectDef, nth_call: usize) -> CheckResult<Value> {
-        let Some(schema) = &def.response else {
-            let fields = self.simulation.services[&def.name].fields_read.iter();
-            return Ok(fields.map(|field| (field, format!("made-up-{nth_call}"))).collect());
-        };
-
-        let files = &self.simulation.app.schema_files;
-        let body = payloads::generate(schema, files, self.cluster.now().wall, &mut Rng::new(nth_call as u64));
-        body.map_err(|error| {
-            let title = format!("the simulation cannot make the response of {}", def.name);
-            Violation::new(title, None)
-                .with(format!("{error}: add `examples` to its schema, or write `response`"))
-        })
-    }
-
-    /// Runs `answer` of the service, which has carried out `n - 1` calls. `None` if it has no case for this call.
-    fn programmed_answer(&self, call: &Call, def: &EffectDef, n: usize) -> CheckResult<Option<Answered>> {
-        let Some((program, location)) = &self.simulation.services[&call.effect].answer else {
-            return Ok(None);
-        };
-        let invalid = |detail: &str| {
-            let title = format!("the simulation cannot make the response of {}", call.effect);
-            Violation::new(title, Some(location.clone())).with(detail)
-        };
-
-        let tenant = &call.key.0;
-        let inputs = [
-            ("payload", &call.payload),
-            ("request", body(&call.request)),
-            ("effects", self.data.get(tenant, Collection::Effects)),
-            ("n", &json!(n)),
-            ("tenant_id", &json!(tenant)),
-        ];
-        let out = program
-            .run(&inputs, &mut Gas::new(GAS_MAX_DEFAULT))
-            .map_err(|error| invalid(&error.to_string()))?;
-
-        let status = out.get("status").map(status_in);
-        match (out.get("succeeded"), out.get("failed"), status, out.get("body")) {
-            (Some(body), None, None, None) => Ok(Some(Answered::new(success_status(def), body.clone()))),
-            (None, Some(body), None, None) => Ok(Some(Answered::new(failure_status(def), body.clone()))),
-            (None, None, Some(Some(status)), body) => {
-                Ok(Some(Answered::new(status, body.cloned().unwrap_or_default())))
-            }
-            (None, None, None, None) => Ok(None),
-            _ => Err(invalid(
-                "a case has `succeeded`, or `failed`, or a `status` from 100 to 599 with a `body`",
-            )),
-        }
     }
 
     /// An effect must not be carried out twice, or after its compensation.
@@ -498,7 +469,8 @@ fn operator_verb(execution: &Execution, def: &EffectDef) -> Verb {
     if def.meaning(*status) == Meaning::Succeeded {
         Verb::Settle { outcome: EffectOutcome::Succeeded, payload: body.clone(), reason }
     } else {
-        let payload = json!({ "status": status, "body": body });
+        let payload =
+            if def.worker().is_some() { body.clone() } else { json!({ "status": status, "body": body }) };
         Verb::Settle { outcome: EffectOutcome::Failed, payload, reason }
     }
 }
@@ -510,25 +482,14 @@ fn describe_answer(call: &Call, answer: &Answered, meaning: Meaning) -> String {
         Meaning::NotNow | Meaning::Unclear => "does not decide",
     };
     let payload = payload_text(&call.payload);
+    if call.is_job() {
+        return format!("a worker {verb} {}{payload} →{}", call.effect, payload_text(&answer.body));
+    }
     format!("service {verb} {}{payload} → {}{}", call.effect, answer.status, payload_text(&answer.body))
 }
 
-fn success_status(def: &EffectDef) -> u16 {
-    status_with(def, Meaning::Succeeded).unwrap_or(200)
-}
-
-fn failure_status(def: &EffectDef) -> u16 {
-    status_with(def, Meaning::Failed).unwrap_or(422)
-}
-
-/// The HTTP status in a JSON value.
-fn status_in(value: &Value) -> Option<u16> {
-    let status = u16::try_from(value.as_u64()?).ok()?;
-    (100..600).contains(&status).then_some(status)
-}
-
 /// The body that a service receives. `builtin` sends nothing: its body is its answer.
-fn body(request: &EffectRequest) -> &Value {
+pub(super) fn body(request: &EffectRequest) -> &Value {
     if matches!(request, EffectRequest::Builtin(_)) {
         return &Value::Null;
     }

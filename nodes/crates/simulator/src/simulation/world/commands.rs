@@ -29,6 +29,8 @@ pub(super) enum Caller {
     /// With the position of its request.
     Client(usize),
     Runner(Token),
+    /// The sender of a webhook.
+    Webhook,
 }
 
 /// One attempt of a command.
@@ -115,7 +117,8 @@ impl World<'_> {
     /// A reply has reached its caller. A client repeats its command after a reply that is not definite.
     fn on_answered(&mut self, sent: SentCommand, reply: Reply) -> CheckResult {
         let at = match sent.caller {
-            Caller::Client(at) => at,
+            Caller::Client(at) => Some(at),
+            Caller::Webhook => None,
             Caller::Runner(token) => {
                 self.cluster.answer_runner(token, reply);
                 return Ok(());
@@ -123,8 +126,10 @@ impl World<'_> {
         };
 
         match reply {
-            Reply::Accepted { .. } => self.on_request_answered(at, Ok(())),
-            Reply::Refused(refusal) | Reply::Invalid(refusal) => self.on_request_answered(at, Err(refusal)),
+            Reply::Accepted { .. } => at.map_or(Ok(()), |at| self.on_request_answered(at, Ok(()))),
+            Reply::Refused(refusal) | Reply::Invalid(refusal) => {
+                at.map_or(Ok(()), |at| self.on_request_answered(at, Err(refusal)))
+            }
             Reply::Busy { .. }
             | Reply::Unknown
             | Reply::Unreadable { .. }
@@ -141,7 +146,7 @@ impl World<'_> {
     }
 
     /// An event needs the broker. A signal is checked against its instance, so the runner must be up to date.
-    fn can_send(&self, kind: MessageKind) -> bool {
+    pub(super) fn can_send(&self, kind: MessageKind) -> bool {
         let runner = &self.cluster.runner;
         match kind {
             MessageKind::Command => true,
@@ -240,7 +245,7 @@ impl World<'_> {
     }
 
     /// Sends one attempt of a command, which a fault may lose or delay.
-    fn send(&mut self, caller: Caller, command: Arc<Command>) {
+    pub(super) fn send(&mut self, caller: Caller, command: Arc<Command>) {
         let Command { tenant, aggregate, id, name, .. } = &*command;
         let step = self.observed.steps.get(&key(&command));
         let request = step.map_or_else(|| format!("{aggregate}/{id}/{name}"), ToString::to_string);

@@ -7,7 +7,8 @@
 //!
 //! One thread handles the events in the order of their times. A world is started once, and cloned for each scenario.
 //!
-//! - `commands`, `calls`: the requests of clients and sagas, and the services
+//! - `commands`, `calls`, `responses`: the requests of clients and sagas, and the services
+//! - `webhooks`: services that call back
 //! - `outages`: faults of nodes and of the broker
 //! - `observe`, `data`: what was stored, and the rules over it
 //! - `timers`: how long the world waits for timers and schedules
@@ -25,8 +26,10 @@ mod observe;
 mod order;
 mod outages;
 mod recording;
+mod responses;
 mod timeline;
 mod timers;
+mod webhooks;
 
 use super::Simulation;
 use super::explore::Totals;
@@ -65,6 +68,7 @@ enum Event {
     Command(CommandEvent),
     Call(CallEvent),
     Outage(OutageEvent),
+    Webhook(Box<webhooks::Delivery>),
 }
 
 #[derive(Clone, Debug)]
@@ -203,6 +207,7 @@ impl<'s> World<'s> {
                     Event::Command(event) => self.on_command_event(event)?,
                     Event::Call(event) => self.on_call_event(event)?,
                     Event::Outage(event) => self.on_outage_event(event)?,
+                    Event::Webhook(delivery) => self.on_webhook(*delivery)?,
                 }
             } else if is_done(self) {
                 return Ok(());

@@ -1,0 +1,61 @@
+//! The authentication of webhooks. A valid signature makes the webhook the caller of its request.
+
+use super::{Identity, Incoming};
+use crate::gateway::audit::{Decision, Record};
+use axum::http::StatusCode;
+use cloudlysis_core::manifest::WebhookDef;
+use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_process::problem::Problem;
+use std::sync::Arc;
+use thiserror::Error;
+
+const CODE: &str = "invalid_signature";
+
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub(in crate::gateway) enum SignatureError {
+    #[error("the header `{0}` is missing")]
+    MissingHeader(String),
+    #[error("no signature matches the body and a key")]
+    Mismatch,
+    #[error("the signed time is not within {tolerance_s} s of the gateway's time, as seconds since 1970")]
+    OutOfTime { tolerance_s: u64 },
+    /// Only the audit log has this reason. The response must not show which tenants exist.
+    #[error("{0}")]
+    NoKey(String),
+}
+
+impl Incoming {
+    pub(in crate::gateway) fn webhook(&self, name: &Name) -> Option<Arc<WebhookDef>> {
+        (self.gateway.app)().webhooks.get(name).cloned()
+    }
+
+    /// The same request with the webhook as its caller, if `verify` accepts it with the keys of the tenant.
+    pub(in crate::gateway) fn as_webhook(
+        &self,
+        webhook: &WebhookDef,
+        tenant: &TenantId,
+        verify: impl Fn(&str) -> Result<(), SignatureError>,
+    ) -> Result<Self, Problem> {
+        let keys = self.gateway.secrets.line(tenant, &webhook.verify.secret);
+        let keys = keys.map_err(|error| SignatureError::NoKey(error.to_string()));
+        let Err(error) = keys.and_then(|keys| verify(&keys)) else {
+            let identity = Identity::Webhook(format!("webhook:{}", webhook.name).into());
+            return Ok(Self { identity, ..self.clone() });
+        };
+
+        let record = Record { tenant: Some(tenant), ..self.record(&webhook.name) };
+        self.gateway.audit.write(&record, Decision::Denied(CODE, &error.to_string()));
+
+        let shown = match error {
+            SignatureError::NoKey(_) => verify("").err().unwrap_or(SignatureError::Mismatch),
+            SignatureError::MissingHeader(_)
+            | SignatureError::Mismatch
+            | SignatureError::OutOfTime { .. } => error,
+        };
+        Err(Problem::new(StatusCode::UNAUTHORIZED, CODE, shown.to_string()))
+    }
+
+    pub(in crate::gateway) const fn is_from_webhook(&self) -> bool {
+        matches!(self.identity, Identity::Webhook(_))
+    }
+}

@@ -1,0 +1,122 @@
+//! The signatures of the first, second and fourth delivery are from the Python packages `standardwebhooks`, `stripe` and
+//! `slack_sdk`. The others are from Python's `hmac`.
+
+use super::*;
+use cloudlysis_core::manifest::{App, SourceFile};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const KEY: &str = "whsec_c2VjcmV0LW9mLXRoZS1zZW5kZXItMDE=";
+const OTHER_KEY: &str = "whsec_YW5vdGhlci1rZXktb2YtdGhlLXNlbmRlcg==";
+const BODY: &str = r#"{"id":"evt_1","name":"Zoë"}"#;
+const SIGNED_AT_S: u64 = 1_800_000_000;
+
+/// The fields of `verify`, and the headers.
+const DELIVERIES: [(&str, &[(&str, &str)]); 5] = [
+    (
+        "scheme: standard_webhooks",
+        &[
+            ("webhook-id", "msg_1"),
+            ("webhook-timestamp", "1800000000"),
+            ("webhook-signature", "v1a,AAAA v1,AAAA v1,nn00XLvLLC9T5klvzOcyQKxDyQEaOO3pVr8eYTFAz4o="),
+        ],
+    ),
+    (
+        "scheme: stripe",
+        &[(
+            "stripe-signature",
+            "t=1800000000,v1=00,v1=d40a07ff1dce9c1e714007719a980fd24091b51d629941229facec9bdef92463,v0=00",
+        )],
+    ),
+    (
+        "scheme: github",
+        &[("x-hub-signature-256", "sha256=e0b220e1d7e267b51aaa2feb41a5fc7490103533eaf729d5ce1bf957b61741e4")],
+    ),
+    (
+        "scheme: hmac, header: X-Sig, prefix: v0=, timestamp_header: X-Time, signed: 'v0:{timestamp}:{body}'",
+        &[
+            ("x-time", "1800000000"),
+            ("x-sig", "v0=f447dd6fccf8a71f8f255aca2662cccd2406e7094b250179930a5a9c3d41b918"),
+        ],
+    ),
+    (
+        "scheme: hmac, header: X-Sig, algorithm: sha1, encoding: base64",
+        &[("x-sig", "vOxJJwngnkiI6c8GBBPZ+Z2JgbU=")],
+    ),
+];
+
+fn verification(fields: &str) -> Verify {
+    let webhook = format!(
+        "webhook: hook\nid: = body.id\nverify: {{ secret: '${{secret:key}}', {fields} }}\n\
+         cases: [{{ command: {{ aggregate: order, id: o-1, name: cancel }} }}]"
+    );
+    let order = "aggregate: order\ninitial_state: {}\ncommands: { cancel: { events: [{ type: cancelled }] } }\nevents: { cancelled: {} }";
+    let files =
+        [("app.yaml", "app: shop"), ("aggregates/order.yaml", order), ("webhooks/hook.yaml", &webhook)];
+    let files = files.map(|(path, text)| SourceFile { path: path.to_owned(), text: text.to_owned() });
+
+    let app = App::load(&files, &BTreeMap::new()).expect("valid manifests");
+    app.webhooks.into_values().next().expect("a webhook").verify.clone()
+}
+
+fn check(
+    fields: &str,
+    keys: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+    now_s: u64,
+) -> Result<(), SignatureError> {
+    let parse =
+        |(name, value): &(&str, &str)| (name.parse().expect("a name"), value.parse().expect("a value"));
+    let headers = HeaderMap::from_iter(headers.iter().map(parse));
+    verify(&verification(fields), keys, &headers, body.as_bytes(), UNIX_EPOCH + Duration::from_secs(now_s))
+}
+
+#[test]
+fn a_signature_is_valid_with_any_of_the_keys_and_only_for_its_body() {
+    for (fields, headers) in DELIVERIES {
+        let with = |keys: &str, body: &str| check(fields, keys, headers, body, SIGNED_AT_S);
+        for keys in [KEY.to_owned(), format!("{OTHER_KEY} {KEY}"), format!("{KEY} {OTHER_KEY}")] {
+            assert_eq!(with(&keys, BODY), Ok(()), "{fields}");
+        }
+        for (keys, body) in [(OTHER_KEY, BODY), (" ", BODY), (KEY, &format!("{BODY}\n")), (KEY, "")] {
+            assert_eq!(with(keys, body), Err(SignatureError::Mismatch), "{fields}");
+        }
+    }
+}
+
+#[test]
+fn no_header_can_be_left_out_or_changed() {
+    for (fields, headers) in DELIVERIES {
+        for (at, (name, value)) in headers.iter().enumerate() {
+            let mut changed = headers.to_vec();
+            for other in ["", "ä", &value.replace(['0', '1'], "2").to_lowercase()] {
+                changed[at].1 = other.to_owned().leak();
+                assert!(
+                    check(fields, KEY, &changed, BODY, SIGNED_AT_S).is_err(),
+                    "{fields}: {name}: {other}"
+                );
+            }
+
+            changed.remove(at);
+            let missing = SignatureError::MissingHeader((*name).to_owned());
+            assert_eq!(check(fields, KEY, &changed, BODY, SIGNED_AT_S), Err(missing));
+        }
+    }
+}
+
+#[test]
+fn a_signed_time_must_be_within_the_tolerance_on_both_sides() {
+    for (fields, headers) in [DELIVERIES[0], DELIVERIES[1], DELIVERIES[3]] {
+        for now_s in [SIGNED_AT_S - 300, SIGNED_AT_S + 300] {
+            assert_eq!(check(fields, KEY, headers, BODY, now_s), Ok(()));
+        }
+        for now_s in [SIGNED_AT_S - 301, SIGNED_AT_S + 301] {
+            assert_eq!(
+                check(fields, KEY, headers, BODY, now_s),
+                Err(SignatureError::OutOfTime { tolerance_s: 300 })
+            );
+            assert_eq!(check(&format!("{fields}, tolerance: 6m"), KEY, headers, BODY, now_s), Ok(()));
+        }
+    }
+}

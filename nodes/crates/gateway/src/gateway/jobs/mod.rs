@@ -1,0 +1,300 @@
+//! The HTTP API for workers: `POST /v1/jobs/{effect}/…`.
+//!
+//! ```text
+//! take       {"wait_ms": 30000?, "worker": "…"?}               200 the job, with its lease    204 none in time
+//! heartbeat  {"id", "lease", "progress"?}                      200 {"cancelled": false}
+//! complete   {"id", "lease", "result"?}                        200 {"duplicate": false}       409 lease_lost
+//! fail       {"id", "lease", "error", "retry"?, "details"?}    200 {"duplicate": false}
+//! ```
+//!
+//! A take without a tenant is for all tenants. The gateway keeps no state of a job, so any gateway can get its reports.
+
+mod queues;
+
+pub(super) use queues::Queues;
+
+use super::admission::{Ids, Incoming, Permit};
+use super::input::{self, bad_request};
+use super::partitions::problem_code;
+use axum::Json;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use cloudlysis_backends::upstream::{Call, Retry, was_not_sent};
+use cloudlysis_core::access::{Action, JobStep};
+use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
+use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_process::problem::Problem;
+use cloudlysis_process::shutdown::stopped;
+use cloudlysis_process::{body, context};
+use cloudlysis_proto::job::report_request::{Failure, Report};
+use cloudlysis_proto::job::{Job, ReportRequest, ReportResponse, TakeRequest, TakeResponse};
+use prost::Message;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::{Code, Status};
+
+pub(crate) const WAIT_MS: u64 = 30_000;
+pub(crate) const WAIT_MS_MAX: u64 = 60_000;
+pub(crate) const WORKER_BYTES_MAX: usize = 128;
+
+const TAKE: &str = "/runner.gateway.v1.JobService/Take";
+const REPORT: &str = "/runner.gateway.v1.JobService/Report";
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TakeBody {
+    wait_ms: Option<u64>,
+    worker: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HeartbeatBody {
+    id: String,
+    lease: String,
+    progress: Option<Box<RawValue>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CompleteBody {
+    id: String,
+    lease: String,
+    result: Option<Box<RawValue>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FailBody {
+    id: String,
+    lease: String,
+    error: String,
+    retry: Option<bool>,
+    details: Option<Box<RawValue>>,
+}
+
+/// The jobs that a request is about.
+struct Target {
+    effect: String,
+    tenant: Option<TenantId>,
+}
+
+impl Target {
+    /// The access rules come first, so that they also hide which effects exist.
+    fn permit<'i>(
+        &self,
+        incoming: &'i Incoming,
+        step: JobStep,
+        id: Option<&str>,
+    ) -> Result<(Permit<'i>, Name), Problem> {
+        let action = Action::Job { effect: &self.effect, step };
+        let permit = incoming.permit(self.tenant.clone(), action, Ids { id: None, command_id: id })?;
+
+        // A lease outlives a change of the manifests, so a report is forwarded for any effect.
+        let is_known =
+            |effect: &Name| step != JobStep::Take || permit.app().jobs().any(|known| known.name == *effect);
+        let Some(effect) = Name::parse(&self.effect).ok().filter(is_known) else {
+            let detail = format!("the application has no effect `{:.100}` with `worker`", self.effect);
+            return Err(Problem::new(StatusCode::NOT_FOUND, "unknown_effect", detail));
+        };
+        Ok((permit, effect))
+    }
+}
+
+async fn read<B: DeserializeOwned>(request: Request) -> Result<(Target, B), Problem> {
+    let (mut request, body) = request.into_parts();
+    let body = input::body(body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
+    let tenant = context::tenant(&request.headers)?;
+    let effect = input::path(&mut request).await?;
+
+    let body = if body.is_empty() { &b"{}"[..] } else { &body };
+    let body = body::object(body, "").map_err(|error| bad_request("invalid_body", error))?;
+    Ok((Target { effect, tenant }, body))
+}
+
+pub(super) async fn take(
+    incoming: &Incoming,
+    request: Request,
+    mut stopping: watch::Receiver<bool>,
+) -> Result<Response, Problem> {
+    let (target, TakeBody { wait_ms, worker }) = read(request).await?;
+    let wait_ms = wait_ms.unwrap_or(WAIT_MS);
+    if wait_ms > WAIT_MS_MAX {
+        return Err(bad_request("invalid_wait_ms", format!("wait_ms: at most {WAIT_MS_MAX} is allowed")));
+    }
+    let worker = worker.unwrap_or_else(|| incoming.caller().unwrap_or("anonymous").to_owned());
+    if worker.len() > WORKER_BYTES_MAX || worker.contains(char::is_control) {
+        let detail = format!("worker: it must be one line of at most {WORKER_BYTES_MAX} bytes");
+        return Err(bad_request("invalid_worker", detail));
+    }
+
+    let (permit, effect) = target.permit(incoming, JobStep::Take, None)?;
+    let tenant_id = permit.tenant.as_ref().map(TenantId::to_string);
+    let message = TakeRequest { effect: effect.to_string(), tenant_id, worker };
+    let call_time = permit.call.deadline.saturating_duration_since(Instant::now());
+    let until = Instant::now() + Duration::from_millis(wait_ms);
+
+    // The worker joins before it looks, so that it misses no job.
+    let place = permit.nodes().queues.join((effect.clone(), permit.tenant.clone()));
+    loop {
+        let call = Call { deadline: Instant::now() + call_time, ..permit.call };
+        let failure = match take_once(&permit, &message, call).await {
+            Ok(Some(job)) => return Ok(Json(job_body(&effect, job)).into_response()),
+            Ok(None) => None,
+            Err(problem) if problem.is_retryable() => Some(problem),
+            Err(problem) => return Err(problem),
+        };
+
+        let may_have_job = async {
+            tokio::select! {
+                () = place.woken() => {}
+                () = sleep(queues::RETRY_AFTER * 4), if failure.is_some() => {}
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stopped(&mut stopping) => {}
+            () = sleep_until(until) => {}
+            () = may_have_job => continue,
+        }
+        return failure.map_or_else(|| Ok(StatusCode::NO_CONTENT.into_response()), Err);
+    }
+}
+
+/// Asks the partition of the tenant, or one partition after the other.
+async fn take_once(
+    permit: &Permit<'_>,
+    message: &TakeRequest,
+    call: Call<'_>,
+) -> Result<Option<Job>, Problem> {
+    if let Some(tenant) = &permit.tenant {
+        let response: TakeResponse = ask_partition(permit, tenant, TAKE, message, call).await?;
+        return Ok(response.job);
+    }
+
+    let partitions = permit.nodes().queues.partitions();
+    let mut failure = partitions.is_empty().then(|| busy("runner_unreachable"));
+    for node in partitions {
+        match node.call(TAKE, message, Retry::IfNotSent, call).await {
+            Ok(TakeResponse { job: Some(job) }) => return Ok(Some(job)),
+            Ok(TakeResponse { job: None }) => {}
+            Err(status) => failure = Some(problem(&status)),
+        }
+    }
+    failure.map_or(Ok(None), Err)
+}
+
+async fn ask_partition<A: Message + Default>(
+    permit: &Permit<'_>,
+    tenant: &TenantId,
+    path: &'static str,
+    message: &impl Message,
+    call: Call<'_>,
+) -> Result<A, Problem> {
+    let answer = permit.nodes().runners.call(tenant, path, message, call).await;
+    answer.map_err(|error| error.into_problem(problem))
+}
+
+fn job_body(effect: &Name, job: Job) -> Value {
+    let parse = |json: &[u8]| serde_json::from_slice::<Value>(json).unwrap_or_default();
+    json!({
+        "id": job.id,
+        "tenant_id": job.tenant_id,
+        "effect": effect,
+        "lease": job.lease,
+        "attempt": job.attempt,
+        "idempotency_key": job.idempotency_key,
+        "correlation_id": job.correlation_id,
+        "payload": parse(&job.payload),
+        "progress": parse(&job.progress),
+        "heartbeat_ms": job.heartbeat_ms,
+        "timeout_ms": job.timeout_ms,
+    })
+}
+
+pub(super) async fn heartbeat(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
+    let (target, HeartbeatBody { id, lease, progress }) = read(request).await?;
+    let progress = input::json_field("progress", progress.as_deref())?;
+
+    let response = report(incoming, &target, id, lease, Report::Heartbeat(progress)).await?;
+    Ok(Json(json!({ "cancelled": response.cancelled })).into_response())
+}
+
+pub(super) async fn complete(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
+    let (target, CompleteBody { id, lease, result }) = read(request).await?;
+    let result = input::json_field("result", result.as_deref())?;
+
+    let response = report(incoming, &target, id, lease, Report::Complete(result)).await?;
+    Ok(Json(json!({ "duplicate": response.duplicate })).into_response())
+}
+
+pub(super) async fn fail(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
+    let (target, FailBody { id, lease, error, retry, details }) = read(request).await?;
+    let details = input::json_field("details", details.as_deref())?;
+    let failure = Failure { error, details, retry: retry.unwrap_or(true) };
+
+    let response = report(incoming, &target, id, lease, Report::Fail(failure)).await?;
+    Ok(Json(json!({ "duplicate": response.duplicate })).into_response())
+}
+
+async fn report(
+    incoming: &Incoming,
+    target: &Target,
+    id: String,
+    lease: String,
+    report: Report,
+) -> Result<ReportResponse, Problem> {
+    CommandId::parse(&id).map_err(|error| bad_request("invalid_id", format!("id: {error}")))?;
+    let step = match report {
+        Report::Heartbeat(_) => JobStep::Heartbeat,
+        Report::Complete(_) | Report::Fail(_) => JobStep::End,
+    };
+    let (permit, effect) = target.permit(incoming, step, Some(&id))?;
+
+    let tenant = permit.one_tenant();
+    let message = ReportRequest {
+        effect: effect.to_string(),
+        tenant_id: tenant.to_string(),
+        id,
+        lease,
+        report: Some(report),
+    };
+    ask_partition(&permit, tenant, REPORT, &message, permit.call).await
+}
+
+fn busy(reason: &str) -> Problem {
+    let detail = format!("nothing was done ({reason}); repeat the request");
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail).retryable(1_000)
+}
+
+/// Converts the error of a runner.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "all other gRPC codes mean that the runner is not available"
+)]
+fn problem(status: &Status) -> Problem {
+    let unknown = || {
+        let detail = "the request may have been carried out; repeat it";
+        Problem::new(StatusCode::GATEWAY_TIMEOUT, "outcome_unknown", detail).retryable(1_000)
+    };
+    let Some(code) = problem_code(status) else {
+        let is_not_done = was_not_sent(status) || status.code() == Code::Unimplemented;
+        return if is_not_done { busy("runner_unreachable") } else { unknown() };
+    };
+
+    let http_status = match status.code() {
+        Code::InvalidArgument if code == "payload_too_large" => StatusCode::PAYLOAD_TOO_LARGE,
+        Code::InvalidArgument => StatusCode::UNPROCESSABLE_ENTITY,
+        Code::NotFound => StatusCode::GONE,
+        Code::FailedPrecondition => StatusCode::CONFLICT,
+        Code::DeadlineExceeded => return unknown(),
+        _ => return busy(code),
+    };
+    Problem::new(http_status, code, status.message())
+}

@@ -1,0 +1,135 @@
+//! Incoming webhooks: signatures instead of credentials, keys of tenants, and deliveries that are repeated, early or refused.
+
+use crate::real_apis::write_secret;
+use crate::timers::ALARM;
+use crate::world::World;
+use cloudlysis_testkit::eventually;
+use cloudlysis_testkit::shop::{Answer, Command, Shop};
+use ring::hmac;
+use serde_json::{Value, json};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+const SUPPLIER: &str = r#"
+webhook: supplier
+verify: { scheme: stripe, secret: "${tenant_secret:supplier_key}" }
+cases:
+  - when: body.type == 'delivered'
+    command: { aggregate: stock, id: = body.sku, name: add, payload: { qty: = body.qty } }
+  - when: body.type == 'confirmed'
+    signal: { saga: alarm, id: = body.order, name: stop, payload: { who: = tenant_id } }
+"#;
+
+const MARKET: &str = r#"
+webhook: market
+verify: { scheme: stripe, secret: "${secret:market_key}" }
+tenant: = body.account
+cases: [{ command: { aggregate: stock, id: = body.sku, name: add, payload: { qty: 1 } } }]
+"#;
+
+const ACME_KEY: &str = "tr0ub4dor-of-acme";
+
+async fn deliver(shop: &Shop, path: &str, key: &str, age_s: u64, body: &Value) -> Answer {
+    let time = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs() - age_s;
+    let tag =
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), format!("{time}.{body}").as_bytes());
+    let hex: Vec<String> = tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+
+    // The header of the tenant has no effect.
+    let signature = format!("t={time},v1={}", hex.concat());
+    shop.post_with(
+        &format!("/v1/hooks/{path}"),
+        &[("stripe-signature", &signature), ("x-tenant-id", "wayne")],
+        body,
+    )
+    .await
+}
+
+async fn outcome(shop: &Shop, body: Value) -> String {
+    let answer = deliver(shop, "supplier/acme", ACME_KEY, 0, &body).await;
+    let Answer { status, body, .. } = &answer;
+    let words = [&body["outcome"], &body["code"]].into_iter().filter_map(Value::as_str);
+    format!("{status} {}", Vec::from_iter(words).join(" "))
+}
+
+async fn version_of_tea(shop: &Shop, tenant: &str) -> Value {
+    shop.accepted(&Command::add_stock(tenant, "tea", 1)).await.body["version"].clone()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_signed_delivery_counts_once_and_any_other_changes_nothing() {
+    let secrets = tempfile::tempdir().expect("a directory");
+    write_secret(secrets.path(), "tenants/acme/supplier_key", &format!("an-older-key {ACME_KEY}\n"));
+    write_secret(secrets.path(), "tenants/globex/supplier_key", "key-of-globex");
+    write_secret(secrets.path(), "market_key", "key-of-the-market");
+
+    let world = World::without_broker();
+    let manifests =
+        [("webhooks/supplier.yaml", SUPPLIER), ("webhooks/market.yaml", MARKET), ("sagas/alarm.yaml", ALARM)];
+    let app = world.application_with(&manifests);
+    let options = ["--secrets-dir", secrets.path().to_str().expect("text")];
+    let mut node = world.start_dev_of(app.to_str().expect("text"), "data", &options).await;
+    node.ready().await;
+    let shop = node.shop();
+
+    let delivered =
+        json!({ "id": "evt_1", "type": "delivered", "sku": "tea", "qty": 5, "account": "globex" });
+    for (path, key, age_s) in [
+        ("supplier/acme", "a-wrong-key", 0),
+        ("supplier/acme", ACME_KEY, 600),
+        ("supplier/globex", ACME_KEY, 0),
+        ("supplier/wayne", "", 0),
+        ("supplier", "", 0),
+    ] {
+        let answer = deliver(&shop, path, key, age_s, &delivered).await;
+        assert_eq!((answer.status, answer.problem()), (401, "invalid_signature"), "{path} {key}");
+        assert!(!answer.body.to_string().contains("supplier_key"), "{answer:?}");
+    }
+    assert_eq!(deliver(&shop, "market/acme", "key-of-the-market", 0, &delivered).await.status, 404);
+    assert_eq!(deliver(&shop, "market", "key-of-the-market", 0, &delivered).await.status, 200);
+
+    assert_eq!(outcome(&shop, delivered.clone()).await, "200 accepted");
+    node.kill();
+    node.restart().await;
+    node.ready().await;
+    assert_eq!(outcome(&shop, delivered).await, "200 duplicate");
+    for (tenant, version) in [("acme", 2), ("globex", 2), ("wayne", 1)] {
+        assert_eq!(version_of_tea(&shop, tenant).await, version, "{tenant}");
+    }
+
+    assert_eq!(outcome(&shop, json!({ "type": "other" })).await, "200 ignored");
+    let refused = json!({ "id": "evt_2", "type": "delivered", "sku": "tea", "qty": 0 });
+    assert_eq!(outcome(&shop, refused).await, "200 refused bad_quantity");
+    let (_, events) = node.run_for_acme(&world, "event", &["ls"]).await;
+    assert!(events.contains("bad_quantity"), "{events}");
+    assert_eq!(outcome(&shop, json!({ "id": "evt_3", "type": "delivered" })).await, "422 program_failed");
+    assert_eq!(
+        outcome(&shop, json!({ "type": "delivered", "sku": "tea", "qty": 1 })).await,
+        "422 program_failed"
+    );
+
+    signals_wait_for_their_instance(&shop).await;
+    node.terminate();
+    node.exit().await;
+    crate::secrets::assert_in_no_file(world.dir(), ACME_KEY);
+}
+
+async fn signals_wait_for_their_instance(shop: &Shop) {
+    let becomes = async |id: &str, expected: &str| {
+        eventually(expected, async || {
+            let outcome = outcome(shop, json!({ "id": id, "type": "confirmed", "order": "o-1" })).await;
+            if outcome == expected { Ok(()) } else { Err(outcome) }
+        })
+        .await;
+    };
+
+    becomes("evt_4", "409 instance_not_found").await;
+    shop.accepted(&Command::place("acme", "o-1")).await;
+    becomes("evt_4", "200 accepted").await;
+    eventually("the signal is applied", async || {
+        let instance = shop.get_as("acme", "/admin/runner/sagas/alarm/o-1").await?.body;
+        if instance["state"]["stopped_by"] == "acme" { Ok(()) } else { Err(instance.to_string()) }
+    })
+    .await;
+    becomes("evt_4", "200 duplicate").await;
+    becomes("evt_5", "200 refused already_finished").await;
+}
