@@ -1,0 +1,83 @@
+//! Finds the commands, signals, views and jobs among the paths of an OpenAPI document.
+
+use super::schema::{Definitions, Reader, Type, items};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The types of payloads, by the name of their aggregate or saga, and then by their own name.
+pub(super) type Messages = BTreeMap<String, BTreeMap<String, Type>>;
+
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) payload: Type,
+    pub(super) result: Type,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Application {
+    pub(super) commands: Messages,
+    pub(super) signals: Messages,
+    /// The types of rows.
+    pub(super) views: BTreeMap<String, Type>,
+    pub(super) jobs: BTreeMap<String, Job>,
+    pub(super) definitions: Definitions,
+}
+
+impl Application {
+    pub(super) fn of(document: &Value) -> Self {
+        let mut application = Self::default();
+        let mut reader = Reader::new(document);
+
+        for (path, item) in document["paths"].as_object().into_iter().flatten() {
+            match path.split('/').collect::<Vec<_>>()[..] {
+                ["", "v1", "commands", aggregate, "{id}"] => {
+                    application.commands.insert(aggregate.to_owned(), commands(&mut reader, &item["post"]));
+                }
+                ["", "v1", "signal", saga, "{id}", signal] => {
+                    let payload = property(&mut reader, request(&item["post"]), "payload");
+                    application
+                        .signals
+                        .entry(saga.to_owned())
+                        .or_default()
+                        .insert(signal.to_owned(), payload);
+                }
+                ["", "v1", "query", view, "{id}"] => {
+                    let row = property(&mut reader, response(&item["get"]), "row");
+                    application.views.insert(view.to_owned(), row);
+                }
+                ["", "v1", "jobs", effect, "take"] => {
+                    let complete = &document["paths"][format!("/v1/jobs/{effect}/complete")];
+                    let payload = property(&mut reader, response(&item["post"]), "payload");
+                    let result = property(&mut reader, request(&complete["post"]), "result");
+                    application.jobs.insert(effect.to_owned(), Job { payload, result });
+                }
+                _ => {}
+            }
+        }
+
+        application.definitions = reader.finish();
+        application
+    }
+}
+
+fn commands<'a>(reader: &mut Reader<'a>, operation: &'a Value) -> BTreeMap<String, Type> {
+    let mut commands = BTreeMap::new();
+    for body in items(&request(operation)["oneOf"]) {
+        if let Some(name) = reader.follow(body)["properties"]["command"]["const"].as_str() {
+            commands.insert(name.to_owned(), property(reader, body, "payload"));
+        }
+    }
+    commands
+}
+
+fn property<'a>(reader: &mut Reader<'a>, object: &'a Value, name: &str) -> Type {
+    reader.read(&reader.follow(object)["properties"][name])
+}
+
+fn request(operation: &Value) -> &Value {
+    &operation["requestBody"]["content"]["application/json"]["schema"]
+}
+
+fn response(operation: &Value) -> &Value {
+    &operation["responses"]["200"]["content"]["application/json"]["schema"]
+}
