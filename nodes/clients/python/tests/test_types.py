@@ -1,0 +1,66 @@
+"""What mypy must accept and refuse. With `--strict`, an `ignore` without an error is an error."""
+
+import inspect
+from typing import get_type_hints
+
+import pytest
+
+import cloudlysis
+from app import Client, RenderResult
+
+
+def accepted(client: Client) -> str:
+    client.command("note", "n", "archive")
+    client.command("note", "n", "write", {"text": "", "size": 1}, if_match=1)
+    client.command("odd-names", "n", "class", {"class": 'a"b', "a-b": {"list": [""]}, "nested": [{"a": [""]}]})
+    client.command("odd-names", "n", "class", {"class": None, "shape": {"kind": "circle", "radius": 1}})
+    client.command("odd-names", "n", "grow", {"name": "", "children": [{"name": "", "children": []}]})
+    client.signal("printing", "n", "abandon")
+    client.work("render", lambda job: {"pages": len(job.payload["note"])}, concurrency=2)
+    client.work("watch", lambda job: None)
+
+    return client.page("notes").rows[0].row["text"]
+
+
+def refused(client: Client) -> None:
+    client.command("notes", "n", "archive")  # type: ignore[call-overload]
+    client.command("note", "n", "grow", {"name": ""})  # type: ignore[call-overload]
+    client.command("note", "n", "write")  # type: ignore[call-overload]
+    client.command("note", "n", "write", {"text": "", "sise": 1})  # type: ignore[call-overload]
+    client.command("note", "n", "write", {"text": 1})  # type: ignore[call-overload]
+    client.command("note", "n", "archive", if_macth=1)  # type: ignore[call-overload]
+    client.command("odd-names", "n", "grow", {"name": "", "children": [{"name": 1}]})  # type: ignore[call-overload]
+    client.signal("printing", "n", "hurry")  # type: ignore[call-overload]
+    client.signal("printing", "n", "remark", {})  # type: ignore[call-overload]
+    client.page("note")  # type: ignore[call-overload]
+    next(client.rows("notes")).row["title"]  # type: ignore[typeddict-item]
+    next(client.live("notes"))["n"]["title"]  # type: ignore[typeddict-item]
+    client.work("paint", lambda job: None)  # type: ignore[call-overload]
+    client.work("render", wrong_payload)  # type: ignore[call-overload]
+    client.work("render", wrong_result)  # type: ignore[call-overload]
+
+
+def wrong_payload(job: cloudlysis.Job[str]) -> RenderResult:
+    return {"pages": 1}
+
+
+def wrong_result(job: cloudlysis.Job[object]) -> str:
+    return ""
+
+
+@pytest.mark.parametrize(
+    ("method", "options"),
+    [
+        ("command", cloudlysis.CommandOptions),
+        ("signal", cloudlysis.SignalOptions),
+        ("get", cloudlysis.RowOptions),
+        ("page", cloudlysis.PageOptions),
+        ("live", cloudlysis.LiveOptions),
+        ("work", cloudlysis.WorkOptions),
+    ],
+)
+def test_the_options_are_the_keyword_arguments(method: str, options: type) -> None:
+    parameters = inspect.signature(getattr(cloudlysis.Client, method)).parameters.values()
+    keywords = {each.name: each.annotation for each in parameters if each.kind == each.KEYWORD_ONLY}
+
+    assert keywords == get_type_hints(options)

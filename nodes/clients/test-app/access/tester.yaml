@@ -1,0 +1,5 @@
+role: tester
+commands: { note.*: {}, odd-names.*: {} }
+signals: { printing.*: {} }
+views: { notes: {}, outcomes: {} }
+jobs: [render, watch]

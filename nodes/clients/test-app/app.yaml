@@ -1,0 +1,2 @@
+# The application for the tests of both clients.
+app: notes

@@ -1,0 +1,209 @@
+// The client: one method for each thing that a program does with an application.
+
+import { hasCode } from "./errors.js";
+import { randomId, stringify } from "./json.js";
+import { LiveQuery } from "./live.js";
+import { submit } from "./submit.js";
+import { locate, type Reply, type Request, Transport } from "./transport.js";
+import type {
+  AcceptedCommand,
+  AcceptedSignal,
+  AnyApplication,
+  Application,
+  ClientOptions,
+  CommandOptions,
+  Handler,
+  LiveOptions,
+  Page,
+  PageOptions,
+  Row,
+  RowOptions,
+  RowsOptions,
+  SignalOptions,
+  VersionedRow,
+  WorkOptions,
+} from "./types.js";
+import { Worker } from "./worker.js";
+
+type Name<T> = keyof T & string;
+/** A payload can be left out if it may be `null`. */
+type PayloadAnd<Payload, Options> = null extends Payload
+  ? [payload?: Payload, options?: Options]
+  : [payload: Payload, options?: Options];
+type HandlerOf<Types> = Types extends { payload: infer Payload; result: infer Result }
+  ? Handler<Payload, null extends Result ? Result | void : Result>
+  : never;
+
+interface CommandBody {
+  version: number;
+  duplicate: boolean;
+  position?: string;
+  stream_seq: number;
+}
+
+interface PageBody<T> {
+  rows: Row<T>[];
+  next: string | null;
+  as_of: string;
+  count?: number;
+  count_exact?: boolean;
+  stale?: boolean;
+}
+
+/** A client for one tenant of an application. `App` comes from `cloudlysis generate typescript`. */
+export class Client<App extends Application = AnyApplication> {
+  readonly #transport: Transport;
+  #lastCommand: CommandBody | undefined;
+
+  constructor(options: ClientOptions) {
+    this.#transport = new Transport(options);
+  }
+
+  /** Sends a command. All its attempts have the same id, so it is carried out at most once. */
+  async command<Aggregate extends Name<App["commands"]>, Command extends Name<App["commands"][Aggregate]>>(
+    aggregate: Aggregate,
+    aggregateId: string,
+    command: Command,
+    ...[payload, options = {}]: PayloadAnd<App["commands"][Aggregate][Command], CommandOptions>
+  ): Promise<AcceptedCommand> {
+    const { id = randomId(), ifMatch, ifNoneMatch, correlationId } = options;
+    const request = {
+      ...locate(`/v1/commands/${encodeURIComponent(aggregate)}`, aggregateId),
+      headers: {
+        "if-match": typeof ifMatch === "number" ? `"${ifMatch}"` : ifMatch,
+        "if-none-match": ifNoneMatch,
+        "x-correlation-id": correlationId,
+      },
+      body: stringify({ command, payload, command_id: id }),
+    };
+    const body = (await submit(this.#transport, request, id, options)) as CommandBody;
+
+    // The responses to concurrent commands arrive in any order.
+    if (body.stream_seq >= (this.#lastCommand?.stream_seq ?? 0)) this.#lastCommand = body;
+    return { id, version: body.version, duplicate: body.duplicate, position: body.position };
+  }
+
+  /** Sends a signal to a saga instance, with the same retries as a command. */
+  async signal<Saga extends Name<App["signals"]>, Signal extends Name<App["signals"][Saga]>>(
+    saga: Saga,
+    instanceId: string,
+    signal: Signal,
+    ...[payload, options = {}]: PayloadAnd<App["signals"][Saga][Signal], SignalOptions>
+  ): Promise<AcceptedSignal> {
+    const { id = randomId(), correlationId } = options;
+    const request = {
+      ...locate(`/v1/signal/${encodeURIComponent(saga)}`, instanceId, `/${encodeURIComponent(signal)}`),
+      headers: { "x-correlation-id": correlationId },
+      body: stringify({ payload, signal_id: id }),
+    };
+    const body = (await submit(this.#transport, request, id, options)) as { duplicate: boolean };
+
+    return { id, duplicate: body.duplicate };
+  }
+
+  /** Reads one row. Returns `undefined` if the view does not have it. */
+  async get<View extends Name<App["views"]>>(
+    view: View,
+    id: string,
+    options: RowOptions = {},
+  ): Promise<VersionedRow<App["views"][View]> | undefined> {
+    const { path, query } = locate(pathOf(view), id);
+    try {
+      const reply = await this.#query({ path, query: { ...query, ...this.#rowArguments(options) } }, options);
+      const body = reply.body as Row<App["views"][View]> & { stale?: boolean };
+      return { ...body, version: versionOf(reply), stale: body.stale ?? false };
+    } catch (error) {
+      if (hasCode(error, "row_not_found")) return undefined;
+      throw error;
+    }
+  }
+
+  /** Reads one page. It can be short or empty although more follow. */
+  async page<View extends Name<App["views"]>>(
+    view: View,
+    options: PageOptions = {},
+  ): Promise<Page<App["views"][View]>> {
+    const { filter, sort, limit, after, count } = options;
+    const query = stringify({ ...this.#rowArguments(options), filter, sort, limit, after, count });
+    const reply = await this.#query({ path: pathOf(view), body: query }, options);
+
+    const body = reply.body as PageBody<App["views"][View]>;
+    return {
+      rows: body.rows,
+      next: body.next,
+      asOf: body.as_of,
+      count: body.count,
+      countExact: body.count_exact,
+      stale: body.stale ?? false,
+    };
+  }
+
+  /** Iterates over the rows of all pages. */
+  async *rows<View extends Name<App["views"]>>(
+    view: View,
+    options: RowsOptions = {},
+  ): AsyncGenerator<Row<App["views"][View]>, void> {
+    let after = options.after;
+    do {
+      const page = await this.page(view, { ...options, after });
+      yield* page.rows;
+      after = page.next ?? undefined;
+    } while (after !== undefined);
+  }
+
+  /** Yields all rows that match, by id: at first, and after each change. It connects again by itself. */
+  async *live<View extends Name<App["views"]>>(
+    view: View,
+    options: LiveOptions = {},
+  ): AsyncGenerator<Map<string, App["views"][View]>, void> {
+    const request = { path: pathOf(view), query: { ...this.#rowArguments(options), filter: options.filter } };
+    try {
+      yield* new LiveQuery<App["views"][View]>(this.#transport, request, options).snapshots();
+    } catch (error) {
+      this.#forgetLostPosition(error);
+      throw error;
+    }
+  }
+
+  /** Runs the handler for the jobs of an effect, until `options.signal` is aborted. */
+  work<Effect extends Name<App["jobs"]>>(
+    effect: Effect,
+    handler: HandlerOf<App["jobs"][Effect]>,
+    options: WorkOptions = {},
+  ): Promise<void> {
+    return new Worker(this.#transport, effect, handler, options).run();
+  }
+
+  #rowArguments({ fields, atLeast = this.#lastCommand?.position, waitMs, stale }: RowOptions) {
+    return {
+      fields: fields?.join(","),
+      at_least: atLeast ?? undefined,
+      wait_ms: waitMs,
+      stale: stale ? "ok" : undefined,
+    };
+  }
+
+  async #query(request: Request, options: RowOptions): Promise<Reply> {
+    try {
+      return await this.#transport.call({ ...request, waitMs: options.waitMs }, options);
+    } catch (error) {
+      this.#forgetLostPosition(error);
+      throw error;
+    }
+  }
+
+  /** After a restore, the remembered position would make every later query fail. */
+  #forgetLostPosition(error: unknown): void {
+    if (hasCode(error, "other_stream")) this.#lastCommand = undefined;
+  }
+}
+
+function pathOf(view: string): string {
+  return `/v1/query/${encodeURIComponent(view)}`;
+}
+
+/** A proxy that compresses the response makes the tag weak: `W/"7"`. */
+function versionOf(reply: Reply): number | undefined {
+  const digits = reply.headers.get("etag")?.match(/^(?:W\/)?"(\d+)"$/)?.[1];
+  return digits === undefined ? undefined : Number(digits);
+}

@@ -1,0 +1,15 @@
+// The public interface of the package.
+
+export { Client } from "./client.js";
+export type * from "./types.js";
+export { literal } from "./json.js";
+export {
+  CloudlysisError,
+  ConnectionError,
+  JobCancelledError,
+  LeaseLostError,
+  OutcomeUnknownError,
+  PermanentError,
+  ProblemError,
+} from "./errors.js";
+export type { FieldError, Problem } from "./errors.js";

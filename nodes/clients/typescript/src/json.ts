@@ -1,0 +1,61 @@
+// JSON in which no integer changes. An integer that a `number` cannot hold exactly is a `bigint`.
+//
+// Node 20 has neither `JSON.rawJSON` nor the source text in revivers. So such integers pass through `JSON` as strings
+// that begin with a random marker.
+
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+const INTEGER = /^-?\d+$/;
+/** Every integer with fewer digits is safe. */
+const MANY_DIGITS = /\d{16}/;
+/** From here on, JavaScript writes a number with an exponent, so nobody takes it for an exact integer. */
+const EXPONENT_FROM = 1e21;
+
+/** 128 random bits. Browsers have `crypto.randomUUID` only on secure origins. */
+export function randomId(): string {
+  const bytes = crypto.getRandomValues(new Uint8Array(16));
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+export function parse(text: string): unknown {
+  if (!MANY_DIGITS.test(text)) return JSON.parse(text);
+
+  const marker = randomId();
+  const marked = text.replace(STRING_OR_NUMBER, (token) => {
+    const isUnsafe = INTEGER.test(token) && !Number.isSafeInteger(Number(token));
+    return isUnsafe ? `"${marker}${token}"` : token;
+  });
+
+  return JSON.parse(marked, (_key, value: unknown) => {
+    const isMarked = typeof value === "string" && value.startsWith(marker);
+    return isMarked ? BigInt(value.slice(marker.length)) : value;
+  });
+}
+
+export function stringify(value: unknown): string {
+  let marker: string | undefined;
+  const text = JSON.stringify(value, (_key, item: unknown) => {
+    if (typeof item === "number") checkNumber(item);
+    if (typeof item !== "bigint") return item;
+
+    marker ??= randomId();
+    return `${marker}${item}`;
+  });
+
+  return marker === undefined ? text : text.replace(new RegExp(`"${marker}(-?\\d+)"`, "g"), "$1");
+}
+
+function checkNumber(value: number): void {
+  if (!Number.isFinite(value)) throw new RangeError(`JSON has no number ${value}`);
+
+  const size = Math.abs(value);
+  if (size > Number.MAX_SAFE_INTEGER && size < EXPONENT_FROM) {
+    throw new RangeError(`the number ${value} may have been rounded; use a bigint or a string`);
+  }
+}
+
+type Scalar = string | number | bigint | boolean | null;
+
+/** Writes a value for a filter: `` `name == ${literal(name)}` ``. */
+export function literal(value: Scalar | readonly Scalar[]): string {
+  return stringify(value);
+}

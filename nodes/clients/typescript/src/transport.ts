@@ -1,0 +1,179 @@
+// HTTP requests to the gateway: credentials, errors and retries.
+
+import { ConnectionError, type Problem, ProblemError } from "./errors.js";
+import { parse } from "./json.js";
+import { Backoff, Scope, sleep } from "./time.js";
+import type { CallOptions, ClientOptions } from "./types.js";
+
+const TIMEOUT_MS = 30_000;
+/** How long one attempt may take, beyond the time for which the gateway is asked to wait. */
+const ATTEMPT_MS = 15_000;
+const TEMPORARY_STATUSES = [429, 502, 503, 504];
+const DETAIL_LENGTH_MAX = 200;
+
+export interface Request {
+  path: string;
+  query?: Record<string, string | number | undefined>;
+  /** They replace those of the client. */
+  headers?: Record<string, string | undefined>;
+  /** JSON. A request with a body is a POST. */
+  body?: string;
+  /** How long the gateway may wait before it responds. */
+  waitMs?: number | undefined;
+}
+
+export interface Reply {
+  /** `undefined` for the status 204. */
+  body: unknown;
+  headers: Headers;
+}
+
+export class Transport {
+  readonly #timeoutMs: number;
+  readonly #base: string;
+  readonly #options: ClientOptions;
+
+  constructor(options: ClientOptions) {
+    const url = new URL(options.url, globalThis.location?.href);
+    if (url.protocol !== "http:" && url.protocol !== "https:") {
+      throw new TypeError("the URL of the gateway must begin with http:// or https://");
+    }
+
+    this.#timeoutMs = options.timeoutMs ?? TIMEOUT_MS;
+    this.#base = url.origin + url.pathname.replace(/\/$/, "");
+    this.#options = options;
+  }
+
+  /** Repeats the request after temporary errors, until the time is used up. `observe` sees every error. */
+  async call(request: Request, options: CallOptions, observe?: (error: unknown) => void): Promise<Reply> {
+    const deadline = performance.now() + (options.timeoutMs ?? this.#timeoutMs);
+    const backoff = new Backoff();
+
+    for (;;) {
+      try {
+        return await this.attempt(request, options.signal, deadline - performance.now());
+      } catch (error) {
+        options.signal?.throwIfAborted();
+        observe?.(error);
+
+        const pause = backoff.next(retryAfterMs(error));
+        if (!isTemporary(error) || performance.now() + pause >= deadline) throw error;
+        await sleep(pause, options.signal);
+      }
+    }
+  }
+
+  /** Sends the request once, and reads the whole response. */
+  async attempt(request: Request, signal: AbortSignal | undefined, msMax = Infinity): Promise<Reply> {
+    const ms = Math.min(msMax, ATTEMPT_MS + (request.waitMs ?? 0));
+    const scope = new Scope(signal);
+    try {
+      return await scope.within(ms, this.open(request, scope.signal).then(read));
+    } finally {
+      scope.close();
+    }
+  }
+
+  /** Sends the request once. Returns a successful response, whose body is not read yet. */
+  async open(request: Request, signal: AbortSignal): Promise<Response> {
+    const url = this.#base + request.path + queryString(request);
+    const token = await this.#token(signal).catch(rethrow("the token function failed"));
+    const headers = new Headers(
+      present({
+        authorization: token === undefined ? undefined : `Bearer ${token}`,
+        "content-type": request.body === undefined ? undefined : "application/json",
+        "x-tenant-id": this.#options.tenant,
+        ...request.headers,
+      }),
+    );
+
+    // A redirect would turn a command into a GET.
+    const method = request.body === undefined ? "GET" : "POST";
+    const sent = fetch(url, { method, headers, body: request.body, signal, redirect: "manual" });
+    const response = await sent.catch(rethrow(`no response from ${this.#base}`));
+
+    if (!response.ok) throw new ProblemError(await readProblem(response));
+    return response;
+  }
+
+  async #token(signal: AbortSignal): Promise<string | undefined> {
+    const { token } = this.#options;
+    if (typeof token !== "function") return token;
+
+    signal.throwIfAborted();
+    const aborted = new Promise<never>((_resolve, reject) => {
+      signal.addEventListener("abort", () => reject(signal.reason as Error));
+    });
+    return Promise.race([aborted, Promise.resolve().then(token)]);
+  }
+}
+
+/** The path and the query for the id of an aggregate, a saga instance or a row. */
+export function locate(before: string, id: string, after = ""): Pick<Request, "path" | "query"> {
+  // `fetch` removes the segments `.` and `..`, and some proxies decode slashes.
+  const isSafeInPath = !/^\.\.?$|[/\\]/.test(id);
+  if (isSafeInPath) return { path: `${before}/${encodeURIComponent(id)}${after}` };
+
+  return { path: `${before}/${after}`, query: { id } };
+}
+
+export function isTemporary(error: unknown): boolean {
+  if (error instanceof ProblemError) return TEMPORARY_STATUSES.includes(error.status);
+  return error instanceof ConnectionError;
+}
+
+export function retryAfterMs(error: unknown): number | undefined {
+  return error instanceof ProblemError ? error.retryAfterMs : undefined;
+}
+
+export function rethrow(message: string): (cause: unknown) => never {
+  return (cause) => {
+    throw new ConnectionError(message, { cause });
+  };
+}
+
+function present(values: Record<string, string | number | undefined>): [string, string][] {
+  const entries = Object.entries(values).filter(([, value]) => value !== undefined);
+  return entries.map(([name, value]) => [name, String(value)]);
+}
+
+function queryString({ query = {} }: Request): string {
+  const pairs = present(query).map(([name, value]) => `${name}=${encodeURIComponent(value)}`);
+  return pairs.length === 0 ? "" : `?${pairs.join("&")}`;
+}
+
+async function read(response: Response): Promise<Reply> {
+  if (response.status === 204) return { body: undefined, headers: response.headers };
+
+  const body = await response.text().then(parse).catch(rethrow("the response is incomplete, or is not JSON"));
+  return { body, headers: response.headers };
+}
+
+async function readProblem(response: Response): Promise<Problem> {
+  const { status } = response;
+  const text = await response.text().catch(rethrow("the response is incomplete"));
+  const problem = parseProblem(text) ?? {
+    code: `http_${status}`,
+    detail: text.slice(0, DETAIL_LENGTH_MAX),
+    retryable: TEMPORARY_STATUSES.includes(status),
+  };
+
+  return { retry_after_ms: parseRetryAfter(response.headers.get("retry-after")), ...problem, status };
+}
+
+function parseProblem(text: string): Problem | undefined {
+  try {
+    const problem = parse(text) as Problem;
+    return typeof problem.code === "string" && typeof problem.retryable === "boolean" ? problem : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The header has seconds or a date. */
+function parseRetryAfter(header: string | null): number | undefined {
+  if (header === null) return undefined;
+
+  const ms = /^\d+$/.test(header) ? Number(header) * 1000 : Date.parse(header) - Date.now();
+  return Number.isNaN(ms) ? undefined : ms;
+}

@@ -1,0 +1,147 @@
+// The options and the results of the client.
+
+/** The shape of the type `App` that `cloudlysis generate typescript` writes. */
+export interface Application {
+  commands: object;
+  signals: object;
+  views: object;
+  jobs: object;
+}
+
+/** An application without generated types: every name and every payload is allowed. */
+export interface AnyApplication {
+  commands: Record<string, Record<string, unknown>>;
+  signals: Record<string, Record<string, unknown>>;
+  views: Record<string, Record<string, unknown>>;
+  jobs: Record<string, { payload: unknown; result: unknown }>;
+}
+
+export interface ClientOptions {
+  /** The address of the gateway, such as `http://localhost:8080`. */
+  url: string | URL;
+  tenant?: string | undefined;
+  /** A JWT or an API key. A function is called before each request, so it can renew the token. */
+  token?: string | (() => string | Promise<string>) | undefined;
+  /** How long a call may take, with all its retries. The default is 30,000. */
+  timeoutMs?: number | undefined;
+}
+
+export interface CallOptions {
+  timeoutMs?: number | undefined;
+  signal?: AbortSignal | undefined;
+}
+
+export interface SignalOptions extends CallOptions {
+  /** The idempotency key. The default is a random one. */
+  id?: string | undefined;
+  correlationId?: string | undefined;
+}
+
+export interface CommandOptions extends SignalOptions {
+  /** Carry it out only at this version of the aggregate. `*` is any version, if the aggregate has events. */
+  ifMatch?: number | "*" | undefined;
+  /** Carry it out only if the aggregate has no events. */
+  ifNoneMatch?: "*" | undefined;
+}
+
+export interface AcceptedCommand {
+  id: string;
+  /** The new version of the aggregate. */
+  version: number;
+  /** The same command was accepted before, perhaps in an attempt of this call. */
+  duplicate: boolean;
+  /** For `atLeast` of a query. */
+  position: string | undefined;
+}
+
+export interface AcceptedSignal {
+  id: string;
+  duplicate: boolean;
+}
+
+export interface RowOptions extends CallOptions {
+  /** Return only these fields. */
+  fields?: readonly string[] | undefined;
+  /** Wait for this position. The default is that of the client's last command; `null` waits for nothing. */
+  atLeast?: string | null | undefined;
+  /** How long each attempt waits for the position. */
+  waitMs?: number | undefined;
+  /** Accept the rows of a view that is behind the position. */
+  stale?: boolean | undefined;
+}
+
+export interface RowsOptions extends RowOptions {
+  filter?: string | undefined;
+  /** Fields such as `status,-cents`. */
+  sort?: string | undefined;
+  /** The most rows of one page. */
+  limit?: number | undefined;
+  /** `next` of the previous page. */
+  after?: string | undefined;
+}
+
+export interface PageOptions extends RowsOptions {
+  /** Count the rows of all pages, up to this number. */
+  count?: number | boolean | undefined;
+}
+
+export interface LiveOptions extends Pick<RowsOptions, "filter" | "fields" | "atLeast"> {
+  /** Ends the iteration. */
+  signal?: AbortSignal | undefined;
+  /** Is told of each temporary error. The query continues. */
+  onError?: ((error: unknown) => void) | undefined;
+}
+
+export interface Row<T> {
+  id: string;
+  row: T;
+  /** The sequence of the event that last changed the row. */
+  seq: number;
+}
+
+export interface VersionedRow<T> extends Row<T> {
+  /** The version of the aggregate, for `ifMatch`. Only a row with the id of its aggregate has one. */
+  version: number | undefined;
+  stale: boolean;
+}
+
+export interface Page<T> {
+  rows: Row<T>[];
+  /** For `after`; `null` on the last page. */
+  next: string | null;
+  asOf: string;
+  count: number | undefined;
+  countExact: boolean | undefined;
+  stale: boolean;
+}
+
+export interface WorkOptions {
+  /** How many jobs run at the same time. The default is 1. */
+  concurrency?: number | undefined;
+  /** The name of this worker, for operators. */
+  name?: string | undefined;
+  /** Stops the worker: it takes no more jobs, and finishes those that it has. */
+  signal?: AbortSignal | undefined;
+  /** Is told of each error that the worker survives. The default is `console.error`. */
+  onError?: ((error: unknown) => void) | undefined;
+}
+
+export interface Job<Payload> {
+  readonly id: string;
+  readonly tenant: string;
+  /** The first attempt is 1. */
+  readonly attempt: number;
+  /** The same in all attempts. Pass it to the services that the handler calls. */
+  readonly idempotencyKey: string;
+  /** Pass it to the commands that the handler sends. */
+  readonly correlationId: string;
+  readonly payload: Payload;
+  /** The last progress of an earlier attempt, or `null`. */
+  readonly progress: unknown;
+  /** Is aborted with a `JobCancelledError` or a `LeaseLostError`. */
+  readonly signal: AbortSignal;
+  /** Stores progress for later attempts, if the gateway can be reached. Throws the reason of `signal` if the job must stop. */
+  readonly report: (progress: unknown) => Promise<void>;
+}
+
+export type Handler<Payload, Result> = (job: Job<Payload>) => Result | Promise<Result>;
