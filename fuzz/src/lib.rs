@@ -19,6 +19,7 @@ pub mod server_config;
 #[cfg(test)]
 mod tests;
 pub mod tokens;
+pub mod webhooks;
 
 /// Checks one input.
 pub type Target = fn(&[u8]);
@@ -39,6 +40,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("queries", queries::run),
     ("server_config", server_config::run),
     ("tokens", tokens::run),
+    ("webhooks", webhooks::run),
 ];
 
 /// Splits an input at its first NUL bytes. Missing parts are empty.

@@ -52,7 +52,8 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
     let url = listener.url();
     let dev_services = if arguments.services { &app.dev_services[..] } else { &[] };
     // Effects call the services that have an address. The others are workers, which call the gateway.
-    let (servers, workers): (Vec<_>, Vec<_>) = dev_services.iter().cloned().partition(|service| service.ready.is_some());
+    let (servers, workers): (Vec<_>, Vec<_>) =
+        dev_services.iter().cloned().partition(|service| service.ready.is_some());
     let services = tokio::select! {
         services = Services::start(&servers, &url) => services?,
         _ = signals.requested() => return Ok(()),

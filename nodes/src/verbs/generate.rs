@@ -19,5 +19,6 @@ pub(super) fn run(arguments: &GenerateArguments) -> Result<(), VerbError> {
         print(source.trim_end());
         return Ok(());
     };
-    std::fs::write(path, source).map_err(|error| VerbError::Argument(format!("--out {}: {error}", path.display())))
+    std::fs::write(path, source)
+        .map_err(|error| VerbError::Argument(format!("--out {}: {error}", path.display())))
 }

@@ -123,7 +123,8 @@ fn print_report(valid: &ValidApplication, searched: Option<&SearchResult>) {
     for action in app.without_role() {
         print(&format!("  no role allows the {action}"));
     }
-    for RequiredSecret { user: (manifest, user), place: (kind, name), secret, is_per_tenant } in secrets(app) {
+    for RequiredSecret { user: (manifest, user), place: (kind, name), secret, is_per_tenant } in secrets(app)
+    {
         let owner = if is_per_tenant { " of each tenant" } else { "" };
         print(&format!("  {manifest} {user}, {kind} {name}: secret {secret}{owner}"));
     }
@@ -197,7 +198,11 @@ fn secrets(app: &App) -> Vec<RequiredSecret<'_>> {
     secrets
 }
 
-fn secrets_in<'a>(parts: &'a [SecretPart], user: (&'a str, &'a str), place: (&'a str, &'a str)) -> impl Iterator<Item = RequiredSecret<'a>> {
+fn secrets_in<'a>(
+    parts: &'a [SecretPart],
+    user: (&'a str, &'a str),
+    place: (&'a str, &'a str),
+) -> impl Iterator<Item = RequiredSecret<'a>> {
     parts.iter().filter_map(move |part| {
         let (SecretPart::Secret(name) | SecretPart::TenantSecret(name)) = part else { return None };
         let is_per_tenant = matches!(part, SecretPart::TenantSecret(_));

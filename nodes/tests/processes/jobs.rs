@@ -8,6 +8,9 @@ use cloudlysis_testkit::shop::{Answer, Command, Shop};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 const PAPER: &str = "
 saga: paper
@@ -124,6 +127,26 @@ async fn the_job_of_a_silent_worker_goes_to_another_one() {
     assert_eq!((late.status, late.problem()), (409, "lease_lost"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_has_gone_gets_no_job() {
+    let world = World::without_broker();
+    let node = world.dev_of(application(&world, RENDER).as_ref(), "data").await;
+
+    // The gateway cannot tell a closed side from a closed connection, and the test can still see the response.
+    let mut gone = TcpStream::connect(node.url().trim_start_matches("http://")).await.expect("connected");
+    let request =
+        "POST /v1/jobs/render/take HTTP/1.1\r\nhost: a\r\nx-tenant-id: acme\r\ncontent-length: 18\r\n\r\n";
+    gone.write_all(format!(r#"{request}{{"wait_ms": 60000}}"#).as_bytes()).await.expect("written");
+    gone.shutdown().await.expect("closed");
+
+    let mut response = String::new();
+    let ended = tokio::time::timeout(Duration::from_secs(50), gone.read_to_string(&mut response)).await;
+    assert!(ended.is_ok() && response.starts_with("HTTP/1.1 204"), "{response}");
+
+    node.shop().accepted(&Command::place("acme", "o-1")).await;
+    assert_eq!(take(&node.shop(), "acme").await["attempt"], 1);
+}
+
 async fn gateway_for(world: &World, app: &str, fleet: &Fleet, runners: &[&Node]) -> Node {
     let runners = Vec::from_iter(runners.iter().map(|runner| runner.url())).join(",");
     let (aggregate, projection) = (fleet.aggregate.url(), fleet.projection.url());
@@ -143,8 +166,8 @@ async fn start_runner(world: &World, app: &str, fleet: &Fleet, data: &str, flags
 pub(crate) async fn a_cancellation_reaches_the_jobs_of_a_separate_runner(world: World) {
     let app = application(&world, RENDER);
     let fleet = Fleet::start(&world).await;
-    let sagas = start_runner(&world, &app, &fleet, "sagas", &["--mode", "sagas"]).await;
-    let mut effects = start_runner(&world, &app, &fleet, "effects", &["--mode", "effects"]).await;
+    let sagas = start_runner(&world, &app, &fleet, "sagas", &["--mode", "saga"]).await;
+    let mut effects = start_runner(&world, &app, &fleet, "effects", &["--mode", "effect"]).await;
     let gateway = gateway_for(&world, &app, &fleet, &[&sagas, &effects]).await;
     let shop = gateway.shop();
 

@@ -35,6 +35,8 @@ class Seen:
     at: float
     status: int | None = None
     """The status of the gateway, when it has responded."""
+    is_abandoned: bool = False
+    """The client has left before the response."""
 
 
 def problem(status: int, code: str) -> Response:
@@ -121,8 +123,10 @@ class Handler(BaseHTTPRequestHandler):
     def _forward(self, seen: Seen, is_lost: bool) -> None:
         with closing(HTTPConnection(self.server.gateway)) as gateway:
             gateway.request(self.command, seen.path, seen.body, seen.headers)
-            # The gateway must see it when the client leaves, or it would give a job to a worker that has stopped.
             if self.connection in select.select([self.connection, gateway.sock], [], [])[0]:
+                with self.server.changed:
+                    seen.is_abandoned = True
+                    self.server.changed.notify_all()
                 raise ConnectionAbortedError
 
             response = gateway.getresponse()

@@ -166,15 +166,18 @@ def test_jobs_run_at_the_same_time_and_a_stop_lets_them_finish(direct: Client) -
     assert [outcome_of(direct, note) for note in "abc"] == [SUCCEEDED] * 3
 
 
-def test_ctrl_c_lets_a_job_finish(direct: Client, tenant: str) -> None:
+def test_ctrl_c_lets_a_job_finish(direct: Client, proxy: Proxy, tenant: str) -> None:
     direct.command("note", "n", "print", {"effect": "render"})
-    command = [sys.executable, "-c", WORKER_PROGRAM, GATEWAY, tenant, TOKEN]
+    command = [sys.executable, "-c", WORKER_PROGRAM, proxy.url, tenant, TOKEN]
 
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
         assert worker.stdout is not None and worker.stdout.readline() == b"started\n"
+        proxy.until(lambda: len(proxy.seen("/take")) == 2)
         worker.send_signal(signal.SIGINT)
+        proxy.until(lambda: any(seen.is_abandoned for seen in proxy.seen("/take")))
         worker.communicate()
 
+    assert proxy.seen("/complete")
     assert outcome_of(direct, "n") == SUCCEEDED
 
 

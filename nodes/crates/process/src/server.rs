@@ -3,8 +3,11 @@
 //! Limits: [`CONNECTIONS_MAX`] connections, or half of the files that the process may open. Further connections are refused
 //! with status 503. If a client pauses for [`BODY_PAUSE_MAX`] while it sends a body, the request fails.
 
-pub(crate) mod connection;
+pub(crate) mod client_end;
+mod connection;
 pub mod id_in_query;
+
+pub use client_end::ClientEnd;
 
 use crate::shutdown::stopped;
 use crate::tls::ServerTls;

@@ -237,6 +237,10 @@ async fn a_mirror_that_was_full_is_found_and_replaced() {
     wait_for(2).await;
     expect(&edge, &mirror, 4, "is not that of its origin").await;
 
+    // With its own domain as the origin, a replacement would only delete the mirrors.
+    let of_itself = ["stream", "mirror", "--origin-domain", "edge", "--broker", &at_edge, "--replace"];
+    expect(&edge, &of_itself, 4, "and not of this one").await;
+
     expect(&edge, &[&mirror[..], &["--replace"]].concat(), 0, "AGGREGATE_EVENTS").await;
     wait_for(3).await;
     expect(&edge, &mirror, 0, "AGGREGATE_EVENTS").await;

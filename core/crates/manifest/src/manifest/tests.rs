@@ -5,6 +5,7 @@ mod definitions;
 mod documented;
 mod erasure;
 mod json_schema;
+mod outside;
 mod refused;
 mod requests;
 mod schedules;

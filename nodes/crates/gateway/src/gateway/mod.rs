@@ -24,7 +24,7 @@ mod commands;
 pub mod console;
 mod description;
 mod grpc;
-mod hooks;
+pub mod hooks;
 mod input;
 pub(crate) mod jobs;
 mod live;

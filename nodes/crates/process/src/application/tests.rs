@@ -40,6 +40,17 @@ fn assert_diagnostic(file: &str, message: &str, change: impl FnOnce(&Path)) {
 }
 
 #[test]
+fn the_folder_webhooks_is_read_only_if_it_has_a_manifest() {
+    let dir = application();
+    fs::create_dir_all(dir.path().join("webhooks/src")).expect("created");
+    fs::write(dir.path().join("webhooks/package.json"), r#"{"name": "webhooks"}"#).expect("written");
+    assert_eq!(diagnostics(dir.path()).1, "");
+
+    fs::write(dir.path().join("webhooks/bank.yaml"), "webhook: bank\ncases: []").expect("written");
+    assert!(diagnostics(dir.path()).1.contains("`verify` is missing"));
+}
+
+#[test]
 fn other_files_and_folders_are_ignored() {
     let dir = application();
     for folder in [

@@ -14,6 +14,7 @@
 //!   time, the HTTP library would close this connection by default, and the other calls would fail. So the limit of
 //!   cancelled calls is higher here.
 
+use super::client_end::{ClientEnd, Stream};
 use super::{BODY_PAUSE_MAX, id_in_query};
 use crate::client_names::ClientNames;
 use crate::problem::{is_grpc, or_problem};
@@ -33,7 +34,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
@@ -78,10 +79,6 @@ pub(super) fn prepare(stream: &TcpStream) {
         tracing::debug!(%error, "cannot set the options of a connection; it keeps the defaults");
     }
 }
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Serves a connection until the client closes it, or the process stops.
 pub(crate) async fn serve(
@@ -156,6 +153,9 @@ async fn serve_requests(
 ) {
     let has_request = Arc::new(AtomicBool::new(false));
     let request_received = Arc::clone(&has_request);
+    let stream = ClientEnd::new(stream);
+    let client_end = stream.clone();
+
     // These steps are no layers of the router, because each layer allocates several times for each request.
     let service = service_fn(move |mut request: Request<Incoming>| {
         request_received.store(true, Ordering::Relaxed);
@@ -163,6 +163,12 @@ async fn serve_requests(
         if let Some(names) = &names {
             request.extensions_mut().insert(names.clone());
         }
+        // With HTTP/2, the library cancels a request that the client has given up.
+        if request.uri().path().starts_with("/v1/jobs/") && request.version() <= axum::http::Version::HTTP_11
+        {
+            request.extensions_mut().insert(client_end.clone());
+        }
+
         let is_grpc = is_grpc(request.headers());
         let request = request.map(|body| Body::new(TimeoutBody::new(BODY_PAUSE_MAX, body)));
         router

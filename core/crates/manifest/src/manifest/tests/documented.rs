@@ -32,12 +32,16 @@ fn the_examples_of_the_guide_on_apis_are_a_valid_application() {
 #[test]
 fn the_examples_of_the_guides_on_webhooks_and_workers_are_a_valid_application() {
     let invoice = "aggregate: invoice\ninitial_state: {}\nevents: { paid: {} }\ncommands: { record_payment: { events: [{ type: paid }] } }";
-    let mut files = vec![super::file("app.yaml", "app: billing"), super::file("aggregates/invoice.yaml", invoice)];
+    let mut files =
+        vec![super::file("app.yaml", "app: billing"), super::file("aggregates/invoice.yaml", invoice)];
     files.extend(application_in(include_str!("../../../../../../docs/guides/webhooks.md")));
     files.extend(application_in(include_str!("../../../../../../docs/guides/workers.md")));
 
     let app = App::load(&files, &BTreeMap::new()).expect("they are valid");
-    assert_eq!((app.webhooks.len(), app.jobs().count(), app.roles.len(), app.warnings), (3, 1, 1, Vec::new()));
+    assert_eq!(
+        (app.webhooks.len(), app.jobs().count(), app.roles.len(), app.warnings),
+        (3, 1, 1, Vec::new())
+    );
 }
 
 #[test]

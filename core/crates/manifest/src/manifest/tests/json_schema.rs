@@ -343,7 +343,7 @@ fn the_page_describes_every_field_with_the_text_of_the_schema() {
         (FileKind::Saga, "Sagas"),
         (FileKind::Effect, "Effects"),
         (FileKind::Schedule, "Schedules"),
-(FileKind::Webhook, "Webhooks"),
+        (FileKind::Webhook, "Webhooks"),
         (FileKind::Role, "Roles"),
     ] {
         let mut fields = Documented::new();

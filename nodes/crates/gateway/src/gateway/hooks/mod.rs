@@ -8,6 +8,7 @@
 //! The signature replaces the credentials and the access rules. The sender gets 200 only if a retry cannot change the
 //! outcome: the message is stored, its refusal is stored, its saga has finished, or no case applies.
 
+pub mod offline;
 mod signature;
 
 use super::admission::Incoming;

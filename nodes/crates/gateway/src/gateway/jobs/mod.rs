@@ -25,10 +25,12 @@ use cloudlysis_core::access::{Action, JobStep};
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_process::problem::Problem;
+use cloudlysis_process::server::ClientEnd;
 use cloudlysis_process::shutdown::stopped;
 use cloudlysis_process::{body, context};
 use cloudlysis_proto::job::report_request::{Failure, Report};
 use cloudlysis_proto::job::{Job, ReportRequest, ReportResponse, TakeRequest, TakeResponse};
+use futures_util::future::OptionFuture;
 use prost::Message;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -123,6 +125,7 @@ pub(super) async fn take(
     request: Request,
     mut stopping: watch::Receiver<bool>,
 ) -> Result<Response, Problem> {
+    let client = request.extensions().get::<ClientEnd>().cloned();
     let (target, TakeBody { wait_ms, worker }) = read(request).await?;
     let wait_ms = wait_ms.unwrap_or(WAIT_MS);
     if wait_ms > WAIT_MS_MAX {
@@ -159,6 +162,7 @@ pub(super) async fn take(
         };
         tokio::select! {
             biased;
+            Some(()) = OptionFuture::from(client.as_ref().map(ClientEnd::closed)) => {}
             () = stopped(&mut stopping) => {}
             () = sleep_until(until) => {}
             () = may_have_job => continue,

@@ -52,9 +52,7 @@ services:
   render:
     latency: 10m
     callback: { webhook: bank, body: { type: paid, order: = payload.order } }
-rules:
-  - name: an order is paid once
-    always: aggregates.order.all(id, aggregates.order[id].paid <= 1)
+always: order.paid <= 1
 ";
 
 fn file(path: &str, text: &str) -> SourceFile {
@@ -127,7 +125,7 @@ fn a_test_delivers_webhooks_and_answers_jobs() {
     - webhook: bank
       body: { type: confirmed, order: o-1 }
       then: { requests: [{ effect: render, body: { order: o-1 }, attempts: 2 }], sagas: { sale/o-1: { status: completed } } }
-    - { webhook: bank, headers: { Webhook-Id: m-1 }, body: { type: paid, order: o-1 }, then: { events: [order.paid] } }
+    - { webhook: bank, headers: { Webhook-Id: m-1 }, body: { type: paid, order: o-1 }, then: { events: [{ event: order.paid }] } }
     - { webhook: bank, headers: { Webhook-Id: m-1 }, body: { type: paid, order: o-1 }, then: { events: [] } }
     - { webhook: bank, body: { type: other }, then: { events: [] } }
     - { webhook: bank, body: { type: paid }, then: { refusal: { code: program_failed } } }
