@@ -1,0 +1,1 @@
+"""Mocks of the payment provider, the tax API and the customers."""

@@ -1,0 +1,1 @@
+"""The test of this example with real processes."""

@@ -1,0 +1,1 @@
+"""The worker that renders invoices as PDF."""
