@@ -12,6 +12,7 @@ schemas:
         customer: { $ref: schemas/customer.json }
         net_cents: { type: integer, minimum: 50, maximum: 10000000 }
         starts_at: { type: string, format: date-time, description: The default is now. Past months are billed at once. }
+        term_months: { type: integer, minimum: 1, description: "Without it, the subscription renews until it is cancelled." }
     cancel:
       type: object
       required: [reason]
@@ -30,13 +31,19 @@ commands:
         refusal: { code: too_early, message: the start is more than a year ago }
       - events:
           - type: subscribed
-            payload: { customer: = command.payload.customer, net_cents: = command.payload.net_cents, starts_at: = starts_at }
+            payload:
+              customer: = command.payload.customer
+              net_cents: = command.payload.net_cents
+              starts_at: = starts_at
+              term_months: = command.payload.?term_months
   bill:
     steps:
       month: state.months + 1
     cases:
       - when: state.status != 'active'
         refusal: { code: not_active, message: the subscription is not active }
+      - when: state.months == state.term_months
+        events: [{ type: cancelled, payload: { reason: term_ended } }]
       - events:
           - type: billed
             payload:
@@ -57,5 +64,6 @@ events:
       customer: = event.payload.customer
       net_cents: = event.payload.net_cents
       starts_at: = event.payload.starts_at
+      term_months: = event.payload.term_months
   billed: { set: { months: = state.months + 1 } }
   cancelled: { set: { status: cancelled } }

@@ -44,7 +44,10 @@ class Installation:
             self.start(name)
 
     def start(self, name: str) -> None:
-        environment = os.environ | ({"CLOUDLYSIS_TOKEN": self.key("pdf_worker")} if name in WORKERS else {})
+        environment = os.environ.copy()
+        if name in WORKERS:
+            environment |= {"CLOUDLYSIS_URL": self.gateway, "CLOUDLYSIS_TOKEN": self.key("pdf_worker")}
+
         with self._log(name).open("ab") as log:
             process = subprocess.Popen(self._command(name), cwd=APP, env=environment, stdout=log, stderr=log)
         self._cleanup.callback(process.wait)
@@ -76,7 +79,7 @@ class Installation:
 
     def _command(self, name: str) -> list[str]:
         if name in WORKERS:
-            return [sys.executable, "-m", "worker", f"--gateway={self.gateway}", f"--out={self.folder / 'pdfs'}"]
+            return [sys.executable, "-m", "worker", f"--out={self.folder / 'pdfs'}"]
 
         serve = [CLOUDLYSIS, "serve", name, f"--listen={self._addresses[name]}"]
         data = f"--data={self.folder / 'data' / name}"

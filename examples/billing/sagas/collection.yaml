@@ -50,7 +50,7 @@ on_event:
   charge.failed:
     work: [{ name: record_failure, command: { aggregate: invoice, id: = state.invoice, name: record_failure, payload: { attempt: = event.item } } }]
 
-  # No webhook has come, so ask the provider.
+  # No webhook has come, so ask the provider. If the webhook arrives meanwhile, the invoice refuses the second report.
   patience.fired:
     work: [{ name: ask, effect: { name: get_payment, payload: { id: = state.payment } } }]
   ask.succeeded:
@@ -63,9 +63,6 @@ on_event:
     - timers: [{ name: patience, after: "${var:patience}" }]
   ask.failed:
     timers: [{ name: patience, after: "${var:patience}" }]
-  # Both mean that the webhook was first.
-  record_payment.refused: {}
-  record_failure.refused: {}
 
   invoice.payment_failed:
     set: { attempt: = event.payload.attempt + 1 }

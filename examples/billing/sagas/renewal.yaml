@@ -18,6 +18,3 @@ on_event:
   invoice.written_off:
     work: [{ name: stop, command: { aggregate: subscription, id: = state.subscription, name: cancel, payload: { reason: unpaid } } }]
   subscription.cancelled: { complete: true }
-  # Both mean that the subscription is cancelled, and that event follows.
-  bill.refused: {}
-  stop.refused: {}

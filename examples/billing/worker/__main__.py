@@ -1,4 +1,7 @@
-"""Takes the jobs of the effect `render_pdf`, and writes each invoice to OUT/TENANT/INVOICE.pdf."""
+"""Takes the jobs of the effect `render_pdf`, and writes each invoice to OUT/TENANT/INVOICE.pdf.
+
+CLOUDLYSIS_URL is the address of the gateway. If that has access rules, CLOUDLYSIS_TOKEN is a key with the role `pdf_worker`.
+"""
 
 import argparse
 import os
@@ -52,11 +55,10 @@ def write_atomically(path: Path, content: bytes) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--gateway", required=True, help="the URL of the gateway")
     parser.add_argument("--out", required=True, type=Path, help="the folder for the PDFs")
     arguments = parser.parse_args()
 
-    with Client(arguments.gateway, token=os.environ.get("CLOUDLYSIS_TOKEN")) as client:
+    with Client(os.environ["CLOUDLYSIS_URL"], token=os.environ.get("CLOUDLYSIS_TOKEN")) as client:
         client.work("render_pdf", lambda job: render(job, arguments.out), concurrency=4)
 
 
