@@ -409,12 +409,15 @@ async fn answered(mut response: reqwest::Response, attempt: Attempt<'_>) -> Call
     CallResult::answered(Answered { status, body, retry_after_ms })
 }
 
+/// UTF-8, or else Latin-1, which HTTP once prescribed.
+fn header_text(bytes: &[u8]) -> String {
+    str::from_utf8(bytes).map_or_else(|_| bytes.iter().copied().map(char::from).collect(), str::to_owned)
+}
+
 /// A missing header is null. The values of a repeated header are joined with commas.
 fn selected_headers(headers: &HeaderMap, names: &[String]) -> Value {
     let value = |name: &str| {
-        let values = Vec::from_iter(
-            headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())),
-        );
+        let values = Vec::from_iter(headers.get_all(name).iter().map(|value| header_text(value.as_bytes())));
         (!values.is_empty()).then(|| values.join(", "))
     };
     names.iter().map(|name| (name, value(name))).collect()

@@ -93,6 +93,8 @@ fn fill(store: &mut MemoryStore, tenant_name: &str) {
     }
     let at = tenant_name.bytes().fold(1, |at, byte| at * 256 + u64::from(byte));
     put(Table::EffectOpen, keys::position(at).to_vec(), &effects[0]);
+    put(Table::Job, [b"due:", &keys::position(at)[..], &effects[0]].concat(), &effects[0]);
+    put(Table::Job, [b"queue:render:", &keys::position(at)[..]].concat(), &effects[0]);
     put(Table::EffectNeedsAttention, effects[1].clone(), b"");
     put(Table::Ended, retention::finished(FinishedKind::Effect, Wall::from_ms(5), &effects[2]), b"");
 }

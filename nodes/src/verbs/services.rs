@@ -99,7 +99,8 @@ impl Running {
             .args(arguments)
             .env("CLOUDLYSIS_URL", gateway_url)
             .stdin(Stdio::null())
-            .stdout(Stdio::null())
+            // Servers print each request. What a worker prints is the output of the user's own code.
+            .stdout(if service.ready.is_some() { Stdio::null() } else { Stdio::inherit() })
             .process_group(0)
             .kill_on_drop(true)
             .spawn()

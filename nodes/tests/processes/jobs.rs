@@ -134,8 +134,7 @@ async fn a_worker_that_has_gone_gets_no_job() {
 
     // The gateway cannot tell a closed side from a closed connection, and the test can still see the response.
     let mut gone = TcpStream::connect(node.url().trim_start_matches("http://")).await.expect("connected");
-    let request =
-        "POST /v1/jobs/render/take HTTP/1.1\r\nhost: a\r\nx-tenant-id: acme\r\ncontent-length: 18\r\n\r\n";
+    let request = "POST /v1/jobs/render/take HTTP/1.1\r\nhost: localhost\r\nx-tenant-id: acme\r\ncontent-length: 18\r\n\r\n";
     gone.write_all(format!(r#"{request}{{"wait_ms": 60000}}"#).as_bytes()).await.expect("written");
     gone.shutdown().await.expect("closed");
 

@@ -87,7 +87,7 @@ def test_after_an_exception_the_next_attempt_has_the_progress(client: Client) ->
         assert print_note(client, "n") == SUCCEEDED
 
 
-@pytest.mark.parametrize(("details", "expected"), [({"font": "Comic"}, "Comic"), (object(), "no such font")])
+@pytest.mark.parametrize(("details", "expected"), [({"font": "Comic"}, "Comic"), (object(), "were refused")])
 def test_a_permanent_error_fails_the_job_for_good(client: Client, proxy: Proxy, details: object, expected: str) -> None:
     def render(_job: Job[Any]) -> None:
         raise PermanentError("no such font", details=details)

@@ -87,7 +87,10 @@ export class Lease {
 
     let refusal = await this.#finish("fail", { ...failure, details });
     // Invalid details must not turn a permanent failure into another attempt.
-    if (refusal && details !== undefined) refusal = await this.#finish("fail", failure);
+    if (refusal && details !== undefined) {
+      const explained = shorten(`${failure.error} (its details were refused: ${refusal.message})`);
+      refusal = await this.#finish("fail", { ...failure, error: explained });
+    }
     if (refusal) throw refusal;
   }
 

@@ -79,7 +79,7 @@ test("a permanent error fails the job for good, even with invalid details", asyn
     const outcome = await render(client, () => Promise.reject(new PermanentError("no such font", { details })));
 
     assert.equal(outcome.trigger, "render.failed");
-    assert.match(JSON.stringify(outcome.payload), typeof details.font === "string" ? /Comic/ : /no such font/);
+    assert.match(JSON.stringify(outcome.payload), typeof details.font === "string" ? /Comic/ : /font.*were refused/);
     assert.equal(failures(proxy).length, 1);
   }
 });

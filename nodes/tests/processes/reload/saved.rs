@@ -270,3 +270,20 @@ async fn an_operator_reloads_manifests_that_are_not_watched() {
     assert_eq!(school.command("b-1", "request", json!({ "course": "pottery" })).await, 202);
     school.row_has("b-1", "status", "open").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_saved_webhook_is_used() {
+    let school = School::start(&[]).await;
+    let deliver =
+        async || school.shop.post("/v1/hooks/forms/_", String::new()).await.expect("a response").status;
+    assert_eq!(deliver().await, 404);
+
+    let webhook = "
+webhook: forms
+verify: { scheme: github, secret: '${tenant_secret:key}' }
+cases: [{ command: { aggregate: booking, id: = body.id, name: request, payload: = body } }]";
+    fs::create_dir(school.folder.join("webhooks")).expect("created");
+    fs::write(school.folder.join("webhooks/forms.yaml"), webhook).expect("written");
+    school.prints("changed: webhook forms (new) in ", 1).await;
+    assert_eq!(deliver().await, 401);
+}

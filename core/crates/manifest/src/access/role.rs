@@ -98,7 +98,7 @@ pub(crate) fn read_all(
         }
 
         for item in fields.optional("jobs").map(|jobs| reader.items(jobs)).unwrap_or_default() {
-            if let Some(effect) = reader.one_of(item, "effect with `worker`", targets.jobs.iter().copied()) {
+            if let Some(effect) = reader.one_of(item, "job", targets.jobs.iter().copied()) {
                 role.jobs.insert(effect.to_owned(), reader.line_of(item.span).into());
             }
         }

@@ -346,7 +346,7 @@ fn errors_in_manifests_are_reported() {
         (
             "effects/e.yaml",
             "effect: e\nhttp: { method: GET, url: http://127.0.0.1:7070/x }\nbuiltin: {}\n",
-            "only one of `http`, `nats` and `builtin`",
+            "only one of `http`, `nats`, `worker` and `builtin`",
         ),
         (
             "effects/e.yaml",

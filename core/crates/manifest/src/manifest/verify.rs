@@ -78,7 +78,7 @@ impl Verify {
             "standard_webhooks" => Some(Scheme::StandardWebhooks),
             "stripe" => Some(Scheme::Stripe),
             "github" => Some(Scheme::GitHub),
-            _ => HmacScheme::read(&mut fields, reader).map(Scheme::Hmac),
+            _ => HmacScheme::read(node, &mut fields, reader).map(Scheme::Hmac),
         };
         fields.finish(reader);
 
@@ -124,8 +124,13 @@ impl Scheme {
 }
 
 impl HmacScheme {
-    fn read(fields: &mut Fields<'_>, reader: &mut Reader<'_>) -> Option<Self> {
-        let header = fields.required("header", reader).and_then(|node| read_header_name(node, reader));
+    fn read(node: &Node, fields: &mut Fields<'_>, reader: &mut Reader<'_>) -> Option<Self> {
+        let header = fields.optional("header");
+        if header.is_none() {
+            let help = Some("name the header that has the signature, as in `header: X-Signature`".to_owned());
+            reader.error(node.span, "the scheme `hmac` needs `header`".into(), help);
+        }
+        let header = header.and_then(|node| read_header_name(node, reader));
         let prefix = fields.optional("prefix").and_then(|node| reader.text(node)).unwrap_or_default();
 
         let algorithm = fields.optional("algorithm");

@@ -19,7 +19,7 @@ use super::verify::{Scheme, Verify};
 use crate::program::dag::{Expression, ValueTemplate};
 use crate::program::reader::{Fields, Reader};
 use crate::program::{Expected, Gas, Inputs, ProgramError, shared_definitions};
-use crate::source::yaml::{Node, Span};
+use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use serde_json::Value;
 
@@ -98,6 +98,8 @@ impl WebhookDef {
         let cases = fields.required("cases", reader).and_then(|node| read_cases(node, reader));
         shared_definitions::accept(&mut fields);
         fields.finish(reader);
+
+        warn_of_capital_letters(node, reader);
 
         let verify = verify?;
         if let Some(tenant) = tenant.filter(|_| verify.is_per_tenant()) {
@@ -243,6 +245,23 @@ fn run_id(
 
 fn invalid(detail: String, template: &ValueTemplate) -> ProgramError {
     ProgramError::Output { detail }.at(template.location())
+}
+
+/// Warns of each `headers['X-Name']`, which no delivery has.
+fn warn_of_capital_letters(node: &Node, reader: &mut Reader<'_>) {
+    match &node.value {
+        Yaml::Map(entries) => entries.iter().for_each(|(_, value)| warn_of_capital_letters(value, reader)),
+        Yaml::List(items) => items.iter().for_each(|item| warn_of_capital_letters(item, reader)),
+        Yaml::Text(text) => {
+            let reads = text.match_indices("headers[").filter(|(at, _)| !text[..*at].ends_with('.'));
+            let names = reads.filter_map(|(at, _)| text[at..].split(']').next()?.split(['\'', '"']).nth(1));
+            for name in names.filter(|name| name.contains(char::is_uppercase)) {
+                let help = format!("names are in lower case: write `{}`", name.to_lowercase());
+                reader.warning(node.span, format!("`headers` never has `{name}`"), Some(help));
+            }
+        }
+        Yaml::Null | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) => {}
+    }
 }
 
 fn read_delivery_id(node: &Node, reader: &mut Reader<'_>) -> Option<ValueTemplate> {

@@ -40,9 +40,17 @@ pub(super) fn check(node: &Node, text: &str, known: &[&str], reader: &mut Reader
     let reads = |variable: &&str| {
         // The application chooses the fields of `state` and `view`, so any key in the same file counts as one.
         let is_app_data = matches!(*variable, "state" | "view");
-        reads_field(text, variable, |field| {
-            if is_app_data { reader.has_key(field) } else { PLATFORM_FIELDS.contains(&field) }
-        })
+        // Only the sender of a webhook knows its fields.
+        let is_of_sender = matches!(*variable, "body" | "headers");
+        let is_subscript = is_of_sender && text.starts_with(&format!("{variable}["));
+        is_subscript
+            || reads_field(text, variable, |field| {
+                if is_app_data {
+                    reader.has_key(field)
+                } else {
+                    is_of_sender || PLATFORM_FIELDS.contains(&field)
+                }
+            })
     };
     let is_expression = known.iter().any(reads) && cel::parse(text, known, reader.definitions()).is_ok();
     if !is_expression {

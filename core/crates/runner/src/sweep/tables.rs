@@ -3,6 +3,7 @@
 //! The `match` has no wildcard: for every new table, its author must decide here how the rows of a tenant are deleted.
 
 use crate::recurring::keys;
+use cloudlysis_delivery::effect::job::is_due_key;
 use cloudlysis_delivery::retention;
 use cloudlysis_delivery::retention::FinishedKind;
 use cloudlysis_machine::store::Table;
@@ -64,7 +65,8 @@ pub const fn removal(table: Table) -> Removal {
         Table::Recurring => Removal::Swept(Phase::InMemory, Search::Scan(schedule)),
         Table::DeadLetterKey => Removal::Swept(Phase::InMemory, Search::DeadLetters),
         Table::Deferred | Table::Erasure => Removal::Swept(Phase::InMemory, ALONE),
-        Table::EffectOpen | Table::Job => Removal::Swept(Phase::InMemory, Search::Scan(open)),
+        Table::EffectOpen => Removal::Swept(Phase::InMemory, Search::Scan(open)),
+        Table::Job => Removal::Swept(Phase::InMemory, Search::Scan(job)),
         Table::EffectNeedsAttention => {
             Removal::Swept(Phase::InMemory, Search::ByTenant(1, |key, _| Some((Table::Effect, key.to_vec()))))
         }
@@ -118,6 +120,12 @@ fn schedule(key: &[u8], _: &[u8]) -> Option<(String, Option<Row>)> {
 /// The tenant of an open effect, and its row in the ledger. The value of the index is the key of that row.
 fn open(_: &[u8], effect: &[u8]) -> Option<(String, Option<Row>)> {
     Some((token(effect, 1)?.to_owned(), Some((Table::Effect, effect.to_vec()))))
+}
+
+/// The same for a job. It can have two entries, and only one of them counts its row.
+fn job(key: &[u8], effect: &[u8]) -> Option<(String, Option<Row>)> {
+    let (tenant, row) = open(key, effect)?;
+    Some((tenant, row.filter(|_| is_due_key(key))))
 }
 
 /// The tenant of an entry in the index of finished rows, and the instance or effect that it names.

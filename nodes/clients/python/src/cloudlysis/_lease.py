@@ -113,9 +113,9 @@ class Lease:
         details = {} if error.details is None else {"details": error.details}
         try:
             self._finish("fail", failure | details)
-        except InvalidReportError:
+        except InvalidReportError as refusal:
             # Invalid details must not turn a permanent failure into another attempt.
-            self._finish("fail", failure)
+            self._finish("fail", failure | {"error": _shorten(f"{error} (its details were refused: {refusal})")})
 
     def _heartbeat(self, fields: Mapping[str, object]) -> None:
         try:

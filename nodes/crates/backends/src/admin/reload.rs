@@ -201,12 +201,13 @@ impl ReloadContext {
             }
         }
 
-        // Only a process with peers has a gateway, which uses the roles.
-        let roles = differences("role", &old.roles, &new.roles);
+        // Only a process with peers has a gateway, which uses the roles and the webhooks.
+        let mut of_gateway = differences("role", &old.roles, &new.roles);
+        of_gateway.extend(differences("webhook", &old.webhooks, &new.webhooks));
         if self.peers.is_empty() {
-            elsewhere.extend(roles);
+            elsewhere.extend(of_gateway);
         } else {
-            changed.extend(roles);
+            changed.extend(of_gateway);
         }
 
         let (of_runner, of_others) = match self.mode {

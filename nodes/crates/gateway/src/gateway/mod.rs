@@ -26,7 +26,7 @@ mod description;
 mod grpc;
 pub mod hooks;
 mod input;
-pub(crate) mod jobs;
+mod jobs;
 mod live;
 mod nodes;
 mod partitions;

@@ -4,9 +4,13 @@ use super::Document;
 use super::names::{component, operation};
 use super::responses::{known_problem, parameter, problem};
 use super::types::schema_of;
-use crate::gateway::jobs::{WAIT_MS, WAIT_MS_MAX, WORKER_BYTES_MAX};
 use cloudlysis_core::manifest::{App, Subject};
 use serde_json::{Value, json};
+
+/// The default and the limits of a take. The gateway applies them.
+pub(crate) const WAIT_MS: u64 = 30_000;
+pub(crate) const WAIT_MS_MAX: u64 = 60_000;
+pub(crate) const WORKER_BYTES_MAX: usize = 128;
 
 pub(super) fn add<'a>(app: &'a App, document: &mut Document<'a>) {
     for effect in app.jobs() {

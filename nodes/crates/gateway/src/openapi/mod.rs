@@ -15,7 +15,7 @@
 
 mod commands;
 mod hooks;
-mod jobs;
+pub(crate) mod jobs;
 mod names;
 mod queries;
 mod responses;

@@ -62,6 +62,12 @@ fn read(txn: &dyn ReadTxn, row_key: &[u8]) -> Result<Entry, Halt> {
     Entry::read(txn, row_key)?.ok_or_else(|| corrupt("an open job has no row"))
 }
 
+/// Whether a key is of the kind that each open job has once.
+#[must_use]
+pub fn is_due_key(key: &[u8]) -> bool {
+    key.starts_with(DUE)
+}
+
 /// Visits the open jobs, in the order in which they are due.
 pub(in crate::effect) fn scan_open(txn: &dyn ReadTxn, visit: &mut Visit<'_>) -> Result<(), Halt> {
     try_scan(txn, Table::Job, DUE, &mut |key, row_key| {

@@ -27,8 +27,8 @@ mod index;
 mod requests;
 mod status;
 
-pub use index::check_entry;
 pub(super) use index::scan_open;
+pub use index::{check_entry, is_due_key};
 pub use requests::{JobAnswer, JobRefusal, JobRequest, PROGRESS_BYTES_MAX, Report, TakenJob};
 pub use status::JobStatus;
 

@@ -48,6 +48,7 @@ fn each_mistake_is_named() {
         ("'${tenant_secret:key}'", "whsec_1", "`verify.secret` must be a secret"),
         ("stripe", "github, tolerance: 5m", "signs no time"),
         ("stripe", "stripe, header: x-sig", "unknown field `header`"),
+        ("stripe", "hmac", "needs `header`"),
         ("stripe", "hmac, header: x-sig", "needs `id`"),
         (verify, &hmac("timestamp_header: t, signed: '{body}'"), "need each other"),
         (verify, &hmac("signed: '{body}.x'"), "must end with `{body}`"),
@@ -55,6 +56,8 @@ fn each_mistake_is_named() {
         ("cases:", "id: body.id\ncases:", "only one delivery would count"),
         ("cases:", "tenant: = body.account\ncases:", "the path names the tenant"),
         ("cases:", "cases:\n  - command: { aggregate: invoice, id: a, name: pay }", "never reached"),
+        ("id: = body.invoice", "id: body.invoice", "`=` is missing"),
+        ("body.type", "headers['X-Type']", "never has `X-Type`"),
         ("name: pay", "name: py", "`py`"),
         ("command: { aggregate:", "signal: { saga:", "unknown saga `invoice`"),
         ("cents: = body.cents", "cents: five", "cents"),
@@ -63,7 +66,7 @@ fn each_mistake_is_named() {
         ("heartbeat: 30s", "timeout: 8d", "is not between"),
         ("30s }", "30s }\ntimeout_ms: 5000", "cannot have `timeout_ms`"),
         ("30s }", "30s }\nbuiltin: {}", "only one of"),
-        ("worker: { heartbeat: 30s }", "builtin: {}", "unknown effect with `worker`"),
+        ("worker: { heartbeat: 30s }", "builtin: {}", "unknown job"),
     ] {
         let found = findings(from, to);
         assert!(found.iter().any(|finding| finding.contains(message)), "{to}: {found:?}");

@@ -67,6 +67,11 @@ fn declared_types(parts: &Parts) -> Types {
     for effect in parts.effects.defs() {
         declare(Subject::Response(effect.name.clone()), effect.response.as_ref());
     }
+
+    for effect in parts.effects.defs().filter(|effect| !effect.response_headers().is_empty()) {
+        let response = declared.entry(Subject::Response(effect.name.clone()));
+        response.or_insert_with(|| inputs::response_with_headers(effect.response_headers()));
+    }
     Types { declared, written: BTreeMap::new() }
 }
 

@@ -29,6 +29,12 @@ pub(super) fn call(payload: Type) -> Type {
     record(&["name", "command_id", "tenant_id"], [("payload", payload), ("timestamp", time())])
 }
 
+/// The payload of a success with `response_headers`.
+pub(super) fn response_with_headers(names: &[String]) -> Type {
+    let headers = Type::record(names.iter().map(|name| (name.clone(), Type::dynamic())));
+    Type::record([("headers", headers), ("body", Type::dynamic())])
+}
+
 /// The inputs of a webhook.
 pub(super) fn delivery() -> Variables {
     variables([("body", Type::dynamic()), ("headers", Type::dynamic()), ("tenant_id", string())])

@@ -55,6 +55,11 @@ impl Incoming {
         Err(Problem::new(StatusCode::UNAUTHORIZED, CODE, shown.to_string()))
     }
 
+    /// Whether errors must not quote values, because the application has personal fields.
+    pub(in crate::gateway) fn hides_values(&self) -> bool {
+        (self.gateway.app)().aggregates.values().any(|aggregate| aggregate.hides_values)
+    }
+
     pub(in crate::gateway) const fn is_from_webhook(&self) -> bool {
         matches!(self.identity, Identity::Webhook(_))
     }

@@ -133,8 +133,11 @@ async fn deliver(
     let delivery = WebhookDelivery { body: &body, headers: &header_object(webhook, headers) };
 
     let message = webhook.message(tenant, delivery, &mut Gas::new(GAS_MAX_DEFAULT)).map_err(|error| {
-        // The log gets this text, and the body can have personal data.
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "program_failed", error.describe(true))
+        Problem::new(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "program_failed",
+            error.describe(sender.hides_values()),
+        )
     })?;
     let Some(message) = message else { return Ok(Ending::Ignored) };
 
@@ -146,7 +149,7 @@ async fn deliver(
     }
 }
 
-/// Reads JSON or a form. A number that cannot be stored exactly becomes a string, as in the response to an effect.
+/// Reads JSON or a form. An integer that cannot be stored exactly becomes a string, as in the response to an effect.
 fn parse_body(headers: &HeaderMap, body: &[u8]) -> Result<Value, String> {
     let text = str::from_utf8(body).map_err(|_| "the body is not UTF-8")?.trim_start_matches('\u{feff}');
     let content_type =
@@ -157,26 +160,37 @@ fn parse_body(headers: &HeaderMap, body: &[u8]) -> Result<Value, String> {
     if is_form && !text.trim_start().starts_with(['{', '[']) {
         return parse_form(text);
     }
+    parse_json(text)
+}
 
+fn parse_json(text: &str) -> Result<Value, String> {
     check_payload_depth(text.as_bytes()).map_err(|error| format!("the body: {error}"))?;
     serde_json::from_str(&exact::quote_inexact_numbers(text))
         .map_err(|error| format!("the body is neither JSON nor a form: {error}"))
 }
 
-/// An object of strings. A name that is repeated has a list.
+/// An object of strings. A name that is repeated has a list. GitHub and Slack send JSON as the only field, `payload`.
 fn parse_form(text: &str) -> Result<Value, String> {
     let mut url = reqwest::Url::parse("form:").map_err(|error| error.to_string())?;
     url.set_query(Some(text));
 
     let mut fields = Map::new();
     for (name, value) in url.query_pairs() {
+        // The library replaces bytes that are not UTF-8.
+        if value.contains(char::REPLACEMENT_CHARACTER) && !text.to_ascii_uppercase().contains("%EF%BF%BD") {
+            return Err(format!("the field `{name:.100}` of the form is not UTF-8"));
+        }
         match fields.get_mut(&*name) {
             None => drop(fields.insert(name.into_owned(), value.into())),
             Some(Value::Array(values)) => values.push(value.into()),
             Some(first) => *first = json!([first.take(), value]),
         }
     }
-    Ok(fields.into())
+
+    match fields.get("payload").and_then(Value::as_str) {
+        Some(json) if fields.len() == 1 && json.starts_with('{') => parse_json(json),
+        Some(_) | None => Ok(fields.into()),
+    }
 }
 
 fn header_object(webhook: &WebhookDef, headers: &HeaderMap) -> Value {
@@ -269,6 +283,8 @@ mod tests {
             parse("application/json", "\u{feff}{\"id\": 123456789012345678901234567890}"),
             Ok(json!({ "id": "123456789012345678901234567890" }))
         );
+        assert_eq!(parse(form, "payload=%7B%22a%22%3A+1%7D"), Ok(json!({ "a": 1 })));
+        assert!(parse(form, "a=caf%E9").expect_err("refused").contains("not UTF-8"));
         assert!(parse("text/xml", "<a/>").expect_err("refused").contains("neither JSON nor a form"));
         assert!(parse("application/json", &"[".repeat(100_000)).is_err());
     }

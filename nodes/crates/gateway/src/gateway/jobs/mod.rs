@@ -16,6 +16,7 @@ pub(super) use queues::Queues;
 use super::admission::{Ids, Incoming, Permit};
 use super::input::{self, bad_request};
 use super::partitions::problem_code;
+use crate::openapi::jobs::{WAIT_MS, WAIT_MS_MAX, WORKER_BYTES_MAX};
 use axum::Json;
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -40,10 +41,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
-
-pub(crate) const WAIT_MS: u64 = 30_000;
-pub(crate) const WAIT_MS_MAX: u64 = 60_000;
-pub(crate) const WORKER_BYTES_MAX: usize = 128;
 
 const TAKE: &str = "/runner.gateway.v1.JobService/Take";
 const REPORT: &str = "/runner.gateway.v1.JobService/Report";

@@ -111,6 +111,11 @@ fn passes(simulation: &Simulation, worlds: u64, profile: Profile) -> Report {
 }
 
 #[test]
+fn billing_holds_with_its_workers_and_webhooks() {
+    passes(&Example::named("billing").simulation(), 20, Profile::Contract);
+}
+
+#[test]
 fn the_examples_hold_and_reach_every_step() {
     for name in ["shop", "bank", "booking", "beacon"] {
         let simulation = Example::named(name).simulation();

@@ -113,6 +113,17 @@ fn each_fault_shows_the_mistake_of_an_application_that_does_not_expect_it() {
 }
 
 #[test]
+fn two_deliveries_with_one_id_are_a_mistake_of_the_application() {
+    let example = sales().with(
+        "simulation/sales.yaml",
+        "bank, body: { type: paid",
+        "bank, headers: { webhook-id: m }, body: { type: paid",
+    );
+    let violation = example.failure().story.violation.expect("a violation");
+    assert_eq!(violation.title, "different deliveries of webhook bank have the same id");
+}
+
+#[test]
 fn a_test_delivers_webhooks_and_answers_jobs() {
     let tests = "
 - test: a delivery counts once, and a job is retried

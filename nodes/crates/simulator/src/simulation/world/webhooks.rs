@@ -143,7 +143,14 @@ impl World<'_> {
             )
         });
         if *kind == MessageKind::Command {
-            self.send(Caller::Webhook, Arc::new(webhook::command(message)));
+            let command = webhook::command(message);
+            let earlier = self.commands.all.get(&(tenant.clone(), message_id.clone()));
+            if earlier.is_some_and(|earlier| **earlier != command) {
+                let title = format!("different deliveries of webhook {webhook} have the same id");
+                return Err(Violation::new(title, self.simulation.sources.head("webhook", webhook))
+                    .with("Let `callback` give each delivery its own id, for example with `n`. Or check `id` of the webhook."));
+            }
+            self.send(Caller::Webhook, Arc::new(command));
             return Ok(());
         }
 
