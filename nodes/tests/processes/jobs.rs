@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const PAPER: &str = "
+pub(crate) const PAPER: &str = "
 saga: paper
 correlate: { order.order_placed: event.aggregate_id }
 starts_on: [order.order_placed]

@@ -151,10 +151,14 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    fn own_tenant(&self, tenant_id: &str) -> Result<TenantId, Status> {
+    fn own_tenant(
+        &self,
+        tenant_id: &str,
+        if_erased: impl FnOnce() -> AdminError,
+    ) -> Result<TenantId, Status> {
         let tenant = TenantId::parse(tenant_id).map_err(|error| AdminError::invalid("tenant_id", error))?;
         if self.erased.borrow().has(&tenant) {
-            return Err(AdminError::new(Kind::NotFound, "tenant_erased", TENANT_ERASED).into());
+            return Err(if_erased().into());
         }
         if !self.tenants.borrow().has(&tenant) {
             return Err(Status::failed_precondition("the tenant is not in this partition"));
@@ -171,7 +175,8 @@ impl JobService for Jobs {
     ) -> Result<Response<wire::TakeResponse>, Status> {
         let wire::TakeRequest { effect, tenant_id, worker } = request.into_inner();
         let effect = Name::parse(&effect).map_err(|error| AdminError::invalid("effect", error))?;
-        let tenant = tenant_id.map(|tenant_id| self.own_tenant(&tenant_id)).transpose()?;
+        let erased = || AdminError::new(Kind::NotFound, "tenant_erased", TENANT_ERASED);
+        let tenant = tenant_id.map(|tenant_id| self.own_tenant(&tenant_id, erased)).transpose()?;
         let lease = format!("{:032x}", u128::from_be_bytes(random()));
 
         let answer =
@@ -186,7 +191,8 @@ impl JobService for Jobs {
     ) -> Result<Response<wire::ReportResponse>, Status> {
         let wire::ReportRequest { effect, tenant_id, id, lease, report } = request.into_inner();
         let effect = Name::parse(&effect).map_err(|error| AdminError::invalid("effect", error))?;
-        let tenant = self.own_tenant(&tenant_id)?;
+        // An erasure ends all leases, so that the workers stop.
+        let tenant = self.own_tenant(&tenant_id, || error_of(&JobRefusal::LeaseLost))?;
         let id = CommandId::parse(&id).map_err(|error| AdminError::invalid("id", error))?;
         let report = parse_report(report)?;
 

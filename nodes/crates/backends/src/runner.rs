@@ -417,6 +417,9 @@ impl Adapter<Runner> for RunnerAdapter {
         telemetry::schedules(machine.recurring());
         telemetry::circuits(effects.waiting_for_upstream(), effects.circuits());
         telemetry::throttled(effects.queued());
+        telemetry::gauges::queued_jobs(
+            effects.queue_lengths().map(|(effect, length)| (effect.as_str(), length)),
+        );
         self.held_calls.send_replace(effects.held_calls());
         self.tenants_behind.send_replace(machine.tenants_behind());
 

@@ -6,6 +6,7 @@ mod protection;
 mod table;
 mod tls;
 pub(crate) mod tokens;
+mod workers;
 
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Node, World};

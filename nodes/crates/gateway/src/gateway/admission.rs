@@ -262,7 +262,7 @@ pub(super) struct Incoming {
     pub(super) request: RequestContext,
     identity: Identity,
     started: Instant,
-    /// It is a later round of a live query, which was admitted and reported in its first round.
+    /// It is a later round of a live query or a take, which was admitted and reported in its first round.
     is_continued: bool,
 }
 
@@ -357,7 +357,7 @@ impl Incoming {
         self.gateway.limits.admit(Class::Live, Some(tenant))
     }
 
-    /// Authenticates a live query again: tokens expire, and grants change.
+    /// Authenticates a live query or a take again: tokens expire, and grants change.
     pub(super) async fn continued(&self, request: &Parts) -> Result<Self, Problem> {
         Ok(Self { identity: self.authenticate(request).await?, is_continued: true, ..self.clone() })
     }
@@ -468,7 +468,11 @@ impl Incoming {
                 Treatment { class: None, deadline: gateway.command_deadline, is_audited: true }
             }
             Action::Job { step, .. } => Treatment {
-                class: Some(if step == JobStep::Take { Class::IdleWorkers } else { Class::JobReports }),
+                class: match step {
+                    // A waiting worker is counted once, and not in each round.
+                    JobStep::Take => (!self.is_continued).then_some(Class::IdleWorkers),
+                    JobStep::Heartbeat | JobStep::End => Some(Class::JobReports),
+                },
                 deadline: gateway.command_deadline,
                 is_audited: step == JobStep::End,
             },
@@ -593,6 +597,11 @@ impl Permit<'_> {
     /// Whether the row rules apply, or only report.
     pub(super) fn is_enforced(&self) -> bool {
         self.incoming.is_enforced()
+    }
+
+    /// Records an action whose object was not known when it was allowed.
+    pub(super) fn audit_allowed(&self, tenant: Option<&TenantId>, action: &Action<'_>, ids: Ids<'_>) {
+        self.incoming.audit(tenant, action, ids, Decision::Allowed(None));
     }
 
     /// Records that enforced rules would not show this row.

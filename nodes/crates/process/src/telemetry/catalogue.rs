@@ -145,6 +145,7 @@ pub const CATALOGUE: &[Metric] = &[
         &["webhook", "outcome"],
         "Deliveries of webhooks, by outcome: `accepted`, `duplicate`, `refused`, `ignored`, `unauthenticated` or `failed`.",
     ),
+    metric("cloudlysis_jobs_queued", Kind::Gauge, &["effect"], "Jobs that wait for a worker."),
     metric(
         "cloudlysis_journal_append_duration_seconds",
         Kind::Histogram,

@@ -8,6 +8,7 @@ pub mod attention;
 pub mod catalogue;
 pub mod exposition;
 pub mod gateway;
+pub mod gauges;
 pub mod journal;
 mod lines;
 mod log_filter;
@@ -334,14 +335,16 @@ pub fn outbox_entry_finished(stats: EntryStats) {
 /// manifests, so their number is limited.
 pub fn circuits<'e>(waiting: usize, circuits: impl Iterator<Item = (&'e str, CircuitState)>) {
     gauge!("cloudlysis_effects_held").set(waiting as f64);
-    for (upstream, circuit_state) in circuits {
+
+    let states = circuits.map(|(upstream, circuit_state)| {
         let state = match circuit_state {
             CircuitState::Closed => 0.0,
             CircuitState::HalfOpen => 1.0,
             CircuitState::Open => 2.0,
         };
-        gauge!("cloudlysis_effect_circuit_state", "upstream" => upstream.to_owned()).set(state);
-    }
+        (upstream, state)
+    });
+    gauges::set_all("cloudlysis_effect_circuit_state", "upstream", states);
 }
 
 /// Records how many effects wait for the limits of their keys. It is one number, because there can be many keys.

@@ -15,9 +15,10 @@ use crate::effect::{Effects, Output, keys};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, try_scan};
 use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::id::{Name, TenantId, derive_hex};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 const DUE: &[u8] = b"due:";
@@ -103,6 +104,18 @@ fn queued(txn: &dyn ReadTxn, prefix: &[u8], from: &[u8], count: usize) -> Result
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(entries)
+}
+
+/// The number of queued jobs of each effect.
+pub(super) fn queue_lengths(txn: &dyn ReadTxn) -> Result<BTreeMap<Name, u64>, Halt> {
+    let mut lengths = BTreeMap::new();
+    let mut from = QUEUE.to_vec();
+    while let Some(entry) = queued(txn, QUEUE, &from, 1)?.pop() {
+        let queues = queues_of(&entry.row.effect);
+        lengths.insert(entry.row.effect, count_prefix(txn, Table::Job, &queues, u64::MAX)?);
+        from = behind(queues);
+    }
+    Ok(lengths)
 }
 
 /// The oldest queued job of a tenant.
@@ -200,6 +213,9 @@ impl Effects {
         }
         entry.write(cx);
         self.jobs.open += 1;
+        if place.queued_at.is_some() {
+            *self.jobs.queue_lengths.entry(entry.row.effect.clone()).or_default() += 1;
+        }
         self.jobs.expect(now, place.due);
     }
 
@@ -208,8 +224,13 @@ impl Effects {
         for key in keys_of(entry) {
             cx.delete(Table::Job, &key);
         }
-        if entry.row.job.take().is_some() {
-            self.jobs.open -= 1;
+
+        let Some(place) = entry.row.job.take() else { return };
+        self.jobs.open -= 1;
+        if let Some(length) =
+            self.jobs.queue_lengths.get_mut(&entry.row.effect).filter(|_| place.queued_at.is_some())
+        {
+            *length -= 1;
         }
     }
 }

@@ -15,7 +15,7 @@
 //! Leases are durable, and their times are those of the wall clock. So a job continues when its runner is restarted or
 //! replaced. No heartbeat arrives in that time; therefore each lease gets one more period when the runner resumes.
 //!
-//! Durable: `job` (see `index`). Derived on recovery: the number of open jobs. Lost on purpose: whose turn it is among the
+//! Durable: `job` (see `index`). Derived on recovery: the numbers of open and of queued jobs. Lost on purpose: whose turn it is among the
 //! tenants. No job is in memory, so jobs without workers delay nothing else.
 //!
 //! - INV-EFF-18: only the current lease can extend or end a job.
@@ -108,6 +108,8 @@ pub enum JobsQueued {
 pub(super) struct Jobs {
     /// Derived: the number of jobs in the index.
     open: u64,
+    /// Derived: the number of jobs that wait for a worker, by effect.
+    queue_lengths: BTreeMap<Name, u64>,
     /// No job is due before this time.
     wake_at: Option<Mono>,
     /// Since when workers are served.
@@ -129,6 +131,7 @@ impl Jobs {
 
         Ok(Self {
             open,
+            queue_lengths: index::queue_lengths(txn)?,
             wake_at: (open > 0).then_some(Mono::ZERO),
             resumed_at: None,
             may_have_orphans: open > 0,
@@ -167,6 +170,12 @@ impl Effects {
         std::mem::take(&mut self.jobs.queued)
     }
 
+    /// For each effect with `worker`, how many jobs wait for one.
+    pub fn queue_lengths(&self) -> impl Iterator<Item = (&Name, u64)> {
+        let jobs = self.config.definitions.values().filter(|definition| definition.worker().is_some());
+        jobs.map(|job| (&job.name, self.jobs.queue_lengths.get(&job.name).copied().unwrap_or(0)))
+    }
+
     /// The definition of an effect whose calls are jobs.
     pub(super) fn job_definition(&self, effect: &Name) -> Option<(&EffectDef, WorkerOptions)> {
         let definition = self.config.definitions.get(effect)?;
@@ -179,6 +188,9 @@ impl Effects {
         let due = after(now.wall, entry.row.remaining_ms(now.wall, definition.retry));
 
         entry.row.phase = Phase::Open;
+        if entry.is_cancelled() {
+            return self.place_job(now, &mut entry, JobPlace { due: now.wall, queued_at: None }, cx);
+        }
         self.place_job(now, &mut entry, JobPlace { due, queued_at: Some(now.wall) }, cx);
         self.jobs.queued.insert(JobsQueued::In { effect: entry.row.effect, tenant: entry.tenant });
     }
@@ -196,9 +208,17 @@ impl Effects {
     ) -> Result<(), Halt> {
         for id in ids {
             let Some(mut entry) = Entry::read(cx.txn(), &keys::effect(tenant, id))? else { continue };
-            let (Some(place), Some(call)) = (entry.row.job, &mut entry.row.call) else { continue };
+            let is_parked = matches!(entry.row.phase, Phase::NeedsAttention { .. });
+            let is_job = entry.row.job.is_some() || is_parked;
+            let Some(call) = entry.row.call.as_mut().filter(|_| is_job) else { continue };
             cx.mark(marks::JOB_CANCELLED);
             call.is_cancelled = true;
+
+            // INV-EFF-4: a parked job stays parked. It ends when an operator retries it.
+            let Some(place) = entry.row.job else {
+                entry.write(cx);
+                continue;
+            };
 
             // Injected fault: a cancelled job stays in its queue.
             let stays = entry.row.phase != Phase::Open || self.config.faults.has(faults::JOB_IGNORE_CANCEL);

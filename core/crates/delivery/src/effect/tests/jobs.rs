@@ -176,6 +176,22 @@ pub(super) fn a_cancelled_job_is_not_taken_or_retried() {
 }
 
 #[test]
+fn a_parked_job_that_was_cancelled_ends_when_it_is_retried() {
+    let mut runner = with_jobs(&["j-1"]);
+    runner.advance(120_000);
+    cancel(&mut runner, &["j-1"]);
+    assert_eq!(outcomes(&runner), [""; 0]);
+
+    let verb =
+        Verb::Retry { may_repeat: false, reason: Reason::parse("the workers are back").expect("valid") };
+    let command_id = "j-1".parse().expect("valid");
+    runner.turn([Input::OperatorVerb(Box::new(Operation { tenant: tenant(), command_id, verb }))]);
+    assert_eq!(take(&mut runner, "a"), None);
+    runner.run_due_timers();
+    assert_eq!(results(&runner)[0].1["payload"]["error"], "cancelled");
+}
+
+#[test]
 fn a_refused_report_keeps_the_lease() {
     let mut runner = with_jobs(&["j-1"]);
     take(&mut runner, "a").expect("a job");
@@ -318,6 +334,10 @@ proptest! {
                     runner.crash();
                 }
             }
+
+            let is_queued = |id: &&&str| ledger_row(&runner, id).and_then(|row| row.job_status()) == Some(JobStatus::Queued);
+            let lengths = Vec::from_iter(runner.machine().0.queue_lengths().map(|(_, length)| length));
+            prop_assert_eq!(lengths, [IDS.iter().filter(is_queued).count() as u64]);
         }
 
         runner.advance(200_000);

@@ -18,10 +18,12 @@ use super::input::{self, bad_request};
 use super::partitions::problem_code;
 use crate::openapi::jobs::{WAIT_MS, WAIT_MS_MAX, WORKER_BYTES_MAX};
 use axum::Json;
+use axum::body::Body;
 use axum::extract::Request;
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use cloudlysis_backends::upstream::{Call, Retry, was_not_sent};
+use cloudlysis_backends::upstream::{Retry, was_not_sent};
 use cloudlysis_core::access::{Action, JobStep};
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
@@ -108,9 +110,13 @@ impl Target {
 
 async fn read<B: DeserializeOwned>(request: Request) -> Result<(Target, B), Problem> {
     let (mut request, body) = request.into_parts();
+    read_parts(&mut request, body).await
+}
+
+async fn read_parts<B: DeserializeOwned>(request: &mut Parts, body: Body) -> Result<(Target, B), Problem> {
     let body = input::body(body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
     let tenant = context::tenant(&request.headers)?;
-    let effect = input::path(&mut request).await?;
+    let effect = input::path(request).await?;
 
     let body = if body.is_empty() { &b"{}"[..] } else { &body };
     let body = body::object(body, "").map_err(|error| bad_request("invalid_body", error))?;
@@ -122,8 +128,8 @@ pub(super) async fn take(
     request: Request,
     mut stopping: watch::Receiver<bool>,
 ) -> Result<Response, Problem> {
-    let client = request.extensions().get::<ClientEnd>().cloned();
-    let (target, TakeBody { wait_ms, worker }) = read(request).await?;
+    let (mut request, body) = request.into_parts();
+    let (target, TakeBody { wait_ms, worker }) = read_parts(&mut request, body).await?;
     let wait_ms = wait_ms.unwrap_or(WAIT_MS);
     if wait_ms > WAIT_MS_MAX {
         return Err(bad_request("invalid_wait_ms", format!("wait_ms: at most {WAIT_MS_MAX} is allowed")));
@@ -137,15 +143,26 @@ pub(super) async fn take(
     let (permit, effect) = target.permit(incoming, JobStep::Take, None)?;
     let tenant_id = permit.tenant.as_ref().map(TenantId::to_string);
     let message = TakeRequest { effect: effect.to_string(), tenant_id, worker };
-    let call_time = permit.call.deadline.saturating_duration_since(Instant::now());
+    let client = request.extensions.get::<ClientEnd>();
     let until = Instant::now() + Duration::from_millis(wait_ms);
 
     // The worker joins before it looks, so that it misses no job.
     let place = permit.nodes().queues.join((effect.clone(), permit.tenant.clone()));
     loop {
-        let call = Call { deadline: Instant::now() + call_time, ..permit.call };
-        let failure = match take_once(&permit, &message, call).await {
-            Ok(Some(job)) => return Ok(Json(job_body(&effect, job)).into_response()),
+        // The worker may have lost its rights while it waited.
+        let round = incoming.continued(&request).await?;
+        let action = Action::Job { effect: effect.as_str(), step: JobStep::Take };
+        let current = round.permit(target.tenant.clone(), action, Ids::default())?;
+        if current.tenant != permit.tenant {
+            return Ok(StatusCode::NO_CONTENT.into_response());
+        }
+
+        let failure = match take_once(&current, &message).await {
+            Ok(Some(job)) => {
+                let tenant = TenantId::parse(&job.tenant_id).ok();
+                current.audit_allowed(tenant.as_ref(), &action, Ids { id: None, command_id: Some(&job.id) });
+                return Ok(Json(job_body(&effect, job)).into_response());
+            }
             Ok(None) => None,
             Err(problem) if problem.is_retryable() => Some(problem),
             Err(problem) => return Err(problem),
@@ -159,7 +176,7 @@ pub(super) async fn take(
         };
         tokio::select! {
             biased;
-            Some(()) = OptionFuture::from(client.as_ref().map(ClientEnd::closed)) => {}
+            Some(()) = OptionFuture::from(client.map(ClientEnd::closed)) => {}
             () = stopped(&mut stopping) => {}
             () = sleep_until(until) => {}
             () = may_have_job => continue,
@@ -169,20 +186,16 @@ pub(super) async fn take(
 }
 
 /// Asks the partition of the tenant, or one partition after the other.
-async fn take_once(
-    permit: &Permit<'_>,
-    message: &TakeRequest,
-    call: Call<'_>,
-) -> Result<Option<Job>, Problem> {
+async fn take_once(permit: &Permit<'_>, message: &TakeRequest) -> Result<Option<Job>, Problem> {
     if let Some(tenant) = &permit.tenant {
-        let response: TakeResponse = ask_partition(permit, tenant, TAKE, message, call).await?;
+        let response: TakeResponse = ask_partition(permit, tenant, TAKE, message).await?;
         return Ok(response.job);
     }
 
     let partitions = permit.nodes().queues.partitions();
     let mut failure = partitions.is_empty().then(|| busy("runner_unreachable"));
     for node in partitions {
-        match node.call(TAKE, message, Retry::IfNotSent, call).await {
+        match node.call(TAKE, message, Retry::IfNotSent, permit.call).await {
             Ok(TakeResponse { job: Some(job) }) => return Ok(Some(job)),
             Ok(TakeResponse { job: None }) => {}
             Err(status) => failure = Some(problem(&status)),
@@ -196,9 +209,8 @@ async fn ask_partition<A: Message + Default>(
     tenant: &TenantId,
     path: &'static str,
     message: &impl Message,
-    call: Call<'_>,
 ) -> Result<A, Problem> {
-    let answer = permit.nodes().runners.call(tenant, path, message, call).await;
+    let answer = permit.nodes().runners.call(tenant, path, message, permit.call).await;
     answer.map_err(|error| error.into_problem(problem))
 }
 
@@ -266,7 +278,7 @@ async fn report(
         lease,
         report: Some(report),
     };
-    ask_partition(&permit, tenant, REPORT, &message, permit.call).await
+    ask_partition(&permit, tenant, REPORT, &message).await
 }
 
 fn busy(reason: &str) -> Problem {
