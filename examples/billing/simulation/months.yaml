@@ -38,6 +38,9 @@ services:
   render_pdf:
     response: { succeeded: { file: = payload.invoice + '.pdf' } }
 
+# A notification can arrive although its retries are used up. Nothing can take it back.
+allow: { not_undone: [notify] }
+
 values:
   payments: effects.charge.filter(call, !bounces(call.payload))
 always:

@@ -288,3 +288,16 @@ async fn the_rule_for_public_addresses_reaches_no_local_server() {
         .await;
     assert_eq!(Vec::from_iter(requests.try_iter().map(|(connection, _)| connection)), [0]);
 }
+
+#[test]
+fn a_user_with_a_colon_is_not_sent() {
+    use cloudlysis_core::manifest::{Credential, HttpOptions, SecretPart};
+
+    let user = Credential { field: "auth.basic.user", parts: vec![SecretPart::Text("a:b".to_owned())] };
+    let options = HttpOptions { auth: Some(Auth::Basic { user, password: None }), ..HttpOptions::default() };
+    let request = HttpRequest { options: options.into(), ..request("http://127.0.0.1/") };
+
+    let (secrets, tenant) = (Secrets::new(None), TenantId::default_tenant());
+    let not_sent = headers(&request, None, "k-1", &mut secrets.of_tenant(&tenant)).expect_err("refused");
+    assert!(not_sent.detail.contains("colon"), "{not_sent:?}");
+}

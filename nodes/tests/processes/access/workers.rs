@@ -17,7 +17,7 @@ async fn a_waiting_worker_gets_no_job_after_its_grant_is_gone() {
     let node = world.start_dev_of(&app.to_string_lossy(), "data", &["--access", &file]).await;
 
     let [anna, kept, revoked] = ["anna", "kept", "revoked"].map(|name| Caller::of(&node).with(&key(name)));
-    revoked.until("/v1/me", "printer").await;
+    revoked.until("/v1/me", "key:revoked").await;
     let take = async |worker: &Caller| {
         send(worker.request("POST", "/v1/jobs/render/take").body(r#"{"wait_ms": 60000}"#)).await
     };

@@ -153,3 +153,32 @@ async fn the_fields_of_errors_are_described() {
     let described = schemas["Problem"]["properties"].as_object().expect("fields");
     assert!(problem.keys().eq(described.keys()), "{problem:?}");
 }
+
+#[test]
+fn jobs_need_credentials_and_a_webhook_needs_its_signature() {
+    let webhook = "
+webhook: portal
+verify: { scheme: stripe, secret: '${tenant_secret:key}' }
+cases: [{ command: { aggregate: stay, id: = body.id, name: leave } }]";
+    let document = described(&load(&[
+        ("app.yaml", "app: hotel"),
+        ("aggregates/stay.yaml", STAY),
+        ("schemas/guest.json", GUEST),
+        ("schemas/the address.json", ADDRESS),
+        ("effects/clean.yaml", "effect: clean\nworker: {}\nschemas: { response: { type: integer } }"),
+        ("webhooks/portal.yaml", webhook),
+        ("access/maid.yaml", "role: maid\njobs: [clean]"),
+    ]));
+
+    let mut found = BTreeSet::new();
+    references(&document, &mut found);
+    assert!(found.contains("#/components/schemas/CleanResult"), "{found:?}");
+    assert!(found.iter().all(|reference| document.pointer(&reference[1..]).is_some()), "{found:?}");
+
+    for step in ["take", "heartbeat", "complete", "fail"] {
+        assert!(document["paths"][format!("/v1/jobs/clean/{step}")]["post"]["responses"]["403"].is_object());
+    }
+    let hook = &document["paths"]["/v1/hooks/portal/{tenant}"]["post"];
+    assert_eq!((&hook["security"], &hook["parameters"][0]["name"]), (&json!([]), &json!("stripe-signature")));
+    assert!(hook["responses"]["401"].to_string().contains("invalid_signature"));
+}
