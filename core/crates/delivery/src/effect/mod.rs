@@ -422,6 +422,8 @@ impl Effects {
     /// INV-EFF-12: calls in flight get back the time in which the runner was blocked. A call leaves only after its commit,
     /// and no answer is read during a commit.
     pub fn was_blocked(&mut self, ms: u64) {
+        self.jobs.was_blocked(ms);
+
         // The slack covers short times. If they counted too, a busy runner would never give up a call.
         let is_long = ms > self.config.limits.answer_slack_ms / 4;
         if is_long && !self.config.faults.has(faults::EFFECT_COUNTS_COMMIT) {
@@ -436,6 +438,9 @@ impl Effects {
 
     /// Starts calls again.
     pub const fn resume_calls(&mut self) {
+        if self.calls_paused {
+            self.jobs.resume();
+        }
         self.calls_paused = false;
     }
 

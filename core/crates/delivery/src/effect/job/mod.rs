@@ -13,7 +13,7 @@
 //! done some work, so it counts as ambiguous.
 //!
 //! Leases are durable, and their times are those of the wall clock. So a job continues when its runner is restarted or
-//! replaced. No heartbeat arrives in that time; therefore each lease gets one more period when the runner resumes.
+//! replaced. No heartbeat arrives in that time; therefore each lease gets one more period when the runner resumes, also after a slow commit.
 //!
 //! Durable: `job` (see `index`). Derived on recovery: the numbers of open and of queued jobs. Lost on purpose: whose turn it is among the
 //! tenants. No job is in memory, so jobs without workers delay nothing else.
@@ -52,6 +52,9 @@ use std::ops::ControlFlow;
 
 /// The wall clock is read again after this time, because it may have been set.
 const SLEEP_MS_MAX: u64 = 60_000;
+
+/// A commit that takes this long counts as an outage. It is the shortest `heartbeat`.
+const OUTAGE_MS_MIN: u64 = 1_000;
 
 /// Reason for manual action: the time limit ended in the queue.
 const NOT_TAKEN: &str = "its time limit is over: no worker took it";
@@ -112,7 +115,7 @@ pub(super) struct Jobs {
     queue_lengths: BTreeMap<Name, u64>,
     /// No job is due before this time.
     wake_at: Option<Mono>,
-    /// Since when workers are served.
+    /// The end of the last time in which heartbeats could not arrive. `None` until the next tick has read the clock.
     resumed_at: Option<Wall>,
     /// A changed manifest may have left a queue whose effect has no `worker`.
     may_have_orphans: bool,
@@ -129,15 +132,31 @@ impl Jobs {
             Ok(ControlFlow::Continue(()))
         })?;
 
-        Ok(Self {
+        let mut jobs = Self {
             open,
             queue_lengths: index::queue_lengths(txn)?,
-            wake_at: (open > 0).then_some(Mono::ZERO),
-            resumed_at: None,
+            wake_at: None,
+            resumed_at: Some(Wall::from_ms(0)),
             may_have_orphans: open > 0,
             last_tenants: BTreeMap::new(),
             queued: BTreeSet::new(),
-        })
+        };
+        jobs.resume();
+        Ok(jobs)
+    }
+
+    /// Workers could not be served until now. The next tick gives each lease one more period, and wakes the workers.
+    pub(super) const fn resume(&mut self) {
+        if self.open > 0 {
+            self.resumed_at = None;
+            self.wake_at = Some(Mono::ZERO);
+        }
+    }
+
+    pub(super) const fn was_blocked(&mut self, ms: u64) {
+        if ms >= OUTAGE_MS_MIN {
+            self.resume();
+        }
     }
 
     pub(super) const fn open(&self) -> u64 {

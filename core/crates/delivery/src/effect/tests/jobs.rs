@@ -139,6 +139,19 @@ fn heartbeats_do_not_extend_the_timeout() {
 }
 
 #[test]
+fn a_lease_ends_after_one_period_unless_a_commit_was_slow() {
+    let mut runner = with_jobs(&["j-1", "j-2"]);
+    take(&mut runner, "a").expect("a job");
+    runner.advance(3_000);
+    assert_eq!(report(&mut runner, "j-1", "a", complete()), Err(JobRefusal::LeaseLost));
+
+    take(&mut runner, "b").expect("a job");
+    runner.block_for(5_000);
+    runner.advance(2_999);
+    assert!(report(&mut runner, "j-2", "b", complete()).is_ok());
+}
+
+#[test]
 fn a_lease_outlives_an_outage_of_the_runner_by_one_period() {
     let mut runner = with_jobs(&["j-1", "j-2"]);
     take(&mut runner, "a").expect("a job");

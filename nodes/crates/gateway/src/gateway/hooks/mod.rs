@@ -9,6 +9,7 @@
 //! outcome: the message is stored, its refusal is stored, its saga has finished, or no case applies.
 
 pub mod offline;
+mod raw_body;
 mod signature;
 
 use super::admission::Incoming;
@@ -32,12 +33,7 @@ use cloudlysis_proto::signal::SendRequest;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
-
-const BODY_BYTES_MAX: usize = 1 << 20;
-
-/// The body is read before the caller is known, so a slow one must not hold memory for long.
-const BODY_TIME_MAX: Duration = Duration::from_secs(30);
+use std::time::SystemTime;
 
 /// Expressions do not get these headers.
 const CREDENTIALS: [&str; 3] = ["authorization", "cookie", "proxy-authorization"];
@@ -81,21 +77,27 @@ pub(super) async fn receive(incoming: &Incoming, request: Request) -> Result<Res
     let (webhook, tenant) = find(incoming, input::path(&mut request).await?)?;
     let name = webhook.name.as_str();
 
-    let body = tokio::time::timeout(BODY_TIME_MAX, input::body(body, BODY_BYTES_MAX, BODY_BYTES_MAX)).await;
-    let body = body.map_err(|_| bad_request("unreadable_body", "the body did not arrive in time"))??;
+    let raw = raw_body::read(body).await?;
+    let body = &raw.bytes;
 
     let verify =
-        |keys: &str| signature::verify(&webhook.verify, keys, &request.headers, &body, SystemTime::now());
+        |keys: &str| signature::verify(&webhook.verify, keys, &request.headers, body, SystemTime::now());
     let sender = incoming.as_webhook(&webhook, &tenant, verify);
     let sender = sender.inspect_err(|_| metrics::webhook(name, "unauthenticated"))?;
 
-    let ending = deliver(&sender, &webhook, &tenant, &request.headers, &body).await;
+    let ending = deliver(&sender, &webhook, &tenant, &request.headers, body).await;
     metrics::webhook(name, ending.as_ref().map_or("failed", Ending::as_str));
 
     let request_id = incoming.request.id.as_str();
     let ending = ending.inspect_err(|problem| {
-        let (code, error) = (problem.code(), problem.detail());
-        tracing::warn!(request_id, webhook = name, code, error, "a webhook was not accepted");
+        let error = problem.detail();
+        tracing::warn!(
+            request_id,
+            webhook = name,
+            code = problem.code(),
+            error,
+            "a webhook was not accepted"
+        );
     })?;
 
     let mut response = json!({ "outcome": ending.as_str() });
