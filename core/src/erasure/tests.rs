@@ -93,8 +93,11 @@ fn fill(store: &mut MemoryStore, tenant_name: &str) {
     }
     let at = tenant_name.bytes().fold(1, |at, byte| at * 256 + u64::from(byte));
     put(Table::EffectOpen, keys::position(at).to_vec(), &effects[0]);
-    put(Table::Job, [b"due:", &keys::position(at)[..], &effects[0]].concat(), &effects[0]);
-    put(Table::Job, [b"queue:render:", &keys::position(at)[..]].concat(), &effects[0]);
+
+    let job = [&effects[0][..], b"-job"].concat();
+    put(Table::Effect, job.clone(), b"{}");
+    put(Table::Job, [b"due:", &keys::position(at)[..], &job].concat(), &job);
+    put(Table::Job, [b"queue:render:", &keys::position(at)[..]].concat(), &job);
     put(Table::EffectNeedsAttention, effects[1].clone(), b"");
     put(Table::Ended, retention::finished(FinishedKind::Effect, Wall::from_ms(5), &effects[2]), b"");
 }
@@ -113,7 +116,7 @@ fn all_rows_of_the_tenant_are_deleted_and_no_others() {
             }
         }
         let expected = count(&erased(&[erased_name]), &all).expect("counts");
-        assert!(expected["effects"] == 4 && expected["outbox_entries"] == 2, "{expected:?}");
+        assert!(expected["effects"] == 5 && expected["outbox_entries"] == 2, "{expected:?}");
         assert!(sweep(&mut all, &erased(&[erased_name])) > 0);
         let id = ErasureId::of(&tenant(erased_name));
         let finished = Finished::read(&id, &all).expect("reads").expect("finished");

@@ -19,7 +19,7 @@ test("a saga names the worker that it waits for, and its job shows the progress"
   system.write("effects/render.yaml", "effect: render\nworker: { heartbeat: 1h }");
   await system.dev();
   await system.place("acme", "o-1");
-  await system.until("acme", "/v1/admin/runner/sagas/paper/o-1", "queued");
+  await system.until("acme", "admin/runner/sagas/paper/o-1", "queued");
 
   await page.goto(`${system.url}/console/#/saga?tenant=acme&saga=paper&id=o-1`);
   await expect(page.getByText("waits for a worker")).toBeVisible();

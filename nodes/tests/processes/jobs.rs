@@ -119,6 +119,12 @@ async fn the_job_of_a_silent_worker_goes_to_another_one() {
     let shop = node.shop();
     shop.accepted(&Command::place("acme", "o-1")).await;
 
+    eventually("the job is counted", async || {
+        let queued = shop.metric("cloudlysis_jobs_queued").await?;
+        if queued >= 1.0 { Ok(()) } else { Err(queued.to_string()) }
+    })
+    .await;
+
     let first = take(&shop, "acme").await;
     let second = take(&shop, "acme").await;
     assert_eq!((&second["attempt"], &second["idempotency_key"]), (&json!(2), &first["idempotency_key"]));

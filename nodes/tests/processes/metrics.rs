@@ -5,8 +5,10 @@ use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Metrics that only schedules, separate nodes and journals in streams have.
-const NOT_IN_THIS_TEST: [&str; 10] = [
+/// Metrics that only schedules, webhooks, jobs, separate nodes and journals in streams have.
+const NOT_IN_THIS_TEST: [&str; 12] = [
+    "cloudlysis_gateway_webhooks_total",
+    "cloudlysis_jobs_queued",
     "cloudlysis_journal_append_duration_seconds",
     "cloudlysis_journal_lag_messages",
     "cloudlysis_journal_owner",

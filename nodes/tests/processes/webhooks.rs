@@ -92,6 +92,7 @@ async fn a_signed_delivery_counts_once_and_any_other_changes_nothing() {
     node.restart().await;
     node.ready().await;
     assert_eq!(outcome(&shop, delivered).await, "200 duplicate");
+    assert_eq!(shop.metric("cloudlysis_gateway_webhooks_total").await, Ok(1.0));
     for (tenant, version) in [("acme", 2), ("globex", 2), ("wayne", 1)] {
         assert_eq!(version_of_tea(&shop, tenant).await, version, "{tenant}");
     }
