@@ -392,8 +392,8 @@ impl Effects {
         Ok(())
     }
 
-    /// The results of jobs, and the failures of effects with `then: fail`. The caller must pass them on at the end of each step, so that they are in
-    /// the same commit as their rows (INV-EFF-4).
+    /// The results of jobs, and the failures of effects with `then: fail`. The caller must pass them on at the end of each
+    /// step, so that they are in the same commit as their rows (INV-EFF-4).
     pub fn take_results(&mut self) -> Vec<Ended> {
         std::mem::take(&mut self.results)
     }

@@ -17,9 +17,9 @@
 //!   delay_ms: 50
 //! ```
 //!
-//! Exactly one of them is required. Each request gives a status. For a NATS service, it is the `Nats-Service-Error-Code`, or 200 if
-//! there is none. A literal header may contain [secrets](super::secret). It is an error if a literal value can never be
-//! sent, or if `egress` does not allow a literal target.
+//! Exactly one of them is required. Each request gives a status. For a NATS service, it is the `Nats-Service-Error-Code`,
+//! or 200 if there is none. A literal header may contain [secrets](super::secret). It is an error if a literal value can
+//! never be sent, or if `egress` does not allow a literal target.
 //!
 //! Not here: the other fields of `http` ([`HttpOptions`]), the meaning of a status, and the list of allowed targets ([`Egress`](super::Egress)).
 

@@ -5,9 +5,9 @@
 //!   headers: { Authorization: "Bearer ${secret:payments_token}" }
 //! ```
 //!
-//! Secrets are allowed only in literal header values, and in `auth`, `tls`, `sign` and `verify`. Everywhere else they are an error, because expressions, URLs, subjects
-//! and bodies are written to store rows, logs and dead letters. This crate knows only the names of secrets. The adapter that
-//! makes the call inserts the value, and nothing stores it.
+//! Secrets are allowed only in literal header values, and in `auth`, `tls`, `sign` and `verify`. Everywhere else they are
+//! an error, because expressions, URLs, subjects and bodies are written to store rows, logs and dead letters. This crate
+//! knows only the names of secrets. The adapter that makes the call inserts the value, and nothing stores it.
 
 use crate::program::reader::Reader;
 use crate::source::yaml::{Key, Node, Span, Yaml};

@@ -13,10 +13,11 @@
 //! done some work, so it counts as ambiguous.
 //!
 //! Leases are durable, and their times are those of the wall clock. So a job continues when its runner is restarted or
-//! replaced. No heartbeat arrives in that time; therefore each lease gets one more period when the runner resumes, also after a slow commit.
+//! replaced. No heartbeat arrives in that time; therefore each lease gets one more period when the runner resumes, also
+//! after a slow commit.
 //!
-//! Durable: `job` (see `index`). Derived on recovery: the numbers of open and of queued jobs. Lost on purpose: whose turn it is among the
-//! tenants. No job is in memory, so jobs without workers delay nothing else.
+//! Durable: `job` (see `index`). Derived on recovery: the numbers of open and of queued jobs. Lost on purpose: whose turn
+//! it is among the tenants. No job is in memory, so jobs without workers delay nothing else.
 //!
 //! - INV-EFF-18: only the current lease can extend or end a job.
 //! - INV-EFF-19: no worker gets a job after it was cancelled.

@@ -44,6 +44,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 
+/// When a waiting worker looks again after a runner has failed.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+
 const TAKE: &str = "/runner.gateway.v1.JobService/Take";
 const REPORT: &str = "/runner.gateway.v1.JobService/Report";
 
@@ -52,6 +55,28 @@ const REPORT: &str = "/runner.gateway.v1.JobService/Report";
 struct TakeBody {
     wait_ms: Option<u64>,
     worker: Option<String>,
+}
+
+impl TakeBody {
+    fn wait(&self) -> Result<Duration, Problem> {
+        let wait_ms = self.wait_ms.unwrap_or(WAIT_MS);
+        if wait_ms > WAIT_MS_MAX {
+            return Err(bad_request("invalid_wait_ms", format!("wait_ms: at most {WAIT_MS_MAX} is allowed")));
+        }
+        Ok(Duration::from_millis(wait_ms))
+    }
+
+    /// The name of the worker, or else that of the caller.
+    fn worker(self, incoming: &Incoming) -> Result<String, Problem> {
+        let Some(worker) = self.worker else {
+            return Ok(incoming.caller().unwrap_or("anonymous").to_owned());
+        };
+        if worker.len() > WORKER_BYTES_MAX || worker.contains(char::is_control) {
+            let detail = format!("worker: it must be one line of at most {WORKER_BYTES_MAX} bytes");
+            return Err(bad_request("invalid_worker", detail));
+        }
+        Ok(worker)
+    }
 }
 
 #[derive(Deserialize)]
@@ -129,22 +154,14 @@ pub(super) async fn take(
     mut stopping: watch::Receiver<bool>,
 ) -> Result<Response, Problem> {
     let (mut request, body) = request.into_parts();
-    let (target, TakeBody { wait_ms, worker }) = read_parts(&mut request, body).await?;
-    let wait_ms = wait_ms.unwrap_or(WAIT_MS);
-    if wait_ms > WAIT_MS_MAX {
-        return Err(bad_request("invalid_wait_ms", format!("wait_ms: at most {WAIT_MS_MAX} is allowed")));
-    }
-    let worker = worker.unwrap_or_else(|| incoming.caller().unwrap_or("anonymous").to_owned());
-    if worker.len() > WORKER_BYTES_MAX || worker.contains(char::is_control) {
-        let detail = format!("worker: it must be one line of at most {WORKER_BYTES_MAX} bytes");
-        return Err(bad_request("invalid_worker", detail));
-    }
+    let (target, body): (_, TakeBody) = read_parts(&mut request, body).await?;
+    let until = Instant::now() + body.wait()?;
+    let worker = body.worker(incoming)?;
 
     let (permit, effect) = target.permit(incoming, JobStep::Take, None)?;
     let tenant_id = permit.tenant.as_ref().map(TenantId::to_string);
     let message = TakeRequest { effect: effect.to_string(), tenant_id, worker };
     let client = request.extensions.get::<ClientEnd>();
-    let until = Instant::now() + Duration::from_millis(wait_ms);
 
     // The worker joins before it looks, so that it misses no job.
     let place = permit.nodes().queues.join((effect.clone(), permit.tenant.clone()));
@@ -171,7 +188,7 @@ pub(super) async fn take(
         let may_have_job = async {
             tokio::select! {
                 () = place.woken() => {}
-                () = sleep(queues::RETRY_AFTER * 4), if failure.is_some() => {}
+                () = sleep(PAUSE_AFTER_FAILURE), if failure.is_some() => {}
             }
         };
         tokio::select! {

@@ -28,7 +28,7 @@ const ROUND: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// The pause before a runner that has refused or failed is asked again.
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(250);
+const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// An effect, and a tenant or all of them.
 type QueueKey = (Name, Option<TenantId>);
