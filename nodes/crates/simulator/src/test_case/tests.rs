@@ -154,7 +154,7 @@ fn errors_point_at_the_mistake_and_propose_a_correction() {
         parse("- {}").1,
         [
             "{: `test` is missing from this test",
-            "{: this step does nothing (add `command`, `event`, `signal`, `schedule`, `respond`, `wait` or `until`)"
+            "{: this step does nothing (add `command`, `event`, `signal`, `webhook`, `schedule`, `respond`, `wait` or `until`)"
         ]
     );
     assert_eq!(
