@@ -99,6 +99,11 @@ export async function look(page: Page, name: string, themes: ("light" | "dark")[
         select.value = value;
         select.dispatchEvent(new Event("change"));
       }, value);
+  const refreshOnce = async () => {
+    const response = page.waitForResponse(/\/v1\//, { timeout: 10_000 });
+    await setRefresh("on");
+    await response.finally(() => setRefresh("off"));
+  };
   await setRefresh("off");
   await expect(page.locator("[aria-busy]")).toHaveCount(0);
   await page.mouse.move(0, 0);
@@ -113,12 +118,15 @@ export async function look(page: Page, name: string, themes: ("light" | "dark")[
     expect
       .soft(await page.evaluate(() => document.documentElement.scrollWidth - innerWidth), `${name} is too wide`)
       .toBeLessThanOrEqual(0);
-    // A request that was in flight can still change the page.
+    let attempts = 0;
     await expect(async () => {
+      // The page has stopped with what it had, which can be older than what the test has waited for.
+      if (attempts++ > 0) await refreshOnce();
       const restore = await page.evaluateHandle(makeRepeatable);
       const picture = await page.screenshot({ fullPage: true });
       await restore.evaluate((restore) => restore());
-      expect(picture).toMatchSnapshot(`${name}-${colorScheme}.png`, { maxDiffPixelRatio: 0.002 });
+      const text = await page.getByRole("main").innerText();
+      expect(picture, `${name} shows:\n${text}`).toMatchSnapshot(`${name}-${colorScheme}.png`, { maxDiffPixelRatio: 0.002 });
     }).toPass({ timeout: 30_000 });
   }
   await setRefresh("on");
