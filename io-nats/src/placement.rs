@@ -61,7 +61,7 @@ pub enum BucketError {
 
 /// Number of messages of each tenant in the stream of events. The broker reads all subjects for each page, so this must
 /// not be called regularly.
-async fn messages_by_tenant(broker: &JetStreamClient) -> Result<BTreeMap<TenantId, u64>, BucketError> {
+pub async fn messages_by_tenant(broker: &JetStreamClient) -> Result<BTreeMap<TenantId, u64>, BucketError> {
     let mut counts = BTreeMap::new();
     let mut offset = 0;
     loop {

@@ -53,6 +53,13 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "a_rewritten_end_of_the_stream_is_noticed",
     },
     Exemption {
+        invariant: invariants::AGG_13,
+        reason: "These worlds have no unique values. The test has two nodes, and catches `AggregateTakesOpenClaim`. The \
+                 worlds of `cloudlysis simulate` check the invariant after every event.",
+        file: "core/crates/aggregate/src/aggregate/tests/unique.rs",
+        test: "a_claim_is_respected_until_it_is_expired",
+    },
+    Exemption {
         invariant: invariants::EFF_18,
         reason: "These worlds have no workers. The test catches `JobAcceptLostLease`.",
         file: "core/crates/delivery/src/effect/tests/jobs.rs",
@@ -127,6 +134,8 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::SAGA_RUN_TAKES_COPY,
     // The broker of a world has one replica of each consumer. The drill in `deploy/tests` has three.
     faults::CONSUMER_TRUST_DELIVERED,
+    // See INV-AGG-13 above.
+    faults::AGGREGATE_TAKES_OPEN_CLAIM,
     // See INV-EFF-18 and INV-EFF-19 above.
     faults::JOB_ACCEPT_LOST_LEASE,
     faults::JOB_IGNORE_CANCEL,

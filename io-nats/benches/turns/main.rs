@@ -183,6 +183,8 @@ impl World {
             }],
             timestamp: Some(Wall::from_ms(STARTED_AT_MS + self.at_ms).rfc3339()),
             context: Context::generate(&order),
+            caller: None,
+            reply: None,
         };
         let delivery = Delivery {
             generation: self.generation.expect("bound"),

@@ -17,6 +17,21 @@ pub enum Aggregate {
         kind: String,
         /// Id of the aggregate.
         id: String,
+        /// Show an earlier state: that at a version, or at an RFC 3339 time.
+        ///
+        /// It is computed from the events with the current manifest.
+        #[arg(long, value_name = "VERSION_OR_TIME")]
+        at: Option<String>,
+    },
+    /// Claim the unique values of existing aggregates, after `unique` was added to their manifest or changed.
+    ///
+    /// It lists the aggregates whose value another one has. Then the exit code is 4.
+    Claim {
+        #[command(flatten)]
+        node: NodeArguments,
+        /// Type of the aggregates.
+        #[arg(value_name = "TYPE")]
+        kind: String,
     },
     /// Accept that events of an aggregate are lost.
     ///

@@ -22,4 +22,9 @@ pub struct CommandArguments {
     /// Carry out the command only if the aggregate is at this version; 0 means that it has no events.
     #[arg(long, value_name = "VERSION")]
     pub if_version: Option<u64>,
+    /// Wait for the instance of this saga that the command starts, and print its result.
+    ///
+    /// The exit code is 4 if the instance has not completed, and 6 if it is still running after 30 seconds.
+    #[arg(long, value_name = "SAGA")]
+    pub wait: Option<String>,
 }

@@ -20,6 +20,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 const JSON: [(&str, &str); 69] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
+    ("aggregate claim", "on each line `tenant_id`, `id`, `problem`"),
     (
         "aggregate erase",
         "`changed`, `stream_seq`, `finished`, `messages_left`, `waits_for`, `waits_for_replica`, `instances`, `blocked_views`, `still_holds`",
@@ -40,7 +41,7 @@ const JSON: [(&str, &str); 69] = [
     ("bench view", "one object for each measurement"),
     (
         "command",
-        "`command_id`, `version`, `stream_seq`, `position`, `duplicate`; if it was refused, `status`, `code`, `detail`",
+        "`command_id`, `version`, `stream_seq`, `position`, `duplicate`, `reply`; with `--wait` also `saga` (`name`, `id`, `status`, `result`, `url`); if it was refused, `status`, `code`, `detail`",
     ),
     ("dlq discard", "on each line one selection, as `dlq selections`"),
     ("dlq edit", "`key`, `messages`, `changed`"),
@@ -78,7 +79,7 @@ const JSON: [(&str, &str); 69] = [
     ("effect show", "as a line of `effect ls`, and `payload`, `correlation_id`, `failures`"),
     (
         "event ls, tail",
-        "on each line `seq`, `stored_at`, `tenant_id`, `aggregate`, `id`, `kind`, and as `kind` says: `events`: `version`, `command_id`, `events`; `refused`: `version`, `command_id`, `code`, `message`; `gaps_accepted`: `version`, `gaps`, `reason`; `unreadable`: `error`",
+        "on each line `seq`, `stored_at`, `tenant_id`, `aggregate`, `id`, `caller`, `kind`, and as `kind` says: `events`: `version`, `command_id`, `events`; `refused`: `version`, `command_id`, `code`, `message`; `gaps_accepted`: `version`, `gaps`, `reason`; `unreadable`: `error`",
     ),
     ("event show", "as a line of `event ls`, and `subject`, `headers`, `payload_bytes`, `payload`"),
     ("node drain", "`clean`, `in_flight`, `waiting`, `nodes`"),

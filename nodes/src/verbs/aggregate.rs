@@ -1,26 +1,28 @@
 //! `cloudlysis aggregate`: shows, repairs and erases aggregates through `/admin` of a running node.
 
+mod claim;
 mod erase;
 
 use super::answer::Answer;
 use super::request::call;
 use super::{VerbError, print};
 use crate::cli::{Aggregate, ReasonArgument};
-use cloudlysis_backends::admin::messages::aggregates::{GapAccepted, ReasonBody, ShownAggregate};
+use cloudlysis_backends::admin::messages::aggregates::{GapAccepted, ReasonBody, ShowQuery, ShownAggregate};
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::wire::id::EntityId;
 
 pub(super) async fn run(command: Aggregate) -> Result<(), VerbError> {
     match command {
-        Aggregate::Show { node, kind, id } => {
+        Aggregate::Show { node, kind, id, at } => {
             EntityId::parse(&id).map_err(|error| VerbError::Argument(format!("ID: {error}")))?;
             let shown: Answer<ShownAggregate> =
-                call(&node, Operation::AggregateShow, &[&kind, &id], &()).await?;
+                call(&node, Operation::AggregateShow, &[&kind, &id], &ShowQuery { at }).await?;
             print(&if node.json { shown.to_string() } else { format!("{shown:#}") });
             if let Some(problem) = shown.read()?.problem {
                 return Err(VerbError::IncompleteState { problem });
             }
         }
+        Aggregate::Claim { node, kind } => claim::run(&node, &kind).await?,
         Aggregate::Erase(arguments) => erase::run(&arguments).await?,
         Aggregate::AcceptGap { node, kind, id, because: ReasonArgument { reason } } => {
             let body = ReasonBody { reason };

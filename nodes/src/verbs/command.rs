@@ -23,9 +23,11 @@ const REPEAT_WITHIN: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 /// The timeout of one attempt: longer than the default deadline of a gateway, so that its answer arrives.
 const ANSWER_WITHIN: Duration = Duration::from_secs(35);
+/// How long `--wait` waits: as long as a gateway allows.
+const WAIT: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
-    let CommandArguments { node, aggregate, id, name, payload, command_id, if_version } = arguments;
+    let CommandArguments { node, aggregate, id, name, payload, command_id, if_version, wait } = arguments;
     let payload = match payload {
         Some(source) => request::payload(&read_payload(&source)?)?,
         None => Value::Null,
@@ -33,9 +35,10 @@ pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
     let command_id = command_id.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
     let body = json!({ "command": name, "payload": payload, "command_id": command_id }).to_string();
 
-    let (answer, attempts) = submit(&node, &["v1", "commands", &aggregate, &id], &body, if_version)
-        .await
-        .map_err(|error| error.with_id(&command_id))?;
+    let (answer, attempts) =
+        submit(&node, &["v1", "commands", &aggregate, &id], &body, if_version, wait.as_deref())
+            .await
+            .map_err(|error| error.with_id(&command_id))?;
 
     if node.json {
         print(&answer.body.to_string());
@@ -48,8 +51,33 @@ pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
         let is_known = answer.body["duplicate"] == true && attempts == 1;
         let note = if is_known { " (unchanged: this command was accepted before)" } else { "" };
         print(&format!("accepted at version {}{note}", answer.body["version"]));
+        if let Some(reply) = answer.body.get("reply") {
+            print(&format!("reply: {reply}"));
+        }
     }
-    Ok(())
+    wait.map_or(Ok(()), |saga| report_saga(&node, &saga, &answer, command_id))
+}
+
+/// Prints the result of the saga for which the command has waited. It is an error if the instance has not completed.
+fn report_saga(
+    node: &NodeArguments,
+    saga: &str,
+    answer: &Response,
+    command_id: String,
+) -> Result<(), VerbError> {
+    let awaited = &answer.body["saga"];
+    if !node.json && !awaited["result"].is_null() {
+        print(&format!("result: {}", awaited["result"]));
+    }
+
+    let status = awaited["status"].as_str().unwrap_or("unknown");
+    if answer.status == StatusCode::ACCEPTED {
+        Err(VerbError::StillRunning { saga: saga.to_owned(), command_id })
+    } else if status == "completed" {
+        Ok(())
+    } else {
+        Err(VerbError::NotCompleted { saga: saga.to_owned(), status: status.to_owned() })
+    }
 }
 
 /// Reads the text of `--payload`: JSON, `@FILE` or `-`.
@@ -82,12 +110,19 @@ async fn submit(
     path: &[&str],
     body: &str,
     if_version: Option<u64>,
+    wait: Option<&str>,
 ) -> Result<(Response, u32), RequestError> {
     let started = Instant::now();
     let mut attempts = 0;
     loop {
         let result = exchange(node, Method::POST, path, |request| {
-            let request = request.timeout(ANSWER_WITHIN).body(body.to_owned());
+            let request = match wait {
+                Some(saga) => request
+                    .query(&json!({ "wait": saga, "wait_ms": WAIT.as_millis() }))
+                    .timeout(ANSWER_WITHIN + WAIT),
+                None => request.timeout(ANSWER_WITHIN),
+            };
+            let request = request.body(body.to_owned());
             match if_version {
                 None => request,
                 // An aggregate with version 0 does not exist yet.

@@ -143,6 +143,9 @@ async fn show(node: &NodeArguments, seq: u64) -> Result<(), VerbError> {
     {
         print(&format!("command    {id}"));
     }
+    if let Some(caller) = &record.caller {
+        print(&format!("caller     {}", cell(caller)));
+    }
     for (version, what) in contents(&record.content, usize::MAX) {
         let version = version.map_or(String::new(), |version| format!("version {version}: "));
         print(&format!("content    {version}{what}"));
@@ -168,7 +171,7 @@ struct Printer {
 
 impl Printer {
     fn new(node: &NodeArguments) -> Self {
-        let header = row(["SEQ", "STORED AT", "TENANT", "AGGREGATE", "ID", "VERSION"], "EVENT");
+        let header = row(["SEQ", "STORED AT", "TENANT", "AGGREGATE", "ID", "VERSION", "CALLER"], "EVENT");
         Self { json: node.json, table: Table::new(header) }
     }
 
@@ -185,21 +188,24 @@ impl Printer {
     }
 }
 
-fn row([seq, stored_at, tenant, aggregate, id, version]: [&str; 6], event: &str) -> String {
-    format!("{seq:>8}  {stored_at:<24}  {tenant:<12}  {aggregate:<16}  {id:<24}  {version:>7}  {event}")
+fn row([seq, stored_at, tenant, aggregate, id, version, caller]: [&str; 7], event: &str) -> String {
+    format!(
+        "{seq:>8}  {stored_at:<24}  {tenant:<12}  {aggregate:<16}  {id:<24}  {version:>7}  {caller:<20}  {event}"
+    )
 }
 
 /// A message of the stream: one line for each event.
 fn lines(record: &Record) -> Vec<String> {
-    let Record { seq, stored_at, tenant_id, aggregate, id, content } = record;
+    let Record { seq, stored_at, tenant_id, aggregate, id, caller, content } = record;
     let seq = seq.to_string();
     let tenant = tenant_id.as_ref().map_or_else(|| "?".to_owned(), TenantId::token);
     let aggregate = aggregate.as_ref().map_or("?", |name| name.as_str());
     let id = id.as_ref().map_or("?".into(), |id| cell(id.as_str()));
+    let caller = caller.as_deref().map_or("-".into(), cell);
 
     let line = |(version, what): (Option<u64>, String)| {
         let version = version.map_or_else(|| "?".to_owned(), |version| version.to_string());
-        row([&seq, stored_at, &tenant, aggregate, &id, &version], &what)
+        row([&seq, stored_at, &tenant, aggregate, &id, &version, &caller], &what)
     };
     contents(content, PAYLOAD_SHOWN).into_iter().map(line).collect()
 }

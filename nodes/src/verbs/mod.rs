@@ -235,6 +235,12 @@ pub enum VerbError {
     #[error("the erasure has not finished: it continues by itself; repeat the command to see its progress")]
     StillErasing,
     #[error(
+        "the command is accepted, but saga `{saga}` has not finished; to wait again, add --id {command_id}"
+    )]
+    StillRunning { saga: String, command_id: String },
+    #[error("the command is accepted, but the status of saga `{saga}` is `{status}`")]
+    NotCompleted { saga: String, status: String },
+    #[error(
         "a view still has rows of the aggregate: `dlq ls` shows the cause; correct it, and replay the dead letter"
     )]
     ErasureBlocked,
@@ -310,9 +316,13 @@ impl VerbError {
             Self::Request(error) => error.exit_code(),
             Self::UnknownTenant { .. } => exit::NOT_FOUND,
             Self::InvalidTenant { .. } | Self::Reason(_) | Self::PayloadFile { .. } => exit::INVALID,
-            Self::TenantErased { .. } | Self::Refused { .. } | Self::ErasureBlocked => exit::CONFLICT,
+            Self::TenantErased { .. }
+            | Self::Refused { .. }
+            | Self::ErasureBlocked
+            | Self::NotCompleted { .. } => exit::CONFLICT,
             Self::Unfinished { .. }
             | Self::StillErasing
+            | Self::StillRunning { .. }
             | Self::StillSplitting(_)
             | Self::StillBuilding { .. } => exit::UNAVAILABLE,
             Self::Erasure(error) => match error {

@@ -273,6 +273,7 @@ async fn why(node: &NodeArguments, instance: &SagaInstance) -> Result<(), VerbEr
         run,
         waiting_starts,
         ignored_starts,
+        parent,
         ..
     } = shown.read()?;
     let is_stuck = waits_for.iter().any(|item| matches!(item, WaitsFor::Cancel { .. }));
@@ -280,6 +281,9 @@ async fn why(node: &NodeArguments, instance: &SagaInstance) -> Result<(), VerbEr
         state(&status, paused.is_some(), quarantined.is_some()) + if is_stuck { ", stuck" } else { "" };
     print(&format!("{} {} is {state}{}", instance.saga, instance.correlation, run_text(run)));
 
+    if let Some(parent) = parent {
+        print(&format!("  it is the step `{}` of {} {}", parent.work, parent.saga, cell(parent.id.as_str())));
+    }
     if let Some(intervention) = intervention {
         let verb = match intervention.verb {
             ForcedEnd::Cancelled => "cancelled",
@@ -323,7 +327,10 @@ fn waits_for_text(item: &WaitsFor) -> String {
         WaitsFor::Cancel { why, name: _, command_id: _ } => {
             format!("{why}; waits for an event, a signal or `saga cancel`")
         }
-        WaitsFor::Work { name, command_id, effect, compensates: _ } => {
+        WaitsFor::Work { name, child: Some(child), .. } => {
+            format!("waits for work item `{name}`: the child saga {} {}", child.saga, cell(child.id.as_str()))
+        }
+        WaitsFor::Work { name, command_id, effect, child: None, compensates: _ } => {
             format!("waits for work item `{name}` ({command_id}){}", effect_text(effect.as_ref(), command_id))
         }
         WaitsFor::Timer { name, due, overdue, blocked_by } => {

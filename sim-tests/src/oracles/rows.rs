@@ -272,7 +272,9 @@ fn check_earlier_work(
     let scanned = rows.scan(Table::Outbox, b"", &mut |_, row| {
         let entry = Row::decode(row).ok().map(|row| row.entry);
         let waiting = match entry.map(|entry| entry.origin) {
-            Some(Origin::Command(work) | Origin::EffectCommand(work)) => Some(work.work_id),
+            Some(Origin::Command(work) | Origin::Read(work) | Origin::EffectCommand(work)) => {
+                Some(work.work_id)
+            }
             Some(Origin::EffectResult { .. } | Origin::Occurrence { .. } | Origin::Reminder { .. })
             | None => None,
         };
@@ -363,7 +365,7 @@ fn check_aggregate(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Result<(), 
 /// Checks INV-AGG-2: the row of a command has the correct position of its events.
 fn check_command(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Result<(), Violation> {
     let Some(row) = &change.after else { return Ok(()) };
-    let CommandRow { seq, version, fingerprint: _ } =
+    let CommandRow { seq, version, fingerprint: _, .. } =
         CommandRow::decode(row).map_err(|halt| unreadable(&halt))?;
     let stored = logs.command_of_row(&change.key);
     if stored == Some((seq, version)) {

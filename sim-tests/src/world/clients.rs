@@ -157,6 +157,8 @@ pub(super) fn command(
         context: Context::generate(command_id),
         record_refusal: false,
         precondition: None,
+        caller: None,
+        read: None,
     })
 }
 

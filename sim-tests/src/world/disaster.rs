@@ -310,6 +310,8 @@ impl World {
             command_id: CommandId::parse(&format!("ghost-{}", self.invented)).ok(),
             timestamp: None,
             context: Context::generate("ghost"),
+            caller: None,
+            reply: None,
         }
     }
 }

@@ -16,6 +16,7 @@ mod page;
 mod plan;
 mod position;
 mod search;
+mod sorted;
 #[cfg(test)]
 mod tests;
 
@@ -46,7 +47,9 @@ pub enum QueryError {
     Invalid { argument: &'static str, detail: String },
     #[error("{argument}: a role of the caller hides `{field}`")]
     Hidden { argument: &'static str, field: String },
-    #[error("sort: no index has this order; add `{line}` under `indexes` in the projection")]
+    #[error(
+        "sort: no index has this order, and the view has too many rows to sort without one; add `{line}` under `indexes` in the projection"
+    )]
     NotIndexed { line: String },
     #[error(
         "sort: the index with this order has a field that a role of the caller hides; add an index with only {fields}"
@@ -63,6 +66,15 @@ pub enum QueryError {
 impl QueryError {
     pub fn invalid(argument: &'static str, detail: impl std::fmt::Display) -> Self {
         Self::Invalid { argument, detail: detail.to_string() }
+    }
+
+    fn wrong_cursor() -> Self {
+        Self::invalid("after", "use the value of `next`, with the same `filter` and `sort`")
+    }
+
+    /// Whether the query could be answered without its order.
+    const fn is_about_order(&self) -> bool {
+        matches!(self, Self::NotIndexed { .. } | Self::IndexHidden { .. } | Self::IndexIncomplete { .. })
     }
 }
 

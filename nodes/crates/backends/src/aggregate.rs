@@ -9,7 +9,7 @@ use cloudlysis_core::aggregate::{Aggregate, Input, Output, Reply, RequestId};
 use cloudlysis_core::consumer::requests::Inspect;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::faults::InjectedFaults;
-use cloudlysis_core::json::check_payload_depth;
+use cloudlysis_core::json::{self, check_payload_depth};
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::program::payload::FieldError;
@@ -17,7 +17,7 @@ use cloudlysis_core::query::Position;
 use cloudlysis_core::source::exact;
 use cloudlysis_core::wire::answer::publish_outcome;
 use cloudlysis_core::wire::context::{Context, TraceParent};
-use cloudlysis_core::wire::envelope::{Command, PAYLOAD_BYTES_MAX};
+use cloudlysis_core::wire::envelope::{Command, PAYLOAD_BYTES_MAX, Read};
 use cloudlysis_core::wire::headers::AGGREGATE_ERASED;
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::precondition::{Precondition, VERSIONS_MAX, Versions};
@@ -173,7 +173,13 @@ impl Adapter<Aggregate> for AggregateAdapter {
     }
 
     fn is_request(input: &Input) -> bool {
-        matches!(input, Input::Commanded { .. } | Input::GapAccepted { .. } | Input::ErasureRequested { .. })
+        matches!(
+            input,
+            Input::Commanded { .. }
+                | Input::GapAccepted { .. }
+                | Input::ErasureRequested { .. }
+                | Input::ClaimRequested { .. }
+        )
     }
 
     fn recovered(&mut self, has_answered_all: bool) {
@@ -244,6 +250,11 @@ impl Commands {
     /// Accepts that events of an aggregate are missing. The reply is the same as to a command.
     pub(crate) async fn accept_gap(&self, command: Command, reason: Reason) -> Reply {
         self.call(|request| Input::GapAccepted { request, command, reason }).await
+    }
+
+    /// Lets an aggregate claim its unique values. The reply is the same as to a command.
+    pub(crate) async fn claim(&self, command: Command) -> Reply {
+        self.call(|request| Input::ClaimRequested { request, command }).await
     }
 
     /// Erases an aggregate for an operator. The reply is the same as to a command.
@@ -335,13 +346,16 @@ fn outcome(reply: Reply, stream: u32, aggregate: Option<(Name, EntityId)>) -> Wi
         wire::Refusal { code, message, errors: errors.into_iter().map(error).collect() }
     };
     match reply {
-        Reply::Accepted { command_id, seq, version, duplicate } => WireOutcome::Accepted(wire::Accepted {
-            command_id: command_id.to_string(),
-            stream_seq: seq,
-            version,
-            duplicate,
-            position: Position { seq, stream, aggregate }.to_string(),
-        }),
+        Reply::Accepted { command_id, seq, version, duplicate, reply } => {
+            WireOutcome::Accepted(wire::Accepted {
+                command_id: command_id.to_string(),
+                stream_seq: seq,
+                version,
+                duplicate,
+                position: Position { seq, stream, aggregate }.to_string(),
+                reply: reply.as_ref().map(json::encode).unwrap_or_default(),
+            })
+        }
         Reply::Refused(why) => WireOutcome::Refused(refusal(why)),
         Reply::Invalid(why) => WireOutcome::Invalid(refusal(why)),
         Reply::PreconditionFailed { version } => {
@@ -412,6 +426,8 @@ fn parse(request: SubmitRequest) -> Result<Command, Refusal> {
         context: read_context(&request.context.unwrap_or_default(), &request.command_id),
         record_refusal: request.record_refusal,
         precondition,
+        caller: Some(request.caller).filter(|caller| !caller.is_empty()),
+        read: request.read_state.then_some(Read::State),
     })
 }
 

@@ -1,21 +1,20 @@
 //! The runner node: passes messages from three streams to its machine, and sends commands, messages and effects for it.
 
-use crate::aggregate::context_message;
+mod submit;
+mod tenants;
+
 use crate::jobs::{JobAdapter, JobClient};
-use crate::upstream::{Call, Upstream};
-use cloudlysis_core::aggregate::Reply;
+use crate::upstream::Upstream;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::effect::{self, NotSent};
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::{App, BuiltinRequest, Delivery, EffectRequest};
-use cloudlysis_core::outbox::{self, CommandAccepted, CommandRefused, Found, SubjectEnd, Target};
+use cloudlysis_core::outbox::{self, Found, SubjectEnd, Target};
 use cloudlysis_core::placement::Tenants;
-use cloudlysis_core::program::contract::Refusal;
-use cloudlysis_core::program::payload::FieldError;
+use cloudlysis_core::query::Position;
 use cloudlysis_core::runner::{Input, Output, Runner, Source};
 use cloudlysis_core::saga::Finished;
 use cloudlysis_core::wire::answer::publish_outcome;
-use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
 use cloudlysis_core::{Outcome, Token};
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
@@ -31,8 +30,6 @@ use cloudlysis_process::partition::Adapter;
 use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
 use cloudlysis_process::telemetry::redeliveries::Redeliveries;
 use cloudlysis_process::telemetry::{self, attention, trace_headers, traces};
-use cloudlysis_proto::command::submit_response::Outcome as WireOutcome;
-use cloudlysis_proto::command::{self as wire, SubmitRequest};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -40,6 +37,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
 use tracing::{Instrument, Span};
 
 /// Sends the reports of a stream's consumer to the partition as inputs.
@@ -176,6 +174,10 @@ pub struct RunnerAdapter {
     jobs: JobAdapter,
     held_calls: watch::Sender<effect::HeldCalls>,
     tenants_behind: watch::Sender<Tenants>,
+    /// The position of the last event that the sagas know of.
+    known_events: Option<Position>,
+    /// The task that lists the tenants for schedules.
+    listing: Option<JoinHandle<()>>,
     drained: Option<Report>,
 }
 
@@ -193,6 +195,8 @@ impl RunnerAdapter {
             jobs: JobAdapter::new(),
             held_calls: watch::channel(effect::HeldCalls::new()).0,
             tenants_behind: watch::channel(Tenants::All).0,
+            known_events: None,
+            listing: None,
             drained: None,
         }
     }
@@ -252,9 +256,11 @@ impl RunnerAdapter {
             outbox::Output::Submit { token, command } => {
                 let client = self.targets.commands.clone();
                 let deadline = self.targets.command_deadline;
+                let known = self.known_events.clone();
                 let span = traces::submit(&command);
                 self.spawn_and_report(async move {
-                    let outcome = submit(client, command, deadline).instrument(span.clone()).await;
+                    let outcome =
+                        submit::submit(client, command, known, deadline).instrument(span.clone()).await;
                     telemetry::outbox_dispatch(
                         Target::Aggregates,
                         telemetry::outcome_name(&outcome),
@@ -392,6 +398,19 @@ impl Adapter<Runner> for RunnerAdapter {
         }
     }
 
+    fn committed(&mut self, machine: &Runner, outputs: Vec<Output>) {
+        // Before the outputs, because a read of a view waits for this position.
+        self.known_events =
+            machine.last_known_event().map(|(seq, stream)| Position { seq, stream, aggregate: None });
+        if !machine.needs_tenants() {
+            self.listing = None;
+        } else if self.listing.is_none() {
+            let listing = tenants::report_all(self.targets.broker.clone(), self.inputs.clone());
+            self.listing = Some(self.runtime.spawn(listing));
+        }
+        outputs.into_iter().for_each(|output| self.perform(output));
+    }
+
     fn is_request(input: &Input) -> bool {
         matches!(input, Input::OperatorRequest { .. } | Input::JobRequest { .. })
     }
@@ -402,6 +421,8 @@ impl Adapter<Runner> for RunnerAdapter {
         }
         self.jobs.recovered(has_answered_all);
         self.consumers.clear();
+        // The list may have been lost with the turn that failed.
+        self.listing = None;
     }
 
     fn observe(&self, machine: &Runner, _: Usage) {
@@ -451,49 +472,4 @@ impl Adapter<Runner> for RunnerAdapter {
     fn drained(&mut self) -> Option<Report> {
         self.drained.take()
     }
-}
-
-/// Submits a command. After an error the outcome is unknown. That includes a denial by the gateway: a missing grant must not
-/// make sagas compensate.
-async fn submit(
-    client: Upstream,
-    command: Command,
-    deadline: Duration,
-) -> Outcome<CommandAccepted, CommandRefused> {
-    let request = SubmitRequest {
-        tenant_id: command.tenant.to_string(),
-        aggregate_type: command.aggregate.to_string(),
-        aggregate_id: command.id.to_string(),
-        command: command.name.to_string(),
-        payload: serde_json::to_vec(&command.payload).expect("JSON values serialise"),
-        command_id: command.command_id.to_string(),
-        context: Some(context_message(&command.context)),
-        record_refusal: command.record_refusal,
-        precondition: None,
-    };
-
-    let call = Call { context: Some(&command.context), ..Call::within(deadline) };
-    let Ok(response) = client.submit(request, call).await else { return Outcome::Unknown };
-
-    let refusal = |wire::Refusal { code, message, errors }| {
-        let error = |wire::FieldError { field, message }| FieldError { field, message };
-        Refusal { code, message, errors: errors.into_iter().map(error).collect() }
-    };
-    let reply = match response.outcome {
-        Some(WireOutcome::Accepted(accepted)) => Reply::Accepted {
-            command_id: command.command_id,
-            seq: accepted.stream_seq,
-            version: accepted.version,
-            duplicate: accepted.duplicate,
-        },
-        Some(WireOutcome::Refused(reason)) => Reply::Refused(refusal(reason)),
-        Some(WireOutcome::Invalid(reason)) => Reply::Invalid(refusal(reason)),
-        Some(WireOutcome::Unreadable(wire::Unreadable { detail })) => Reply::Unreadable { detail },
-        // Commands of a runner have no precondition, so the second case cannot occur.
-        Some(WireOutcome::Busy(_) | WireOutcome::PreconditionFailed(_)) => {
-            Reply::Busy { reason: "aggregate_busy" }
-        }
-        Some(WireOutcome::Unknown(_)) | None => Reply::Unknown,
-    };
-    reply.outcome(InjectedFaults::NONE)
 }

@@ -24,6 +24,12 @@ pub struct SubmitRequest {
     /// ignore this field.
     #[prost(message, optional, tag = "9")]
     pub precondition: ::core::option::Option<Precondition>,
+    /// Who sends the command, such as `staff:anna`. A gateway sets it, and keeps only that of a runner.
+    #[prost(string, tag = "10")]
+    pub caller: ::prost::alloc::string::String,
+    /// For runners: store nothing, and return the state of the aggregate as the reply.
+    #[prost(bool, tag = "11")]
+    pub read_state: bool,
 }
 /// Like `If-Match` and `If-None-Match` in RFC 9110; the entity tag of an aggregate is its version. If both conditions are
 /// present, both must be true.
@@ -102,6 +108,9 @@ pub struct Accepted {
     /// For `at_least` of a query.
     #[prost(string, tag = "5")]
     pub position: ::prost::alloc::string::String,
+    /// The reply of the command, as JSON. Empty means none.
+    #[prost(bytes = "vec", tag = "6")]
+    pub reply: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Refusal {

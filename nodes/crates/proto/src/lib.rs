@@ -26,6 +26,9 @@ pub mod signal {
 /// Jobs for workers. They are in the same package as signals.
 pub use signal as job;
 
+/// Results of saga instances. They are in the same package too.
+pub use signal as result;
+
 /// The API for operators of a runner.
 pub mod admin {
     include!("../generated/runner.admin.v1.rs");

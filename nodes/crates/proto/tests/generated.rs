@@ -6,12 +6,13 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
-const SERVICES: [&str; 6] = [
+const SERVICES: [&str; 7] = [
     "aggregate/gateway/v1/command.proto",
     "node/admin/v1/node.proto",
     "projection/gateway/v1/query.proto",
     "runner/admin/v1/admin.proto",
     "runner/gateway/v1/job.proto",
+    "runner/gateway/v1/result.proto",
     "runner/gateway/v1/signal.proto",
 ];
 

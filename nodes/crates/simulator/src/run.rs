@@ -29,20 +29,16 @@ pub(crate) fn run(test: &Test, world: &World) -> Result<(), StepFailure> {
 fn run_step(step: &Step, world: &mut World) -> Result<(), StepFailure> {
     world.begin_step();
     let mut notes = Vec::new();
-    let refusal = match act(&step.action, world) {
-        Ok(answer) => answer.err(),
-        Err(error) => {
-            notes.push(error.to_string());
-            None
-        }
-    };
-    notes.extend(surprises(&step.expected, refusal.as_ref(), world));
+    let answer = act(&step.action, world).unwrap_or_else(|error| {
+        notes.push(error.to_string());
+        Ok(Value::Null)
+    });
+    notes.extend(surprises(&step.expected, answer.as_ref().err(), world));
 
     let mut differences = Vec::new();
     // After an action that was not carried out, everything else differs too.
     if notes.is_empty() {
-        let refusal = refusal.map_or(Value::Null, |refusal| json!(refusal));
-        match all_differences(&step.expected, &refusal, world) {
+        match all_differences(&step.expected, &answer, world) {
             Ok(found) => differences = found,
             Err(error) => notes.push(error.to_string()),
         }
@@ -78,20 +74,25 @@ fn surprises(expected: &Expected, refusal: Option<&Refusal>, world: &World) -> V
 }
 
 fn act(action: &Action, world: &mut World) -> Result<Answer, NotDone> {
+    let done = |()| Ok(Value::Null);
     match action {
-        Action::Command { aggregate, name, id, payload } => world.command(aggregate, id, name, payload),
-        Action::Event { aggregate, name, id, payload } => world.append(aggregate, id, name, payload).map(Ok),
+        Action::Command { aggregate, name, id, payload, caller } => {
+            world.command(aggregate, id, name, payload, caller.as_deref())
+        }
+        Action::Event { aggregate, name, id, payload } => {
+            world.append(aggregate, id, name, payload).map(done)
+        }
         Action::Signal { saga, name, id, payload } => world.signal(saga, id, name, payload),
         Action::Webhook { webhook, body, headers } => world.webhook(webhook, body, headers),
         Action::Schedule { schedule } => world.trigger(schedule),
-        Action::Answer { answers } => world.answer(answers).map(Ok),
-        Action::Wait { ms, .. } => world.wait(*ms).map(Ok),
-        Action::Until { at } => world.wait_until(*at).map(Ok),
+        Action::Answer { answers } => world.answer(answers).map(done),
+        Action::Wait { ms, .. } => world.wait(*ms).map(done),
+        Action::Until { at } => world.wait_until(*at).map(done),
     }
 }
 
-/// Compares each written section with the world. `refusal` is that of the step's action, or `null` if there was none.
-fn all_differences(expected: &Expected, refusal: &Value, world: &World) -> Result<Vec<Difference>, NotDone> {
+/// Compares each written section with the world. `answer` is that of the step's action.
+fn all_differences(expected: &Expected, answer: &Answer, world: &World) -> Result<Vec<Difference>, NotDone> {
     let mut found = Vec::new();
     for (section, node) in expected.sections() {
         let keys: Vec<&str> = match &node.value {
@@ -101,7 +102,8 @@ fn all_differences(expected: &Expected, refusal: &Value, world: &World) -> Resul
             }
         };
         let actual = match section {
-            Section::Refusal => refusal.clone(),
+            Section::Refusal => json!(answer.as_ref().err()),
+            Section::Reply => json!(answer.as_ref().ok()),
             Section::DeadLetters => causes(node, world.actual(section, &keys)?),
             Section::Events
             | Section::Views

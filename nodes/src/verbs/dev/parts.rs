@@ -183,7 +183,9 @@ impl Nodes {
 
         let peers = [&aggregate, &projection].into_iter().filter_map(|node| node.peer.clone()).collect();
         let of_runner = Common { peers, ..common.with_settings(settings.runner.clone()) };
-        let runner = node::runner(&of_runner, stores.runner, Upstream::of_commands(commands.clone()))?;
+        let local =
+            Local { commands: commands.clone(), queries: Some(queries.clone()), router: Router::new() };
+        let runner = node::runner(&of_runner, stores.runner, Upstream::local(local))?;
 
         Ok(Self { all: [aggregate, projection, runner], commands, queries })
     }

@@ -62,6 +62,7 @@ dlq.discard      DiscardSelection SkipDeadLetter !discard !skip
 dlq.edit         EditDeadLetter !edit
 aggregate.show   aggregate/{type}/{id}
 aggregate.erase  !erase
+aggregate.claim  !claim
 aggregate.accept-gap !accept-gap";
 
 const FOR_ALL_TENANTS: [&str; 11] = [

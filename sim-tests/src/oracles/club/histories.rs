@@ -96,7 +96,7 @@ fn seen(received: &Received<'_>, tenant: &TenantId, logs: &Logs) -> Option<Seen>
             Some(seq) => logs.time_of_sequence(seq).map(|stored_at| Seen::Answer { stored_at }),
             None => logs.time_of_workflow_event(event["command_id"].as_str()?).map(message),
         },
-        Trigger::Schedule { .. } => None,
+        Trigger::Schedule { .. } | Trigger::Parent { .. } => None,
     }
 }
 

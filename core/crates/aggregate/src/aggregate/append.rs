@@ -5,7 +5,9 @@ use super::command::{invalid, program_failed};
 use super::load::subject;
 use super::record::{CommandRow, EvolveError, Record, RecordedRefusal};
 use super::registry::{faults, invariants, marks};
-use super::{Aggregate, AggregateKey, CONFLICTS_PER_ATTEMPT, Input, Output, Reply, SentAppend, Stage, keys};
+use super::{
+    Aggregate, AggregateKey, Answer, CONFLICTS_PER_ATTEMPT, Input, Output, Reply, SentAppend, Stage, keys,
+};
 use bytes::Bytes;
 use cloudlysis_consumer::consumer::MessageFingerprint;
 use cloudlysis_machine::cx::Cx;
@@ -28,8 +30,14 @@ use std::sync::Arc;
 /// The content of the message that a command appends.
 pub(super) struct NewEvents {
     pub(super) events: Vec<Event>,
-    /// The refusal that the events record. The caller gets it as the answer.
-    pub(super) refusal: Option<Refusal>,
+    pub(super) answer: Answer,
+}
+
+impl NewEvents {
+    /// The event that records a refusal.
+    pub(super) fn of_refusal(refusal: Refusal) -> Self {
+        Self { events: vec![RecordedRefusal::event(&refusal)], answer: Answer::Refused(refusal) }
+    }
 }
 
 impl Aggregate {
@@ -43,49 +51,51 @@ impl Aggregate {
         record: Record,
         new: NewEvents,
         cx: &mut Cx<'_, Input, Output>,
-    ) {
+    ) -> Result<(), Halt> {
         if !self.binding.is_bound() {
             // The stream may have been replaced, and the expected sequence could match by chance.
             self.retry_later(now, key, cx);
-            return;
+            return Ok(());
         }
         if let Some(reason) = self.exhausted_reason(key) {
             self.give_up(key, reason, cx);
-            return;
+            return Ok(());
         }
 
-        let NewEvents { events, refusal } = new;
+        let NewEvents { events, answer } = new;
         // Event types are recorded first, because an append without an answer may still be stored.
         // A refusal has no type that a manifest must declare.
-        if refusal.is_none() {
+        if matches!(answer, Answer::Accepted { .. }) {
             self.record_event_types(key, &events, self.checkpoint.seq, cx);
         }
 
-        let Some(current) = self.queues.current_mut(key) else { return };
+        let Some(current) = self.queues.current(key) else { return Ok(()) };
         let command = &current.pending.command;
         let expected_last_seq = record.last_seq;
-        let message = event_message(now, key, command, record.version + 1, events);
+        let message = event_message(now, key, command, record.version + 1, events, &answer);
+        let before = (!definition.unique.is_empty()).then(|| record.clone());
 
         // An event that cannot be applied must not get into the log: the aggregate could never be read again.
-        let mut next = record;
-        for (position, event) in message.events.iter().enumerate() {
-            let is_last = position + 1 == message.events.len();
-            let applied = next.evolve(definition, (&message, event), &self.config);
-            let checked =
-                applied.and_then(|()| if is_last { next.check_state(definition, event) } else { Ok(()) });
-            if let Err(error) = checked {
-                let failure = event_failed(definition, command, event, &error);
-                self.on_inapplicable_event(now, key, expected_last_seq, failure, cx);
-                return;
+        let next = match self.state_after(definition, command, record, &message) {
+            Ok(next) => next,
+            Err(failure) => {
+                self.fail_if_current(now, key, expected_last_seq, failure, cx);
+                return Ok(());
             }
-        }
+        };
 
         let payload = message.encode();
         if payload.len() > MESSAGE_BYTES_MAX {
             let detail =
                 format!("the events have {} bytes; at most {MESSAGE_BYTES_MAX} are allowed", payload.len());
             self.finish(key, invalid("too_large", detail), cx);
-            return;
+            return Ok(());
+        }
+
+        if let Some(before) = before
+            && let Some(obstacle) = self.obstacle(definition, &current.pending, &before, &next)
+        {
+            return self.on_obstacle(now, key, definition, before, obstacle, cx);
         }
 
         let headers = append_headers(key, command, &message, expected_last_seq, self.config.faults);
@@ -96,27 +106,35 @@ impl Aggregate {
             after_seq: self.checkpoint.seq,
         };
 
+        let Some(current) = self.queues.current_mut(key) else { return Ok(()) };
         current.appended = true;
-        current.stage = Stage::Appending { token, next: Box::new(next), refusal, sent, expected_last_seq };
+        current.stage = Stage::Appending {
+            token,
+            next: Box::new(next),
+            answer: Box::new(answer),
+            sent,
+            expected_last_seq,
+        };
         cx.emit(Output::Append { token, subject: subject(key), headers, payload: Bytes::from(payload) });
+        Ok(())
     }
 
-    /// The program of a new event failed. Only this command fails: nothing is stored, and the aggregate stays readable.
-    fn on_inapplicable_event(
-        &mut self,
-        now: Now,
-        key: &AggregateKey,
-        last_seq: u64,
-        failure: Refusal,
-        cx: &mut Cx<'_, Input, Output>,
-    ) {
-        if self.queues.current(key).is_some_and(|current| !current.has_read_tail) {
-            // Events of other writers may have changed the state.
-            self.load(now, key, last_seq + 1, cx);
-            return;
+    /// Applies the new events of a command to `record`. The error is the failure of the command.
+    fn state_after(
+        &self,
+        definition: &AggregateDef,
+        command: &Command,
+        mut record: Record,
+        message: &EventMessage,
+    ) -> Result<Record, Refusal> {
+        for (position, event) in message.events.iter().enumerate() {
+            let failed = |error| event_failed(definition, command, event, &error);
+            record.evolve(definition, (message, event), &self.config).map_err(failed)?;
+            if position + 1 == message.events.len() {
+                record.check_state(definition, event).map_err(failed)?;
+            }
         }
-
-        self.finish_not_stored(key, Reply::Invalid(failure), cx);
+        Ok(record)
     }
 
     /// Handles the broker's answer to an append.
@@ -128,11 +146,11 @@ impl Aggregate {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let Some((key, stage)) = self.take_request(token, cx) else { return Ok(()) };
-        let Stage::Appending { next, refusal, sent, expected_last_seq, .. } = stage else { return Ok(()) };
+        let Stage::Appending { next, answer, sent, expected_last_seq, .. } = stage else { return Ok(()) };
 
         match outcome {
             Outcome::Done(Published { seq, duplicate: false }) => {
-                self.on_stored(&key, *next, refusal, sent, seq, cx)?
+                self.on_stored(&key, *next, *answer, sent, seq, cx)?
             }
             // It is our own message or another writer's. The tail shows which.
             Outcome::Done(Published { duplicate: true, .. }) => {
@@ -228,7 +246,7 @@ impl Aggregate {
         &mut self,
         key: &AggregateKey,
         mut next: Record,
-        refusal: Option<Refusal>,
+        answer: Answer,
         sent: SentAppend,
         seq: u64,
         cx: &mut Cx<'_, Input, Output>,
@@ -260,16 +278,17 @@ impl Aggregate {
         // A repeated command gets the same answer from this row.
         let Command { name, payload, .. } = &current.pending.command;
         let fingerprint = Some(Fingerprint::of(name, payload));
-        let reply = match refusal {
-            Some(refusal) => {
+        let reply = match answer {
+            Answer::Refused(refusal) => {
                 let recorded = RecordedRefusal::event(&refusal).payload;
                 RecordedRefusal::stage_row(key, &command_id, &recorded, fingerprint, cx);
                 Reply::Refused(refusal)
             }
-            None => {
+            Answer::Accepted { reply } => {
+                let row = CommandRow { seq, version, fingerprint, reply };
                 let command_key = keys::command(&key.tenant, &key.kind, &key.id, &command_id);
-                cx.put(Table::Command, &command_key, &CommandRow { seq, version, fingerprint }.encode());
-                Reply::Accepted { command_id, seq, version, duplicate: false }
+                cx.put(Table::Command, &command_key, &row.encode());
+                Reply::Accepted { command_id, seq, version, duplicate: false, reply: row.reply }
             }
         };
 
@@ -309,6 +328,7 @@ fn event_message(
     command: &Command,
     version: u64,
     events: Vec<Event>,
+    answer: &Answer,
 ) -> EventMessage {
     EventMessage {
         tenant: key.tenant.clone(),
@@ -319,6 +339,11 @@ fn event_message(
         command_id: Some(command.command_id.clone()),
         timestamp: Some(now.wall.rfc3339()),
         context: command.context.caused_by(command.command_id.as_str()),
+        caller: command.caller.clone(),
+        reply: match answer {
+            Answer::Accepted { reply } => reply.clone(),
+            Answer::Refused(_) => None,
+        },
     }
 }
 

@@ -3,9 +3,10 @@
 use super::append::NewEvents;
 use super::record::{CommandRow, Record, RecordedRefusal, Refusals, Refused};
 use super::registry::{faults, marks};
+use super::unique::KnownClaims;
 use super::{
-    Aggregate, AggregateKey, CurrentCommand, Input, OperatorRequest, Output, PendingCommand, Reply,
-    RequestId, Stage, keys,
+    Aggregate, AggregateKey, Answer, CurrentCommand, Input, Output, PendingCommand, Reply, Requester, Stage,
+    Task, keys,
 };
 use cloudlysis_consumer::erasure::TENANT_ERASED;
 use cloudlysis_machine::cx::Cx;
@@ -15,7 +16,7 @@ use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::envelope::Command;
 use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::id::CommandId;
-use cloudlysis_manifest::manifest::AggregateDef;
+use cloudlysis_manifest::manifest::{AggregateDef, CLAIMS};
 use cloudlysis_manifest::program::Gas;
 use cloudlysis_manifest::program::contract::{self, Decision, PROGRAM_FAILED, Refusal};
 use cloudlysis_manifest::program::dag::DagProgram;
@@ -26,46 +27,57 @@ use std::sync::Arc;
 pub(super) const ERASED_CODE: &str = "tenant_erased";
 
 impl Aggregate {
-    /// Queues a command, or rejects it at once. With `by_operator`, it only names the aggregate of that request.
+    /// Queues a new command, or rejects it at once. For other tasks, the command only names the aggregate.
     pub(super) fn on_commanded(
         &mut self,
         now: Now,
-        request: RequestId,
+        requester: Requester,
         command: Command,
-        by_operator: Option<OperatorRequest>,
+        task: Task,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        if let Some(reply) = self.rejection(&command, by_operator.is_some()) {
-            cx.emit(Output::Reply { request, reply });
+        let loading_deadline = now.mono.plus_ms(self.config.limits.loading_ms_max);
+        let pending =
+            PendingCommand { requester, command, loading_deadline, task, claims: KnownClaims::default() };
+        self.enqueue(now, pending, cx)
+    }
+
+    /// Queues a command, or rejects it at once.
+    pub(super) fn enqueue(
+        &mut self,
+        now: Now,
+        pending: PendingCommand,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        if let Some(reply) = self.rejection(&pending) {
+            pending.requester.answer(reply, cx);
             return Ok(());
         }
 
-        let key = AggregateKey {
-            tenant: command.tenant.clone(),
-            kind: command.aggregate.clone(),
-            id: command.id.clone(),
-        };
+        let Command { tenant, aggregate, id, .. } = &pending.command;
+        let key = AggregateKey { tenant: tenant.clone(), kind: aggregate.clone(), id: id.clone() };
         if !self.has_room_for(&key) {
             cx.mark(marks::AGGREGATE_BUSY);
-            cx.emit(Output::Reply { request, reply: Reply::Busy { reason: "too_many_commands" } });
+            pending.requester.answer(Reply::Busy { reason: "too_many_commands" }, cx);
             return Ok(());
         }
 
         self.commands += 1;
         self.scheduler.command_added(&key.tenant);
-        let loading_deadline = now.mono.plus_ms(self.config.limits.loading_ms_max);
         let queue = self.queues.get_or_create(key.clone());
-        queue.waiting.push_back(PendingCommand { request, command, loading_deadline, by_operator });
+        queue.waiting.push_back(pending);
         if queue.current.is_none() { self.start_next(now, &key, cx) } else { Ok(()) }
     }
 
-    /// The reply to a command that is invalid, or that the node cannot take now.
-    /// `None` if it may be queued. In the request of an operator, the name of the command does not matter.
-    fn rejection(&self, command: &Command, is_by_operator: bool) -> Option<Reply> {
-        let Some(definition) = self.config.definitions.get(&command.aggregate) else {
+    /// The reply to a command that is invalid, or that the node cannot take now. `None` if it may be queued.
+    fn rejection(&self, pending: &PendingCommand) -> Option<Reply> {
+        let PendingCommand { requester, command, task, .. } = pending;
+        let is_reserved = matches!(requester, Requester::Caller(_)) && command.aggregate.as_str() == CLAIMS;
+        let Some(definition) = self.config.definitions.get(&command.aggregate).filter(|_| !is_reserved)
+        else {
             return Some(invalid("unknown_aggregate", format!("unknown aggregate `{}`", command.aggregate)));
         };
-        if !is_by_operator && !definition.commands.contains_key(&command.name) {
+        if *task == Task::Decide && !definition.commands.contains_key(&command.name) {
             let message = format!("aggregate `{}` has no command `{}`", command.aggregate, command.name);
             return Some(invalid("unknown_command", message));
         }
@@ -123,13 +135,16 @@ impl Aggregate {
         };
         let Some(definition) = self.config.definitions.get(&key.kind).cloned() else { return Ok(()) };
 
-        if let Some(reply) = self.reply_to_repeated_id(key, current, cx)? {
+        // A read leaves no row, but a changed manifest can give its id to a command.
+        if current.pending.task != Task::Read
+            && let Some(reply) = self.reply_to_repeated_id(key, current, cx)?
+        {
             self.finish(key, reply, cx);
             return Ok(());
         }
 
         let has_read_tail = current.has_read_tail;
-        let by_operator = current.pending.by_operator.clone();
+        let task = current.pending.task.clone();
         let record = Record::read(key, &definition, self.config.faults, cx.txn())?;
         // If another definition made the row, the event log is read again from its first event (INV-AGG-6).
         if record.is_outdated && !has_read_tail {
@@ -142,32 +157,24 @@ impl Aggregate {
             return Ok(());
         }
 
-        // While events are missing, only the requests of operators get through (INV-AGG-5).
-        if let Some(request) = by_operator {
-            match request {
-                OperatorRequest::AcceptGaps(reason) => {
-                    self.accept_gaps(now, key, &definition, record, &reason, cx)
-                }
-                OperatorRequest::Erase(reason) => self.erase(now, key, &definition, record, &reason, cx),
+        // While events are missing, only these two requests of operators get through (INV-AGG-5).
+        match (task, &record.behind) {
+            (Task::AcceptGaps(reason), _) => self.accept_gaps(now, key, &definition, record, &reason, cx)?,
+            (Task::Erase(reason), _) => self.erase(now, key, &definition, record, &reason, cx)?,
+            (Task::Decide | Task::Read | Task::Claim | Task::ExpireClaim { .. }, Some(after_gaps)) => {
+                self.on_missing_events(now, key, after_gaps, cx);
             }
-            return Ok(());
-        }
-        if let Some(after_gaps) = &record.behind {
-            self.on_missing_events(now, key, after_gaps, cx);
-            return Ok(());
-        }
-
-        // The row may be behind the stream, so a precondition fails only after the tail was read.
-        if !precondition_holds(&current.pending.command, record.version) {
-            if has_read_tail {
-                self.finish(key, Reply::PreconditionFailed { version: record.version }, cx);
-            } else {
-                self.load(now, key, record.last_seq + 1, cx);
+            (Task::Read | Task::Claim, None) if !has_read_tail => {
+                self.load(now, key, record.last_seq + 1, cx)
             }
-            return Ok(());
+            (Task::Read, None) => self.answer_with_state(key, record, cx),
+            (Task::Claim, None) => self.claim_present_values(key, &definition, record, cx),
+            (Task::ExpireClaim { after }, None) => {
+                self.expire_claim(now, key, &definition, record, after, cx)?
+            }
+            (Task::Decide, None) => self.decide_and_act(now, key, &definition, record, cx)?,
         }
-
-        self.decide_and_act(now, key, &definition, record, cx)
+        Ok(())
     }
 
     /// Decides the current command on `record`, and then appends, answers, or loads the tail first.
@@ -181,35 +188,81 @@ impl Aggregate {
     ) -> Result<(), Halt> {
         let Some(current) = self.queues.current(key) else { return Ok(()) };
         let has_read_tail = current.has_read_tail;
-        // Injected fault: a refusal is decided without reading the tail. The one below keeps a refusal out of the stream.
-        let may_refuse = has_read_tail || self.config.faults.has(faults::AGGREGATE_REFUSE_UNVERIFIED);
-        let records_refusal = current.pending.command.record_refusal
-            && !self.config.faults.has(faults::AGGREGATE_REFUSAL_NOT_RECORDED);
+
+        // The row may be behind the stream, so a precondition fails only after the tail was read.
+        if !precondition_holds(&current.pending.command, record.version) {
+            if has_read_tail {
+                self.finish(key, Reply::PreconditionFailed { version: record.version }, cx);
+            } else {
+                self.load(now, key, record.last_seq + 1, cx);
+            }
+            return Ok(());
+        }
 
         match self.decide(now, &current.pending.command, definition, &record) {
             // An old state is harmless here: the append then has a conflict.
-            Ok(Decision::Events(events)) => {
-                self.append(now, key, definition, record, NewEvents { events, refusal: None }, cx);
-            }
-            // The state may be old, so the command is decided again after a load (INV-AGG-7).
-            Ok(Decision::Refused(_)) | Err(_) if !may_refuse => {
-                self.load(now, key, record.last_seq + 1, cx);
-            }
-            Ok(Decision::Refused(refusal)) if records_refusal => {
-                let recorded =
-                    NewEvents { events: vec![RecordedRefusal::event(&refusal)], refusal: Some(refusal) };
-                self.append(now, key, definition, record, recorded, cx);
+            Ok(Decision::Accepted { events, reply }) => {
+                self.append(
+                    now,
+                    key,
+                    definition,
+                    record,
+                    NewEvents { events, answer: Answer::Accepted { reply } },
+                    cx,
+                )?;
             }
             Ok(Decision::Refused(refusal)) => {
-                if has_read_tail {
-                    cx.mark(marks::AGGREGATE_VERIFIED);
-                }
-                self.refuse(key, refusal, cx)?;
+                self.refuse_if_current(now, key, definition, record, refusal, cx)?
             }
-            // A failure is not recorded, so that the same id can succeed after a correction (INV-AGG-11).
-            Err(failure) => self.finish_not_stored(key, Reply::Invalid(failure), cx),
+            Err(failure) => self.fail_if_current(now, key, record.last_seq, failure, cx),
         }
         Ok(())
+    }
+
+    /// Refuses the current command. If `record` may be old, the command is decided again after a load instead (INV-AGG-7).
+    pub(super) fn refuse_if_current(
+        &mut self,
+        now: Now,
+        key: &AggregateKey,
+        definition: &Arc<AggregateDef>,
+        record: Record,
+        refusal: Refusal,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(current) = self.queues.current(key) else { return Ok(()) };
+        // Injected fault: a refusal is decided without reading the tail. The one below keeps a refusal out of the stream.
+        let may_refuse = current.has_read_tail || self.config.faults.has(faults::AGGREGATE_REFUSE_UNVERIFIED);
+        let records_refusal = current.pending.command.record_refusal
+            && !self.config.faults.has(faults::AGGREGATE_REFUSAL_NOT_RECORDED);
+
+        if !may_refuse {
+            self.load(now, key, record.last_seq + 1, cx);
+        } else if records_refusal {
+            self.append(now, key, definition, record, NewEvents::of_refusal(refusal), cx)?;
+        } else {
+            if current.has_read_tail {
+                cx.mark(marks::AGGREGATE_VERIFIED);
+            }
+            self.refuse(key, refusal, cx)?;
+        }
+        Ok(())
+    }
+
+    /// A program failed on the state at `last_seq`. Events of other writers may have changed that state, so the tail is read
+    /// first. A failure is not recorded, so that the same id can succeed after a correction (INV-AGG-11).
+    pub(super) fn fail_if_current(
+        &mut self,
+        now: Now,
+        key: &AggregateKey,
+        last_seq: u64,
+        failure: Refusal,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
+        if self.queues.current(key).is_some_and(|current| !current.has_read_tail) {
+            self.load(now, key, last_seq + 1, cx);
+        } else {
+            self.finish_not_stored(key, Reply::Invalid(failure), cx);
+        }
     }
 
     /// The reply to a command whose id was already accepted or refused; `None` if the id is new.
@@ -228,7 +281,7 @@ impl Aggregate {
 
         let ignores_rows = current.appended && self.config.faults.has(faults::AGGREGATE_CONFLICT_IS_FOREIGN);
         let accepted = CommandRow::read(key, command_id, cx.txn())?;
-        if let Some(CommandRow { seq, version, fingerprint }) = accepted
+        if let Some(CommandRow { seq, version, fingerprint, reply }) = accepted
             && !ignores_rows
         {
             if is_reused_id(command, fingerprint) {
@@ -236,7 +289,7 @@ impl Aggregate {
             }
             cx.mark(if is_own { marks::AGGREGATE_FOUND_OWN } else { marks::AGGREGATE_DUPLICATE });
             let command_id = command_id.clone();
-            return Ok(Some(Reply::Accepted { command_id, seq, version, duplicate: !is_own }));
+            return Ok(Some(Reply::Accepted { command_id, seq, version, duplicate: !is_own, reply }));
         }
 
         let refused = match RecordedRefusal::read(key, command_id, cx.txn())? {
@@ -273,7 +326,7 @@ impl Aggregate {
         let decision = contract::decide(program, &record.state, &input, &mut Gas::new(self.config.gas_max))
             .map_err(|error| failed(error.describe(definition.hides_values)))?;
 
-        if let Decision::Events(events) = &decision {
+        if let Decision::Accepted { events, .. } = &decision {
             for event in events.iter().filter(|event| !event.is_erasure()) {
                 let errors = schemas.events.get(&event.kind).map(|schema| schema.errors(&event.payload));
                 if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
@@ -312,12 +365,23 @@ impl Aggregate {
     /// Answers the current command of an aggregate. The next command starts in a follow-up step, where the rows of this
     /// step are visible.
     pub(super) fn finish(&mut self, key: &AggregateKey, reply: Reply, cx: &mut Cx<'_, Input, Output>) {
-        let Some(current) = self.queues.take_current(key) else { return };
+        if let Some(pending) = self.leave_queue(key, cx) {
+            pending.requester.answer(reply, cx);
+        }
+    }
+
+    /// Takes the current command out of the queue of its aggregate, without an answer.
+    pub(super) fn leave_queue(
+        &mut self,
+        key: &AggregateKey,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Option<PendingCommand> {
+        let current = self.queues.take_current(key)?;
         self.clear_stage(key, &current.stage);
         self.commands -= 1;
         self.scheduler.command_finished(&key.tenant);
-        cx.emit(Output::Reply { request: current.pending.request, reply });
         cx.then(Input::Freed(key.clone()));
+        Some(current.pending)
     }
 
     /// Removes the timer and the token of a stage.
@@ -326,6 +390,15 @@ impl Aggregate {
             Stage::Deciding => {}
             Stage::Loading { token } | Stage::Appending { token, .. } => drop(self.attempts.finish(*token)),
             Stage::Backoff { until } => self.attempts.cancel_wake(key.clone(), *until),
+        }
+    }
+}
+
+impl Requester {
+    pub(super) fn answer(self, reply: Reply, cx: &mut Cx<'_, Input, Output>) {
+        match self {
+            Self::Caller(request) => cx.emit(Output::Reply { request, reply }),
+            Self::Claim(claim) => cx.then(Input::ClaimAnswered { claim, reply }),
         }
     }
 }

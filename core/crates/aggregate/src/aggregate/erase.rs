@@ -17,7 +17,7 @@ use super::append::NewEvents;
 use super::command::invalid;
 use super::record::{CommandRow, Record};
 use super::registry::faults;
-use super::{Aggregate, AggregateKey, Input, OperatorRequest, Output, Reply, keys};
+use super::{Aggregate, AggregateKey, Answer, Input, Output, Reply, Task, keys};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Reason;
@@ -49,14 +49,17 @@ impl Aggregate {
         record: Record,
         reason: &Reason,
         cx: &mut Cx<'_, Input, Output>,
-    ) {
+    ) -> Result<(), Halt> {
         let record =
             record.behind.as_ref().map_or_else(|| record.clone(), |after_gaps| after_gaps.record.clone());
         let has_read_tail = self.queues.current(key).is_some_and(|current| current.has_read_tail);
 
         if record.version > 0 {
-            let erased = NewEvents { events: vec![Event::erasure(Some(reason.as_str()))], refusal: None };
-            self.append(now, key, definition, record, erased, cx);
+            let erased = NewEvents {
+                events: vec![Event::erasure(Some(reason.as_str()))],
+                answer: Answer::Accepted { reply: None },
+            };
+            self.append(now, key, definition, record, erased, cx)?;
         } else if has_read_tail {
             // A mistyped id must not be blocked for good.
             let message = format!("{} `{}` has no events", key.kind, key.id);
@@ -64,6 +67,7 @@ impl Aggregate {
         } else {
             self.load(now, key, 1, cx);
         }
+        Ok(())
     }
 
     /// Answers the current command of an erased aggregate. Nothing is stored: the answer can never change.
@@ -74,12 +78,18 @@ impl Aggregate {
         cx: &mut Cx<'_, Input, Output>,
     ) {
         let Some(current) = self.queues.current(key) else { return };
-        let reply = match current.pending.by_operator {
-            Some(OperatorRequest::Erase(_)) => {
+        let reply = match current.pending.task {
+            Task::Erase(_) => {
                 let command_id = current.pending.command.command_id.clone();
-                Reply::Accepted { command_id, seq: record.last_seq, version: record.version, duplicate: true }
+                Reply::Accepted {
+                    command_id,
+                    seq: record.last_seq,
+                    version: record.version,
+                    duplicate: true,
+                    reply: None,
+                }
             }
-            Some(OperatorRequest::AcceptGaps(_)) | None => {
+            Task::Decide | Task::Read | Task::AcceptGaps(_) | Task::Claim | Task::ExpireClaim { .. } => {
                 Reply::Refused(Refusal::new(AGGREGATE_ERASED, "the aggregate was erased"))
             }
         };

@@ -13,6 +13,7 @@ use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
 use cloudlysis_machine::wire::envelope::{COMMAND_REFUSED, Event};
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::keys;
+use cloudlysis_manifest::manifest::CLAIMS;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -46,6 +47,11 @@ impl Aggregate {
         after_seq: u64,
         cx: &mut Cx<'_, Input, Output>,
     ) {
+        // No manifest declares claims.
+        if key.kind.as_str() == CLAIMS {
+            return;
+        }
+
         for event in
             events.iter().filter(|event| event.kind.as_str() != COMMAND_REFUSED && !event.is_erasure())
         {

@@ -18,8 +18,9 @@ use super::append::NewEvents;
 use super::command::invalid;
 use super::record::{AfterGaps, Record};
 use super::registry::marks;
-use super::{Aggregate, AggregateKey, Input, Output, Reply, keys};
+use super::{Aggregate, AggregateKey, Answer, Input, Output, Reply, keys};
 use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Now;
@@ -72,16 +73,16 @@ impl Aggregate {
         record: Record,
         reason: &Reason,
         cx: &mut Cx<'_, Input, Output>,
-    ) {
-        let Some(current) = self.queues.current(key) else { return };
+    ) -> Result<(), Halt> {
+        let Some(current) = self.queues.current(key) else { return Ok(()) };
         if !current.reloaded {
             // The gaps of the stream count. Our row may contain events that were lost later.
             self.reload_events(now, key, definition, cx);
-            return;
+            return Ok(());
         }
         if !current.has_read_tail {
             self.load(now, key, record.last_read_seq() + 1, cx);
-            return;
+            return Ok(());
         }
 
         // The acceptance is appended like a recorded refusal: it counts as a version, and changes no state.
@@ -90,13 +91,14 @@ impl Aggregate {
                 let AfterGaps { gaps, record, .. } = *after_gaps;
                 let accepted = GapsAccepted { gaps, reason: reason.as_str().to_owned() };
                 let refusal = Refusal::new(GAP_ACCEPTED, accepted.reason.clone());
-                let recorded = NewEvents { events: vec![accepted.event()], refusal: Some(refusal) };
-                self.append(now, key, definition, record, recorded, cx);
+                let recorded = NewEvents { events: vec![accepted.event()], answer: Answer::Refused(refusal) };
+                self.append(now, key, definition, record, recorded, cx)?;
             }
             None => {
                 let message = "this aggregate has no missing events, or they were already accepted";
                 self.finish(key, invalid("no_gap", message.to_owned()), cx);
             }
         }
+        Ok(())
     }
 }

@@ -1,5 +1,7 @@
 //! The state of an aggregate for operators: its row, with the messages of the stream that the row does not contain yet.
 //!
+//! An earlier state is computed from the first event on.
+//!
 //! It stores nothing, and no command is decided on it.
 
 use super::load::{is_applied, subject};
@@ -8,10 +10,31 @@ use super::{AggregateKey, StoredEvents, Tail};
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::envelope::{EventMessage, GapsAccepted};
 use cloudlysis_machine::wire::id::CommandId;
 use cloudlysis_manifest::manifest::AggregateDef;
 use std::collections::BTreeSet;
+
+/// The last event of an earlier state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Until {
+    Version(u64),
+    /// The last one before the first that has a later timestamp.
+    Time(Wall),
+}
+
+impl Until {
+    /// How many events of a message come up to this point.
+    fn events_of(self, message: &EventMessage) -> usize {
+        let is_later = |at: Wall| message.timestamp.as_deref().and_then(Wall::of_rfc3339) > Some(at);
+        match self {
+            Self::Version(last) => (message.version..=last).take(message.events.len()).count(),
+            Self::Time(at) if is_later(at) => 0,
+            Self::Time(_) => message.events.len(),
+        }
+    }
+}
 
 #[derive(Debug)]
 pub struct Inspection<'d> {
@@ -22,6 +45,9 @@ pub struct Inspection<'d> {
     commands: BTreeSet<CommandId>,
     /// Whether the event log is read from its first event, without the row.
     reloaded: bool,
+    until: Option<Until>,
+    /// A message has an event after `until`.
+    is_past_end: bool,
     pub subject: String,
     pub record: Record,
     /// Why a message cannot be applied. The inspection ends there.
@@ -46,10 +72,21 @@ impl<'d> Inspection<'d> {
             gas_max,
             commands: BTreeSet::new(),
             reloaded: false,
+            until: None,
+            is_past_end: false,
             subject: subject(key),
             record,
             error: None,
         })
+    }
+
+    /// Begins again without events, and ends at an earlier state.
+    pub fn rewind(&mut self, until: Until) {
+        self.record = Record::initial(self.definition);
+        self.commands.clear();
+        self.error = None;
+        self.reloaded = true;
+        self.until = Some(until);
     }
 
     /// The sequence from which messages are needed.
@@ -67,6 +104,7 @@ impl<'d> Inspection<'d> {
                     (self.record, self.reloaded) = (Record::initial(self.definition), true);
                     return false;
                 }
+                Ok(_) if self.is_past_end => return true,
                 Ok(_) => {}
                 Err(error) => {
                     self.error = Some(format!("sequence {}: {error}", message.seq));
@@ -84,8 +122,15 @@ impl<'d> Inspection<'d> {
         txn: &dyn ReadTxn,
     ) -> Result<Option<AcceptedGaps>, String> {
         let StoredEvents { seq, headers, payload } = stored;
-        let message =
+        let mut message =
             EventMessage::decode(&self.subject, headers, payload, "").map_err(|error| error.to_string())?;
+
+        let wanted = self.until.map_or(message.events.len(), |until| until.events_of(&message));
+        self.is_past_end = wanted < message.events.len();
+        message.events.truncate(wanted);
+        if wanted == 0 {
+            return Ok(None);
+        }
 
         match self.record.position_of(message.version) {
             Position::Next => {}

@@ -223,7 +223,7 @@ impl Aggregate {
             if let Some(event) = decoded.refusal() {
                 RecordedRefusal::stage_row(key, &command_id, &event.payload, fingerprint, cx);
             } else {
-                let row = CommandRow { seq: message.seq, version, fingerprint };
+                let row = CommandRow { seq: message.seq, version, fingerprint, reply: decoded.reply.clone() };
                 let command_key = keys::command(&key.tenant, &key.kind, &key.id, &command_id);
                 cx.put(Table::Command, &command_key, &row.encode());
             }
@@ -267,7 +267,7 @@ impl Aggregate {
         }
 
         // The request is part of the seed, so that commands that failed together do not retry together.
-        let seed = self.config.seed ^ current.pending.request.0;
+        let seed = self.config.seed ^ current.pending.requester.number();
         let pause = full_jitter_ms(current.attempts, limits.backoff_ms, limits.backoff_ms_max, seed);
         let until = now.mono.plus_ms(pause);
         self.set_stage(key, Stage::Backoff { until });

@@ -52,8 +52,10 @@
 //! - INV-AGG-10: a request whose events were stored by another request is answered as a duplicate, at every node.
 //! - INV-AGG-11: a failed program or an invalid command is no refusal: it is not recorded, and no saga reacts to it.
 //! - INV-AGG-12: the rows of an aggregate's commands are removed only after its own row (`eviction`).
+//! - INV-AGG-13: no two aggregates of a type and a tenant get the same unique value (`unique`).
 //!
 //! Not here: who may send a command, and what it means. Which command starts next: `scheduler`. Erased aggregates: `erase`.
+//! Requests that only read: `read`.
 
 mod append;
 mod bind;
@@ -67,6 +69,7 @@ pub mod keys;
 mod limits;
 mod load;
 mod queues;
+mod read;
 mod record;
 pub mod registry;
 mod reply;
@@ -74,10 +77,11 @@ mod scheduler;
 mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unique;
 
 pub use erase::erasures_applied;
 pub use event_types::known_events;
-pub use inspect::Inspection;
+pub use inspect::{Inspection, Until};
 pub use limits::{CONFLICTS_PER_ATTEMPT, Config, Limits};
 pub use record::{AfterGaps, CommandRow, EvolveError, Record};
 pub use tail::TailReader;
@@ -100,12 +104,16 @@ use cloudlysis_machine::wire::answer::{PublishRefused, Published};
 use cloudlysis_machine::wire::envelope::Command;
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_manifest::manifest::AggregateDef;
 use cloudlysis_manifest::program::contract::Refusal;
 use eviction::Eviction;
 use queues::CommandQueues;
 use registry::invariants;
 use scheduler::Scheduler;
+use serde_json::Value;
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use unique::{ClaimId, Claims, KnownClaims};
 
 /// Identifies a waiting caller within one process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -131,7 +139,7 @@ pub struct Tail {
 /// The answer to a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// Its events are stored.
+    /// Its events are stored, or a read has found its aggregate.
     Accepted {
         command_id: CommandId,
         /// The sequence of their message.
@@ -140,6 +148,8 @@ pub enum Reply {
         version: u64,
         /// They were already stored before this request.
         duplicate: bool,
+        /// The reply of the command. For a read, the state.
+        reply: Option<Value>,
     },
     /// The command was refused. The same id always gets this answer.
     Refused(Refusal),
@@ -186,6 +196,17 @@ pub enum Input {
         command: Command,
         reason: Reason,
     },
+    /// An operator lets an aggregate claim the unique values that it had before they were declared. The answer is that of an
+    /// accepted command, or the refusal for a value that is taken.
+    ClaimRequested {
+        request: RequestId,
+        /// Contains the aggregate and the command id; the command's name does not matter.
+        command: Command,
+    },
+    /// A request for the claim with this number was answered. Only this machine sends it.
+    ClaimAnswered { claim: u64, reply: Reply },
+    /// The claim with this number can make its next request. Only this machine sends it.
+    ClaimDue(u64),
     /// These aggregates are erased.
     Erased {
         aggregates: Vec<AggregateKey>,
@@ -316,18 +337,43 @@ pub struct AggregateKey {
 
 #[derive(Clone, PartialEq, Debug)]
 struct PendingCommand {
-    request: RequestId,
+    requester: Requester,
     command: Command,
     /// If the event log is still being loaded at this time, the caller is told that nothing was done.
     loading_deadline: Mono,
-    /// If set, this is no command, and no program runs.
-    by_operator: Option<OperatorRequest>,
+    task: Task,
+    claims: KnownClaims,
 }
 
+/// Who gets the answer to a command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Requester {
+    Caller(RequestId),
+    /// A command of this node that waits for its unique values.
+    Claim(ClaimId),
+}
+
+impl Requester {
+    const fn number(self) -> u64 {
+        match self {
+            Self::Caller(RequestId(number)) | Self::Claim(number) => number,
+        }
+    }
+}
+
+/// What is done with an aggregate. Only [`Self::Decide`] runs the program of the command.
 #[derive(Clone, PartialEq, Debug)]
-enum OperatorRequest {
+enum Task {
+    Decide,
+    Read,
     AcceptGaps(Reason),
     Erase(Reason),
+    /// Claims the unique values of the present state.
+    Claim,
+    /// Makes sure that the event log has a message after this sequence, so that no append can expect it any more.
+    ExpireClaim {
+        after: u64,
+    },
 }
 
 /// The command that an aggregate is processing.
@@ -366,6 +412,16 @@ struct SentAppend {
     after_seq: u64,
 }
 
+/// What the caller gets once a message is stored.
+#[derive(Clone, PartialEq, Debug)]
+enum Answer {
+    Accepted {
+        reply: Option<Value>,
+    },
+    /// The message records this refusal.
+    Refused(Refusal),
+}
+
 #[derive(Clone, PartialEq, Debug)]
 enum Stage {
     /// Between two steps of one turn.
@@ -376,7 +432,7 @@ enum Stage {
     Appending {
         token: Token,
         next: Box<Record>,
-        refusal: Option<Refusal>,
+        answer: Box<Answer>,
         sent: SentAppend,
         /// The sequence that the append expects to be the last one.
         expected_last_seq: u64,
@@ -397,6 +453,7 @@ pub struct Aggregate {
     doubted_since: Option<Mono>,
     queues: CommandQueues,
     commands: usize,
+    claims: Claims,
     scheduler: Scheduler,
     /// The stored event types of the event logs: see [`event_types`].
     event_types: BTreeSet<(Name, Name)>,
@@ -413,13 +470,13 @@ impl Aggregate {
 
     /// The number of commands in flight or waiting.
     #[must_use]
-    pub const fn commands(&self) -> usize {
-        self.commands
+    pub fn commands(&self) -> usize {
+        self.commands + self.claims.len()
     }
 
     /// What a drain still waits for.
     fn remaining_work(&self) -> Remaining {
-        Remaining { in_flight: self.commands, waiting: 0 }
+        Remaining { in_flight: self.commands(), waiting: 0 }
     }
 }
 
@@ -433,7 +490,12 @@ impl Machine for Aggregate {
     /// A tenant may start many commands in one step, and each command takes several steps.
     const CASCADE_STEPS_MAX: usize = 16 * MESSAGES_PER_TURN as usize;
 
-    fn recover(config: Config, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    fn recover(mut config: Config, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+        if config.definitions.values().any(|definition| !definition.unique.is_empty()) {
+            let claims = AggregateDef::of_claims();
+            config.definitions.insert(claims.name.clone(), Arc::new(claims));
+        }
+
         let scheduler = Scheduler::new(config.limits.slice_ns);
         Ok(Self {
             config,
@@ -443,6 +505,7 @@ impl Machine for Aggregate {
             doubted_since: None,
             queues: CommandQueues::default(),
             commands: 0,
+            claims: Claims::default(),
             scheduler,
             event_types: known_events(txn)?.into_keys().collect(),
             eviction: None,
@@ -452,13 +515,21 @@ impl Machine for Aggregate {
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
         match input {
-            Input::Commanded { request, command } => self.on_commanded(now, request, command, None, cx),
+            Input::Commanded { request, command } => {
+                let task = if command.read.is_some() { Task::Read } else { Task::Decide };
+                self.on_commanded(now, Requester::Caller(request), command, task, cx)
+            }
             Input::GapAccepted { request, command, reason } => {
-                self.on_commanded(now, request, command, Some(OperatorRequest::AcceptGaps(reason)), cx)
+                self.on_commanded(now, Requester::Caller(request), command, Task::AcceptGaps(reason), cx)
             }
             Input::ErasureRequested { request, command, reason } => {
-                self.on_commanded(now, request, command, Some(OperatorRequest::Erase(reason)), cx)
+                self.on_commanded(now, Requester::Caller(request), command, Task::Erase(reason), cx)
             }
+            Input::ClaimRequested { request, command } => {
+                self.on_commanded(now, Requester::Caller(request), command, Task::Claim, cx)
+            }
+            Input::ClaimAnswered { claim, reply } => self.on_claim_answered(now, claim, reply, cx),
+            Input::ClaimDue(claim) => self.on_claim_due(now, claim, cx),
             Input::Erased { aggregates, revision } => self.on_erased(now, &aggregates, revision, cx),
             Input::Loaded { token, outcome } => self.on_loaded(now, token, outcome, cx),
             Input::Appended { token, outcome } => self.on_appended(now, token, outcome, cx),
@@ -498,7 +569,8 @@ impl Machine for Aggregate {
         let drain = self.drain.deadline(self.remaining_work()).map(|at| (at, Timer::Drain));
         let waiting = self.scheduler.deadline().map(|at| (at, Timer::Slice));
         let eviction = self.eviction.as_ref().map(|eviction| (eviction.due_at, Timer::Eviction));
-        [binding, retry, waiting, eviction, drain].into_iter().flatten().min_by_key(|(at, _)| *at)
+        let claim = self.claims.deadline().map(|at| (at, Timer::Retry));
+        [binding, retry, claim, waiting, eviction, drain].into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 
     fn durable(&self) -> Checkpoint {

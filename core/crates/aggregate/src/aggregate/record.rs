@@ -81,8 +81,8 @@ pub(super) enum AcceptedGaps {
     NotAll,
 }
 
-/// The position of a command's events.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The position of a command's events, and its reply. The row has two or three numbers, or JSON if there is a reply.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CommandRow {
     /// The sequence of their message.
     pub seq: u64,
@@ -90,6 +90,7 @@ pub struct CommandRow {
     pub version: u64,
     /// Identifies the content of the command. Events stored by release 0.1.0 have none.
     pub fingerprint: Option<Fingerprint>,
+    pub reply: Option<Value>,
 }
 
 /// Why an event cannot be applied.
@@ -328,6 +329,12 @@ impl CommandRow {
     /// # Errors
     /// [`Halt::Corrupt`] when the row is invalid.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
+        // No sequence is so large that its first byte is this one.
+        if row.starts_with(b"{") {
+            return cloudlysis_machine::json::decode(row)
+                .map_err(|error| Halt::Corrupt { table: Table::Command, detail: error.to_string() });
+        }
+
         let corrupt =
             || Halt::Corrupt { table: Table::Command, detail: "expected two or three numbers".into() };
         let (seq, rest) = row.split_first_chunk::<8>().ok_or_else(corrupt)?;
@@ -336,10 +343,19 @@ impl CommandRow {
             [] => None,
             bytes => Some(Fingerprint::from_bytes(bytes.try_into().map_err(|_| corrupt())?)),
         };
-        Ok(Self { seq: u64::from_be_bytes(*seq), version: u64::from_be_bytes(*version), fingerprint })
+        Ok(Self {
+            seq: u64::from_be_bytes(*seq),
+            version: u64::from_be_bytes(*version),
+            fingerprint,
+            reply: None,
+        })
     }
 
-    pub(super) fn encode(self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        if self.reply.is_some() {
+            return cloudlysis_machine::json::encode(self);
+        }
+
         let mut row = [self.seq.to_be_bytes(), self.version.to_be_bytes()].concat();
         row.extend(self.fingerprint.map(Fingerprint::to_bytes).into_iter().flatten());
         row

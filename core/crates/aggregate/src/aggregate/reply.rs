@@ -13,7 +13,9 @@ impl Reply {
     #[must_use]
     pub fn outcome(self, faults: InjectedFaults) -> Outcome<CommandAccepted, CommandRefused> {
         match self {
-            Self::Accepted { seq, version, .. } => Outcome::Done(CommandAccepted { seq, version }),
+            Self::Accepted { seq, version, reply, .. } => {
+                Outcome::Done(CommandAccepted { seq, version, reply })
+            }
             // No correction helps an erased tenant, and a dead letter would keep its data.
             Self::Invalid(failure)
                 if failure.code != ERASED_CODE && !faults.has(faults::AGGREGATE_FAILURE_IS_REFUSAL) =>

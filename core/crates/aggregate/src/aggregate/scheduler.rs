@@ -154,6 +154,7 @@ impl Aggregate {
     pub(super) fn on_tick(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
         self.bind_if_due(now, cx);
         self.handle_timers(now, cx);
+        self.claims.wake(now, cx);
         self.start_waiting(cx);
         self.continue_eviction(now, cx);
         if let Some(report) = self.drain.observe(now, self.remaining_work(), self.config.faults, cx) {

@@ -23,6 +23,8 @@ pub struct Entry {
 pub enum Origin {
     /// A command of a saga instance.
     Command(WorkRef),
+    /// A step of a saga instance that reads a state or a row.
+    Read(WorkRef),
     /// An effect of a saga instance.
     EffectCommand(WorkRef),
     /// The result of an effect.
@@ -86,11 +88,12 @@ impl Destination {
 }
 
 impl Entry {
-    /// A command of a saga for an aggregate.
+    /// A command or a read of a saga.
     #[must_use]
     pub fn command(saga: SagaRef, command: Command) -> Self {
         let work = WorkRef { tenant: command.tenant.clone(), saga, work_id: command.command_id.clone() };
-        Self { origin: Origin::Command(work), body: Body::Command(command) }
+        let origin = if command.read.is_some() { Origin::Read(work) } else { Origin::Command(work) };
+        Self { origin, body: Body::Command(command) }
     }
 
     /// An effect of a saga.
@@ -145,6 +148,7 @@ impl Entry {
     pub fn lane(&self) -> String {
         match &self.origin {
             Origin::Command(WorkRef { tenant, saga, .. })
+            | Origin::Read(WorkRef { tenant, saga, .. })
             | Origin::EffectCommand(WorkRef { tenant, saga, .. }) => {
                 lane_of_instance(tenant, &saga.saga, &saga.correlation)
             }
@@ -173,6 +177,7 @@ impl Entry {
     pub const fn tenant(&self) -> &TenantId {
         match &self.origin {
             Origin::Command(WorkRef { tenant, .. })
+            | Origin::Read(WorkRef { tenant, .. })
             | Origin::EffectCommand(WorkRef { tenant, .. })
             | Origin::EffectResult { tenant, .. }
             | Origin::Occurrence { tenant, .. }

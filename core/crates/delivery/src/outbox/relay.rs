@@ -109,7 +109,7 @@ impl Outbox {
             }
             // Injected fault: each `faults` check in this match mishandles its answer on purpose.
             Answer::End(End::Refused(_)) if self.config.faults.has(faults::OUTBOX_REFUSAL_IS_SUCCESS) => {
-                Some(End::Accepted(CommandAccepted { seq: 0, version: 0 }))
+                Some(End::Accepted(CommandAccepted { seq: 0, version: 0, reply: None }))
             }
             Answer::End(end) => Some(end),
             Answer::Unknown => {
@@ -403,13 +403,13 @@ impl Entry {
                 let fingerprint = MessageFingerprint::of_id(subject);
                 Some(Stored { stream: stream.stream(), seq: *seq, fingerprint })
             }
-            (Body::Command(command), End::Accepted(accepted)) => {
+            (Body::Command(command), End::Accepted(accepted)) if command.read.is_none() => {
                 let Command { tenant, aggregate, id, command_id, .. } = command;
                 let id = event_message_id(tenant, aggregate, id, Some(command_id));
                 let fingerprint = MessageFingerprint::of_id(&id);
                 Some(Stored { stream: PlatformStream::AggregateEvents, seq: accepted.seq, fingerprint })
             }
-            (Body::Command(_), End::Published { .. } | End::Refused(_))
+            (Body::Command(_), End::Accepted(_) | End::Published { .. } | End::Refused(_))
             | (Body::Message { .. }, End::Accepted(_) | End::Refused(_)) => None,
         }
     }

@@ -32,6 +32,10 @@ pub enum Action<'a> {
     Query {
         view: &'a str,
     },
+    /// Reads the result of a saga that a command of the caller has started.
+    Result {
+        saga: &'a str,
+    },
     /// A request of a worker.
     Job {
         effect: &'a str,
@@ -58,6 +62,7 @@ impl Action<'_> {
             Self::Command(_) | Self::RunnerCommand(_) => "command",
             Self::Signal(_) => "signal",
             Self::Query { .. } => "query",
+            Self::Result { .. } => "result",
             Self::Job { .. } => "job",
             Self::Webhook(_) => "webhook",
             Self::Admin(_) => "admin",
@@ -71,6 +76,7 @@ impl Action<'_> {
             | Self::RunnerCommand(_)
             | Self::Signal(_)
             | Self::Query { .. }
+            | Self::Result { .. }
             | Self::Job { step: JobStep::Heartbeat | JobStep::End, .. }
             | Self::Webhook(_) => Scope::Tenant,
             Self::Job { step: JobStep::Take, .. } => Scope::TenantOrAll,
@@ -90,6 +96,7 @@ impl fmt::Display for Action<'_> {
                 write!(f, "{}.{}", message.receiver, message.name)
             }
             Self::Query { view } => f.write_str(view),
+            Self::Result { saga } => f.write_str(saga),
             Self::Job { effect, .. } => f.write_str(effect),
             Self::Admin(verb) => f.write_str(verb.name()),
         }
@@ -261,12 +268,13 @@ fn verdicts<'a>(
 ) -> impl Iterator<Item = (&'a Name, Verdict<'a>)> {
     let applies =
         move |grant: &&CallerGrant| action.scope() == Scope::Application || grant.tenants.includes(tenant);
-    let is_command = matches!(action, Action::Command(_) | Action::RunnerCommand(_));
+    let is_for_runners =
+        matches!(action, Action::Command(_) | Action::RunnerCommand(_) | Action::Query { .. });
     rights.granted.iter().filter(applies).flat_map(move |grant| {
         grant.roles.iter().map(move |name| match roles.get(name) {
             Some(role) => (name, verdict(role, rights, tenant, action)),
             // The role of runners is built in, so it is not among the roles of the application.
-            None if is_command && name.as_str() == NODE_ROLE => (name, Verdict::Allows(&grant.origin)),
+            None if is_for_runners && name.as_str() == NODE_ROLE => (name, Verdict::Allows(&grant.origin)),
             None => (name, Verdict::NoRule),
         })
     })
@@ -284,6 +292,7 @@ fn verdict<'r>(
         Action::Signal(message) => (&role.signals, message),
         Action::RunnerCommand(_) | Action::Webhook(_) => return Verdict::NoRule,
         Action::Job { effect, .. } => return role.jobs.get(*effect).map_or(Verdict::NoRule, Verdict::Allows),
+        Action::Result { saga } => return role.results.get(*saga).map_or(Verdict::NoRule, Verdict::Allows),
         Action::Admin(verb) => return role.admin.get(verb).map_or(Verdict::NoRule, Verdict::Allows),
         Action::Query { view } => {
             return match role.views.get(*view) {

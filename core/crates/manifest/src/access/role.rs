@@ -6,6 +6,7 @@
 //! signals: { checkout.hurry: {} }
 //! views: { order_summary: { rows: row.clerk == caller.id, hide: [margin] } }
 //! jobs: [render_pdf]
+//! results: [checkout]
 //! admin: [read, saga.show]
 //! ```
 //!
@@ -26,7 +27,7 @@ use cloudlysis_machine::wire::id::Name;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The built-in role of runners. It may send all commands, because saga instances can outlive their manifests.
+/// The built-in role of runners. It may send all commands and read all views, because saga instances can outlive their manifests.
 pub const NODE_ROLE: &str = "node";
 
 pub type Roles = BTreeMap<Name, Arc<Role>>;
@@ -51,6 +52,8 @@ pub struct Role {
     pub(crate) views: BTreeMap<String, (Arc<str>, Arc<RowRule>)>,
     /// The effects whose jobs it may take, with the origin of each.
     pub(crate) jobs: BTreeMap<String, Arc<str>>,
+    /// The sagas whose results it may read, with the origin of each.
+    pub(crate) results: BTreeMap<String, Arc<str>>,
     /// With the origin of each verb.
     pub(super) admin: BTreeMap<AdminVerb, Arc<str>>,
 }
@@ -100,6 +103,12 @@ pub(crate) fn read_all(
         for item in fields.optional("jobs").map(|jobs| reader.items(jobs)).unwrap_or_default() {
             if let Some(effect) = reader.one_of(item, "job", targets.jobs.iter().copied()) {
                 role.jobs.insert(effect.to_owned(), reader.line_of(item.span).into());
+            }
+        }
+
+        for item in fields.optional("results").map(|sagas| reader.items(sagas)).unwrap_or_default() {
+            if let Some(saga) = reader.one_of(item, "saga", targets.signals.keys().copied()) {
+                role.results.insert(saga.to_owned(), reader.line_of(item.span).into());
             }
         }
 

@@ -83,6 +83,7 @@ verbs! {
     EventShow = "event.show", "inspect", TenantOrAll;
     AggregateShow = "aggregate.show", "inspect", Tenant;
     AcceptGap = "aggregate.accept-gap", "repair", Tenant;
+    AggregateClaim = "aggregate.claim", "repair", Tenant;
     AggregateErase = "aggregate.erase", "erase", Tenant;
     NodeList = "node.list", "read", Installation;
     NodeInfo = "node.info", "read", Installation;

@@ -16,15 +16,16 @@
 //! ```
 //!
 //! An event that was renamed lists its former names: see [`renamed`]. A command can erase its aggregate: see
-//! [`personal`] and [`retention`](super::retention).
+//! [`personal`] and [`retention`](super::retention). Values of the state can be [`unique`].
 
 use super::personal;
 use super::renamed;
 use super::renamed::Upcast;
 use super::schemas::PayloadSchemas;
 use super::types::stored::StoredTypes;
+use super::unique;
 use crate::program::contract::{DECIDE, EVOLVE, STATE_BYTES_MAX};
-use crate::program::dag::DagProgram;
+use crate::program::dag::{DagProgram, Expression};
 use crate::program::reader::{Fields, Reader};
 use crate::program::shared_definitions::{self, UsedDefinitions};
 use crate::source::yaml::{Node, Span, Yaml};
@@ -54,6 +55,8 @@ pub struct AggregateDef {
     pub fold: String,
     /// The schemas of payloads and of the state.
     pub schemas: PayloadSchemas,
+    /// The values of its state that are unique in a tenant, by name.
+    pub unique: BTreeMap<Name, Expression>,
     /// The fields of its payloads that contain personal data.
     pub personal: Vec<String>,
     /// Whether errors of programs lack their details, because the application has personal fields.
@@ -68,6 +71,7 @@ impl AggregateDef {
         let commands_node = fields.required("commands", reader);
         let events_node = fields.required("events", reader);
         let schemas_node = fields.optional("schemas");
+        let unique_node = fields.optional(unique::FIELD);
         let personal = personal::read(fields.optional(personal::FIELD), reader);
         fields.allow(super::retention::FIELD);
         shared_definitions::accept(&mut fields);
@@ -81,6 +85,7 @@ impl AggregateDef {
         let Events { programs: events, renamed, upcasts, definitions } =
             read_events(events_node, node, reader);
         let commands = read_commands(commands_node, &events, reader);
+        let unique = unique::read(unique_node, reader);
         if let Some(node) = schemas_node {
             schemas.check(node, &commands, &events, reader);
         }
@@ -96,6 +101,7 @@ impl AggregateDef {
             upcasts,
             fold,
             schemas,
+            unique,
             personal,
             hides_values: false,
         })

@@ -23,6 +23,7 @@
 mod address;
 mod aggregate;
 mod app;
+mod children;
 mod effect;
 mod egress;
 mod encoding;
@@ -51,9 +52,11 @@ mod timer;
 mod trigger;
 mod types;
 mod unhandled;
+mod unique;
 mod variables;
 mod verify;
 mod webhook;
+mod work_item;
 mod worker;
 
 #[cfg(test)]
@@ -81,8 +84,9 @@ pub use saga::SagaDef;
 pub use schedule::{CatchUp, Overlap, ROWS_MAX, ScheduleDef, ScheduleTarget};
 pub use schemas::{PayloadSchemas, SagaSchemas};
 pub use secret::{Credential, SecretHeader, SecretName, SecretPart};
-pub use trigger::{Trigger, WorkKind, WorkOutcome};
+pub use trigger::{ParentEvent, Trigger, WorkKind, WorkOutcome};
 pub use types::{Subject, Types};
+pub use unique::{CLAIMS, UNIQUE_MAX, UniqueValue, taken_code};
 pub use variables::Overrides;
 pub use verify::{HmacAlgorithm, HmacScheme, Scheme, SignatureEncoding, Verify};
 pub use webhook::{MessageKind, WebhookCase, WebhookDef, WebhookDelivery, WebhookMessage};

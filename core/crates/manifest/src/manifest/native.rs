@@ -13,8 +13,9 @@
 //! The manifest declares what the program may do, and its output is checked against that. So the rest of the manifest can be
 //! checked in the same way as with a program in YAML.
 
-use super::saga::{Item, read_work};
 use super::trigger::WorkKind;
+use super::work_item::{Item, read_work};
+use crate::program::contract::ReadSource;
 use crate::program::dag::{Contract, DagProgram};
 use crate::program::reader::{Fields, Reader};
 use crate::program::{Gas, Inputs, Program, ProgramError};
@@ -111,25 +112,9 @@ impl Native {
     fn check(&self, output: &Value) -> Result<(), String> {
         let items = |section: &str| output[section].as_array().map(Vec::as_slice).unwrap_or_default();
         for item in items("work") {
-            let (aggregate, target) = match (&item["command"], &item["effect"]) {
-                (Value::Object(command), _) => (command.get("aggregate"), command.get("name")),
-                (_, Value::Object(effect)) => (None, effect.get("name")),
-                _ => (None, None),
-            };
-
             let name = item["name"].as_str().unwrap_or_default();
-            let declared = self.asks.iter().find(|(work, _)| work.as_str() == name).map(|(_, kind)| kind);
-            let text = |value: Option<&Value>| value.and_then(Value::as_str).unwrap_or_default().to_owned();
-            let aggregate = text(aggregate);
-            let target = text(target);
-            let agrees = match declared {
-                Some(WorkKind::Command { aggregate: declared_type, command }) => {
-                    declared_type.as_str() == aggregate && command.as_str() == target
-                }
-                Some(WorkKind::Effect { effect }) => aggregate.is_empty() && effect.as_str() == target,
-                None => false,
-            };
-            if !agrees {
+            let declared = self.asks.iter().find(|(work, _)| work.as_str() == name);
+            if !declared.is_some_and(|(_, kind)| is_of_kind(item, kind)) {
                 return Err(format!(
                     "`{}` returns the work item `{name}`, which does not match its declaration in `{ASKS}`",
                     self.name
@@ -187,4 +172,20 @@ pub(super) fn timers_set(program: &Node, out: &mut BTreeMap<Name, Span>, reader:
             }
         }
     }
+}
+
+/// Whether a work item in the output of a program has this target, and no other.
+fn is_of_kind(item: &Value, kind: &WorkKind) -> bool {
+    let targets = ["command", "effect", "read", "saga"].iter().filter(|target| !item[**target].is_null());
+    let names = |target: &str, field: &str, name: &Name| item[target][field] == name.as_str();
+    let has_target = match kind {
+        WorkKind::Command { aggregate, command } => {
+            names("command", "aggregate", aggregate) && names("command", "name", command)
+        }
+        WorkKind::Effect { effect } => names("effect", "name", effect),
+        WorkKind::Read { source: ReadSource::Aggregate(aggregate) } => names("read", "aggregate", aggregate),
+        WorkKind::Read { source: ReadSource::View(view) } => names("read", "view", view),
+        WorkKind::Saga { saga } => names("saga", "name", saga),
+    };
+    has_target && targets.count() == 1
 }

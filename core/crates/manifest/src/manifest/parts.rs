@@ -16,7 +16,9 @@ use super::trigger::{Trigger, WorkKind, WorkOutcome};
 use super::types::{self, Subject, Types};
 use super::variables::Overrides;
 use super::webhook::{MessageKind, WebhookCase, WebhookDef};
+use super::{CLAIMS, children};
 use super::{personal, retention, unhandled};
+use crate::program::contract::ReadSource;
 use crate::program::reader::Reader;
 use crate::source::SourceFile;
 use crate::source::diagnostic::Diagnostic;
@@ -209,6 +211,10 @@ impl Parts {
     /// Checks the references between definitions.
     /// `egress` is `None` if `app.yaml` has errors. Then the targets of effects are not checked.
     pub(super) fn resolve(&self, egress: Option<&Egress>, errors: &mut Vec<Diagnostic>) {
+        for (file, node, _) in self.aggregates.entries().filter(|(_, _, def)| def.name.as_str() == CLAIMS) {
+            let help = "choose another name: the platform stores unique values under this one".to_owned();
+            Reader::new(file, errors).error(first_of(node), format!("`{CLAIMS}` is reserved"), Some(help));
+        }
         for (file, node, def) in self.projections.defs.values() {
             let mut reader = Reader::new(file, errors);
             for (aggregate, event) in def.on.keys() {
@@ -248,12 +254,19 @@ impl Parts {
                     let span = key_span(node, "on_event", &word, schedule);
                     self.check_schedule_of_saga(&def.name, schedule, span, reader);
                 }
-                Trigger::Work { .. } | Trigger::Timer { .. } | Trigger::Signal { .. } => {}
+                Trigger::Parent { .. } if !def.starts_on_parent => {
+                    let message = format!("`{trigger}` is missing from `starts_on`");
+                    reader.error(field_span(node, "starts_on"), message, None);
+                }
+                Trigger::Work { .. }
+                | Trigger::Timer { .. }
+                | Trigger::Signal { .. }
+                | Trigger::Parent { .. } => {}
             }
         }
 
         for (work, (kind, span)) in &def.works {
-            self.check_work(work, kind, *span, reader);
+            self.check_work(&def.name, work, kind, *span, reader);
         }
 
         let place = |work: &Name, outcome: WorkOutcome| {
@@ -379,14 +392,17 @@ impl Parts {
         }
     }
 
-    /// Whether a step of a saga can fail: an effect always can, a command only if its program can refuse it.
+    /// Whether a step of a saga can fail: a command only if its program can refuse it, and all others always.
     fn may_refuse(&self, saga: &SagaDef, work: &Name) -> bool {
         match saga.works.get(work) {
             Some((WorkKind::Command { aggregate, command }, _)) => {
                 let program = self.aggregates.get(aggregate).and_then(|def| def.commands.get(command));
-                program.is_some_and(|program| !program.always_has_one_of(&["events", "erase"]))
+                let has_unique_values =
+                    self.aggregates.get(aggregate).is_some_and(|def| !def.unique.is_empty());
+                has_unique_values
+                    || program.is_some_and(|program| !program.always_has_one_of(&["events", "erase"]))
             }
-            Some((WorkKind::Effect { .. }, _)) => true,
+            Some((WorkKind::Effect { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. }, _)) => true,
             None => false,
         }
     }
@@ -415,7 +431,7 @@ impl Parts {
         }
     }
 
-    fn check_work(&self, work: &Name, kind: &WorkKind, span: Span, reader: &mut Reader<'_>) {
+    fn check_work(&self, parent: &Name, work: &Name, kind: &WorkKind, span: Span, reader: &mut Reader<'_>) {
         if self.aggregates.get(work).is_some() {
             let message = format!(
                 "work item `{work}` has the name of an aggregate: its outcomes would be read as events"
@@ -425,6 +441,31 @@ impl Parts {
         match kind {
             WorkKind::Command { aggregate, command } => self.check_command(aggregate, command, span, reader),
             WorkKind::Effect { effect } => self.check_effect(effect, span, reader),
+            WorkKind::Read { source } => self.check_read(source, span, reader),
+            WorkKind::Saga { saga } => match self.sagas.get(saga) {
+                Some(child) => children::check_step(&self.sagas, parent, child, span, reader),
+                None => self.sagas.report_unknown(saga, span, reader),
+            },
+        }
+    }
+
+    fn check_read(&self, source: &ReadSource, span: Span, reader: &mut Reader<'_>) {
+        match source {
+            ReadSource::Aggregate(name) => match self.aggregates.get(name) {
+                Some(def) if !def.personal.is_empty() => {
+                    let message =
+                        format!("this step keeps the personal fields of `{name}` in the history of its saga");
+                    let help =
+                        "read a view without these fields: an erasure does not reach what a step has read";
+                    reader.warning(span, message, Some(help.to_owned()));
+                }
+                Some(_) => {}
+                None => self.aggregates.report_unknown(name, span, reader),
+            },
+            ReadSource::View(name) if self.projections.get(name).is_none() => {
+                self.projections.report_unknown(name, span, reader);
+            }
+            ReadSource::View(_) => {}
         }
     }
 }

@@ -206,6 +206,11 @@ impl PersonalField<'_> {
                 );
                 self.warn(copied.span, &format!("aggregate `{aggregate}`"), help, reader);
             }
+            if let Some((_, WorkKind::Saga { saga: child })) = work {
+                let help =
+                    "send only the id: an erasure does not reach the payload of a child saga".to_owned();
+                self.warn(copied.span, &format!("saga `{child}`"), help, reader);
+            }
         }
     }
 

@@ -23,19 +23,20 @@
 //! A program may also be [native](super::native), in Rust. `work.accepted` and `work.refused` are the outcomes of commands,
 //! `work.succeeded` and `work.failed` those of effects. Timers and signals are described in [`timer`]. `schedule.nightly`
 //! is an occurrence of that [schedule](super::schedule). The schedule itself determines the instance, so a saga that is
-//! started only by schedules needs no `correlate`.
+//! started only by schedules needs no `correlate`. Neither does a child saga, which starts on `parent.started`.
 
-use super::native::{self, ASKS, SagaProgram};
+use super::native::{self, SagaProgram};
 use super::projection::event_key;
 use super::renamed::EventNames;
 use super::schemas::SagaSchemas;
 use super::timer::{self, FIRED, SIGNAL};
-use super::trigger::{SCHEDULE, Trigger, WorkKind, WorkOutcome};
+use super::trigger::{ParentEvent, SCHEDULE, Trigger, WorkKind, WorkOutcome};
+use super::work_item::collect_works;
 use crate::program::contract::{COMPENSATION, ON_EVENT};
 use crate::program::dag::Expression;
 use crate::program::reader::{Fields, Reader};
 use crate::program::{Expected, shared_definitions};
-use crate::source::yaml::{Key, Node, Span, Yaml};
+use crate::source::yaml::{Key, Node, Span};
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +49,8 @@ pub struct SagaDef {
     pub starts_on: BTreeSet<(Name, Name)>,
     /// The schedules whose occurrences may start an instance.
     pub starts_on_schedules: BTreeSet<Name>,
+    /// Whether a step of another saga may start an instance.
+    pub starts_on_parent: bool,
     /// `runs: many`: each start event begins a run of its own.
     pub has_many_runs: bool,
     /// The programs, by trigger.
@@ -68,12 +71,12 @@ pub struct SagaDef {
 }
 
 impl SagaDef {
-    /// The effect that a work item requests; `None` if it is a command.
+    /// The effect that a work item requests; `None` for another kind of work item.
     #[must_use]
     pub fn effect_of(&self, work: &Name) -> Option<&Name> {
         match self.works.get(work)? {
             (WorkKind::Effect { effect }, _) => Some(effect),
-            (WorkKind::Command { .. }, _) => None,
+            (WorkKind::Command { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. }, _) => None,
         }
     }
 
@@ -110,13 +113,17 @@ impl SagaDef {
         }
 
         let correlate = read_correlate(correlate_node, reader);
-        let StartsOn { events: starts_on, schedules: starts_on_schedules } =
+        let StartsOn { events: starts_on, schedules: starts_on_schedules, parent } =
             StartsOn::read(starts_node, &correlate, reader);
 
         let known = Known { works: &works, timers: &timers, correlate: &correlate };
         let on_event = read_on_event(on_event_node, &known, reader);
 
+        let has_many_runs = runs == Some("many");
         check_reactions(&on_event, &timers, &starts_on_schedules, reader);
+        if let Some(span) = parent {
+            check_child(span, &on_event, has_many_runs, reader);
+        }
 
         let compensation = read_compensation(compensation_node, &works, reader);
 
@@ -132,7 +139,8 @@ impl SagaDef {
             correlate,
             starts_on,
             starts_on_schedules,
-            has_many_runs: runs == Some("many"),
+            starts_on_parent: parent.is_some(),
+            has_many_runs,
             on_event,
             compensation,
             schemas,
@@ -160,6 +168,7 @@ impl SagaDef {
                 self.starts_on.iter().any(|(kind, name)| kind == aggregate && name == event)
             }
             Trigger::Schedule { schedule } => self.starts_on_schedules.contains(schedule),
+            Trigger::Parent { event } => self.starts_on_parent && *event == ParentEvent::Started,
             Trigger::Work { .. } | Trigger::Timer { .. } | Trigger::Signal { .. } => false,
         }
     }
@@ -198,7 +207,7 @@ impl SagaDef {
             .values()
             .filter_map(|(kind, _)| match kind {
                 WorkKind::Effect { effect } => Some(effect.clone()),
-                WorkKind::Command { .. } => None,
+                WorkKind::Command { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. } => None,
             })
             .collect()
     }
@@ -222,6 +231,23 @@ fn check_reactions(
             let help = format!("add `{SCHEDULE}.{schedule}` to `on_event`");
             reader.error(*span, format!("nothing reacts to schedule `{schedule}`"), Some(help));
         }
+    }
+}
+
+/// Checks a saga that has `parent.started` in `starts_on`, at `span`.
+fn check_child(
+    span: Span,
+    on_event: &BTreeMap<Trigger, SagaProgram>,
+    has_many_runs: bool,
+    reader: &mut Reader<'_>,
+) {
+    let started = Trigger::PARENT_STARTED;
+    if !on_event.contains_key(&started) {
+        reader.error(span, format!("nothing reacts to `{started}`"), Some("add it to `on_event`".into()));
+    }
+    if has_many_runs {
+        let help = "remove `runs`: each step of a parent starts an instance of its own";
+        reader.error(span, "a child saga cannot have `runs: many`".into(), Some(help.into()));
     }
 }
 
@@ -259,6 +285,9 @@ fn read_trigger(key: &Key, known: &Known<'_>, reader: &mut Reader<'_>) -> Option
     let is_event = correlate.contains_key(&(first.clone(), second.clone()));
     if first.as_str() == SCHEDULE && !is_event {
         return Some(Trigger::Schedule { schedule: second });
+    }
+    if key.text == Trigger::PARENT_STARTED.to_string() && !is_event {
+        return Some(Trigger::PARENT_STARTED);
     }
     if second.as_str() == FIRED && !is_event {
         if !timers.contains_key(&first) {
@@ -313,6 +342,8 @@ fn read_correlate(section: Option<&Node>, reader: &mut Reader<'_>) -> BTreeMap<(
 struct StartsOn {
     events: BTreeSet<(Name, Name)>,
     schedules: BTreeMap<Name, Span>,
+    /// The position of `parent.started`.
+    parent: Option<Span>,
 }
 
 impl StartsOn {
@@ -331,6 +362,7 @@ impl StartsOn {
                 Some((first, schedule)) if first.as_str() == SCHEDULE => {
                     starts_on.schedules.insert(schedule, item.span);
                 }
+                _ if text == Trigger::PARENT_STARTED.to_string() => starts_on.parent = Some(item.span),
                 _ => {
                     let message = format!("`{text}` is missing from `correlate`");
                     let help = "add it to `correlate`, with an expression that returns the correlation id";
@@ -372,112 +404,4 @@ fn read_compensation(
         compensation.extend(compiled.map(|compiled| (work, compiled)));
     }
     compensation
-}
-
-/// Collects the work items in the `work` sections of a program. Their names are literals, so that references to them can be
-/// checked.
-fn collect_works(program: &Node, out: &mut BTreeMap<Name, (WorkKind, Span)>, reader: &mut Reader<'_>) {
-    match &program.value {
-        Yaml::List(cases) => cases.iter().for_each(|case| collect_works(case, out, reader)),
-        Yaml::Map(entries) => {
-            for (key, value) in entries {
-                match key.text.as_str() {
-                    "cases" => collect_works(value, out, reader),
-                    "work" => {
-                        for item in reader.items(value) {
-                            let work = read_work(item, Item::Written, reader);
-                            declare(work, item.span, out, reader);
-                        }
-                    }
-                    // A native program has no `work` section. It declares its work items in `asks`.
-                    ASKS => {
-                        for item in reader.items(value) {
-                            // The errors are reported when the program itself is read.
-                            let mut errors = Vec::new();
-                            let ask = read_work(item, Item::Declared, &mut Reader::new("", &mut errors));
-                            declare(ask, item.span, out, reader);
-                        }
-                    }
-                    _ => {}
-                }
-            }
-        }
-        Yaml::Null | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) | Yaml::Text(_) => {}
-    }
-}
-
-/// How a work item appears in a manifest: with all its fields (`work`), or only as a declaration (`asks`).
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Item {
-    Written,
-    Declared,
-}
-
-/// Reads the name of a work item, and which command or effect it is. Its other fields are only allowed here: they are
-/// compiled with the program.
-pub(super) fn read_work(item: &Node, form: Item, reader: &mut Reader<'_>) -> Option<(Name, WorkKind)> {
-    let mut fields = Fields::of(item, "work item", reader);
-    if form == Item::Written {
-        fields.allow("for");
-        fields.allow("if");
-        fields.allow("item");
-    }
-    let name = fields.required("name", reader).and_then(|node| reader.name(node));
-    let command = fields.optional("command");
-    let effect = fields.optional("effect");
-    fields.finish(reader);
-
-    let kind = match (command, effect) {
-        (Some(node), None) => read_command(node, form, reader),
-        (None, Some(node)) => read_effect(node, form, reader),
-        (None, None) | (Some(_), Some(_)) => {
-            reader.error(item.span, "a work item must have either a `command` or an `effect`".into(), None);
-            None
-        }
-    };
-    name.zip(kind)
-}
-
-/// Reads the `command` of a work item. A declaration has no id and no payload.
-fn read_command(node: &Node, form: Item, reader: &mut Reader<'_>) -> Option<WorkKind> {
-    let mut fields = Fields::of(node, "command of a work item", reader);
-    let aggregate = fields.required("aggregate", reader).and_then(|node| reader.name(node));
-    let command = fields.required("name", reader).and_then(|node| reader.name(node));
-    if form == Item::Written {
-        fields.check_present("id", reader);
-        fields.allow("payload");
-    }
-    fields.finish(reader);
-    Some(WorkKind::Command { aggregate: aggregate?, command: command? })
-}
-
-/// Reads the `effect` of a work item. A declaration has no payload.
-fn read_effect(node: &Node, form: Item, reader: &mut Reader<'_>) -> Option<WorkKind> {
-    let mut fields = Fields::of(node, "effect of a work item", reader);
-    let effect = fields.required("name", reader).and_then(|node| reader.name(node));
-    if form == Item::Written {
-        fields.allow("payload");
-    }
-    fields.finish(reader);
-    Some(WorkKind::Effect { effect: effect? })
-}
-
-/// Adds a work item. It is an error if the same name is already used for another command or effect.
-fn declare(
-    work: Option<(Name, WorkKind)>,
-    span: Span,
-    out: &mut BTreeMap<Name, (WorkKind, Span)>,
-    reader: &mut Reader<'_>,
-) {
-    if let Some((name, kind)) = work {
-        match out.get(&name) {
-            Some((known, _)) if *known != kind => {
-                let message = format!("work item `{name}` is already defined differently in this saga");
-                reader.error(span, message, Some("choose another name".into()));
-            }
-            _ => {
-                out.insert(name, (kind, span));
-            }
-        }
-    }
 }

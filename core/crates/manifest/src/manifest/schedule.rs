@@ -58,6 +58,8 @@ pub struct ScheduleDef {
     /// The cron pattern with its time zone, or the interval, as text.
     pub cadence_text: String,
     pub tenants: Vec<TenantId>,
+    /// `tenants: all`: it is for each tenant that has events. Then `tenants` is empty.
+    pub is_for_all_tenants: bool,
     /// The saga, command or effect that the schedule starts.
     pub target: ScheduleTarget,
     /// What happens if the previous occurrence is still running.
@@ -142,7 +144,10 @@ impl ScheduleDef {
         fields.finish(reader);
 
         let cadence = read_cadence(node, cron, every, zone, reader);
+        let is_for_all_tenants =
+            tenants.is_some_and(|node| matches!(&node.value, Yaml::Text(text) if text == "all"));
         let tenants = match tenants {
+            Some(_) if is_for_all_tenants => Some(Vec::new()),
             Some(node) => read_tenants(node, reader),
             None => Some(vec![TenantId::default_tenant()]),
         };
@@ -167,6 +172,7 @@ impl ScheduleDef {
             cadence,
             cadence_text: written,
             tenants,
+            is_for_all_tenants,
             target,
             overlap,
             catch_up,
@@ -175,12 +181,19 @@ impl ScheduleDef {
         };
 
         // Try the templates on an example, so that a mistake is found now and not when the schedule is due.
-        let sample = def.occurrence(&def.tenants[0], Wall::from_ms(SAMPLE_MS), FiredBy::Calendar);
+        let tenant = def.tenants.first().cloned().unwrap_or_else(TenantId::default_tenant);
+        let sample = def.occurrence(&tenant, Wall::from_ms(SAMPLE_MS), FiredBy::Calendar);
         if let Err(error) = def.fill(&sample, &mut Gas::new(GAS_MAX_DEFAULT)) {
             let message = format!("the values of an occurrence cannot be computed: {error}");
             reader.error(target_node.span, message, None);
         }
         Some(def)
+    }
+
+    /// Whether the schedule is for this tenant, if the tenant has events.
+    #[must_use]
+    pub fn is_for(&self, tenant: &TenantId) -> bool {
+        self.is_for_all_tenants || self.tenants.contains(tenant)
     }
 }
 
@@ -298,7 +311,13 @@ fn read_tenants(node: &Node, reader: &mut Reader<'_>) -> Option<Vec<TenantId>> {
             Ok(tenant) if tenants.contains(&tenant) => {
                 reader.error(item.span, format!("tenant `{tenant}` is listed twice"), None);
             }
-            Ok(tenant) => tenants.push(tenant),
+            Ok(tenant) => {
+                if tenant.as_str() == "all" {
+                    let help = "for all tenants, write `tenants: all` without brackets".to_owned();
+                    reader.warning(item.span, "this is one tenant with the name `all`".into(), Some(help));
+                }
+                tenants.push(tenant);
+            }
             Err(error) => {
                 reader.error(item.span, error.to_string(), None);
                 return None;

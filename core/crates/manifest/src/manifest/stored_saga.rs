@@ -82,12 +82,14 @@ impl SagaDef {
                 Trigger::Signal { signal } => self.schemas.signals.get(signal),
                 Trigger::Work { work, outcome: WorkOutcome::Succeeded } => match self.works.get(work) {
                     Some((WorkKind::Effect { effect }, _)) => responses.get(effect),
-                    Some((WorkKind::Command { .. }, _)) | None => None,
+                    Some((WorkKind::Command { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. }, _))
+                    | None => None,
                 },
                 Trigger::Work { .. }
                 | Trigger::Event { .. }
                 | Trigger::Timer { .. }
-                | Trigger::Schedule { .. } => None,
+                | Trigger::Schedule { .. }
+                | Trigger::Parent { .. } => None,
             };
             program.schemas.payload = payload.cloned();
             program.schemas.value.clone_from(&self.schemas.state);

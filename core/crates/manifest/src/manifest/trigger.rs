@@ -1,6 +1,7 @@
 //! What a saga reacts to, and the kinds and outcomes of its work items.
 
 use super::timer::{FIRED, SIGNAL};
+use crate::program::contract::ReadSource;
 use cloudlysis_machine::wire::id::Name;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -29,9 +30,35 @@ pub enum Trigger {
     Schedule {
         schedule: Name,
     },
+    /// A message from the instance whose child this one is.
+    Parent {
+        event: ParentEvent,
+    },
+}
+
+/// What a parent tells its child.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ParentEvent {
+    Started,
+    /// The parent compensates, so the child does too. No program reacts to it.
+    Cancelled,
+}
+
+impl ParentEvent {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Started => "started",
+            Self::Cancelled => "cancelled",
+        }
+    }
 }
 
 impl Trigger {
+    /// The start of a child saga.
+    pub const PARENT_STARTED: Self = Self::Parent { event: ParentEvent::Started };
+
     /// The name of the signal, if it is one.
     #[must_use]
     pub const fn signal(&self) -> Option<&Name> {
@@ -48,6 +75,7 @@ impl fmt::Display for Trigger {
             Self::Timer { timer } => write!(f, "{timer}.{FIRED}"),
             Self::Signal { signal } => write!(f, "{SIGNAL}.{signal}"),
             Self::Schedule { schedule } => write!(f, "{SCHEDULE}.{schedule}"),
+            Self::Parent { event } => write!(f, "parent.{}", event.as_str()),
         }
     }
 }
@@ -63,9 +91,9 @@ pub enum WorkOutcome {
     Accepted,
     /// The aggregate refused the command.
     Refused,
-    /// The effect was carried out.
+    /// The effect was carried out, the read has found its value, or the child saga has completed.
     Succeeded,
-    /// The effect was definitely refused.
+    /// The effect was definitely refused, the read has found nothing, or the child saga has not completed.
     Failed,
 }
 
@@ -102,6 +130,8 @@ impl WorkOutcome {
 pub enum WorkKind {
     Command { aggregate: Name, command: Name },
     Effect { effect: Name },
+    Read { source: ReadSource },
+    Saga { saga: Name },
 }
 
 impl WorkKind {
@@ -109,7 +139,9 @@ impl WorkKind {
     pub(super) const fn outcomes(&self) -> (WorkOutcome, WorkOutcome) {
         match self {
             Self::Command { .. } => (WorkOutcome::Accepted, WorkOutcome::Refused),
-            Self::Effect { .. } => (WorkOutcome::Succeeded, WorkOutcome::Failed),
+            Self::Effect { .. } | Self::Read { .. } | Self::Saga { .. } => {
+                (WorkOutcome::Succeeded, WorkOutcome::Failed)
+            }
         }
     }
 }

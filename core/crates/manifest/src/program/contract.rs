@@ -4,15 +4,20 @@
 //! not fit the contract, the result is a [`ProgramError::Output`] with the reason. Sizes are checked here too, so that a
 //! program can never produce something that does not fit into a message.
 
+mod work;
+
+pub use work::{CommandTarget, ReadSource, ReadTarget, SagaTarget, Target, WorkItem};
+
 use super::dag::{Contract, Section};
 use super::payload::FieldError;
 use super::{Gas, Inputs, Program, ProgramError};
 use cloudlysis_machine::json::{OUTPUT_DEPTH_MAX, is_deeper_than};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::envelope::{AGGREGATE_ERASED, Event, PAYLOAD_BYTES_MAX, is_erasure};
-use cloudlysis_machine::wire::id::{EntityId, Name};
+use cloudlysis_machine::wire::id::Name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use work::work_items;
 
 /// The maximum number of events of one command.
 pub const EVENTS_MAX: usize = 16;
@@ -26,6 +31,8 @@ pub const TIMERS_MAX: usize = 16;
 pub const TIMER_MS_MAX: u64 = 10 * 366 * 24 * 3_600_000;
 /// The largest state or view row, in bytes of JSON.
 pub const STATE_BYTES_MAX: usize = 256 << 10;
+/// The largest reply of a command or result of a saga, in bytes of JSON.
+pub const REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// The code of the answer to a command whose program failed. Its message may contain values of the state.
 pub const PROGRAM_FAILED: &str = "program_failed";
@@ -40,10 +47,15 @@ pub(super) fn items_max(section: &str) -> Option<usize> {
     }
 }
 
-/// `decide {state, command} → {events | refusal | erase}`.
+/// `decide {state, command} → {events, reply | refusal | erase}`.
 pub const DECIDE: Contract = Contract {
     inputs: &["state", "command"],
-    sections: &[Section::Template("events"), Section::Template("refusal"), Section::Expression("erase")],
+    sections: &[
+        Section::Template("events"),
+        Section::Template("reply"),
+        Section::Template("refusal"),
+        Section::Expression("erase"),
+    ],
 };
 
 /// `evolve {state, event} → {state}`; `set` replaces single fields.
@@ -58,7 +70,7 @@ pub const PROJECT: Contract = Contract {
     sections: &[Section::Template("view"), Section::Template("set"), Section::Expression("delete")],
 };
 
-/// `on_event {state, event} → {state, work, timers, cancel, complete | compensate}`; `set` replaces single fields.
+/// `on_event {state, event} → {state, work, timers, cancel, complete | compensate, result}`; `set` replaces single fields.
 pub const ON_EVENT: Contract = Contract {
     inputs: &["state", "event"],
     sections: &[
@@ -69,6 +81,7 @@ pub const ON_EVENT: Contract = Contract {
         Section::Template("cancel"),
         Section::Expression("complete"),
         Section::Expression("compensate"),
+        Section::Template("result"),
     ],
 };
 
@@ -82,8 +95,13 @@ pub const UPCAST: Contract = Contract { inputs: &["event"], sections: &[Section:
 /// The result of a command.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Decision {
-    /// The events to append; at least one.
-    Events(Vec<Event>),
+    /// The command is accepted.
+    Accepted {
+        /// The events to append; at least one.
+        events: Vec<Event>,
+        /// What the caller gets. It is never null.
+        reply: Option<Value>,
+    },
     /// The command is refused.
     Refused(Refusal),
 }
@@ -139,6 +157,8 @@ pub struct Reaction {
     pub cancel: Vec<Name>,
     /// The status of the instance after the reaction.
     pub then: Then,
+    /// What its parent and its callers get, if the reaction ends the instance. It is never null.
+    pub result: Option<Value>,
     /// The program returned no section.
     pub is_empty: bool,
 }
@@ -169,40 +189,6 @@ pub enum Then {
     Complete,
     /// The instance runs its compensations, last step first.
     Compensate,
-}
-
-/// A step of a saga: a command or an effect.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct WorkItem {
-    /// Its name in the manifest.
-    pub name: Name,
-    /// A value that its outcome and its compensation can read: which of several work items with one name it is.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub item: Option<Value>,
-    #[serde(flatten)]
-    pub target: Target,
-}
-
-/// The command or the effect of a work item.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Target {
-    Command(CommandTarget),
-    Effect {
-        name: Name,
-        #[serde(default)]
-        payload: Value,
-    },
-}
-
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct CommandTarget {
-    pub aggregate: Name,
-    pub id: EntityId,
-    pub name: Name,
-    #[serde(default)]
-    pub payload: Value,
 }
 
 fn invalid_output(detail: impl Into<String>) -> ProgramError {
@@ -298,6 +284,12 @@ fn take_flag(sections: &mut Map<String, Value>, name: &str) -> Result<bool, Prog
     }
 }
 
+/// Takes the section `reply` or `result`. Null counts as none.
+fn take_reply(sections: &mut Map<String, Value>, name: &str) -> Result<Option<Value>, ProgramError> {
+    let value = sections.remove(name).filter(|value| !value.is_null());
+    value.map(|value| bounded(value, name, REPLY_BYTES_MAX)).transpose()
+}
+
 /// Runs a `decide` program.
 ///
 /// # Errors
@@ -321,8 +313,10 @@ fn decision(sections: &mut Map<String, Value>) -> Result<Decision, ProgramError>
     }
 
     let erases = take_flag(sections, "erase")?;
+    let reply = take_reply(sections, "reply")?;
     match (sections.remove("events"), sections.remove("refusal")) {
-        (None, None) if erases => Ok(Decision::Events(vec![Event::erasure(None)])),
+        (None, _) if reply.is_some() => Err(invalid_output("`reply` needs `events`")),
+        (None, None) if erases => Ok(Decision::Accepted { events: vec![Event::erasure(None)], reply }),
         _ if erases => Err(invalid_output("`erase` cannot be used with `events` or `refusal`")),
         (Some(events), None) => {
             let emitted: Vec<Emitted> = serde_json::from_value(events)
@@ -341,7 +335,7 @@ fn decision(sections: &mut Map<String, Value>) -> Result<Decision, ProgramError>
                 let payload = bounded(emitted.payload, "the payload of an event", PAYLOAD_BYTES_MAX)?;
                 Ok(Event { kind: emitted.kind, payload })
             });
-            Ok(Decision::Events(events.collect::<Result<_, ProgramError>>()?))
+            Ok(Decision::Accepted { events: events.collect::<Result<_, ProgramError>>()?, reply })
         }
         (None, Some(refusal)) => {
             let refusal: Refusal = serde_json::from_value(refusal)
@@ -410,36 +404,6 @@ pub fn project(
             (false, None) => Ok(RowChange::Unchanged),
         }
     })
-}
-
-/// Takes the section `work` out of the output, and checks its limits. Without the section, there are no work items.
-fn work_items(sections: &mut Map<String, Value>) -> Result<Vec<WorkItem>, ProgramError> {
-    let Some(mut section) = sections.remove("work") else { return Ok(Vec::new()) };
-
-    // The payloads are moved, because the deserialiser would copy each one twice.
-    let payloads: Vec<Value> = section.as_array_mut().into_iter().flatten().map(take_payload).collect();
-    let mut work =
-        Vec::<WorkItem>::deserialize(&section).map_err(|error| invalid_output(format!("`work`: {error}")))?;
-    if work.len() > WORK_MAX {
-        return Err(invalid_output(format!("{} work items; at most {WORK_MAX} are allowed", work.len())));
-    }
-
-    for (WorkItem { item, target, .. }, taken) in work.iter_mut().zip(payloads) {
-        let (Target::Command(CommandTarget { payload, .. }) | Target::Effect { payload, .. }) = target;
-        if !taken.is_null() {
-            *payload = taken;
-        }
-
-        check_size(payload, "the payload of a work item", PAYLOAD_BYTES_MAX)?;
-        item.iter().try_for_each(|item| check_size(item, "`item` of a work item", ITEM_BYTES_MAX))?;
-    }
-    Ok(work)
-}
-
-/// Takes the payload out of a work item. It is null if there is none.
-fn take_payload(item: &mut Value) -> Value {
-    let target = if item.get("command").is_some() { "command" } else { "effect" };
-    item.get_mut(target).and_then(|target| target.get_mut("payload")).map(Value::take).unwrap_or_default()
 }
 
 /// Parses a duration as it is written in manifests, such as `500ms`, `90s`, `2h 30m` or `30d`. Returns milliseconds.
@@ -518,7 +482,10 @@ fn reaction(
     let work = work_items(sections)?;
     let timers = timer_items(sections)?;
     let cancel = cancelled(sections)?;
-    Ok(Reaction { state: next, work, timers, cancel, then, is_empty })
+
+    // `complete` can be a condition, so a result without an end is no error.
+    let result = take_reply(sections, "result")?.filter(|_| then != Then::Continue);
+    Ok(Reaction { state: next, work, timers, cancel, then, result, is_empty })
 }
 
 /// Runs the `compensation` program of one work item.
@@ -537,13 +504,15 @@ pub fn compensate(
 #[cfg(test)]
 mod tests;
 
-/// A command that an aggregate accepted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// A command that an aggregate accepted, or a read that has found something.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CommandAccepted {
     /// The sequence of its events in their stream.
     pub seq: u64,
     /// The aggregate's version after them.
     pub version: u64,
+    /// The reply of the command, or the value that was read.
+    pub reply: Option<Value>,
 }
 
 /// A command that was definitely not carried out.

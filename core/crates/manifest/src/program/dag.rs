@@ -47,13 +47,15 @@ pub const STEPS_MAX: usize = 64;
 pub const CASES_MAX: usize = 64;
 
 /// The fields of sections that need a certain type: the section, the path in it or in its items, and the type.
-const TYPED_FIELDS: [(&str, &[&str], Expected); 6] = [
+const TYPED_FIELDS: [(&str, &[&str], Expected); 8] = [
     ("events", &["type"], Expected::Message),
     ("refusal", &["code"], Expected::Message),
     ("refusal", &["message"], Expected::Message),
     ("timers", &["after"], Expected::Duration),
     ("timers", &["at"], Expected::Time),
     ("work", &["command", "id"], Expected::Name),
+    ("work", &["read", "id"], Expected::Name),
+    ("work", &["saga", "id"], Expected::Name),
 ];
 
 /// The inputs and the output sections of a kind of program.
@@ -434,6 +436,16 @@ fn compile_case(
             "`erase` cannot be used with `events` or `refusal`".to_owned(),
             Some(help),
         );
+    }
+
+    if has("reply") && !has("events") {
+        let help = "a command that replies must be accepted; a query returns data without an event";
+        reader.error(first_of(node), "`reply` needs `events`".to_owned(), Some(help.to_owned()));
+    }
+    if has("result") && !has("complete") && !has("compensate") {
+        let help = "add `complete: true`, or keep the value in the state until the instance ends";
+        let message = "`result` needs `complete` or `compensate`";
+        reader.error(first_of(node), message.to_owned(), Some(help.to_owned()));
     }
 
     let when_variables: Vec<&str> = when.iter().flat_map(Expr::variables).collect();

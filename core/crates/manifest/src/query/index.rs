@@ -40,6 +40,12 @@ pub struct Index {
     pub stage: Stage,
 }
 
+/// How many bytes of each value count in an order by this number of fields.
+#[must_use]
+pub const fn bytes_per_field(fields: usize) -> usize {
+    FIELD_BYTES / fields
+}
+
 impl Index {
     pub fn new(version: &Name, name: &Name, fields: &[SortField], stage: Stage) -> Self {
         // The `i` makes it a valid name: a hash can begin with a digit.
@@ -53,7 +59,7 @@ impl Index {
     }
 
     pub const fn bytes_per_field(&self) -> usize {
-        FIELD_BYTES / self.fields.len()
+        bytes_per_field(self.fields.len())
     }
 
     /// The key and the value of the entry for a row.

@@ -5,7 +5,7 @@
 //! Without a filter and a sort order, a cursor is the id of the last row.
 
 use super::plan::Plan;
-use super::{QueryError, Row, Search};
+use super::{QueryError, Row, Search, SortField, sorted};
 use crate::projection::keys;
 use crate::projection::keys::id_in_token;
 use base64::Engine;
@@ -53,12 +53,13 @@ pub struct Count {
 }
 
 /// Gets a key without the prefix of the plan, and what the caller sees of its row.
-type Visit<'v> = dyn FnMut(&[u8], Option<Row>) -> ControlFlow<()> + 'v;
+pub(super) type Visit<'v> = dyn FnMut(&[u8], Option<Row>) -> ControlFlow<()> + 'v;
 
 impl Search<'_> {
-    /// Checks the query, and calls `read` with the plans that this caller may use, the best one first.
+    /// Checks the query, and calls `read` with the plans for this order that the caller may use, the best one first.
     fn with_plans<T>(
         &self,
+        sort: &[SortField],
         read: impl FnOnce(&[Plan<'_>]) -> Result<T, QueryError>,
     ) -> Result<T, QueryError> {
         self.check_fields()?;
@@ -66,7 +67,7 @@ impl Search<'_> {
         let parts: Vec<_> = rule.iter().chain(self.query.filter.parts()).collect();
         let (usable, hidden) = self.indexes(rule.as_ref())?;
 
-        let plans = |indexes| Plan::all(self.view, indexes, &parts, &self.query.sort);
+        let plans = |indexes| Plan::all(self.view, indexes, &parts, sort);
         match plans(&usable) {
             Err(QueryError::NotIndexed { line }) if plans(&hidden).is_ok() => {
                 // The line is `NAME: FIELDS`.
@@ -82,7 +83,25 @@ impl Search<'_> {
     /// # Errors
     /// When the store cannot be read, or the view cannot answer this query.
     pub fn page(&self, after: &str, limit: usize) -> Result<Page, QueryError> {
-        self.with_plans(|plans| {
+        let in_memory = || self.with_plans(&[], |plans| self.sorted_page(&plans[0], after, limit));
+        if self.query.fingerprint.is_some() && sorted::is_cursor(after) {
+            return in_memory()?.ok_or_else(|| {
+                QueryError::invalid(
+                    "after",
+                    "the view has grown too much for this cursor; start with the first page",
+                )
+            });
+        }
+
+        match self.indexed_page(after, limit) {
+            Err(error) if error.is_about_order() => in_memory()?.ok_or(error),
+            page => page,
+        }
+    }
+
+    /// Like [`page`](Self::page), if the rows or an index have the order of the query.
+    fn indexed_page(&self, after: &str, limit: usize) -> Result<Page, QueryError> {
+        self.with_plans(&self.query.sort, |plans| {
             let (plan, start) = self.continue_at(after, plans)?;
             let limit = limit.min(LIMIT_MAX);
             let mut page = Page {
@@ -131,7 +150,8 @@ impl Search<'_> {
     /// # Errors
     /// As [`page`](Self::page).
     pub fn count(&self, max: usize) -> Result<Count, QueryError> {
-        self.with_plans(|plans| {
+        // The order does not change the number.
+        self.with_plans(&[], |plans| {
             let plan = &plans[0];
             let max = max.min(COUNT_MAX);
             let mut rows = 0_usize;
@@ -156,8 +176,7 @@ impl Search<'_> {
         after: &str,
         plans: &'p [Plan<'i>],
     ) -> Result<(&'p Plan<'i>, Option<Vec<u8>>), QueryError> {
-        let invalid =
-            || QueryError::invalid("after", "use the value of `next`, with the same `filter` and `sort`");
+        let invalid = QueryError::wrong_cursor;
         if after.is_empty() {
             return Ok((&plans[0], None));
         }
@@ -182,7 +201,12 @@ impl Search<'_> {
 
     /// Visits the rows of a plan after a key, within the limits. Returns whether all rows were visited. Otherwise at least
     /// one was.
-    fn scan_rows(&self, plan: &Plan<'_>, after: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<bool, Halt> {
+    pub(super) fn scan_rows(
+        &self,
+        plan: &Plan<'_>,
+        after: Option<&[u8]>,
+        visit: &mut Visit<'_>,
+    ) -> Result<bool, Halt> {
         let mut row_key = keys::view_prefix(&self.view.tenant, &self.view.version.name);
         let prefix_len = row_key.len();
         let mut examined = 0;

@@ -41,12 +41,13 @@
 //!   stopped.
 //!
 //! Limits: [`FIRED_MAX`] occurrences in one step, because each may start a saga with many work items; [`ASKED_MAX`]
-//! operator requests in a row; the limits of [`backfill`]. Manifests limit the number of schedules and tenants. All rows
-//! are in memory.
+//! operator requests in a row; the limits of [`backfill`]. Manifests limit the number of schedules, and of the tenants that
+//! they name (for the others: `all_tenants`). All rows are in memory.
 //!
 //! Not here: what an occurrence means to a saga, an aggregate or an effect, and when it is due
 //! ([`calendar`](cloudlysis_machine::calendar)).
 
+mod all_tenants;
 pub mod backfill;
 mod fire;
 pub mod keys;
@@ -62,6 +63,8 @@ pub use operate::{CommandResult, Operation, ScheduleAfterCommand, Verb};
 pub use row::{ASKED_MAX, Backfill, Counts, Fired, OperatorRequest, Paused, Request, Row, RowKey, Running};
 
 use crate::schedule::Limits;
+use cloudlysis_consumer::erasure::Erased;
+use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_machine::cx::{ChangedRows, Cx};
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
@@ -82,6 +85,9 @@ pub const FIRED_MAX: usize = 3;
 #[derive(Clone, PartialEq, Debug)]
 pub struct Config {
     pub definitions: BTreeMap<Name, Arc<ScheduleDef>>,
+    /// The tenants of the partition, for schedules with `tenants: all`.
+    pub tenants: Tenants,
+    pub erased: Erased,
     /// The limits of timers.
     pub limits: Limits,
     /// Gas limit for the templates of one occurrence.
@@ -112,6 +118,8 @@ pub struct Recurring {
     by_work: BTreeMap<(TenantId, CommandId), RowKey>,
     /// Derived: rows that do not match their definition yet.
     outdated: BTreeSet<RowKey>,
+    /// The schedules for all tenants that have got the list of tenants.
+    listed: BTreeSet<Name>,
     /// The last row whose queued occurrence was checked. Rows are checked in round robin.
     last_checked: Option<RowKey>,
     /// Derived: rows with a backfill.
@@ -141,18 +149,23 @@ impl Recurring {
         })?;
 
         // A row is outdated if it is missing, has no definition, or was written for other times.
-        let defined: BTreeMap<RowKey, &str> = config
+        let named = config
             .definitions
             .values()
-            .flat_map(|def| {
-                def.tenants.iter().map(|tenant| (RowKey::new(&def.name, tenant), def.hash.as_str()))
-            })
-            .collect();
+            .flat_map(|def| def.tenants.iter().map(|tenant| RowKey::new(&def.name, tenant)));
+        let allowed = rows.keys().filter(|key| config.allows(key)).cloned();
+        let with_hash = |key: RowKey| {
+            let hash = config.definitions.get(&key.schedule)?.hash.as_str();
+            Some((key, hash))
+        };
+        let defined: BTreeMap<RowKey, &str> = named.chain(allowed).filter_map(with_hash).collect();
         let differs =
             |key: &&RowKey| rows.get(*key).map(|row| row.times.as_str()) != defined.get(*key).copied();
         let outdated: BTreeSet<RowKey> = rows.keys().chain(defined.keys()).filter(differs).cloned().collect();
 
-        let next_check = (!rows.is_empty() || !outdated.is_empty()).then_some(Mono::ZERO);
+        let listed = all_tenants::read_listed(txn)?;
+        let next_check =
+            (!rows.is_empty() || !outdated.is_empty() || !listed.is_empty()).then_some(Mono::ZERO);
         let mut recurring = Self {
             config,
             rows: BTreeMap::new(),
@@ -161,6 +174,7 @@ impl Recurring {
             waiting: BTreeSet::new(),
             by_work: BTreeMap::new(),
             outdated,
+            listed,
             last_checked: None,
             backfilling: BTreeSet::new(),
             last_backfilled: None,
@@ -187,6 +201,8 @@ impl Recurring {
         if self.next_check.is_none_or(|at| at > now.mono) {
             return Ok(Vec::new());
         }
+
+        self.forget_outdated_lists(cx);
 
         // Rows that do not match their definition are updated first. Until then they fire nothing.
         let max = self.config.limits.fired_max;
@@ -277,7 +293,7 @@ impl Recurring {
     /// Adds, changes or removes a row so that it matches its definition.
     fn reconcile<I, O>(&mut self, now: Now, key: RowKey, cx: &mut Cx<'_, I, O>) {
         self.outdated.remove(&key);
-        let def = self.config.definitions.get(&key.schedule).filter(|def| def.tenants.contains(&key.tenant));
+        let def = self.config.definitions.get(&key.schedule).filter(|_| self.config.allows(&key));
         let Some(def) = def else {
             cx.delete(Table::Recurring, &key.encode());
             self.unindex(&key);

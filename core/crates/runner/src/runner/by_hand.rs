@@ -37,6 +37,7 @@ impl Runner {
                 Ok(Entry {
                     origin:
                         Origin::Command(WorkRef { tenant, saga, work_id })
+                        | Origin::Read(WorkRef { tenant, saga, work_id })
                         | Origin::EffectCommand(WorkRef { tenant, saga, work_id }),
                     ..
                 }) => (tenant, saga, work_id),

@@ -5,6 +5,8 @@
 //! result, signal, timer ──►                      └─ no ──► its instance reacts
 //! ```
 //!
+//! Messages between a parent and its child are always deferred, so that they cannot keep one turn from ending.
+//!
 //! Some messages never wait: the next step of a compensation, occurrences of schedules, released dead letters, and the
 //! events from which sagas are rebuilt after the store was lost. They can overtake deferred messages, as they can
 //! overtake messages that are still in the stream.
@@ -25,6 +27,14 @@ use cloudlysis_machine::wire::stream::PlatformStream;
 const EVENT: u8 = b'e';
 /// First byte of the row of any other message.
 const INCOMING: u8 = b'i';
+
+/// The message in a row of deferred messages. `None` for an event, whose instance is not known yet.
+#[must_use]
+pub fn deferred_message(row: &[u8]) -> Option<Incoming> {
+    // A row begins with the position of its message.
+    let message = row.get(size_of::<u64>()..)?.strip_prefix(&[INCOMING])?;
+    Incoming::decode(message).ok()
+}
 
 pub(super) fn flow_of(incoming: &Incoming) -> Flow {
     let (tenant, saga, _) = incoming.subject();
@@ -78,6 +88,16 @@ impl Runner {
             return Ok(());
         }
         self.on_received(now, incoming, cx)
+    }
+
+    /// Sends a message of an instance to its parent or its child.
+    pub(super) fn send_to_relative(&mut self, message: Incoming, cx: &mut Cx<'_, Input, Output>) {
+        // A rebuilt child must exist before the next event is read, which may show the outcome of its first command.
+        if self.reads_past_events() && matches!(message, Incoming::Happened(_)) {
+            cx.then(Input::SagaReceived(message));
+        } else {
+            self.defer(flow_of(&message), INCOMING, &message.encode(), cx);
+        }
     }
 
     /// The next flow with deferred messages applies them.

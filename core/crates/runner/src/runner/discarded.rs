@@ -48,6 +48,12 @@ fn saga_of(payload: &Value) -> Option<SagaRef> {
     serde_json::from_value(payload["metadata"]["saga"].clone()).ok()
 }
 
+/// Whether a message is for the instance of this key.
+fn is_for(key: &DeadLetterKey, message: &Incoming) -> bool {
+    let (tenant, saga, correlation) = message.subject();
+    DeadLetterKey::instance(tenant, saga, correlation).as_ref() == Some(key)
+}
+
 impl Runner {
     /// Why the first message of a key cannot be discarded, if it cannot. Either no other message could tell the saga
     /// how an effect ended; or the message says that a step failed, and it was stored after the operator had made the
@@ -108,6 +114,11 @@ impl Runner {
             Some(Subject::Instance { .. }) => {
                 let incoming = serde_json::from_value::<Incoming>(message.payload).ok();
                 match incoming.and_then(|incoming| incoming.dropped(reason)) {
+                    // The parent of a discarded start has its own order of messages.
+                    Some(dropped) if !is_for(key, &dropped) => {
+                        cx.then(Input::SagaMessageArrived(dropped));
+                        Ok(())
+                    }
                     Some(dropped) => self.apply_discarded(now, &dropped, cx),
                     None => Ok(()),
                 }
@@ -168,6 +179,14 @@ impl Runner {
                 let in_doubt = true;
                 let ended = unknown_end(tenant, saga, work_id, WorkOutcome::Refused, in_doubt);
                 Self::send_discarded(ended, reason, cx);
+            }
+            (Origin::Read(WorkRef { tenant, saga, work_id }), _) => {
+                let in_doubt = false;
+                Self::send_discarded(
+                    unknown_end(tenant, saga, work_id, WorkOutcome::Failed, in_doubt),
+                    reason,
+                    cx,
+                );
             }
             (Origin::EffectCommand(WorkRef { tenant, saga, work_id }), Body::Message { subject, .. }) => {
                 let Some(Route::Effect { effect, .. }) = Route::parse(&subject) else { return Ok(()) };

@@ -46,6 +46,7 @@ mod occurrence;
 mod old_signals;
 pub mod operate;
 mod order;
+mod outcomes;
 mod queries;
 mod read_types;
 mod recovery;
@@ -66,6 +67,7 @@ mod waiting_timers;
 pub use cloudlysis_consumer::dead_letters::KeyBlocked;
 pub use config::Config;
 pub use correlate::HAPPENED_MAX;
+pub use deferred::deferred_message;
 pub use jobs::JobAnswered;
 pub use occurrence::OccurrenceEnded;
 pub use source::{Mode, Source};
@@ -91,6 +93,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::{EffectCommand, JobCancellation};
+use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::stream::ConsumerName;
 use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
 use erased_aggregates::Erasures;
@@ -101,7 +104,7 @@ use read_types::ReadTypes;
 use recovery::Recovery;
 use registry::faults;
 use retention::Retention;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A delivery to acknowledge, once everything that it causes is staged.
 #[derive(Clone, PartialEq, Debug)]
@@ -128,6 +131,8 @@ pub enum Input {
     ConnectionChanged {
         connected: bool,
     },
+    /// All tenants that have events, as [`Runner::needs_tenants`] asks for them.
+    TenantsListed(BTreeSet<TenantId>),
     /// The node stops.
     Stopped {
         /// The longest time for it, in milliseconds.
@@ -494,7 +499,14 @@ impl Runner {
     ) -> Result<BTreeMap<Source, CheckpointedConsumer>, Halt> {
         let mut consumers = BTreeMap::new();
         for source in config.mode.sources().iter().copied() {
-            let filters = route::filters(source, sagas, read_types, config.faults);
+            let filters = if source == Source::Events
+                && config.schedules.values().any(|schedule| schedule.is_for_all_tenants)
+            {
+                // Any event can be the first of its tenant.
+                vec![route::all_events()]
+            } else {
+                route::filters(source, sagas, read_types, config.faults)
+            };
             // A consumer without filters would read the whole stream.
             let reads_nothing = filters.is_empty() || config.tenants == Tenants::from_iter([]);
             let consumer = consumer::Config {
@@ -550,6 +562,10 @@ impl Runner {
                 TimerChange::Set(timer) => self.schedule.set(now, &timer, cx),
                 TimerChange::Cancelled { tenant, id } => self.schedule.cancel(&tenant, &id, cx),
             },
+            Input::TenantsListed(tenants) => {
+                self.recurring.on_tenants_listed(now, &tenants, cx);
+                Ok(())
+            }
             Input::OccurrenceEnded(ended) => {
                 self.on_occurrence_ended(now, &ended, cx);
                 Ok(())

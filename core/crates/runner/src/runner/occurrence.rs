@@ -34,13 +34,16 @@ pub(super) fn config(config: &Config) -> recurring::Config {
     let with_own_tenants = |schedule: &ScheduleDef| {
         let is_own = |tenant: &&TenantId| config.tenants.has(tenant) && !config.erased.has(tenant);
         let tenants: Vec<TenantId> = schedule.tenants.iter().filter(is_own).cloned().collect();
-        (!tenants.is_empty()).then(|| Arc::new(ScheduleDef { tenants, ..schedule.clone() }))
+        (schedule.is_for_all_tenants || !tenants.is_empty())
+            .then(|| Arc::new(ScheduleDef { tenants, ..schedule.clone() }))
     };
     let definitions = config.schedules.iter();
     recurring::Config {
         definitions: definitions
             .filter_map(|(name, def)| Some((name.clone(), with_own_tenants(def)?)))
             .collect(),
+        tenants: config.tenants.clone(),
+        erased: config.erased.clone(),
         limits: config.schedule_limits,
         gas_max: config.gas_max,
         faults: config.faults,
@@ -86,6 +89,7 @@ impl Runner {
                     event,
                     trigger: Trigger::Schedule { schedule },
                     context,
+                    is_rebuilt: false,
                 };
                 Input::SagaReceived(Incoming::Happened(Box::new(happened)))
             }
@@ -101,6 +105,8 @@ impl Runner {
                     context,
                     record_refusal: true,
                     precondition: None,
+                    caller: Some(format!("schedule:{schedule}")),
+                    read: None,
                 };
                 Input::Enqueued(Box::new(Entry::occurrence(schedule, command)))
             }

@@ -13,6 +13,21 @@ use cloudlysis_delivery::outbox::Outbox;
 use cloudlysis_machine::drain::Remaining;
 
 impl Runner {
+    /// Whether a schedule for all tenants waits for [`Input::TenantsListed`](super::Input::TenantsListed).
+    #[must_use]
+    pub fn needs_tenants(&self) -> bool {
+        self.recurring.needs_tenants()
+    }
+
+    /// The last event that its sagas know of: one that it has read, or that one of their commands has stored. The second
+    /// value identifies the stream.
+    #[must_use]
+    pub fn last_known_event(&self) -> Option<(u64, u32)> {
+        let checkpoint = self.consumers.get(&Source::Events)?.checkpoint();
+        let published = checkpoint.published.map_or(0, |(seq, _)| seq);
+        Some((checkpoint.seq.max(published), checkpoint.stream_hash()))
+    }
+
     /// The consumers, with their state.
     pub fn consumers(&self) -> impl Iterator<Item = (&Source, &CheckpointedConsumer)> {
         self.consumers.iter()

@@ -20,11 +20,12 @@
 //!
 //! Limit: [`SENT_AT_ONCE_MAX`] entries are sent in one turn.
 
+use super::outcomes::accepted_payload;
 use super::{Input, Output, Runner, Source};
 use crate::saga::{self, Ending, FinishedBeforeLoss, Incoming, InstanceKey, WorkEnded};
 use cloudlysis_consumer::consumer::{CheckpointedConsumer, PreviousOwner};
 use cloudlysis_delivery::effect::{Arrival, LedgerAnswer, keys};
-use cloudlysis_delivery::outbox::{Entry, Origin, WorkRef};
+use cloudlysis_delivery::outbox::{CommandAccepted, Entry, Origin, WorkRef};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, scan_prefix};
@@ -33,7 +34,6 @@ use cloudlysis_machine::wire::envelope::{EffectCommand, EventMessage, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
 use cloudlysis_manifest::manifest::WorkOutcome;
 use serde::de::DeserializeOwned;
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -99,7 +99,7 @@ fn work_key(tenant: &TenantId, id: &CommandId) -> Vec<u8> {
 
 const fn work_of(entry: &Entry) -> Option<&WorkRef> {
     match &entry.origin {
-        Origin::Command(work) | Origin::EffectCommand(work) => Some(work),
+        Origin::Command(work) | Origin::Read(work) | Origin::EffectCommand(work) => Some(work),
         Origin::EffectResult { .. } | Origin::Occurrence { .. } | Origin::Reminder { .. } => None,
     }
 }
@@ -118,7 +118,14 @@ pub(super) fn first_keys(txn: &dyn ReadTxn, prefix: &[u8]) -> Result<Vec<Vec<u8>
 fn outcome_of(work: WorkRef, message: &EventMessage, stream_seq: u64) -> WorkEnded {
     let (outcome, payload) = match message.refusal() {
         Some(refusal) => (WorkOutcome::Refused, refusal.payload.clone()),
-        None => (WorkOutcome::Accepted, json!({ "seq": stream_seq, "version": message.last_version() })),
+        None => {
+            let accepted = CommandAccepted {
+                seq: stream_seq,
+                version: message.last_version(),
+                reply: message.reply.clone(),
+            };
+            (WorkOutcome::Accepted, accepted_payload(accepted))
+        }
     };
 
     WorkEnded {

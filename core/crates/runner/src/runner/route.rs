@@ -4,6 +4,7 @@
 use super::blocked::context_of;
 use super::deferred::flow_of;
 use super::order::stored_at;
+use super::outcomes::work_ended;
 use super::read_types::ReadTypes;
 use super::{Input, OccurrenceEnded, Output, PendingAck, Runner, Source, consumer_cx, occurrence};
 use crate::saga::registry::faults;
@@ -15,7 +16,7 @@ use cloudlysis_consumer::consumer::{Admission, Delivery};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, NewDeadLetter};
 use cloudlysis_delivery::effect::registry::marks;
 use cloudlysis_delivery::effect::{Arrival, Ended};
-use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement, WorkRef};
+use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
@@ -29,7 +30,6 @@ use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::subject::{Filter, Route};
 use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
-use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The subjects that a consumer reads. The workflow streams are read completely: their messages expire, and only a
@@ -49,7 +49,7 @@ pub(super) fn filters(
             let mut kinds: BTreeSet<Name> = sagas.in_use().flat_map(|saga| saga.aggregates()).collect();
             // Injected fault: a runner without sagas gets no filter, and so reads no events.
             if kinds.is_empty() && !faults.has(faults::SAGA_FIRST_READS_OLD_EVENTS) {
-                return vec![parse("tenant.*.aggregate.>")];
+                return vec![all_events()];
             }
 
             kinds.extend(earlier.iter().cloned());
@@ -58,6 +58,10 @@ pub(super) fn filters(
         Source::Results => vec![parse("tenant.*.effect_result.>"), parse("tenant.*.workflow_event.*.*")],
         Source::Commands => vec![parse("tenant.*.effect.>")],
     }
+}
+
+pub(super) fn all_events() -> Filter {
+    Filter::parse("tenant.*.aggregate.>").expect("a filter of ours")
 }
 
 /// A message of a stream, as it was delivered or as a dead letter kept it.
@@ -135,6 +139,7 @@ impl Runner {
             Source::Events => match EventMessage::decode(subject, headers, payload, &position) {
                 Ok(message) => {
                     self.read_types.record(&message.aggregate, &self.sagas, cx);
+                    self.recurring.add_tenant(now, &message.tenant, cx);
                     if message.is_erasure() {
                         self.erasures.add(now, &message, cx);
                         self.sagas.note_past_erasure(now, &message, cx)?;
@@ -323,11 +328,14 @@ impl Runner {
 
     /// Handles the requests of a saga: work items go to the outbox or to the effects, timers are set or cancelled.
     pub(super) fn on_requested(&mut self, now: Now, requested: Requests, cx: &mut Cx<'_, Input, Output>) {
-        let Requests { work, unwanted, timers, next, finished, ignored } = requested;
+        let Requests { work, unwanted, to_relatives, timers, next, finished, ignored } = requested;
         if let Some(ignored) = ignored {
             cx.emit(Output::StartIgnored(ignored));
         }
-        if let Some(finished) = finished {
+        if let Some(mut finished) = finished {
+            if let Some(ended) = finished.for_parent.take() {
+                self.send_to_relative(Incoming::WorkEnded(ended), cx);
+            }
             self.recurring.on_instance_ended(now);
             self.schedule_check_for_instance(now);
             cx.emit(Output::Finished(finished));
@@ -341,11 +349,15 @@ impl Runner {
         }
 
         for request in work {
-            cx.then(match request {
-                WorkRequest::ThroughOutbox(entry) => Input::Enqueued(Box::new(entry)),
-                WorkRequest::InCommit(command) => Input::EffectDispatched(Box::new(command)),
-                WorkRequest::Doubtful(command) => Input::EffectDoubtful(Box::new(command)),
-            });
+            match request {
+                WorkRequest::ThroughOutbox(entry) => cx.then(Input::Enqueued(Box::new(entry))),
+                WorkRequest::InCommit(command) => cx.then(Input::EffectDispatched(Box::new(command))),
+                WorkRequest::Doubtful(command) => cx.then(Input::EffectDoubtful(Box::new(command))),
+                WorkRequest::Child(start) => self.send_to_relative(Incoming::Happened(Box::new(start)), cx),
+            }
+        }
+        for message in to_relatives {
+            self.send_to_relative(message, cx);
         }
 
         for unwanted in unwanted {
@@ -414,8 +426,8 @@ impl Runner {
         }
 
         let stream_seq = match &settlement.end {
-            End::Accepted(accepted) => Some(accepted.seq),
-            End::Published { .. } | End::Refused(_) => None,
+            End::Accepted(accepted) if !matches!(settlement.origin, Origin::Read(_)) => Some(accepted.seq),
+            End::Accepted(_) | End::Published { .. } | End::Refused(_) => None,
         };
         // A command that was a dead letter is only late because of that. So its instance continues as if it had not waited.
         let stream_seq = stream_seq.filter(|_| !settlement.was_dead_letter);
@@ -468,6 +480,7 @@ fn event_to_saga(event: WorkflowEvent, stored_at: Option<Wall>, cx: &mut Cx<'_, 
                 starts: false,
                 event: seen,
                 context,
+                is_rebuilt: false,
             };
             cx.then(Input::SagaMessageArrived(Incoming::Happened(Box::new(happened))));
         }
@@ -517,32 +530,4 @@ pub(super) fn end_from_result(result: EffectResult, stored_at: Option<Wall>) -> 
         stored_at,
         by_operator: None,
     }))
-}
-
-/// The end of a work item, if this settlement ends it.
-fn work_ended(settlement: Settlement) -> Option<WorkEnded> {
-    let (WorkRef { tenant, saga, work_id }, refused) = match settlement.origin {
-        Origin::Command(work) => (work, WorkOutcome::Refused),
-        Origin::EffectCommand(work) => (work, WorkOutcome::Failed),
-        Origin::EffectResult { .. } | Origin::Occurrence { .. } | Origin::Reminder { .. } => return None,
-    };
-    let (outcome, payload) = match settlement.end {
-        End::Accepted(accepted) => {
-            (WorkOutcome::Accepted, json!({ "seq": accepted.seq, "version": accepted.version }))
-        }
-        // The effect was only requested. Its result comes later.
-        End::Published { .. } => return None,
-        End::Refused(refusal) => (refused, json!({ "code": refusal.code, "message": refusal.message })),
-    };
-    Some(WorkEnded {
-        tenant,
-        saga,
-        work_id,
-        outcome,
-        in_doubt: false,
-        payload,
-        timestamp: None,
-        stored_at: None,
-        by_operator: None,
-    })
 }

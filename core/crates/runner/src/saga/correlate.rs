@@ -58,5 +58,6 @@ pub(crate) fn correlated(
         trigger: Trigger::Event { aggregate: aggregate.clone(), event: event_name.clone() },
         event: seen,
         context: message.context.clone(),
+        is_rebuilt: false,
     }))
 }

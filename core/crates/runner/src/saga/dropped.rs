@@ -10,7 +10,10 @@
 //! So no instance waits for a discarded message. If the instance is cancelled later, all of its steps are compensated.
 
 use super::buffer::Incoming;
+use super::child::Parent;
+use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 /// What an operator decided about a dead letter.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -31,6 +34,12 @@ impl Incoming {
     pub fn dropped(mut self, reason: &str) -> Option<Self> {
         let dropped = Some(ByOperator::Dropped { reason: reason.to_owned() });
         match &mut self {
+            Self::Happened(start) if start.trigger == Trigger::PARENT_STARTED => {
+                // The child never begins, so it is its parent that waits.
+                let payload = json!({ "error": "discarded", "result": null });
+                let ended = Parent::of(start)?.end(&start.tenant, WorkOutcome::Failed, payload);
+                return Some(Self::WorkEnded(Box::new(ended)));
+            }
             Self::Happened(_) => return None,
             Self::WorkEnded(ended) => ended.by_operator = dropped,
             Self::TimerFired(fired) => fired.dropped = true,

@@ -1,6 +1,7 @@
 //! The row of a saga instance: its status, state, work items and timers.
 
 use super::buffer::Paused;
+use super::child::{Child, Parent};
 use super::compressed::{self, InlineHistory};
 use super::dropped::ByOperator;
 use super::history;
@@ -57,6 +58,12 @@ pub struct Instance {
     pub status: Status,
     /// The data of its programs.
     pub state: Value,
+    /// What the program that ended it has returned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<Value>,
+    /// The step that has started it, if it is a child.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<Box<Parent>>,
     /// The work items that it requested last, in order: those in flight, and some that have ended. It has only one item of a
     /// long list, unless the instance is from [`Instance::read`].
     pub works: Vec<Work>,
@@ -167,7 +174,7 @@ impl Status {
     }
 }
 
-/// A work item: a command or an effect that an instance requested.
+/// A work item that an instance requested.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Work {
     /// The id of the command.
@@ -186,6 +193,9 @@ pub struct Work {
     /// Which of several work items with the same name it is, as the manifest says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<Value>,
+    /// The instance that it starts, if it is a child saga.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub child: Option<Box<Child>>,
     /// It was dispatched inside the commit, not through the outbox.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub handed_over: bool,
@@ -300,6 +310,8 @@ impl Instance {
             ended_at: None,
             status: Status::Running,
             state: Value::Null,
+            result: None,
+            parent: Parent::of(happened).map(Box::new),
             works: Vec::new(),
             long_lists: Vec::new(),
             asked: 0,

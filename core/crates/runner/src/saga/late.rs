@@ -203,7 +203,11 @@ impl Instance {
             .retain(|id| works.iter().any(|work| work.id == *id && work.state == WorkState::InFlight));
 
         for request in &requests.work {
-            if let WorkRequest::ThroughOutbox(Entry { origin: Origin::Command(work), .. }) = request {
+            if let WorkRequest::ThroughOutbox(Entry {
+                origin: Origin::Command(work) | Origin::Read(work),
+                ..
+            }) = request
+            {
                 self.overdue_commands.push(work.work_id.clone());
             }
         }

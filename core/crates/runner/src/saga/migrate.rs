@@ -142,9 +142,11 @@ impl MissingPrograms {
 fn reacts_to(definition: &SagaDef, name: &Name) -> bool {
     definition.on_event.keys().any(|trigger| match trigger {
         Trigger::Work { work, .. } => work == name,
-        Trigger::Event { .. } | Trigger::Timer { .. } | Trigger::Signal { .. } | Trigger::Schedule { .. } => {
-            false
-        }
+        Trigger::Event { .. }
+        | Trigger::Timer { .. }
+        | Trigger::Signal { .. }
+        | Trigger::Schedule { .. }
+        | Trigger::Parent { .. } => false,
     })
 }
 

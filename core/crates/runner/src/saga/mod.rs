@@ -30,6 +30,8 @@
 //!
 //! A message that was stored after a timer was due waits for that timer (`late`).
 //!
+//! A step can start another instance, and wait for its result (`child`).
+//!
 //! An operator can pause an instance. Messages for a paused instance are held: they are stored, and applied in order
 //! when the instance resumes ([`Incoming`]). When an operator cancels an instance, it compensates as if its own program
 //! had decided so.
@@ -72,6 +74,7 @@
 mod abandoned;
 mod buffer;
 mod cache;
+mod child;
 mod compensate;
 pub(crate) mod compressed;
 pub(crate) mod correlate;
@@ -99,6 +102,7 @@ mod rebuilt;
 pub mod registry;
 mod replay;
 mod restart;
+pub mod result;
 mod runs;
 mod signal;
 mod starts;
@@ -112,6 +116,7 @@ mod unwanted;
 
 pub use abandoned::abandoned;
 pub use buffer::{Incoming, Paused};
+pub use child::{Child, Parent};
 pub use compensate::{CompensationStep, NextStep};
 pub(crate) use definitions::types_key;
 pub use definitions::{DEFINITIONS_MAX, definition_of};
@@ -164,6 +169,8 @@ pub struct Requests {
     pub work: Vec<WorkRequest>,
     /// The effects in flight, if this reaction started the compensation.
     pub unwanted: Vec<Unwanted>,
+    /// Messages for its parent or its children, besides the starts in `work`.
+    pub to_relatives: Vec<Incoming>,
     /// Changes to the schedule, in order.
     pub timers: Vec<TimerChange>,
     /// The next compensation step, if it is not part of this reaction: it failed, or it comes later.
@@ -181,6 +188,8 @@ pub struct Finished {
     pub saga: Name,
     pub correlation: EntityId,
     pub ending: Ending,
+    /// The end of the step that has started it, if it is a child.
+    pub for_parent: Option<Box<WorkEnded>>,
 }
 
 /// How an instance finished.
@@ -203,6 +212,8 @@ pub enum WorkRequest {
     InCommit(EffectCommand),
     /// An effect that may have been called before the store was lost.
     Doubtful(EffectCommand),
+    /// The start of a child saga.
+    Child(InstanceEvent),
 }
 
 /// How an effect goes from a saga to the ledger of the same partition, and how its result comes back.

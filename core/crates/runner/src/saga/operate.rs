@@ -209,13 +209,14 @@ impl Sagas {
         let event =
             event(transition.tenant, "operator", "cancelled", Some(&timestamp), &Value::Null, further);
         let mut timers = Vec::new();
-        let unwanted = instance.unwanted(transition, cx.txn())?;
+        let Requests { unwanted, to_relatives, .. } =
+            instance.cancellations(now.wall, transition, cx.txn())?;
         let compensation = self.start_compensation(now, transition, instance, event, &mut timers, cx);
         cx.mark(marks::SAGA_CANCELLED);
         intervene(now, ForcedEnd::Cancelled, reason, instance);
 
         let Change { released, .. } = self.resume(transition, instance, cx)?;
-        let requests = Requests { unwanted, timers, ..Requests::from(compensation) };
+        let requests = Requests { unwanted, to_relatives, timers, ..Requests::from(compensation) };
         Ok(Change { changed: true, requests, released })
     }
 

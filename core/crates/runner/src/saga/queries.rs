@@ -9,6 +9,7 @@ pub use explain::{explain, mark_held_calls};
 pub use list::{InstanceFilter, ListedInstance, Page, SCANNED_MAX, StatusFilter, list};
 
 use super::buffer::Incoming;
+use super::child::Child;
 use super::erased_past::EVENTS_ERASED;
 use super::instance::{Instance, Status, Work, WorkState};
 use super::runs::TOO_MANY_RUNS;
@@ -66,6 +67,9 @@ pub enum WaitsFor {
         /// The state of the effect, if it is an effect in the ledger of this partition.
         #[serde(skip_serializing_if = "Option::is_none")]
         effect: Option<EffectWaited>,
+        /// The instance whose end it is, if it is a child saga.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        child: Option<Box<Child>>,
     },
     Timer {
         /// The name in the manifest.
@@ -233,7 +237,7 @@ pub fn waits_for(
             }
             Trigger::Signal { signal } => Some(WaitsFor::Signal { signal: signal.clone() }),
             Trigger::Schedule { schedule } => Some(WaitsFor::Schedule { schedule: schedule.clone() }),
-            Trigger::Work { .. } | Trigger::Timer { .. } => None,
+            Trigger::Work { .. } | Trigger::Timer { .. } | Trigger::Parent { .. } => None,
         }));
     }
     Ok(out)
@@ -251,6 +255,7 @@ pub fn in_flight(txn: &dyn ReadTxn, tenant: &TenantId, instance: &Instance) -> R
             command_id: work.id.clone(),
             compensates: work.compensates,
             effect: effect::queries::show(txn, tenant, &work.id)?.map(awaited_effect),
+            child: work.child.clone(),
         })
     };
     in_flight.map(describe).collect()

@@ -3,6 +3,7 @@
 //! While an instance compensates, these programs only change its state. Work is then requested by the compensation
 //! programs.
 
+use super::child::{Child, ToChild};
 use super::instance::{Instance, Status, Work, WorkState};
 use super::registry::faults;
 use super::steps::Step;
@@ -14,11 +15,13 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::context::Context;
-use cloudlysis_machine::wire::envelope::{Command, EffectCommand, SagaRef};
-use cloudlysis_machine::wire::id::CommandId;
-use cloudlysis_manifest::manifest::{SagaProgram, Trigger};
+use cloudlysis_machine::wire::envelope::{Command, EffectCommand, Read, SagaRef};
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name};
+use cloudlysis_manifest::manifest::{ParentEvent, SagaProgram, Trigger};
 use cloudlysis_manifest::program::Gas;
-use cloudlysis_manifest::program::contract::{self, CommandTarget, Reaction, Target, Then, WorkItem};
+use cloudlysis_manifest::program::contract::{
+    self, CommandTarget, Reaction, ReadSource, ReadTarget, SagaTarget, Target, Then, WorkItem,
+};
 use serde_json::Value;
 
 /// The end of a work item, as the program of a saga sees it.
@@ -104,7 +107,15 @@ impl Sagas {
             self.update_state(transition, instance, trigger, event)?;
             return Ok(Requests::default());
         }
-        let reaction = self.run(transition, instance, trigger, event)?;
+        let reaction = match trigger {
+            Trigger::Parent { event: ParentEvent::Cancelled } => Some(cancellation()),
+            Trigger::Parent { event: ParentEvent::Started }
+            | Trigger::Event { .. }
+            | Trigger::Work { .. }
+            | Trigger::Timer { .. }
+            | Trigger::Signal { .. }
+            | Trigger::Schedule { .. } => self.run(transition, instance, trigger, event)?,
+        };
         self.apply(now, transition, instance, reaction, event, cx)
     }
 
@@ -150,16 +161,17 @@ impl Sagas {
             instance.change_timers(now, transition, &reaction.cancel, reaction.timers, self.config.faults)?;
 
         // Work that this reaction requests is wanted, even if it also starts the compensation.
-        let unwanted = match reaction.then {
-            Then::Continue | Then::Complete => Vec::new(),
+        let cancellations = match reaction.then {
+            Then::Continue | Then::Complete => Requests::default(),
             Then::Compensate => instance
-                .unwanted(transition, cx.txn())
+                .cancellations(now.wall, transition, cx.txn())
                 .map_err(|halt| Cause { kind: "decode".into(), detail: halt.to_string() })?,
         };
 
         // `false`: these work items compensate nothing.
         let mut work = self.request_work(now, transition, instance, reaction.work, false)?;
         let mut next = None;
+        instance.result = reaction.result;
 
         match reaction.then {
             Then::Continue => {}
@@ -176,7 +188,7 @@ impl Sagas {
         }
 
         self.classify_old_timers(transition, instance);
-        Ok(Requests { work, unwanted, timers, next, ..Requests::default() })
+        Ok(Requests { work, timers, next, ..cancellations })
     }
 
     /// Adds work items to the instance, and turns them into outbox entries and effects.
@@ -201,7 +213,7 @@ impl Sagas {
             let id = instance.next_id(transition, Step::Work(&item.name), at, self.config.faults);
             instance.note_request(transition, &item);
 
-            let mut handed_over = false;
+            let mut child = None;
             let saga = SagaRef {
                 saga: transition.saga.clone(),
                 correlation: transition.correlation.clone(),
@@ -226,11 +238,33 @@ impl Sagas {
                         timestamp: Some(now.wall.rfc3339()),
                         context,
                     };
-                    let request = self.route_effect(instance, saga, command);
-                    handed_over = !matches!(request, WorkRequest::ThroughOutbox(_));
-                    request
+                    self.route_effect(instance, saga, command)
+                }
+                Target::Read(ReadTarget { source, id: read_id }) => {
+                    let (aggregate, read) = match source {
+                        ReadSource::Aggregate(aggregate) => (aggregate, Read::State),
+                        ReadSource::View(view) => (view, Read::Row),
+                    };
+                    let target =
+                        CommandTarget { aggregate, id: read_id, name: read_name(), payload: Value::Null };
+                    let command =
+                        Command { read: Some(read), ..command_of(transition, target, id.clone(), context) };
+                    WorkRequest::ThroughOutbox(Entry::command(saga, command))
+                }
+                Target::Saga(SagaTarget { name, id: chosen, payload }) => {
+                    let own = || EntityId::parse(id.as_str()).expect("the id of a work item is a valid id");
+                    let child = child.insert(Box::new(Child { saga: name, id: chosen.unwrap_or_else(own) }));
+                    let start = ToChild {
+                        work: &item.name,
+                        work_id: &id,
+                        child,
+                        event: ParentEvent::Started,
+                        payload: &payload,
+                    };
+                    WorkRequest::Child(instance.tell_child(now.wall, transition, &start))
                 }
             };
+            let handed_over = !matches!(request, WorkRequest::ThroughOutbox(_));
 
             // In a rebuild, the stream may have shown the outcome of this command already. Then it need not be sent.
             if !instance.has_late_outcome(&id) {
@@ -245,6 +279,7 @@ impl Sagas {
                 undoes: None,
                 state: WorkState::InFlight,
                 item: item.item,
+                child,
                 handed_over,
                 by_hand: None,
                 unhandled: false,
@@ -280,6 +315,24 @@ impl Sagas {
     }
 }
 
+/// The reaction of a child whose parent compensates. Its state stays as it is.
+const fn cancellation() -> Reaction {
+    Reaction {
+        state: Value::Null,
+        work: Vec::new(),
+        timers: Vec::new(),
+        cancel: Vec::new(),
+        then: Then::Compensate,
+        result: None,
+        is_empty: false,
+    }
+}
+
+/// The name of a read where that of a command is expected. An aggregate node of an earlier release refuses it as unknown.
+fn read_name() -> Name {
+    Name::parse("cloudlysis-read").expect("a name")
+}
+
 /// The command of a work item for an aggregate.
 fn command_of(
     transition: &Transition<'_>,
@@ -298,5 +351,7 @@ fn command_of(
         context,
         record_refusal: true,
         precondition: None,
+        caller: Some(format!("saga:{}", transition.saga)),
+        read: None,
     }
 }

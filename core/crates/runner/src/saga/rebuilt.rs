@@ -48,15 +48,15 @@ impl Sagas {
         self.before.is_some_and(|before| !before.read)
     }
 
-    /// Creates an instance. It is being rebuilt if the lost store may have read its first event.
+    /// Creates an instance. It is being rebuilt if the lost store may have read its first event, or if its parent is.
     pub(super) fn begin(&self, definition: &SagaDef, happened: &InstanceEvent) -> Instance {
-        let remade = self.before.zip(happened.stream_seq).is_some_and(|(before, seq)| seq <= before.seen);
+        let is_old = self.before.zip(happened.stream_seq).is_some_and(|(before, seq)| seq <= before.seen);
         let has_ids_by_cause = happened.stream_seq.is_some_and(|seq| seq <= self.by_cause);
         let mut instance = Instance::begin(definition, happened);
         if has_ids_by_cause {
             instance.steps = None;
         }
-        Instance { remade, ..instance }
+        Instance { remade: is_old || happened.is_rebuilt, ..instance }
     }
 
     /// The time at which the instance reacts to an event. An event that the lost store cannot have seen may end the rebuild.

@@ -4,6 +4,7 @@
 
 use super::buffer::Incoming;
 use super::cache::InstanceCache;
+use super::child;
 use super::compressed::AtRest;
 use super::definitions::{self, ByHash};
 use super::dropped::ByOperator;
@@ -48,7 +49,7 @@ pub struct SagaConfig {
     pub faults: InjectedFaults,
 }
 
-/// An event, signal or schedule occurrence that belongs to an instance.
+/// An event, signal, schedule occurrence or message of a parent that belongs to an instance.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct InstanceEvent {
     pub tenant: TenantId,
@@ -69,6 +70,9 @@ pub struct InstanceEvent {
     pub trigger: Trigger,
     /// Whether it may start an instance.
     pub starts: bool,
+    /// A parent that is being rebuilt has sent it, so the instance may have existed before.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rebuilt: bool,
     /// The input of the program.
     pub event: Value,
     pub context: Context,
@@ -191,6 +195,7 @@ impl Transition<'_> {
             saga: self.saga.clone(),
             correlation: self.correlation.clone(),
             ending,
+            for_parent: instance.end_for_parent(self.tenant).map(Box::new),
         })
     }
 }
@@ -236,8 +241,14 @@ impl Sagas {
         let key = keys::saga(tenant, saga, correlation);
         let cause_key = keys::saga_cause(tenant, saga, correlation, cause);
         let stored = self.load(&key, cx.txn())?;
+        let current = self.config.definitions.get(saga);
+        let can_be_child = current.is_some_and(|current| current.starts_on_parent);
+        if let Some(outcome) = child::intercept(happened, stored.as_ref(), can_be_child) {
+            return Ok(outcome);
+        }
+
         let is_new = stored.is_none();
-        let mut instance = match (stored, self.config.definitions.get(saga)) {
+        let mut instance = match (stored, current) {
             (Some(instance), _) => instance,
             (None, Some(current)) if happened.starts => self.begin(current, happened),
             (None, _) => {

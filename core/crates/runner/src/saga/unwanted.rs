@@ -1,13 +1,18 @@
-//! The effects in flight when an instance starts to compensate. The runner cancels those that are jobs; the compensation
-//! still waits for the result of each.
+//! The effects and children in flight when an instance starts to compensate. The runner cancels jobs and children; the
+//! compensation still waits for the result of each.
 
+use super::child::ToChild;
 use super::instance::{Instance, Work, WorkState};
 use super::transition::Transition;
+use super::{Incoming, Requests};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{JobCancellation, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_manifest::manifest::ParentEvent;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Work items of one name that took the same way to the ledger.
@@ -21,12 +26,13 @@ pub struct Unwanted {
 }
 
 impl Instance {
-    /// Its effects in flight, also those in long lists. Compensations are always wanted.
-    pub(super) fn unwanted(
+    /// The requests that cancel its work in flight, also that in long lists. Compensations are always wanted.
+    pub(super) fn cancellations(
         &self,
+        at: Wall,
         transition: &Transition<'_>,
         txn: &dyn ReadTxn,
-    ) -> Result<Vec<Unwanted>, Halt> {
+    ) -> Result<Requests, Halt> {
         let with_lists;
         let works = if self.long_lists.is_empty() {
             &self.works
@@ -36,8 +42,19 @@ impl Instance {
         };
 
         let mut groups: BTreeMap<(&Name, bool), BTreeSet<CommandId>> = BTreeMap::new();
-        for Work { id, name, state, compensates, handed_over, .. } in works {
-            if *state == WorkState::InFlight && !compensates {
+        let mut to_relatives = Vec::new();
+        let is_unwanted = |work: &&Work| work.state == WorkState::InFlight && !work.compensates;
+        for Work { id, name, child, handed_over, .. } in works.iter().filter(is_unwanted) {
+            if let Some(child) = child {
+                let message = ToChild {
+                    work: name,
+                    work_id: id,
+                    child,
+                    event: ParentEvent::Cancelled,
+                    payload: &Value::Null,
+                };
+                to_relatives.push(Incoming::Happened(Box::new(self.tell_child(at, transition, &message))));
+            } else {
                 groups.entry((name, *handed_over)).or_default().insert(id.clone());
             }
         }
@@ -55,6 +72,6 @@ impl Instance {
                 context: self.context.caused_by(transition.cause),
             })
         });
-        Ok(unwanted.collect())
+        Ok(Requests { unwanted: unwanted.collect(), to_relatives, ..Requests::default() })
     }
 }

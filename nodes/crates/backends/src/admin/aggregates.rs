@@ -1,15 +1,15 @@
 //! Operations on the aggregates of an aggregate node.
 
-use super::messages::aggregates::{ErasureProgress, ShownAggregate};
+use super::messages::aggregates::{Claimed, ErasureProgress, ShownAggregate};
 use super::rows;
 use crate::aggregate::{Commands, load};
 use cloudlysis_core::Outcome;
-use cloudlysis_core::aggregate::{AggregateKey, Inspection, Reply};
+use cloudlysis_core::aggregate::{AggregateKey, Inspection, Reply, Until};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::operator::Reason;
-use cloudlysis_core::program::contract::Refusal;
+use cloudlysis_core::program::contract::{PROGRAM_FAILED, Refusal};
 use cloudlysis_core::wire::context::Context;
-use cloudlysis_core::wire::envelope::{Command, GAP_ACCEPTED};
+use cloudlysis_core::wire::envelope::{AGGREGATE_ERASED, Command, GAP_ACCEPTED};
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -36,11 +36,11 @@ pub struct Aggregates {
 }
 
 impl Aggregates {
-    /// The current state of an aggregate. Another node may have appended events, so the stream is read too.
+    /// The current state of an aggregate, or an earlier one. Another node may have appended events, so the stream is read too.
     ///
     /// # Errors
     /// When the aggregate does not exist, or the broker does not answer.
-    pub async fn show(&self, key: AggregateKey) -> Result<ShownAggregate, AdminError> {
+    pub async fn show(&self, key: AggregateKey, until: Option<Until>) -> Result<ShownAggregate, AdminError> {
         let Some(definition) = self.app.borrow().aggregates.get(&key.kind).cloned() else {
             let detail = format!("the application has no aggregate type `{}`", key.kind);
             return Err(AdminError::new(Kind::NotFound, "unknown_aggregate", detail));
@@ -48,6 +48,14 @@ impl Aggregates {
         let mut inspection =
             rows::read(&self.snapshots, |txn| Inspection::start(&key, &definition, self.gas_max, txn))?;
         self.apply_stored_events(&mut inspection).await?;
+
+        // The events of an erased aggregate may not be deleted yet.
+        let last_version = inspection.record.version;
+        if let Some(until) = until.filter(|_| last_version > 0 && !inspection.record.is_erased) {
+            inspection.rewind(until);
+            self.apply_stored_events(&mut inspection).await?;
+            check_reached(&key, &inspection, until)?;
+        }
 
         let AggregateKey { tenant, kind, id } = key;
         let Inspection { record, error, .. } = inspection;
@@ -118,6 +126,33 @@ impl Aggregates {
         if has_no_gap { Ok(false) } else { Err(error_of(reply)) }
     }
 
+    /// Lets an aggregate claim the unique values that it has.
+    ///
+    /// # Errors
+    /// When the aggregate cannot be read, or its type has no unique values. The request can be repeated safely.
+    pub async fn claim(&self, key: AggregateKey) -> Result<Claimed, AdminError> {
+        if self.app.borrow().aggregates.get(&key.kind).is_some_and(|definition| definition.unique.is_empty())
+        {
+            let detail = format!("the manifest of `{}` has no `unique` at this node", key.kind);
+            return Err(AdminError::new(Kind::Refused, "no_unique_values", detail));
+        }
+
+        match self.commands.claim(placeholder_command(key)?).await {
+            Reply::Accepted { .. } => Ok(Claimed { problem: None }),
+            Reply::Refused(refusal) => {
+                Ok(Claimed { problem: (refusal.code != AGGREGATE_ERASED).then_some(refusal.message) })
+            }
+            Reply::Invalid(failure) if failure.code == PROGRAM_FAILED => {
+                Ok(Claimed { problem: Some(failure.message) })
+            }
+            reply @ (Reply::Invalid(_)
+            | Reply::PreconditionFailed { .. }
+            | Reply::Busy { .. }
+            | Reply::Unknown
+            | Reply::Unreadable { .. }) => Err(error_of(reply)),
+        }
+    }
+
     /// Erases an aggregate, and says how far the deletion of its events is.
     ///
     /// # Errors
@@ -161,6 +196,20 @@ impl Aggregates {
     }
 }
 
+/// The aggregate must have had the earlier state that was asked for.
+fn check_reached(key: &AggregateKey, inspection: &Inspection<'_>, until: Until) -> Result<(), AdminError> {
+    let AggregateKey { kind, id, .. } = key;
+    let reached = inspection.record.version;
+    let detail = match until {
+        // Its problem is shown instead.
+        _ if inspection.error.is_some() || inspection.record.behind.is_some() => return Ok(()),
+        Until::Version(version) if reached < version => format!("{kind} `{id}` is only at version {reached}"),
+        Until::Time(at) if reached == 0 => format!("{kind} `{id}` had no events at {}", at.rfc3339()),
+        Until::Version(_) | Until::Time(_) => return Ok(()),
+    };
+    Err(AdminError::new(Kind::NotFound, "version_not_found", detail))
+}
+
 /// The machine takes the request of an operator in the form of a command. No program runs, so its name and payload do not matter.
 fn placeholder_command(key: AggregateKey) -> Result<Command, AdminError> {
     let AggregateKey { tenant, kind, id } = key;
@@ -176,6 +225,8 @@ fn placeholder_command(key: AggregateKey) -> Result<Command, AdminError> {
         context: Context::generate(&request_id),
         record_refusal: true,
         precondition: None,
+        caller: None,
+        read: None,
     })
 }
 

@@ -102,6 +102,9 @@ pub struct Record {
     pub aggregate: Option<Name>,
     /// The id of the aggregate, if the subject is valid.
     pub id: Option<EntityId>,
+    /// Who has sent its command, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller: Option<String>,
     #[serde(flatten)]
     pub content: Content,
 }
@@ -143,9 +146,9 @@ impl EventFilter {
 impl Record {
     fn of(message: &StoredMessage) -> Self {
         let StoredMessage { subject, seq, headers, payload, stored_at_ns } = message;
-        let content = match EventMessage::decode(subject, headers, payload, "") {
-            Ok(message) => Content::of(message),
-            Err(error) => Content::Unreadable { error: error.to_string() },
+        let (caller, content) = match EventMessage::decode(subject, headers, payload, "") {
+            Ok(message) => (message.caller.clone(), Content::of(message)),
+            Err(error) => (None, Content::Unreadable { error: error.to_string() }),
         };
         let (aggregate, id) = match Route::parse(subject) {
             Some(Route::Aggregate { kind, id, .. }) => (Some(kind), Some(id)),
@@ -154,7 +157,7 @@ impl Record {
             }
         };
         let stored_at = Wall::from_ms(stored_at_ns.unwrap_or_default() / 1_000_000).rfc3339();
-        Self { seq: *seq, stored_at, tenant_id: tenant_of(subject), aggregate, id, content }
+        Self { seq: *seq, stored_at, tenant_id: tenant_of(subject), aggregate, id, caller, content }
     }
 }
 
@@ -340,6 +343,8 @@ mod tests {
             command_id: CommandId::parse("c-1").ok(),
             timestamp: None,
             context: Context::generate("test"),
+            caller: None,
+            reply: None,
         };
         stored(message.route().subject().as_str(), &message.encode())
     }

@@ -41,6 +41,7 @@ pub mod redrive;
 pub mod reload;
 pub mod replay;
 pub mod restart;
+pub mod result_service;
 pub mod rows;
 pub mod sagas;
 pub mod schedules;

@@ -21,7 +21,7 @@ use std::fmt::Display;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
-/// The service for signals.
+/// The service for signals, and that for [results](super::result_service).
 #[derive(Clone, Debug)]
 pub struct Signals {
     pub sagas: Sagas,
@@ -36,6 +36,20 @@ fn invalid(field: &str, error: impl Display) -> AdminError {
 }
 
 impl Signals {
+    /// Parses the tenant of a request, and checks that this partition has it.
+    pub(super) fn own_tenant(&self, id: &str) -> Result<TenantId, Status> {
+        let tenant = TenantId::parse(id).map_err(|error| invalid("tenant_id", error))?;
+        self.tenancy.check(&tenant).map_err(|error| invalid("tenant_id", error))?;
+        if self.erased.borrow().has(&tenant) {
+            return Err(AdminError::new(Kind::NotFound, "tenant_erased", TENANT_ERASED).into());
+        }
+        // After this response the gateway asks the runners of other partitions. It has no code: see `signal.proto`.
+        if !self.tenants.borrow().has(&tenant) {
+            return Err(Status::failed_precondition("the tenant is not in this partition"));
+        }
+        Ok(tenant)
+    }
+
     /// Stores the signal of a request for the instance `key`. Unlike an operator, the sender must give the signal an id.
     async fn store(
         &self,
@@ -58,16 +72,7 @@ impl SignalService for Signals {
         let context = context::read(request.metadata().as_ref());
         let request = request.into_inner();
 
-        let tenant = TenantId::parse(&request.tenant_id).map_err(|error| invalid("tenant_id", error))?;
-        self.tenancy.check(&tenant).map_err(|error| invalid("tenant_id", error))?;
-        if self.erased.borrow().has(&tenant) {
-            return Err(AdminError::new(Kind::NotFound, "tenant_erased", TENANT_ERASED).into());
-        }
-        // After this response the gateway asks the runners of other partitions. It has no code: see `signal.proto`.
-        if !self.tenants.borrow().has(&tenant) {
-            return Err(Status::failed_precondition("the tenant is not in this partition"));
-        }
-
+        let tenant = self.own_tenant(&request.tenant_id)?;
         let key = Key::parse(tenant, &request.saga, &request.correlation)?;
         Ok(Response::new(self.store(key, &request, context).await?))
     }

@@ -7,6 +7,7 @@ use super::sagas::{Key, Sagas};
 use cloudlysis_core::Wall;
 use cloudlysis_core::effect::{self, FailedAttempt, LedgerRow, OperatorAction};
 use cloudlysis_core::manifest::Trigger;
+use cloudlysis_core::saga::Child;
 use cloudlysis_core::saga::history::{self, Decided, Entry, Received, RequestedWork};
 use cloudlysis_core::saga::{Work, queries};
 use cloudlysis_core::wire::id::{CommandId, Name};
@@ -27,7 +28,7 @@ pub struct Timeline {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Step {
     pub at: Wall,
-    /// `event`, `signal`, `timer`, `schedule`, `outcome`, `attempt`, `operator` or `compensation`.
+    /// `event`, `signal`, `timer`, `schedule`, `parent`, `outcome`, `attempt`, `operator` or `compensation`.
     pub kind: Cow<'static, str>,
     pub name: String,
     /// The error of an attempt, the reason of an operator, or why a start event was ignored.
@@ -47,6 +48,9 @@ pub struct Step {
 pub struct Request {
     /// Known for the work items that are still in the row of the instance.
     pub id: Option<CommandId>,
+    /// The instance that it has started, under the same condition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub child: Option<Box<Child>>,
     #[serde(flatten)]
     pub requested: RequestedWork,
 }
@@ -75,6 +79,7 @@ impl Step {
                     Trigger::Signal { .. } => ("signal", None),
                     Trigger::Timer { .. } => ("timer", None),
                     Trigger::Schedule { .. } => ("schedule", None),
+                    Trigger::Parent { .. } => ("parent", None),
                     Trigger::Work { outcome, .. } => ("outcome", Some(outcome)),
                 };
                 Self {
@@ -116,7 +121,8 @@ fn transitions(entries: Vec<Entry<'_>>, earlier_works: u64, works: &[Work]) -> V
         for requested in work {
             let nth = positions.next();
             let work = works.iter().find(|work| Some(work.nth) == nth && work.name == requested.work.name);
-            step.requests.push(Request { id: work.map(|work| work.id.clone()), requested });
+            let child = work.and_then(|work| work.child.clone());
+            step.requests.push(Request { id: work.map(|work| work.id.clone()), child, requested });
         }
 
         // An entry has all timers and the status. A step shows only what has changed.

@@ -90,6 +90,7 @@ operations! {
 
     AggregateShow = GET "/admin/aggregate/{type}/{id}", Forward(Right::AggregateShow, Aggregate);
     AggregateAcceptGap = POST "/admin/aggregate/{type}/{id}/accept-gap", Forward(Right::AcceptGap, Aggregate);
+    AggregateClaim = POST "/admin/aggregate/{type}/{id}/claim", Forward(Right::AggregateClaim, Aggregate);
     AggregateErase = POST "/admin/aggregate/{type}/{id}/erase", Forward(Right::AggregateErase, Aggregate);
     AggregateRemains = GET "/admin/runner/erasures/{type}/{id}", Forward(Right::SagaList, Sagas);
     EventList = GET "/admin/events", Forward(Right::EventShow, Aggregate);

@@ -12,7 +12,7 @@
 use cloudlysis_core::Outcome;
 use cloudlysis_core::aggregate::known_events;
 use cloudlysis_core::consumer::requests::Inspect;
-use cloudlysis_core::manifest::App;
+use cloudlysis_core::manifest::{AggregateDef, App, CLAIMS};
 use cloudlysis_core::wire::envelope::{COMMAND_REFUSED, EventMessage};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -85,9 +85,8 @@ impl UnknownEventTypes {
 
 fn is_known(app: &App, aggregate: &Name, event: &Name) -> bool {
     let is_platform_event = event.as_str() == COMMAND_REFUSED;
-    app.aggregates
-        .get(aggregate)
-        .is_some_and(|definition| is_platform_event || definition.event(event).is_some())
+    let is_declared = |definition: &Arc<AggregateDef>| is_platform_event || definition.event(event).is_some();
+    aggregate.as_str() == CLAIMS || app.aggregates.get(aggregate).is_some_and(is_declared)
 }
 
 impl fmt::Display for UnknownEventTypes {

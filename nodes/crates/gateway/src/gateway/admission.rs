@@ -14,8 +14,10 @@
 //! | `enforce` | the rules | the rules |
 
 mod caller;
+mod permit;
 mod webhook;
 
+pub(super) use permit::Permit;
 pub(super) use webhook::SignatureError;
 
 use super::audit::{Audit, AuditStream, Decision, Record};
@@ -30,10 +32,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::upstream::{Call, Upstream};
-use cloudlysis_core::access::{
-    Action, AdminVerb, Allowed, Denied, JobStep, Rights, RowRule, RowRules, Scope, decide,
-};
-use cloudlysis_core::manifest::App;
+use cloudlysis_core::access::{Action, AdminVerb, Allowed, Denied, JobStep, Rights, RowRule, Scope, decide};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_process::application::{ApplicationError, CurrentApp};
@@ -481,6 +480,9 @@ impl Incoming {
                 let class = (!self.is_continued).then_some(Class::Queries);
                 Treatment { class, deadline: gateway.query_deadline, is_audited: false }
             }
+            Action::Result { .. } => {
+                Treatment { class: Some(Class::Live), deadline: ADMIN_DEADLINE, is_audited: false }
+            }
             Action::Admin(verb) if !is_for_operators(verb) => {
                 Treatment { class: None, deadline: ADMIN_DEADLINE, is_audited: false }
             }
@@ -553,77 +555,4 @@ fn forbidden(denied: Denied, caller: &str, action: &Action<'_>) -> Problem {
         "forbidden",
         format!("`{:.200}` is denied for {caller}: {denied}", action.to_string()),
     )
-}
-
-/// The permission for one action. The request counts as in flight until it is dropped.
-pub(super) struct Permit<'i> {
-    incoming: &'i Incoming,
-    /// `None` for all tenants.
-    pub(super) tenant: Option<TenantId>,
-    rows: Option<Vec<Arc<RowRule>>>,
-    pub(super) call: Call<'i>,
-    _slot: Option<Slot<'i>>,
-}
-
-impl Permit<'_> {
-    pub(super) fn nodes(&self) -> &Nodes {
-        &self.incoming.gateway.nodes
-    }
-
-    pub(super) fn app(&self) -> Arc<App> {
-        (self.incoming.gateway.app)()
-    }
-
-    pub(super) fn description(&self) -> &CurrentDescription {
-        &self.incoming.gateway.description
-    }
-
-    /// The tenant of a command, a signal or a query.
-    pub(super) fn one_tenant(&self) -> &TenantId {
-        self.tenant.as_ref().expect("these actions have a tenant")
-    }
-
-    /// Whether the caller of an operator verb may also use `verb`, for the same tenant.
-    pub(super) fn allows(&self, verb: AdminVerb) -> bool {
-        match &self.incoming.identity {
-            Identity::Anonymous => true,
-            Identity::Unknown(_) | Identity::Unverified | Identity::Webhook(_) => false,
-            Identity::Known(rights) => {
-                decide(&self.app().roles, rights, self.tenant.as_ref(), &Action::Admin(verb)).is_ok()
-            }
-        }
-    }
-
-    /// Whether the row rules apply, or only report.
-    pub(super) fn is_enforced(&self) -> bool {
-        self.incoming.is_enforced()
-    }
-
-    /// Records an action whose object was not known when it was allowed.
-    pub(super) fn audit_allowed(&self, tenant: Option<&TenantId>, action: &Action<'_>, ids: Ids<'_>) {
-        self.incoming.audit(tenant, action, ids, Decision::Allowed(None));
-    }
-
-    /// Records that enforced rules would not show this row.
-    pub(super) fn report_row(&self, view: &str, id: &str) {
-        let ids = Ids { id: Some(id), command_id: None };
-        let record = Record { tenant: self.tenant.as_ref(), ids, ..self.incoming.record(&view) };
-        self.incoming
-            .gateway
-            .audit
-            .write(&record, Decision::Reported("row", "no condition is true for this row"));
-    }
-
-    /// `None` if a query may read everything.
-    pub(super) fn row_rules(&self) -> Option<RowRules<'_>> {
-        let (Some(rules), Identity::Known(rights)) = (&self.rows, &self.incoming.identity) else {
-            return None;
-        };
-        Some(RowRules {
-            rules,
-            caller: &rights.caller.fields,
-            claims: &rights.caller.claims,
-            tenant: self.one_tenant().as_str().into(),
-        })
-    }
 }

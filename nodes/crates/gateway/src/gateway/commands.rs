@@ -9,10 +9,13 @@
 //! returns it. Unknown fields are refused. Otherwise a misspelt `command_id` would be ignored, and a retry would execute the
 //! command twice.
 //!
+//! With `?wait=SAGA`, the response also has the [result](super::results) of that saga.
+//!
 //! `If-Match` and `If-None-Match` are sent to the aggregate node, which checks them when it decides the command.
 
 use super::admission::{Ids, Incoming};
 use super::input::{self, bad_request};
+use super::results::{SagaResult, Wait};
 use super::{precondition, redact, response};
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -60,11 +63,14 @@ pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Resp
     let command_id = input::id("command_id", body.command_id, headers)?;
     let precondition = precondition::read(headers)?;
     let payload = input::payload(body.payload.as_deref())?;
+    let wait = Wait::of_command(incoming, tenant.clone(), &kind, &request.uri)?;
 
     let context = &incoming.request.context;
     let message = SubmitRequest {
-        // `forward` sets the tenant of the permit.
+        // `forward` sets the tenant of the permit, and the caller.
         tenant_id: String::new(),
+        caller: String::new(),
+        read_state: false,
         aggregate_type: kind.to_string(),
         aggregate_id: id.to_string(),
         command: name.to_string(),
@@ -86,7 +92,13 @@ pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Resp
         }
         Err(_) => None,
     };
-    answer(outcome, &command_id, &context.correlation_id)
+    match (outcome, wait) {
+        (Some(Outcome::Accepted(accepted)), Some(wait)) => {
+            let saga = Box::pin(wait.after_command(accepted.stream_seq)).await;
+            Ok(accepted_response(accepted, Some(&saga), &context.correlation_id))
+        }
+        (outcome, _) => answer(outcome, &command_id, &context.correlation_id),
+    }
 }
 
 /// Forwards a command if it is permitted, with the tenant of the permit.
@@ -103,8 +115,9 @@ pub(super) async fn forward(
     } = &message;
     traces::record_ids(&Span::current(), [("aggregate", receiver), ("id", id), ("command_id", command_id)]);
 
-    // Besides webhooks, only sagas and schedules have their refusals recorded. That needs the right of a runner.
-    let is_from_runner = message.record_refusal && !incoming.is_from_webhook();
+    // Besides webhooks, only sagas and schedules have their refusals recorded, and only sagas read states. That needs the right
+    // of a runner.
+    let is_from_runner = (message.record_refusal || message.read_state) && !incoming.is_from_webhook();
     let action = if incoming.is_from_webhook() {
         Action::Webhook
     } else if is_from_runner {
@@ -120,6 +133,10 @@ pub(super) async fn forward(
 
     let command_id = command_id.clone();
     message.tenant_id = permit.one_tenant().to_string();
+    // A runner names its saga or schedule. Everyone else is who the gateway has authenticated.
+    if !is_from_runner {
+        message.caller = incoming.caller().unwrap_or_default().to_owned();
+    }
 
     // The context is in the message, so the call needs none.
     let call = Call { context: None, ..permit.call };
@@ -170,7 +187,7 @@ pub(super) fn answer(
 ) -> Result<Response, Problem> {
     let with_ids = |problem: Problem| problem.of(command_id.as_str(), correlation_id);
     match outcome {
-        Some(Outcome::Accepted(accepted)) => Ok(accepted_response(accepted, correlation_id)),
+        Some(Outcome::Accepted(accepted)) => Ok(accepted_response(accepted, None, correlation_id)),
         Some(Outcome::Refused(why)) => {
             Err(with_ids(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, &why.code, why.message)))
         }
@@ -212,7 +229,7 @@ pub(super) fn answer(
     }
 }
 
-fn accepted_response(accepted: wire::Accepted, correlation_id: &str) -> Response {
+fn accepted_response(accepted: wire::Accepted, saga: Option<&SagaResult>, correlation_id: &str) -> Response {
     let mut body = json!({
         "command_id": accepted.command_id,
         "stream_seq": accepted.stream_seq,
@@ -225,7 +242,18 @@ fn accepted_response(accepted: wire::Accepted, correlation_id: &str) -> Response
         body["position"] = accepted.position.into();
     }
 
+    // It is empty if the command has no reply.
+    if let Ok(reply) = serde_json::from_slice(&accepted.reply) {
+        body["reply"] = reply;
+    }
+    if let Some(saga) = saga {
+        body["saga"] = json!(saga);
+    }
+
     let mut response = response::accepted(body, accepted.duplicate, correlation_id);
+    if let Some(saga) = saga {
+        saga.mark(&mut response);
+    }
     response.headers_mut().extend(entity_tag(accepted.version));
     response.headers_mut().extend(position.map(|position| (response::POSITION_HEADER, position)));
     response

@@ -37,6 +37,7 @@ mod readiness;
 mod redact;
 mod replicas;
 mod response;
+pub(crate) mod results;
 pub mod routes;
 mod signals;
 

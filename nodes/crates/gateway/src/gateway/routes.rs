@@ -8,7 +8,7 @@
 
 use super::admission::{Gateway, Ids, Incoming, RouteInfo, WEBHOOK, is_for_operators};
 use super::{
-    GRPC_SERVICES, admin, commands, console, description, grpc, hooks, jobs, nodes, queries, signals,
+    GRPC_SERVICES, admin, commands, console, description, grpc, hooks, jobs, nodes, queries, results, signals,
 };
 use crate::graph::{Diagram, Graph};
 use axum::extract::Request;
@@ -39,6 +39,7 @@ pub struct Route {
 enum Handler {
     Command,
     Signal,
+    Result,
     Webhook,
     TakeJob,
     Heartbeat,
@@ -66,6 +67,7 @@ const fn route(method: &'static str, path: &'static str, handler: Handler) -> Ro
 const OWN_ROUTES: &[Route] = &[
     route(POST, traces::COMMANDS, Handler::Command),
     route(POST, traces::SIGNALS, Handler::Signal),
+    route(GET, "/v1/results/{saga}/{stream_seq}", Handler::Result),
     route(POST, "/v1/hooks/{webhook}", Handler::Webhook),
     route(POST, "/v1/hooks/{webhook}/{tenant}", Handler::Webhook),
     route(POST, "/v1/jobs/{effect}/take", Handler::TakeJob),
@@ -109,6 +111,7 @@ impl Route {
         let (kind, is_for_operators) = match self.handler {
             Handler::Command => ("command", false),
             Handler::Signal => ("signal", false),
+            Handler::Result => ("result", false),
             Handler::Webhook => (WEBHOOK, false),
             Handler::TakeJob | Handler::Heartbeat | Handler::CompleteJob | Handler::FailJob => ("job", false),
             Handler::Row | Handler::Page => ("query", false),
@@ -132,6 +135,7 @@ impl Route {
         match self.handler {
             Handler::Command => Box::pin(commands::submit(&incoming, request)).await,
             Handler::Signal => Box::pin(signals::send(&incoming, request)).await,
+            Handler::Result => Box::pin(results::get(&incoming, request)).await,
             Handler::Webhook => Box::pin(hooks::receive(&incoming, request)).await,
             Handler::TakeJob => Box::pin(jobs::take(&incoming, request, probes.draining())).await,
             Handler::Heartbeat => Box::pin(jobs::heartbeat(&incoming, request)).await,

@@ -99,11 +99,14 @@ impl Graph {
         for (name, definition) in &app.sagas {
             let saga = Part::new(Kind::Saga, name);
             edges.extend(definition.correlate.keys().map(|source| (event(source), saga.clone())));
-            edges.extend(definition.steps().map(|(_, work)| match work {
+            edges.extend(definition.steps().filter_map(|(_, work)| match work {
                 WorkKind::Command { aggregate, command } => {
-                    (saga.clone(), Part::inside(aggregate, Kind::Command, command))
+                    Some((saga.clone(), Part::inside(aggregate, Kind::Command, command)))
                 }
-                WorkKind::Effect { effect } => (saga.clone(), Part::new(Kind::Effect, effect)),
+                WorkKind::Effect { effect } => Some((saga.clone(), Part::new(Kind::Effect, effect))),
+                WorkKind::Saga { saga: child } => Some((saga.clone(), Part::new(Kind::Saga, child))),
+                // An arrow means that one part causes another, and a read causes nothing.
+                WorkKind::Read { .. } => None,
             }));
             parts.push(saga);
         }

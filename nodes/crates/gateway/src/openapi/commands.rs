@@ -2,8 +2,11 @@
 
 use super::names::{component, operation};
 use super::responses::{header, known_problem, parameter, problem, schema};
+use super::results::Waiting;
+use super::types::schema_of;
 use super::{Document, schemas::Components};
-use cloudlysis_core::manifest::{AggregateDef, App};
+use cloudlysis_core::cel::Type;
+use cloudlysis_core::manifest::{AggregateDef, App, Subject, taken_code};
 use cloudlysis_core::wire::id::Name;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -15,7 +18,7 @@ const REFUSED: [&str; 5] =
 pub(super) fn add<'a>(app: &'a App, document: &mut Document<'a>) {
     for aggregate in app.aggregates.values().filter(|aggregate| !aggregate.commands.is_empty()) {
         let name = document.operations.unique(&operation(&["send", aggregate.name.as_str(), "command"]));
-        let operation = send(aggregate, &name, &mut document.components);
+        let operation = send(app, aggregate, &name, &mut document.components);
         document
             .paths
             .insert(format!("/v1/commands/{}/{{id}}", aggregate.name), json!({ "post": operation }));
@@ -23,7 +26,7 @@ pub(super) fn add<'a>(app: &'a App, document: &mut Document<'a>) {
 }
 
 /// The operation that sends a command to this aggregate. `name` is its id.
-fn send<'a>(aggregate: &'a AggregateDef, name: &str, components: &mut Components<'a>) -> Value {
+fn send<'a>(app: &App, aggregate: &'a AggregateDef, name: &str, components: &mut Components<'a>) -> Value {
     let mut bodies = Vec::new();
     let mut mapping = Map::new();
     for command in aggregate.commands.keys() {
@@ -46,21 +49,29 @@ fn send<'a>(aggregate: &'a AggregateDef, name: &str, components: &mut Components
         "Traceparent",
         "Tracestate",
     ];
+    let mut parameters = Vec::from(parameters.map(parameter));
+    let waiting = Waiting::of(app, &aggregate.name);
+    let response = response(app, aggregate, waiting.as_ref());
+    parameters.extend(waiting.into_iter().flat_map(|waiting| waiting.parameters));
+
+    let taken: Vec<String> = aggregate.unique.keys().map(taken_code).collect();
+    let mut refusals = refusals(aggregate);
+    refusals.extend(taken.iter().map(String::as_str));
     json!({
         "operationId": name,
         "summary": format!("Send a command to an aggregate of the type `{}`.", aggregate.name),
         "tags": [aggregate.name],
-        "parameters": parameters.map(parameter),
+        "parameters": parameters,
         "requestBody": { "required": true, "content": { "application/json": { "schema": body } } },
         "responses": {
-            "200": accepted("The same command was accepted before."),
-            "202": accepted("The command is accepted."),
+            "200": accepted("The same command was accepted before.", &response),
+            "202": accepted("The command is accepted.", &response),
             "400": known_problem("invalid_request"),
             "404": problem("Not found.", ["unknown_aggregate", "unknown_command"]),
             "410": known_problem("tenant_erased"),
             "412": known_problem("precondition_failed"),
             "413": known_problem("too_large"),
-            "422": problem("The command is refused.", refusals(aggregate)),
+            "422": problem("The command is refused.", refusals),
             "500": known_problem("unreadable"),
             "503": known_problem("busy"),
             "504": known_problem("outcome_unknown"),
@@ -103,14 +114,37 @@ fn body<'a>(aggregate: &'a AggregateDef, command: &Name, components: &mut Compon
     schema(&components.add(&component(&name), body))
 }
 
-fn accepted(description: &str) -> Value {
+/// The schema of the response to an accepted command. `x-replies` has the schema of the reply of each command.
+fn response(app: &App, aggregate: &AggregateDef, waiting: Option<&Waiting>) -> Value {
+    let reply_of = |command: &Name| app.types.of(&Subject::Reply(aggregate.name.clone(), command.clone()));
+    let replies = aggregate.commands.keys().map(|command| (command, reply_of(command)));
+    let replies: Vec<(&Name, Type)> = replies.filter(|(_, reply)| !reply.is_never()).collect();
+
+    let mut further = Map::new();
+    if !replies.is_empty() {
+        let mut reply = schema_of(&Type::union(replies.iter().map(|(_, reply)| reply.clone())));
+        reply["x-replies"] =
+            replies.iter().map(|(command, reply)| (command.as_str(), schema_of(reply))).collect();
+        further.insert("reply".to_owned(), reply);
+    }
+    further.extend(waiting.map(|waiting| ("saga".to_owned(), waiting.saga.clone())));
+
+    let common = schema("AcceptedCommand");
+    if further.is_empty() {
+        common
+    } else {
+        json!({ "allOf": [common, { "type": "object", "properties": further }] })
+    }
+}
+
+fn accepted(description: &str, schema: &Value) -> Value {
     json!({
         "description": description,
         "headers": {
             "ETag": header("The new version of the aggregate, for `If-Match`."),
             "x-correlation-id": header("The correlation id of the command."),
         },
-        "content": { "application/json": { "schema": schema("AcceptedCommand") } },
+        "content": { "application/json": { "schema": schema } },
     })
 }
 

@@ -19,6 +19,7 @@ pub(crate) mod jobs;
 mod names;
 mod queries;
 mod responses;
+mod results;
 mod schemas;
 mod signals;
 mod types;
@@ -64,6 +65,7 @@ pub fn document(app: &App) -> Value {
     commands::add(app, &mut document);
     queries::add(app, &mut document);
     signals::add(app, &mut document);
+    results::add(app, &mut document);
     jobs::add(app, &mut document);
     hooks::add(app, &mut document);
 

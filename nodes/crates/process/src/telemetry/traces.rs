@@ -388,6 +388,8 @@ pub(crate) mod tests {
             context: context(Some(PARENT)),
             record_refusal: false,
             precondition: None,
+            caller: None,
+            read: None,
         }
     }
 

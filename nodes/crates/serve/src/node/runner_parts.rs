@@ -27,6 +27,7 @@ use cloudlysis_process::settings::Key;
 use cloudlysis_process::{server, telemetry};
 use cloudlysis_proto::admin::runner_admin_server;
 use cloudlysis_proto::job::job_service_server::{self, JobServiceServer};
+use cloudlysis_proto::result::result_service_server::{self, ResultServiceServer};
 use cloudlysis_proto::signal::signal_service_server::{self, SignalServiceServer};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -223,14 +224,17 @@ pub(super) fn follow_partitions(
 /// The names of all gRPC services of a runner.
 pub(crate) const fn service_names(mode: Mode) -> &'static [&'static str] {
     const ADMIN: &str = runner_admin_server::SERVICE_NAME;
+    const RESULTS: &str = result_service_server::SERVICE_NAME;
     match mode {
-        Mode::Combined(_) => &[ADMIN, signal_service_server::SERVICE_NAME, job_service_server::SERVICE_NAME],
-        Mode::Sagas => &[ADMIN, signal_service_server::SERVICE_NAME],
+        Mode::Combined(_) => {
+            &[ADMIN, signal_service_server::SERVICE_NAME, RESULTS, job_service_server::SERVICE_NAME]
+        }
+        Mode::Sagas => &[ADMIN, signal_service_server::SERVICE_NAME, RESULTS],
         Mode::Effects => &[ADMIN, job_service_server::SERVICE_NAME],
     }
 }
 
-/// The services for other nodes. A runner with sagas accepts signals, and one with effects has jobs.
+/// The services for other nodes. A runner with sagas has signals and results, and one with effects has jobs.
 pub(super) fn services(
     common: &Common,
     sagas: Option<Sagas>,
@@ -249,12 +253,9 @@ pub(super) fn services(
         }));
     }
     if let Some(sagas) = sagas {
-        routes.add_service(SignalServiceServer::new(Signals {
-            sagas,
-            tenants,
-            erased,
-            tenancy: common.settings.tenancy(),
-        }));
+        let signals = Signals { sagas, tenants, erased, tenancy: common.settings.tenancy() };
+        routes.add_service(ResultServiceServer::new(signals.clone()));
+        routes.add_service(SignalServiceServer::new(signals));
     }
     NodeServices { router: server::grpc(routes.routes()), names: service_names(mode) }
 }

@@ -72,8 +72,11 @@ pub(super) fn projection(app: &App, faults: InjectedFaults) -> projection::Confi
 /// The schedules that these tenants have, for these tenants only.
 fn schedules(app: &App, tenants: &[TenantId]) -> BTreeMap<Name, Arc<ScheduleDef>> {
     let narrowed = app.schedules.iter().map(|(name, def)| {
-        let tenants = def.tenants.iter().filter(|tenant| tenants.contains(tenant)).cloned().collect();
-        (name.clone(), Arc::new(ScheduleDef { tenants, ..ScheduleDef::clone(def) }))
+        let tenants = tenants.iter().filter(|tenant| def.is_for(tenant)).cloned().collect();
+        (
+            name.clone(),
+            Arc::new(ScheduleDef { tenants, is_for_all_tenants: false, ..ScheduleDef::clone(def) }),
+        )
     });
     narrowed.filter(|(_, def)| !def.tenants.is_empty()).collect()
 }

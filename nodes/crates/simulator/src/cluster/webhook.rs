@@ -4,7 +4,7 @@ use cloudlysis_core::manifest::{WebhookDef, WebhookDelivery, WebhookMessage};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::Command;
-use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_core::wire::id::{Name, TenantId};
 use serde_json::{Map, Value};
 
 /// The message for a delivery to this tenant; `None` if no case applies. If the scheme has the id of a delivery in a header,
@@ -38,7 +38,7 @@ pub(crate) fn message(
     }
 }
 
-pub(crate) fn command(message: &WebhookMessage) -> Command {
+pub(crate) fn command(webhook: &Name, message: &WebhookMessage) -> Command {
     let WebhookMessage { tenant, receiver, id, name, payload, message_id, kind: _ } = message.clone();
     Command {
         tenant,
@@ -50,5 +50,7 @@ pub(crate) fn command(message: &WebhookMessage) -> Command {
         command_id: message_id,
         record_refusal: true,
         precondition: None,
+        caller: Some(format!("webhook:{webhook}")),
+        read: None,
     }
 }

@@ -32,6 +32,7 @@ const STATUSES: [&str; 5] = ["running", "compensating", "completed", "compensate
 pub(crate) enum Section {
     Events,
     Refusal,
+    Reply,
     Views,
     Work,
     Requests,
@@ -43,8 +44,9 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Refusal,
+        Self::Reply,
         Self::Events,
         Self::State,
         Self::Views,
@@ -68,6 +70,7 @@ impl Section {
         match self {
             Self::Events => "events",
             Self::Refusal => "refusal",
+            Self::Reply => "reply",
             Self::Views => "views",
             Self::Work => "work",
             Self::Requests => "requests",
@@ -118,6 +121,7 @@ fn check(section: Section, node: &mut Node, app: &App, reader: &mut Reader<'_>) 
                 texts(node, "refusal", ["code", "message"], reader);
             }
         }
+        Section::Reply => {}
         Section::Views => {
             keys(node, "view", &app.projections, reader);
             check_values(node, |view| app.types.of(&Subject::Row(view)), reader);
@@ -218,6 +222,8 @@ fn work(node: &Node, app: &App, reader: &mut Reader<'_>) {
     let command = fields.optional("command");
     let id = fields.optional("id");
     let effect = fields.optional("effect");
+    let read = fields.optional("read");
+    let child = fields.optional("child");
     fields.allow("payload");
     fields.finish(reader);
 
@@ -226,8 +232,13 @@ fn work(node: &Node, app: &App, reader: &mut Reader<'_>) {
     {
         names::of_id("saga", &text, &app.sagas, saga.span, reader);
     }
-    if let Some(name) = name {
+    for name in name.into_iter().chain(read) {
         reader.name(name);
+    }
+    if let Some(child) = child
+        && let Some(text) = reader.text(child)
+    {
+        names::find("saga", &text, &app.sagas, child.span, reader);
     }
     if let Some(command) = command {
         names::command(command, app, reader);
@@ -286,6 +297,7 @@ fn saga(node: &Node, reader: &mut Reader<'_>) {
     let mut fields = Fields::of(node, "saga instance", reader);
     let status = fields.optional("status");
     fields.allow("state");
+    fields.allow("result");
     fields.finish(reader);
 
     if let Some(status) = status
@@ -306,7 +318,8 @@ fn timer(node: &Node, app: &App, reader: &mut Reader<'_>) {
             Trigger::Event { .. }
             | Trigger::Work { .. }
             | Trigger::Signal { .. }
-            | Trigger::Schedule { .. } => None,
+            | Trigger::Schedule { .. }
+            | Trigger::Parent { .. } => None,
         })
         .collect();
 

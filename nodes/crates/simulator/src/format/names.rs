@@ -134,7 +134,8 @@ pub(crate) fn signal(node: &Node, app: &App, reader: &mut Reader<'_>) -> Option<
             Trigger::Event { .. }
             | Trigger::Work { .. }
             | Trigger::Timer { .. }
-            | Trigger::Schedule { .. } => None,
+            | Trigger::Schedule { .. }
+            | Trigger::Parent { .. } => None,
         })
         .collect();
 

@@ -30,9 +30,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// The fields that a step may have.
-const FIELDS: [&str; 14] = [
+const FIELDS: [&str; 15] = [
     "command", "event", "signal", "webhook", "body", "headers", "schedule", "respond", "answer", "wait",
-    "until", "id", "payload", "then",
+    "until", "id", "payload", "caller", "then",
 ];
 
 /// The year 2500. The broker counts nanoseconds in 64 bits, which end in 2554.
@@ -57,6 +57,7 @@ pub(crate) enum Action {
         name: Name,
         id: EntityId,
         payload: Value,
+        caller: Option<String>,
     },
     Event {
         aggregate: Name,
@@ -115,6 +116,7 @@ pub(crate) struct Parts<'n> {
     actions: [(&'static str, Option<&'n Node>); 8],
     id: Option<&'n Node>,
     payload: Option<&'n Node>,
+    caller: Option<&'n Node>,
     body: Option<&'n Node>,
     headers: Option<&'n Node>,
     then: Option<&'n Node>,
@@ -133,6 +135,7 @@ impl<'n> Parts<'n> {
             actions,
             id: fields.optional("id"),
             payload: fields.optional("payload"),
+            caller: fields.optional("caller"),
             body: fields.optional("body"),
             headers: fields.optional("headers"),
             then: fields.optional("then"),
@@ -182,12 +185,17 @@ impl<'n> Parts<'n> {
         app: &App,
         reader: &mut Reader<'_>,
     ) -> Option<Action> {
-        for (name, extra) in [("body", self.body), ("headers", self.headers)] {
-            if let Some(extra) = extra.filter(|_| word != "webhook") {
+        let extras = [
+            ("body", self.body, "webhook"),
+            ("headers", self.headers, "webhook"),
+            ("caller", self.caller, "command"),
+        ];
+        for (name, extra, owner) in extras {
+            if let Some(extra) = extra.filter(|_| word != owner) {
                 reader.error(
                     extra.span,
                     format!("`{word}` has no `{name}`"),
-                    Some("only `webhook` has it".into()),
+                    Some(format!("only `{owner}` has it")),
                 );
             }
         }
@@ -244,13 +252,14 @@ impl<'n> Parts<'n> {
         }
         let id = names::id(self.id?, reader);
         let payload = self.payload.map_or(Some(Value::Null), |node| payload(node, reader));
+        let caller = self.caller.and_then(|node| reader.text(node));
 
         // All parts are read before the first `?`, so that all their errors are reported.
         let (owner, name) = names?;
         let id = id?;
         let payload = payload?;
         Some(match word {
-            "command" => Action::Command { aggregate: owner, name, id, payload },
+            "command" => Action::Command { aggregate: owner, name, id, payload, caller },
             "event" => Action::Event { aggregate: owner, name, id, payload },
             _ => Action::Signal { saga: owner, name, id, payload },
         })
@@ -277,17 +286,18 @@ impl Step {
         let command = fields.optional("command");
         let id = fields.optional("id");
         let payload = fields.optional("payload");
+        let caller = fields.optional("caller");
         fields.finish(reader);
 
         if event.is_none() && command.is_none() {
-            if !has_unknown_field(node, &["id", "payload"]) {
+            if !has_unknown_field(node, &["id", "payload", "caller"]) {
                 let help = "add `event` or `command`".to_owned();
                 reader.error(first_byte(node), "this is neither an event nor a command".into(), Some(help));
             }
             return None;
         }
 
-        let mut parts = Parts { id, payload, ..Parts::default() };
+        let mut parts = Parts { id, payload, caller, ..Parts::default() };
         // The other actions stay empty. `read` reports it if both of these are written.
         parts.actions[0] = ("command", command);
         parts.actions[1] = ("event", event);

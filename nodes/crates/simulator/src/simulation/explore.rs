@@ -207,7 +207,7 @@ impl Simulation {
             used.extend(def.aggregates());
             used.extend(def.steps().filter_map(|(_, kind)| match kind {
                 WorkKind::Command { aggregate, .. } => Some(aggregate.clone()),
-                WorkKind::Effect { .. } => None,
+                WorkKind::Effect { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. } => None,
             }));
         }
 
@@ -280,7 +280,7 @@ impl Simulation {
         }
 
         for def in self.app.schedules.values() {
-            if !def.tenants.iter().any(|tenant| self.tenants.contains(tenant)) {
+            if !self.tenants.iter().any(|tenant| def.is_for(tenant)) {
                 gaps.push(format!("schedule {} never fires: `tenants` has none of its tenants", def.name));
             }
         }

@@ -129,11 +129,8 @@ impl Simulation {
     /// Whether anything happens in its worlds.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        let has_schedule = self
-            .app
-            .schedules
-            .values()
-            .any(|def| def.tenants.iter().any(|tenant| self.tenants.contains(tenant)));
+        let has_schedule =
+            self.app.schedules.values().any(|def| self.tenants.iter().any(|tenant| def.is_for(tenant)));
         has_schedule || !self.clients.is_empty() || self.recording.is_some()
     }
 

@@ -88,7 +88,9 @@ fn message_from_outside(history: &SagaHistory, entry: &Entry<'_>) -> Option<Mess
         Trigger::Signal { signal } => {
             Some(message(MessageKind::Signal, &history.saga, signal, history.correlation.clone()))
         }
-        Trigger::Work { .. } | Trigger::Timer { .. } | Trigger::Schedule { .. } => None,
+        Trigger::Work { .. } | Trigger::Timer { .. } | Trigger::Schedule { .. } | Trigger::Parent { .. } => {
+            None
+        }
     }
 }
 

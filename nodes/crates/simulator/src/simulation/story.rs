@@ -3,7 +3,7 @@
 use crate::flow;
 use crate::sources::{Location, Sources};
 use cloudlysis_core::manifest::{SagaDef, SagaProgram};
-use cloudlysis_core::program::contract::{self, CommandTarget, Target};
+use cloudlysis_core::program::contract::{self, CommandTarget, ReadTarget, SagaTarget, Target};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::saga::history::{self, Entry, Received, RequestedWork};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
@@ -143,6 +143,10 @@ pub(super) fn work_text(RequestedWork { work, .. }: &RequestedWork) -> String {
         }
         Target::Effect { name, payload } => {
             format!("`{}`: effect {name}{}", work.name, payload_text(payload))
+        }
+        Target::Read(ReadTarget { source, id }) => format!("`{}`: read {}/{id}", work.name, source.name()),
+        Target::Saga(SagaTarget { name, payload, .. }) => {
+            format!("`{}`: saga {name}{}", work.name, payload_text(payload))
         }
     }
 }

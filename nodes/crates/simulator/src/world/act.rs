@@ -15,7 +15,6 @@ use cloudlysis_core::store::{ReadTxn as _, Table};
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Command, ERASED, Event, EventMessage};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name};
-use cloudlysis_core::wire::precondition::{Precondition, Versions};
 use cloudlysis_core::{Wall, recurring};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -23,7 +22,9 @@ use thiserror::Error;
 
 /// The answer to a command, a signal or an operator. In `Result<Answer, NotDone>`, the inner error is a refusal, which a test
 /// can expect; the outer one always fails the test.
-pub(crate) type Answer = Result<(), Refusal>;
+///
+/// The value is the reply of a command, or null.
+pub(crate) type Answer = Result<Value, Refusal>;
 
 /// Why an action has no answer.
 #[derive(Clone, PartialEq, Debug, Error)]
@@ -33,6 +34,8 @@ pub(crate) enum NotDone {
     /// The events of an aggregate cannot be read.
     #[error("the aggregate cannot be read any more: {detail}")]
     Unreadable { detail: String },
+    #[error("the state after this event cannot be unique: {message}")]
+    NotUnique { message: String },
     #[error("the command has no response: {reason}")]
     Unanswered { reason: String },
     #[error("it is {now} already")]
@@ -43,7 +46,7 @@ pub(crate) enum NotDone {
 
 fn answer_of(reply: Reply) -> Result<Answer, NotDone> {
     match reply {
-        Reply::Accepted { .. } => Ok(Ok(())),
+        Reply::Accepted { reply, .. } => Ok(Ok(reply.unwrap_or_default())),
         Reply::Refused(refusal) | Reply::Invalid(refusal) => Ok(Err(refusal)),
         Reply::Unreadable { detail } => Err(NotDone::Unreadable { detail }),
         reply @ (Reply::Busy { .. } | Reply::Unknown | Reply::PreconditionFailed { .. }) => {
@@ -59,10 +62,16 @@ impl World {
         CommandId::derive_at(Some(self.now().wall), &["test", &self.sent.to_string()])
     }
 
-    pub(super) fn submit(&mut self, caller: Caller, command: Command) {
+    /// The id of a new request to the aggregate node.
+    fn register(&mut self, caller: Caller) -> RequestId {
         self.commands += 1;
         let request = RequestId(self.commands);
         self.callers.insert(request, caller);
+        request
+    }
+
+    pub(super) fn submit(&mut self, caller: Caller, command: Command) {
+        let request = self.register(caller);
         self.cluster.aggregate.send(AggregateInput::Commanded { request, command });
     }
 
@@ -73,8 +82,11 @@ impl World {
         id: &EntityId,
         name: &Name,
         payload: &Value,
+        caller: Option<&str>,
     ) -> Result<Answer, NotDone> {
-        answer_of(self.ask(aggregate, id, name, payload, None)?)
+        let command =
+            Command { caller: caller.map(str::to_owned), ..self.new_command(aggregate, id, name, payload) };
+        answer_of(self.reply_to(command)?)
     }
 
     /// Delivers a webhook as if its signature were valid.
@@ -83,14 +95,14 @@ impl World {
         let def = &self.cluster.app.webhooks[name];
         let message = match webhook::message(def, &self.tenant, body, headers, delivery_id.as_str()) {
             Ok(Some(message)) => message,
-            Ok(None) => return Ok(Ok(())),
+            Ok(None) => return Ok(Ok(Value::Null)),
             Err(error) => return Ok(Err(Refusal::new("program_failed", error))),
         };
 
         match message.kind {
-            MessageKind::Command => answer_of(self.reply_to(webhook::command(&message))?),
+            MessageKind::Command => answer_of(self.reply_to(webhook::command(name, &message))?),
             // The gateway knows a repeated signal by its id, even if it would have no effect now.
-            MessageKind::Signal if self.delivered.contains(&message.message_id) => Ok(Ok(())),
+            MessageKind::Signal if self.delivered.contains(&message.message_id) => Ok(Ok(Value::Null)),
             MessageKind::Signal => {
                 let WebhookMessage { receiver, id, name, payload, message_id, .. } = message;
                 let answer = self.signal_with_id((&receiver, &id), message_id.clone(), &name, &payload)?;
@@ -100,17 +112,9 @@ impl World {
         }
     }
 
-    /// Sends a command of the test, and returns the reply of the aggregate as it is.
-    fn ask(
-        &mut self,
-        aggregate: &Name,
-        id: &EntityId,
-        name: &Name,
-        payload: &Value,
-        precondition: Option<Precondition>,
-    ) -> Result<Reply, NotDone> {
+    fn new_command(&mut self, aggregate: &Name, id: &EntityId, name: &Name, payload: &Value) -> Command {
         let command_id = self.next_id();
-        let command = Command {
+        Command {
             tenant: self.tenant.clone(),
             aggregate: aggregate.clone(),
             id: id.clone(),
@@ -119,14 +123,19 @@ impl World {
             context: Context::generate(command_id.as_str()),
             command_id,
             record_refusal: false,
-            precondition,
-        };
-
-        self.reply_to(command)
+            precondition: None,
+            caller: None,
+            read: None,
+        }
     }
 
+    /// Sends a command of the test, and returns the reply of the aggregate as it is.
     fn reply_to(&mut self, command: Command) -> Result<Reply, NotDone> {
         self.submit(Caller::Test, command);
+        self.await_reply()
+    }
+
+    fn await_reply(&mut self) -> Result<Reply, NotDone> {
         self.run_until(self.cluster.now_ns)?;
         self.reply.take().ok_or_else(|| NotDone::Unanswered { reason: "the aggregate is busy".to_owned() })
     }
@@ -163,23 +172,22 @@ impl World {
             command_id: None,
             timestamp: Some(self.now().wall.rfc3339()),
             context: Context::generate(self.next_id().as_str()),
+            caller: None,
+            reply: None,
         };
         let subject = message.route().subject().to_string();
         self.cluster.publish(subject, message.context.headers(&message.tenant), message.encode());
         self.run_until(self.cluster.now_ns)?;
 
         let Some(any_command) = any_command else { return Ok(()) };
-        // The aggregate reads the event when it gets a command. This one has a condition that is never met.
-        let never = Precondition { if_match: Some(Versions::OneOf(Vec::new())), if_none_match: None };
-        match self.ask(aggregate, id, &any_command, &Value::Null, Some(never))? {
-            Reply::PreconditionFailed { .. } => Ok(()),
-            Reply::Refused(_) if is_erasure => Ok(()),
-            Reply::Unreadable { detail } => Err(NotDone::Unreadable { detail }),
-            reply @ (Reply::Accepted { .. }
-            | Reply::Refused(_)
-            | Reply::Invalid(_)
-            | Reply::Busy { .. }
-            | Reply::Unknown) => Err(NotDone::Unanswered { reason: format!("{reply:?}") }),
+        // This makes the aggregate read the event, and claim the unique values that it has now.
+        let command = self.new_command(aggregate, id, &any_command, &Value::Null);
+        let request = self.register(Caller::Test);
+        self.cluster.aggregate.send(AggregateInput::ClaimRequested { request, command });
+
+        match answer_of(self.await_reply()?)? {
+            Err(Refusal { message, .. }) if !is_erasure => Err(NotDone::NotUnique { message }),
+            Ok(_) | Err(_) => Ok(()),
         }
     }
 
@@ -215,7 +223,7 @@ impl World {
             .signal((&self.tenant, saga, correlation), id, signal, payload)
             .map_err(Stuck::from)?;
         self.run_until(self.cluster.now_ns)?;
-        Ok(answer)
+        Ok(answer.map(|()| Value::Null))
     }
 
     /// Fires one occurrence of a schedule, as an operator does.
@@ -228,7 +236,7 @@ impl World {
         self.run_until(self.cluster.now_ns)?;
 
         let answer = self.operated.take().map(|answered| answered.answer);
-        let Some(Err(refusal)) = answer else { return Ok(Ok(())) };
+        let Some(Err(refusal)) = answer else { return Ok(Ok(Value::Null)) };
         let code = match refusal {
             operator::Refusal::NotFound { .. } => "not_found",
             operator::Refusal::Finished { .. } | operator::Refusal::EffectFinished { .. } => {

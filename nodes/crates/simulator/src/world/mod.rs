@@ -27,7 +27,7 @@ use calls::Calls;
 use cloudlysis_core::aggregate::{Reply, RequestId};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::runner::operate::Answered;
-use cloudlysis_core::wire::envelope::Command;
+use cloudlysis_core::wire::envelope::{Command, Read};
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::{Halt, InjectedFaults, Now, Token, Wall};
 use cloudlysis_io_sim::store::Change;
@@ -82,6 +82,8 @@ pub(crate) struct World {
     /// The ids of the signals that webhooks have sent.
     delivered: BTreeSet<CommandId>,
     reply: Option<Reply>,
+    /// The steps that read a row. They are answered when all else has come to rest, so that the views are up to date.
+    reads: Vec<(Token, Box<Command>)>,
     operated: Option<Box<Answered>>,
     calls: Calls,
     /// The rows that the runner has added in this step, each with the number of its turn.
@@ -103,6 +105,7 @@ impl World {
             sent: 0,
             delivered: BTreeSet::new(),
             reply: None,
+            reads: Vec::new(),
             operated: None,
             calls: Calls::default(),
             changes: Vec::new(),
@@ -160,7 +163,7 @@ impl World {
     /// Passes messages until nothing is left to do at this time.
     fn run_now(&mut self) -> Result<(), Stuck> {
         let turns_before = self.cluster.turns;
-        while self.cluster.step()? || self.return_calls() {
+        while self.cluster.step()? || self.return_reads()? || self.return_calls() {
             while let Some(output) = self.cluster.observations.pop_front() {
                 self.handle(output)?;
             }
@@ -180,6 +183,9 @@ impl World {
             Observation::Committed(changes) => {
                 let changes = changes.into_iter().filter(observe::shows_work);
                 self.changes.extend(changes.map(|change| (self.cluster.turns, change)));
+            }
+            Observation::Command { token, command } if command.read == Some(Read::Row) => {
+                self.reads.push((token, command))
             }
             Observation::Command { token, command } => {
                 self.submit(Caller::Runner { token, command: command.clone() }, *command)
@@ -205,6 +211,16 @@ impl World {
             }
             None => {}
         }
+    }
+
+    /// Gives the runner the rows that its sagas read. Returns whether there were any.
+    fn return_reads(&mut self) -> Result<bool, Halt> {
+        let has_reads = !self.reads.is_empty();
+        for (token, read) in std::mem::take(&mut self.reads) {
+            let reply = self.cluster.read_row(&read)?;
+            self.cluster.answer_runner(token, reply);
+        }
+        Ok(has_reads)
     }
 
     /// Gives the results of calls that are due to the runner. Returns whether there were any.

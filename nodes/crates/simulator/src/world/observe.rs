@@ -9,9 +9,12 @@ use cloudlysis_core::aggregate::{Record, keys};
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetters, KeyFilter};
 use cloudlysis_core::effect::queries::{EffectFilter, Stage};
 use cloudlysis_core::effect::{self, Arrival, LedgerRow, Phase};
+use cloudlysis_core::manifest::{CLAIMS, Trigger};
 use cloudlysis_core::manifest::{EffectRequest, SecretHeader};
 use cloudlysis_core::outbox::{self, Body, Entry, Origin, Row, WorkRef};
+use cloudlysis_core::runner;
 use cloudlysis_core::saga::{self, Instance};
+use cloudlysis_core::saga::{Incoming, Parent};
 use cloudlysis_core::store::{ReadTxn, Table, try_scan};
 use cloudlysis_core::wire::envelope::{Command, EffectCommand, EventMessage, SagaRef};
 use cloudlysis_core::wire::headers::Headers;
@@ -56,7 +59,7 @@ pub(crate) struct Trouble {
 
 /// Whether a change of the runner's store may show a work item.
 pub(super) fn shows_work(change: &Change) -> bool {
-    change.before.is_none() && matches!(change.table, Table::Outbox | Table::Effect)
+    change.before.is_none() && matches!(change.table, Table::Outbox | Table::Effect | Table::Deferred)
 }
 
 impl World {
@@ -98,7 +101,7 @@ impl World {
                 effects.map(|(_, effect, _)| Value::String(effect.to_string())).collect()
             }
             // The answer of the step, which its runner knows.
-            Section::Refusal => Value::Null,
+            Section::Refusal | Section::Reply => Value::Null,
         })
     }
 
@@ -127,8 +130,11 @@ impl World {
             else {
                 continue;
             };
-            // A recorded refusal is no event of the application.
-            if decoded.tenant != self.tenant || decoded.refusal().is_some() {
+            // Recorded refusals and claims are no events of the application.
+            if decoded.tenant != self.tenant
+                || decoded.refusal().is_some()
+                || decoded.aggregate.as_str() == CLAIMS
+            {
                 continue;
             }
 
@@ -167,8 +173,11 @@ impl World {
 
     fn instance(&self, saga: &Name, id: &EntityId) -> Result<Value, Halt> {
         let found = saga::queries::show(&self.cluster.runner.store.committed(), &self.tenant, saga, id)?;
-        let show = |found: Instance| json!({ "status": found.status.as_str(), "state": found.state });
-        Ok(found.map_or(Value::Null, show))
+        let Some(Instance { status, state, result, .. }) = found else { return Ok(Value::Null) };
+
+        let mut instance = json!({ "status": status.as_str(), "state": state });
+        add(&mut instance, "result", &result.unwrap_or_default());
+        Ok(instance)
     }
 
     fn state(&self, aggregate: &Name, id: &EntityId) -> Result<Value, Halt> {
@@ -212,20 +221,47 @@ impl World {
             return Some(((false, call.position), effect_item(&call.saga?, &effect, &call.payload)));
         }
 
+        if *table == Table::Deferred {
+            return Some(((false, u64::MAX), self.child_item(after)?));
+        }
+
         let (_, position) = outbox::keys::parse_outbox(key)?;
         Some(((true, position), self.outbox_item(after)?))
+    }
+
+    /// The work item in a row of deferred messages. `None` if the row is not the start of a child saga of this tenant.
+    fn child_item(&self, row: &[u8]) -> Option<Value> {
+        let Incoming::Happened(start) = runner::deferred_message(row)? else { return None };
+        if start.trigger != Trigger::PARENT_STARTED || start.tenant != self.tenant {
+            return None;
+        }
+
+        let Parent { saga, id, work, .. } = Parent::of(&start)?;
+        let mut item = of_saga(&SagaRef { saga, correlation: id, work });
+        item["child"] = start.saga.to_string().into();
+        item["id"] = start.correlation.to_string().into();
+        add(&mut item, "payload", &start.event["payload"]);
+        Some(item)
     }
 
     /// The work item in a row of the outbox. `None` if the row is no command or effect of a saga of this tenant.
     fn outbox_item(&self, row: &[u8]) -> Option<Value> {
         let Entry { origin, body } = Row::decode(row).ok()?.entry;
-        let (Origin::Command(work) | Origin::EffectCommand(work)) = origin else { return None };
+        let (Origin::Command(work) | Origin::Read(work) | Origin::EffectCommand(work)) = origin else {
+            return None;
+        };
         let WorkRef { tenant, saga, .. } = work;
         if tenant != self.tenant {
             return None;
         }
 
         match body {
+            Body::Command(Command { aggregate, id, read: Some(_), .. }) => {
+                let mut item = of_saga(&saga);
+                item["read"] = aggregate.to_string().into();
+                item["id"] = id.to_string().into();
+                Some(item)
+            }
             Body::Command(Command { aggregate, id, name, payload, .. }) => {
                 let mut item = of_saga(&saga);
                 item["command"] = format!("{aggregate}.{name}").into();

@@ -14,6 +14,7 @@ mod readiness;
 mod recorded;
 mod repeated;
 mod script;
+mod unique;
 
 use super::{
     Aggregate, AggregateKey, CommandRow, Config, Input, Limits, Output, Record, Reply, RequestId,
@@ -61,6 +62,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::AGGREGATE_REPEAT_IS_NEW, repeated::a_repeated_command_is_a_duplicate_at_a_new_node),
     (faults::AGGREGATE_EVICTS_COMMANDS, eviction::the_older_half_is_removed_and_its_commands_are_still_known),
     (faults::AGGREGATE_SKIP_UPCAST, definitions::old_payloads_are_converted_before_they_are_applied),
+    (faults::AGGREGATE_TAKES_OPEN_CLAIM, unique::a_claim_is_respected_until_it_is_expired),
 ];
 
 #[test]
@@ -128,6 +130,8 @@ fn command(kind: &str, id: &str, name: &str, command_id: &str, payload: Value) -
         context,
         record_refusal: false,
         precondition: None,
+        caller: None,
+        read: None,
     }
 }
 
@@ -238,6 +242,8 @@ impl EventLog {
             command_id: Some(command.command_id.clone()),
             timestamp: None,
             context: Context::generate("rival"),
+            caller: None,
+            reply: None,
         };
         self.store_message(&subject, message.context.headers(&message.tenant), message.encode())
     }

@@ -172,9 +172,9 @@ fn dead_letters(txn: &dyn ReadTxn) -> BTreeMap<(String, u64), Entry> {
 /// The name of an entry in these tests.
 fn name(origin: &Origin) -> String {
     match origin {
-        Origin::Command(WorkRef { work_id, .. }) | Origin::EffectCommand(WorkRef { work_id, .. }) => {
-            work_id.to_string()
-        }
+        Origin::Command(WorkRef { work_id, .. })
+        | Origin::Read(WorkRef { work_id, .. })
+        | Origin::EffectCommand(WorkRef { work_id, .. }) => work_id.to_string(),
         Origin::EffectResult { command_id, .. } => format!("{command_id} result"),
         Origin::Occurrence { id, .. } => format!("{id} occurrence"),
         Origin::Reminder { timer_id, .. } => format!("{timer_id} reminder"),
@@ -183,7 +183,7 @@ fn name(origin: &Origin) -> String {
 
 fn show(end: &End) -> String {
     match end {
-        End::Accepted(CommandAccepted { seq, version }) => format!("accepted {seq} v{version}"),
+        End::Accepted(CommandAccepted { seq, version, .. }) => format!("accepted {seq} v{version}"),
         End::Published { seq } => format!("published {seq}"),
         End::Refused(Refusal { code, .. }) => format!("refused {code}"),
     }
@@ -242,6 +242,8 @@ fn command(instance: &str, id: &str) -> Entry {
         context: Context::generate(id),
         record_refusal: true,
         precondition: None,
+        caller: None,
+        read: None,
     };
     Entry::command(saga(instance), command)
 }
@@ -328,7 +330,7 @@ fn done(output: &Output, seq: u64) -> Input {
     Input::Outbox(match output {
         Output::Submit { .. } => super::Input::CommandAnswered {
             token,
-            outcome: Outcome::Done(CommandAccepted { seq, version: seq }),
+            outcome: Outcome::Done(CommandAccepted { seq, version: seq, reply: None }),
         },
         Output::Publish { .. } => super::Input::PublishAnswered {
             token,

@@ -39,6 +39,10 @@ pub struct EventMessage {
     /// The time of the events by the producer's clock, RFC 3339. It is information only: no decision depends on it.
     pub timestamp: Option<String>,
     pub context: Context,
+    /// Who has sent the command.
+    pub caller: Option<String>,
+    /// What the command returns to its caller, also when it is repeated.
+    pub reply: Option<Value>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -65,6 +69,10 @@ struct Wire<'a> {
     correlation_id: Option<Text<'a>>,
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     traceparent: Option<Text<'a>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    caller: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reply: Option<Value>,
 }
 
 /// Serde borrows a text inside an `Option` only with such a type.
@@ -83,6 +91,7 @@ impl EventMessage {
         crate::json::object([
             ("aggregate_id", json!(self.id)),
             ("aggregate_type", json!(self.aggregate)),
+            ("caller", json!(self.caller)),
             ("name", json!(kind)),
             ("payload", payload.clone()),
             ("tenant_id", json!(self.tenant)),
@@ -106,6 +115,13 @@ impl EventMessage {
                 "name" | "type" => kind.as_str(),
                 "tenant_id" => self.tenant.as_str(),
                 "timestamp" => timestamp,
+                "caller" => match &self.caller {
+                    Some(caller) => caller,
+                    None => {
+                        *value = Value::Null;
+                        continue;
+                    }
+                },
                 "payload" => {
                     value.clone_from(payload);
                     continue;
@@ -153,6 +169,8 @@ impl EventMessage {
             timestamp: self.timestamp.clone(),
             correlation_id: Some(Text(self.context.correlation_id.as_str().into())),
             traceparent: self.context.traceparent.as_ref().map(|parent| Text(parent.as_str().into())),
+            caller: self.caller.clone(),
+            reply: self.reply.clone(),
         };
         crate::json::encode(&wire)
     }
@@ -223,6 +241,8 @@ impl EventMessage {
             command_id: wire.command_id,
             timestamp: wire.timestamp,
             context,
+            caller: wire.caller,
+            reply: wire.reply,
         })
     }
 }
@@ -246,6 +266,8 @@ mod tests {
             command_id: Some(CommandId::parse("c-1").expect("id")),
             timestamp: Some("2026-11-21T00:00:00.000Z".into()),
             context: Context::generate("test"),
+            caller: None,
+            reply: None,
         }
     }
 

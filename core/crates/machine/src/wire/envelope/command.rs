@@ -26,7 +26,26 @@ pub struct Command {
     /// The aggregate versions for which the command is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub precondition: Option<Precondition>,
+    /// Who has sent it, such as `staff:anna` or `saga:checkout`. `None` if the caller is not authenticated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller: Option<String>,
+    /// If set, no program runs and nothing is stored. Then the name and the payload do not matter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read: Option<Read>,
 }
+
+/// What a step of a saga reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Read {
+    /// The state of the aggregate.
+    State,
+    /// A row of the view that `aggregate` names. It is not sent to an aggregate node.
+    Row,
+}
+
+/// The code of the refusal of a [`Read`] that finds nothing.
+pub const NOT_FOUND: &str = "not_found";
 
 impl Command {
     /// The command as the programs of a manifest read it. `at` is also the timestamp of its events.
@@ -37,6 +56,7 @@ impl Command {
             "payload": self.payload,
             "id": self.id,
             "command_id": self.command_id,
+            "caller": self.caller,
             "tenant_id": self.tenant,
             "timestamp": at.rfc3339(),
         })

@@ -72,6 +72,8 @@ mod tests {
             command_id: None,
             timestamp: None,
             context: Context::generate("test"),
+            caller: None,
+            reply: None,
         }
     }
 

@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 /// A kind of program: the name of its definition, and the fields of its cases.
 type Kind = (&'static str, fn() -> Vec<Field>);
 
+/// A work item has one of these fields.
+const TARGETS: [&str; 4] = ["command", "effect", "read", "saga"];
+
 const PROGRAMS: [Kind; 6] = [
     ("command", decide),
     ("event", evolve),
@@ -129,6 +132,7 @@ fn decide() -> Vec<Field> {
 
     vec![
         field("events", "", "1 to 16 events: the command is accepted", list_or_expression(event)),
+        field("reply", "", "with `events`: what the caller gets, also when it repeats the command", value()),
         field("refusal", "", "the command is refused", refusal),
         field("erase", "", "`true` erases the aggregate. This cannot be undone", expression()),
     ]
@@ -184,6 +188,12 @@ fn react() -> Vec<Field> {
         field("cancel", "", "names of timers to cancel", list(name())),
         field("complete", "", "`true`: the instance has finished", expression()),
         field("compensate", "", "`true`: undo what was done, last step first", expression()),
+        field(
+            "result",
+            "",
+            "with `complete` or `compensate`: what its parent or a waiting caller gets",
+            value(),
+        ),
     ]
 }
 
@@ -192,7 +202,7 @@ fn compensate() -> Vec<Field> {
 }
 
 fn work_items() -> Field {
-    field("work", "", "at most 1,000 steps to request: commands and effects", list(reference("work")))
+    field("work", "", "at most 1,000 steps to request", list(reference("work")))
 }
 
 fn work() -> Value {
@@ -215,8 +225,44 @@ fn work() -> Value {
 
     let item = "the value that the outcome and the compensation of a repeated step read as `event.item`";
     let item = field("item", "the value of the variable in `for`", item, value());
-    let fields = vec![work_name(), command_field(command), effect_field(effect), item_if(), item_for(), item];
-    with_one_of(object("work item", fields), &["command", "effect"])
+    let read = read_field(vec![field("id", "required", "the id of the aggregate or the row", value())]);
+    let saga = saga_field(vec![
+        field("id", "a new one", "the id of its instance", value()),
+        field("payload", "none", "what comes with it, as any JSON", value()),
+    ]);
+    let fields = vec![
+        work_name(),
+        command_field(command),
+        effect_field(effect),
+        read,
+        saga,
+        item_if(),
+        item_for(),
+        item,
+    ];
+    with_one_of(object("work item", fields), &TARGETS)
+}
+
+/// `further` are the fields that a declaration does not have.
+fn read_field(further: Vec<Field>) -> Field {
+    let sources = [
+        field("aggregate", "", "the type of the aggregate whose state is read", name()),
+        field("view", "", "the view whose row is read, instead of an aggregate", name()),
+    ];
+    let read = object("read of a work item", sources.into_iter().chain(further).collect());
+    field(
+        "read",
+        "",
+        "reads a state or a row, and stores no event",
+        with_one_of(read, &["aggregate", "view"]),
+    )
+}
+
+/// `further` are the fields that a declaration does not have.
+fn saga_field(further: Vec<Field>) -> Field {
+    let saga = field("name", "required", "a saga that starts on `parent.started`", name());
+    let saga = object("child saga of a work item", std::iter::once(saga).chain(further).collect());
+    field("saga", "", "starts a child saga, and waits for its end", saga)
 }
 
 fn work_name() -> Field {
@@ -242,19 +288,21 @@ fn native() -> Value {
         ],
     );
     let effect = object("effect of a work item", vec![field("name", "required", "the effect", name())]);
-    let item = object("work item", vec![work_name(), command_field(command), effect_field(effect)]);
+    let fields = vec![
+        work_name(),
+        command_field(command),
+        effect_field(effect),
+        read_field(Vec::new()),
+        saga_field(Vec::new()),
+    ];
+    let item = object("work item", fields);
     let native = such_as(text(), [json!("fulfil.placed@1")]);
 
     object(
         "native program",
         vec![
             field("native", "required", "the name of a program in Rust that the binary has", native),
-            field(
-                "asks",
-                "none",
-                "all steps that it may request",
-                list(with_one_of(item, &["command", "effect"])),
-            ),
+            field("asks", "none", "all steps that it may request", list(with_one_of(item, &TARGETS))),
             field("sets", "none", "all timers that it may set", list(name())),
         ],
     )

@@ -29,6 +29,7 @@ pub(super) fn schedule() -> Value {
     let mut tenants = list(text());
     tenants["minItems"] = json!(1);
     tenants["maxItems"] = json!(TENANTS_MAX);
+    let tenants = json!({ "if": { "type": "string" }, "then": choice(&["all"]), "else": tenants });
 
     let schedule = object(
         "schedule",
@@ -42,7 +43,12 @@ pub(super) fn schedule() -> Value {
                 "for `cron`: a name such as `Europe/Amsterdam`",
                 such_as(text(), [json!("Europe/Amsterdam")]),
             ),
-            field("tenants", "the default tenant", "one occurrence for each", tenants),
+            field(
+                "tenants",
+                "the default tenant",
+                "one occurrence for each. `all`: for each tenant that has events, also a later one",
+                tenants,
+            ),
             field(
                 "command",
                 "",

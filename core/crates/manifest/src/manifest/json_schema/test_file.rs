@@ -36,6 +36,7 @@ fn target() -> Vec<Field> {
         field("command", "", "sends a command: `AGGREGATE.NAME`", named("order.place")),
         field("event", "", "appends an event: `AGGREGATE.NAME`", named("order.order_placed")),
         field("id", "", "the id of the aggregate or of the saga instance", text()),
+        field("caller", "none", "who sends the `command`, such as `staff:anna`", text()),
         field(
             "payload",
             "none",
@@ -93,6 +94,7 @@ fn then() -> Value {
         vec![
             field("status", "", "how far it is, as `saga show` prints it", statuses),
             field("state", "", "its state", value()),
+            field("result", "", "its result", value()),
         ],
     );
     instance["type"] = json!(["object", "null"]);
@@ -118,6 +120,7 @@ fn then() -> Value {
         "`then`",
         vec![
             field("refusal", "", "the command or signal is refused", refusal),
+            field("reply", "", "the reply of the command", value()),
             field("events", "", "all new events, in order", list(event)),
             field("state", "", "`AGGREGATE/ID`: the state of the aggregate", by_id()),
             field("views", "", "`VIEW/ID`: the row, or `null`", by_id()),
@@ -141,6 +144,8 @@ fn work() -> Value {
             field("command", "", "`AGGREGATE.NAME`", text()),
             field("id", "", "the id of the aggregate", text()),
             field("effect", "", "the name of the effect", name()),
+            field("read", "", "the aggregate type or the view that is read", name()),
+            field("child", "", "the name of the child saga", name()),
             field("payload", "", "fields of its payload", value()),
         ],
     )

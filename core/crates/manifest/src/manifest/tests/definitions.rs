@@ -60,7 +60,7 @@ fn all_manifests_can_use_shared_definitions() {
         let command = json!({ "payload": { "nights": nights } });
         contract::decide(book, &json!({}), &command, &mut Gas::new(10_000)).expect("a decision")
     };
-    let Decision::Events(events) = decide(3) else { panic!("refused") };
+    let Decision::Accepted { events, .. } = decide(3) else { panic!("refused") };
     assert_eq!(events[0].payload, json!({ "price": "363.00" }));
     assert!(matches!(decide(15), Decision::Refused(refusal) if refusal.message == "at most 14 nights"));
 }
@@ -86,7 +86,7 @@ events:
     let command = json!({ "payload": { "nights": 2 } });
     let book = &app.aggregates[&"room".parse().expect("a name")].commands[&"book".parse().expect("a name")];
     let decision = contract::decide(book, &json!({}), &command, &mut Gas::new(10_000)).expect("a decision");
-    let Decision::Events(events) = decision else { panic!("refused") };
+    let Decision::Accepted { events, .. } = decision else { panic!("refused") };
     assert_eq!(events[0].payload, json!({ "is_cheap": true, "same": true }));
 }
 

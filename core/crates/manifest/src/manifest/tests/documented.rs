@@ -61,7 +61,7 @@ fn the_examples_of_the_expression_reference_have_the_documented_results() {
         let program =
             &app.aggregates.values().next().expect("one").commands.values().next().expect("one").clone();
         let decided = contract::decide(program, &json!({}), &command, &mut Gas::new(1_000_000));
-        let Ok(Decision::Events(events)) = decided else { panic!("{expression}: {decided:?}") };
+        let Ok(Decision::Accepted { events, .. }) = decided else { panic!("{expression}: {decided:?}") };
         assert_eq!(events[0].payload.to_string(), result, "{expression}");
     }
 }

@@ -18,7 +18,8 @@ const COMMON: [&str; 2] = ["Programs", "Definitions"];
 const UNKNOWN: &str = "qqqqqqqqqqqq";
 
 /// Manifests with all objects that `examples/shop` does not have.
-const MORE: [(&str, &str); 10] = [
+const MORE: [(&str, &str); 11] = [
+    ("sagas/laundry.yaml", "saga: laundry\nstarts_on: [parent.started]\non_event: { parent.started: { complete: true, result: 1 } }\n"),
     ("effects/render.yaml", "effect: render\nworker: { heartbeat: 1s }\n"),
     (
         "webhooks/bank.yaml",
@@ -38,12 +39,13 @@ aggregate: room
 initial_state: {}
 define: { most: 3 }
 schemas: { commands: { book: { type: object } }, events: { booked: { type: object } } }
+unique: { number: state.?number }
 retention: { after: [opened], keep: 1d, command: forget }
 commands:
   forget: { erase: true }
   book:
     steps: { one: '1' }
-    cases: [{ when: one > most, refusal: { code: a, message: b } }, { events: [{ type: booked }] }]
+    cases: [{ when: one > most, refusal: { code: a, message: b } }, { events: [{ type: booked }], reply: 1 }]
   open:
     steps: { one: '1' }
     events: [{ for: { n: '[1, 2]' }, if: n > one, type: opened, payload: { n: = n } }]
@@ -72,13 +74,17 @@ on_event:
         name: seat
         command: { aggregate: room, id: a, name: open, payload: {} }
       - { name: pay, effect: { name: ask, payload: {} } }
+      - { name: look, read: { aggregate: room, id: a } }
+      - { name: find, read: { view: rows, id: a } }
+      - { name: wash, saga: { name: laundry, id: a, payload: {} } }
     timers: [{ if: 'true', name: late, after: 15m }, { name: soon, at: 2026-11-21T05:00:00Z }]
   signal.leave: { complete: true }
   late.fired: { cancel: [soon], complete: true }
   soon.fired: { steps: { one: '1' }, cases: [{ when: one > 1, compensate: true }, { set: { n: = one } }] }
   room.opened:
     native: stay.opened@1
-    asks: [{ name: clean, command: { aggregate: room, name: open } }, { name: tell, effect: { name: ask } }]
+    asks: [{ name: clean, command: { aggregate: room, name: open } }, { name: tell, effect: { name: ask } },
+      { name: peek, read: { aggregate: room } }, { name: dry, saga: { name: laundry } }]
     sets: [late]
 compensation:
   pay: [{ work: [{ name: refund, effect: { name: ask } }] }]

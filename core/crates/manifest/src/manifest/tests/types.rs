@@ -115,7 +115,7 @@ fn charge(app: &App, payload: &Value) -> Result<Value, String> {
     let command = json!({ "payload": payload, "timestamp": "2026-06-01T10:00:00Z" });
     let program = first(&first(&app.aggregates).commands);
     match contract::decide(program, &json!({}), &command, &mut gas()) {
-        Ok(Decision::Events(events)) => Ok(events[0].payload.clone()),
+        Ok(Decision::Accepted { events, .. }) => Ok(events[0].payload.clone()),
         Ok(Decision::Refused(refusal)) => Err(refusal.message),
         Err(error) => Err(error.to_string()),
     }

@@ -14,6 +14,7 @@ use crate::manifest::{
     Trigger, WebhookDef, WorkKind, WorkOutcome,
 };
 use crate::program::Reads;
+use crate::program::contract::ReadSource;
 use crate::program::dag::{DagProgram, Written};
 use crate::program::payload::PayloadSchema;
 use crate::program::reader::Reader;
@@ -90,7 +91,10 @@ fn read_subjects(parts: &Parts) -> impl Iterator<Item = Subject> {
         let events = def.events.keys().cloned().chain([Name::parse(ERASED).expect("a name")]);
         events.map(|event| Subject::Event(def.name.clone(), event))
     });
-    events.chain(parts.effects.defs().map(|def| Subject::Call(def.name.clone())))
+    let children = parts.sagas.defs().filter(|def| def.starts_on_parent);
+    let of_children =
+        children.flat_map(|def| [Subject::Start(def.name.clone()), Subject::Result(def.name.clone())]);
+    events.chain(of_children).chain(parts.effects.defs().map(|def| Subject::Call(def.name.clone())))
 }
 
 /// The programs that read a state or a row. `None` for another subject.
@@ -157,7 +161,10 @@ impl Sent {
             | Subject::Signal(..)
             | Subject::Call(_)
             | Subject::Response(_)
-            | Subject::Occurrence(_) => "payload",
+            | Subject::Occurrence(_)
+            | Subject::Start(_) => "payload",
+            Subject::Reply(..) => "reply",
+            Subject::Result(_) => "result",
         }
     }
 }
@@ -313,6 +320,13 @@ impl Inference {
         }
     }
 
+    /// Records the values of the section with this name.
+    fn add_section(&mut self, subject: Subject, section: &str, written: &[Written]) {
+        for Written { value, .. } in written.iter().filter(|written| written.section == section) {
+            self.types.add(subject.clone(), value);
+        }
+    }
+
     fn event(&self, aggregate: &Name, event: &Name) -> Type {
         inputs::event(self.types.of(&Subject::Event(aggregate.clone(), event.clone())))
     }
@@ -330,6 +344,7 @@ impl Inference {
             let written =
                 program.infer(&variables([("state", current(&self.types)), ("command", command)]), reader);
 
+            self.add_section(Subject::Reply(def.name.clone(), name.clone()), "reply", &written);
             for Written { value, span, .. } in
                 written.into_iter().filter(|written| written.section == "events")
             {
@@ -349,6 +364,10 @@ impl Inference {
             let written =
                 program.infer(&variables([("state", current(&self.types)), ("event", event)]), reader);
             self.write_value(&state, &written, reader);
+        }
+
+        for value in def.unique.values_mut() {
+            value.infer(&variables([("state", current(&self.types))]), reader);
         }
     }
 
@@ -400,15 +419,17 @@ impl Inference {
             Trigger::Schedule { schedule } => {
                 inputs::scheduled(self.types.of(&Subject::Occurrence(schedule.clone())))
             }
+            Trigger::Parent { .. } => inputs::started(self.types.of(&Subject::Start(saga.name.clone()))),
             Trigger::Work { work, outcome } => {
-                let payload = match (outcome, saga.works.get(work)) {
-                    (WorkOutcome::Accepted, _) => inputs::accepted(),
-                    (WorkOutcome::Refused, _) => inputs::refused(),
-                    (WorkOutcome::Failed, _) => inputs::failed(),
-                    (WorkOutcome::Succeeded, Some((WorkKind::Effect { effect }, _))) => {
-                        self.types.of(&Subject::Response(effect.clone()))
-                    }
-                    (WorkOutcome::Succeeded, Some((WorkKind::Command { .. }, _)) | None) => Type::dynamic(),
+                let value = saga
+                    .works
+                    .get(work)
+                    .map_or_else(Type::dynamic, |(kind, _)| self.types.of(&returned_by(kind)));
+                let payload = match outcome {
+                    WorkOutcome::Accepted => inputs::accepted(value),
+                    WorkOutcome::Refused => inputs::refused(),
+                    WorkOutcome::Failed => inputs::failed(),
+                    WorkOutcome::Succeeded => value,
                 };
                 inputs::outcome(payload, self.types.of(&Subject::Item(saga.name.clone(), work.clone())))
             }
@@ -428,11 +449,12 @@ impl Inference {
                 &variables([("state", before_first_write(&self.types.of(&state))), ("event", event)]),
                 reader,
             ),
-            SagaProgram::Native(_) => ["state", "work"]
+            SagaProgram::Native(_) => ["state", "work", "result"]
                 .map(|section| Written { section, value: Type::dynamic(), span: Span::default() })
                 .into(),
         };
         self.write_value(&state, &written, reader);
+        self.add_section(Subject::Result(saga.name.clone()), "result", &written);
 
         for Written { value, span, .. } in written.into_iter().filter(|written| written.section == "work") {
             for (work, (kind, _)) in
@@ -446,6 +468,8 @@ impl Inference {
                         (Subject::Command(aggregate.clone(), command.clone()), "command")
                     }
                     WorkKind::Effect { effect } => (Subject::Call(effect.clone()), "effect"),
+                    WorkKind::Saga { saga } => (Subject::Start(saga.clone()), "saga"),
+                    WorkKind::Read { .. } => continue,
                 };
                 self.write(subject, field_or_null(&value.field(target), "payload"), (span, true), reader);
             }
@@ -504,6 +528,17 @@ impl Inference {
 struct Saga<'s> {
     name: &'s Name,
     works: &'s BTreeMap<Name, (WorkKind, Span)>,
+}
+
+/// What a saga gets from a work item that is done.
+fn returned_by(kind: &WorkKind) -> Subject {
+    match kind.clone() {
+        WorkKind::Command { aggregate, command } => Subject::Reply(aggregate, command),
+        WorkKind::Effect { effect } => Subject::Response(effect),
+        WorkKind::Read { source: ReadSource::Aggregate(aggregate) } => Subject::State(aggregate),
+        WorkKind::Read { source: ReadSource::View(view) } => Subject::Row(view),
+        WorkKind::Saga { saga } => Subject::Result(saga),
+    }
 }
 
 /// A row or the state of a saga is null at first, and a missing field should be reported as such.

@@ -21,7 +21,15 @@ fn record(strings: &[&'static str], further: impl IntoIterator<Item = (&'static 
 
 /// A command of an aggregate.
 pub(super) fn command(payload: Type) -> Type {
-    record(&["name", "id", "command_id", "tenant_id"], [("payload", payload), ("timestamp", time())])
+    record(
+        &["name", "id", "command_id", "tenant_id"],
+        [("payload", payload), ("timestamp", time()), ("caller", caller())],
+    )
+}
+
+/// It is null without authentication.
+fn caller() -> Type {
+    string().or(&Kind::Null.into())
 }
 
 /// The `command` of an effect.
@@ -42,7 +50,11 @@ pub(super) fn delivery() -> Variables {
 
 /// An event of an aggregate.
 pub(in crate::manifest) fn event(payload: Type) -> Type {
-    message(&["aggregate_type", "aggregate_id"], payload, [("version", Kind::Int.into())])
+    message(
+        &["aggregate_type", "aggregate_id"],
+        payload,
+        [("version", Kind::Int.into()), ("caller", caller())],
+    )
 }
 
 /// What a saga reacts to.
@@ -68,8 +80,9 @@ fn usual(fields: Type) -> Type {
 }
 
 /// The payload of `WORK.accepted`.
-pub(super) fn accepted() -> Type {
-    usual(record(&[], [("seq", Kind::Int.into()), ("version", Kind::Int.into())]))
+pub(super) fn accepted(reply: Type) -> Type {
+    let reply = (!reply.is_never()).then_some(("reply", reply));
+    usual(record(&[], [("seq", Kind::Int.into()), ("version", Kind::Int.into())].into_iter().chain(reply)))
 }
 
 /// The payload of `WORK.refused`.
@@ -82,6 +95,11 @@ pub(super) fn failed() -> Type {
     let of_refusal = [("status", Kind::Int.into()), ("body", Type::dynamic())];
     let of_used_up = [("attempts", Kind::Int.into()), ("last_error", Type::dynamic())];
     usual(record(&["error"], of_refusal.into_iter().chain(of_used_up)))
+}
+
+/// The start of a child saga.
+pub(super) fn started(payload: Type) -> Type {
+    message(&[], payload, [("parent", record(&["saga", "id", "work", "command_id"], []))])
 }
 
 pub(super) fn timer() -> Type {

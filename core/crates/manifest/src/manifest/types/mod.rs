@@ -45,6 +45,12 @@ pub enum Subject {
     Response(Name),
     /// The payload that a schedule gives to its saga.
     Occurrence(Name),
+    /// The reply of a command of an aggregate.
+    Reply(Name, Name),
+    /// The payload that parents give to a child saga.
+    Start(Name),
+    /// The result of a saga.
+    Result(Name),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -71,7 +77,11 @@ impl Types {
             | Subject::Item(..)
             | Subject::Occurrence(_) => written,
             // These are stored for long, and were perhaps written by an earlier manifest.
-            Subject::Event(..) | Subject::Call(_) => written.with_any_strings(),
+            Subject::Event(..)
+            | Subject::Call(_)
+            | Subject::Reply(..)
+            | Subject::Start(_)
+            | Subject::Result(_) => written.with_any_strings(),
             Subject::Command(..) | Subject::Signal(..) | Subject::Response(_) => written.or(&Type::dynamic()),
         }
     }

@@ -21,7 +21,7 @@ fn gas() -> Gas {
 fn a_decision_is_events_or_a_refusal() {
     let decide = |output: Value| decide(&FixedOutput(output), &json!({}), &json!({}), &mut gas());
     let decided = decide(json!({ "events": [{ "type": "placed", "payload": 1 }] })).expect("events");
-    assert!(matches!(&decided, Decision::Events(events) if events[0].kind.as_str() == "placed"));
+    assert!(matches!(&decided, Decision::Accepted { events, .. } if events[0].kind.as_str() == "placed"));
     let refused = decide(json!({ "refusal": { "code": "no", "message": "never" } })).expect("refused");
     assert!(matches!(&refused, Decision::Refused(refusal) if refusal.code == "no"));
     assert!(

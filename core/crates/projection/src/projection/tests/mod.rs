@@ -143,6 +143,8 @@ fn message(tenant_id: &str, article: &str, version: u64, events: Vec<Event>) -> 
         command_id: None,
         timestamp: None,
         context: Context::generate("test"),
+        caller: None,
+        reply: None,
     }
 }
 

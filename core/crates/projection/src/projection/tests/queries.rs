@@ -4,7 +4,7 @@ use super::node::{Node, view};
 use super::{Config, blocked_keys, config_with, name};
 use crate::projection::keys::ViewMeta;
 use crate::projection::{check_entry, check_row};
-use crate::query::{Change, Count, Position, PositionStatus, QueryError, Search};
+use crate::query::{Change, Count, EXAMINED_MAX, Position, PositionStatus, QueryError, Search};
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::store::memory::MemoryStore;
 use cloudlysis_machine::wire::token;
@@ -25,9 +25,11 @@ pub(super) fn an_index_is_added_without_a_replay() {
     let mut node = Node::new(copying(""));
     (0..20).for_each(|n| _ = node.add(&format!("r{n}"), json!({ "a": n % 2, "b": n })));
     node.settle();
-    assert_eq!(node.ids("a == 1", "-b", 3), Err(QueryError::NotIndexed { line: "by_a_b: [a, -b]".into() }));
+    let in_memory = node.ids("a == 1", "-b", 3).expect("sorted");
     node.deploy(copying("by_a_b: [a, -b]"));
-    assert_eq!(node.ids("a == 1", "-b", 3), Err(QueryError::IndexIncomplete { index: name("by_a_b") }));
+    assert_eq!(node.ids("a == 1", "-b", 3).as_ref(), Ok(&in_memory));
+    node.settle();
+    assert_eq!(node.ids("a == 1", "-b", 3), Ok(in_memory));
     node.add("r0", json!({ "a": 1, "b": 99 }));
     node.settle();
     let page = node.search("a == 1", "-b", |search| search.page("", 2)).expect("a page");
@@ -48,6 +50,26 @@ pub(super) fn an_index_is_added_without_a_replay() {
     node.settle();
     assert_eq!(node.search("a == 1", "-b", |search| search.page(&next, 2)), Err(QueryError::IndexRemoved));
     assert_eq!(node.harness.store.table(Table::ViewIndex).count(), 19);
+}
+
+#[test]
+fn a_view_above_the_limit_of_a_search_needs_an_index_to_be_sorted() {
+    let mut node = Node::new(copying(""));
+    node.add("r", json!({ "a": 1, "b": 1 }));
+    node.settle();
+    let row = node.harness.store.row(Table::View, b"view:acme:odd:r").expect("a row").to_vec();
+    let copy = |n: usize| ((Table::View, format!("view:acme:odd:r{n}").into_bytes()), row.clone());
+
+    node.harness.store.rows.extend((1..EXAMINED_MAX).map(copy));
+    let page = node.search("a == 1", "-b", |search| search.page("", 2)).expect("a page");
+    assert_eq!((page.rows.len(), page.examined), (2, EXAMINED_MAX));
+
+    node.harness.store.rows.extend([copy(EXAMINED_MAX)]);
+    assert_eq!(node.ids("a == 1", "-b", 3), Err(QueryError::NotIndexed { line: "by_a_b: [a, -b]".into() }));
+    assert_eq!(
+        node.ids("id.startsWith('r1999') && id != 'r1999'", "b,-id", 3).map(|ids| ids[..2].join(" ")),
+        Ok("r19999 r19998".into())
+    );
 }
 
 #[test]
@@ -151,7 +173,10 @@ fn a_row_rule_uses_an_index_and_hidden_fields_give_no_order() {
     ] {
         assert!(matches!(page(filter, sort), Err(QueryError::Hidden { .. })), "{filter}");
     }
-    assert_eq!(page("", "kind"), Err(QueryError::IndexHidden { fields: "[owner, kind]".into() }));
+
+    // The index with this order has a hidden field, so the rows are sorted in memory.
+    let sorted = page("", "kind").expect("a page");
+    assert_eq!((sorted.rows.len(), sorted.index), (3, Some(name("own"))));
 }
 
 #[test]

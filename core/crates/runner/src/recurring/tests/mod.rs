@@ -12,6 +12,8 @@ use crate::recurring::registry::faults;
 use crate::saga::keys;
 use crate::schedule::Limits;
 use crate::shop::shop_with;
+use cloudlysis_consumer::erasure::Erased;
+use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_machine::cx::{Cx, Machine, Tick};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
@@ -66,7 +68,14 @@ fn definitions(more: &[&str]) -> BTreeMap<Name, Arc<ScheduleDef>> {
 fn config(more: &[&str], names: &[&str]) -> Config {
     let mut definitions = definitions(more);
     definitions.retain(|name, _| names.contains(&name.as_str()));
-    Config { definitions, limits: LIMITS, gas_max: 100_000, faults: injected_faults() }
+    Config {
+        definitions,
+        tenants: Tenants::All,
+        erased: Erased::default(),
+        limits: LIMITS,
+        gas_max: 100_000,
+        faults: injected_faults(),
+    }
 }
 
 /// A manifest of a schedule that adds tea to the stock, with additional fields.

@@ -199,6 +199,8 @@ fn order_events(tenant_id: &str, order: &str, version: u64, events: &[&str]) -> 
         command_id: None,
         timestamp: None,
         context: Context::generate(order),
+        caller: None,
+        reply: None,
     }
 }
 
@@ -246,7 +248,7 @@ impl Services {
         let order = command.payload["order"].as_str().unwrap_or(command.id.as_str());
         let request = format!("{}/{order} {}", command.tenant, command.name);
         if self.carry_out(command.command_id.as_str(), request, "soldout reserve") {
-            Outcome::Done(CommandAccepted { seq: 1, version: 1 })
+            Outcome::Done(CommandAccepted { seq: 1, version: 1, reply: None })
         } else {
             let refusal = Refusal::new("out_of_stock", "none");
             Outcome::Refused(CommandRefused::Refusal(refusal))

@@ -213,8 +213,7 @@ impl Rerun<'_> {
                     Err(cause) => Ok(ReactionOutcome::Poisoned(cause)),
                 }
             }
-            Trigger::Signal { .. } | Trigger::Schedule { .. } => {
-                let starting = &self.definition.starts_on_schedules;
+            Trigger::Signal { .. } | Trigger::Schedule { .. } | Trigger::Parent { .. } => {
                 let happened = InstanceEvent {
                     tenant: history.tenant_id.clone(),
                     saga: history.saga.clone(),
@@ -224,9 +223,10 @@ impl Rerun<'_> {
                     stream_seq: None,
                     stored_at: None,
                     trigger: trigger.clone(),
-                    starts: matches!(trigger, Trigger::Schedule { schedule } if starting.contains(schedule)),
+                    starts: self.definition.is_started_by(trigger),
                     event: event.clone(),
                     context: Context::generate("history"),
+                    is_rebuilt: false,
                 };
                 self.sagas.on_event(now, &happened, cx)
             }

@@ -165,6 +165,8 @@ impl<'a> Received<'a> {
             command_id: None,
             timestamp: event["timestamp"].as_str().map(str::to_owned),
             context: Context::generate("history"),
+            caller: event["caller"].as_str().map(str::to_owned),
+            reply: None,
         })
     }
 }

@@ -240,7 +240,7 @@ fn input(incoming: Incoming) -> Input {
 
 /// Emits what a reaction requests, and stores the outbox entries.
 fn emit_requests(requests: Requests, cx: &mut Cx<'_, Input, Reported>) {
-    let Requests { work, unwanted: _, timers, next, finished: _, ignored } = requests;
+    let Requests { work, unwanted: _, timers, next, finished: _, ignored, .. } = requests;
     if let Some(ignored) = ignored {
         cx.emit(format!("ignores {}", ignored.trigger));
     }
@@ -254,6 +254,7 @@ fn emit_requests(requests: Requests, cx: &mut Cx<'_, Input, Reported>) {
     for (at, request) in (before..).zip(work) {
         let entry = match request {
             WorkRequest::ThroughOutbox(entry) => entry,
+            WorkRequest::Child(start) => panic!("these sagas have no children: {start:?}"),
             WorkRequest::InCommit(command) => {
                 let saga = command.saga.clone().expect("of a saga");
                 cx.emit(format!("hands over {}", saga.work));
@@ -292,7 +293,9 @@ fn entry_row(entry: &Entry) -> Vec<u8> {
 /// The name of the work item behind an entry.
 fn name(entry: &Entry) -> String {
     match &entry.origin {
-        Origin::Command(work) | Origin::EffectCommand(work) => work.saga.work.to_string(),
+        Origin::Command(work) | Origin::Read(work) | Origin::EffectCommand(work) => {
+            work.saga.work.to_string()
+        }
         Origin::EffectResult { .. } | Origin::Occurrence { .. } | Origin::Reminder { .. } => {
             panic!("not of a saga")
         }
@@ -353,6 +356,7 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         starts: event == "order_placed",
         event: json!({ "type": format!("order.{event}"), "aggregate_id": order, "payload": payload }),
         context: Context::generate(order),
+        is_rebuilt: false,
     }))
 }
 

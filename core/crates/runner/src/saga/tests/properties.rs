@@ -204,7 +204,7 @@ impl World {
 
 fn id(entry: &Entry) -> String {
     match &entry.origin {
-        Origin::Command(work) | Origin::EffectCommand(work) => work.work_id.to_string(),
+        Origin::Command(work) | Origin::Read(work) | Origin::EffectCommand(work) => work.work_id.to_string(),
         Origin::EffectResult { .. } | Origin::Occurrence { .. } | Origin::Reminder { .. } => {
             panic!("not of a saga")
         }

@@ -140,6 +140,7 @@ fn work(work: Work) -> wire::Work {
         undoes: _,
         unhandled: _,
         requested_after: _,
+        ..
     } = work;
     let state = match state {
         WorkState::InFlight => wire::work::State::InFlight,
@@ -195,7 +196,7 @@ fn wire_waits_for(what: WaitsFor) -> wire::WaitsFor {
             command_id: command_id.to_string(),
             why,
         }),
-        WaitsFor::Work { name, command_id, compensates, effect } => What::Work(waits_for::WorkEnd {
+        WaitsFor::Work { name, command_id, compensates, effect, .. } => What::Work(waits_for::WorkEnd {
             name: name.to_string(),
             command_id: command_id.to_string(),
             compensates,
@@ -309,7 +310,7 @@ pub(super) fn timeline(
     request: wire::ShowSagaRequest,
 ) -> Result<wire::ShowSagaTimelineResponse, AdminError> {
     let Timeline { truncated, steps } = sagas.timeline(&key(request.key)?)?;
-    let work = |RequestedWork { id, requested }| wire::timeline_step::Request {
+    let work = |RequestedWork { id, requested, .. }| wire::timeline_step::Request {
         name: requested.work.name.to_string(),
         work_id: id.map(|id| id.to_string()),
         undoes: requested.undoes.map(|name| name.to_string()),

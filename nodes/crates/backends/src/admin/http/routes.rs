@@ -80,6 +80,7 @@ impl Handlers<'_> {
 
             Operation::AggregateShow => serve(method, aggregates::show, &self.aggregates),
             Operation::AggregateAcceptGap => serve(method, aggregates::accept_gap, &self.aggregates),
+            Operation::AggregateClaim => serve(method, aggregates::claim, &self.aggregates),
             Operation::AggregateErase => serve(method, aggregates::erase, &self.aggregates),
             Operation::AggregateRemains => serve(method, aggregates::remains, &self.sagas),
             Operation::EventList => serve(method, events::list, &self.events),

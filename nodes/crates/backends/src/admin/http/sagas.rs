@@ -73,6 +73,8 @@ pub(super) async fn show(
         ended_at: instance.ended_at,
         definition: Definition { reacts_by: instance.definition, today },
         state: instance.state,
+        result: instance.result,
+        parent: instance.parent,
         works: instance.works,
         earlier_works,
         timers: instance.timers,

@@ -22,6 +22,21 @@ pub struct ShownAggregate {
     pub has_gap: bool,
 }
 
+/// The arguments of a request that shows an aggregate.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ShowQuery {
+    /// A version, or an RFC 3339 time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
+}
+
+/// The answer to a request that claims the unique values of an aggregate.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Claimed {
+    /// Why it has not got them, such as a value that another aggregate has.
+    pub problem: Option<String>,
+}
+
 /// The body of a request that accepts missing events, or erases an aggregate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

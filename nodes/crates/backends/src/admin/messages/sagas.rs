@@ -9,6 +9,7 @@ pub use crate::admin::timeline::Timeline;
 use super::page;
 use cloudlysis_core::Wall;
 use cloudlysis_core::dead_letters::BlockedKey;
+use cloudlysis_core::saga::Parent;
 use cloudlysis_core::saga::queries::{StatusFilter, WaitingStart, WaitsFor};
 use cloudlysis_core::saga::{Intervention, Paused, PendingTimer, Work};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
@@ -87,6 +88,12 @@ pub struct ShownInstance {
     pub definition: Definition,
     /// The data of its programs.
     pub state: Value,
+    /// What the program that ended it has returned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<Value>,
+    /// The step that has started it, if it is a child.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<Box<Parent>>,
     /// The work items that it requested last, in order.
     pub works: Vec<Work>,
     /// The number of earlier work items.

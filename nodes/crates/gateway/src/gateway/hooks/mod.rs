@@ -30,6 +30,7 @@ use cloudlysis_process::telemetry::gateway as metrics;
 use cloudlysis_proto::command::SubmitRequest;
 use cloudlysis_proto::command::submit_response::Outcome;
 use cloudlysis_proto::signal::SendRequest;
+use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -173,17 +174,17 @@ fn parse_json(text: &str) -> Result<Value, String> {
 
 /// An object of strings. A name that is repeated has a list. GitHub and Slack send JSON as the only field, `payload`.
 fn parse_form(text: &str) -> Result<Value, String> {
-    let mut url = reqwest::Url::parse("form:").map_err(|error| error.to_string())?;
-    url.set_query(Some(text));
+    let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8().map(String::from);
 
     let mut fields = Map::new();
-    for (name, value) in url.query_pairs() {
-        // The library replaces bytes that are not UTF-8.
-        if value.contains(char::REPLACEMENT_CHARACTER) && !text.to_ascii_uppercase().contains("%EF%BF%BD") {
-            return Err(format!("the field `{name:.100}` of the form is not UTF-8"));
-        }
-        match fields.get_mut(&*name) {
-            None => drop(fields.insert(name.into_owned(), value.into())),
+    for pair in text.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let not_utf8 = |_| format!("the field `{name:.100}` of the form is not UTF-8");
+        let value = decode(value).map_err(not_utf8)?;
+        let name = decode(name).map_err(not_utf8)?;
+
+        match fields.get_mut(&name) {
+            None => drop(fields.insert(name, value.into())),
             Some(Value::Array(values)) => values.push(value.into()),
             Some(first) => *first = json!([first.take(), value]),
         }
@@ -211,7 +212,6 @@ async fn send_command(
 ) -> Result<Ending, Problem> {
     let context = &sender.request.context;
     let request = SubmitRequest {
-        tenant_id: String::new(),
         aggregate_type: message.receiver.to_string(),
         aggregate_id: message.id.to_string(),
         command: message.name.to_string(),
@@ -220,7 +220,7 @@ async fn send_command(
         context: Some(context_message(context)),
         // The sender is told that the delivery is done, so its refusal must be in the stream.
         record_refusal: true,
-        precondition: None,
+        ..SubmitRequest::default()
     };
 
     let outcome = commands::forward(sender, Some(message.tenant), request).await?;
@@ -280,6 +280,10 @@ mod tests {
             parse(form, "a=x+y%26&b=1&b=2&b=3&c=#ä"),
             Ok(json!({ "a": "x y&", "b": ["1", "2", "3"], "c": "#ä" }))
         );
+        assert_eq!(parse(form, "a=%EF%BF%BD"), Ok(json!({ "a": "\u{fffd}" })));
+        for not_utf8 in ["%FF=1", "a=%EF%BF%BD&b=%FF"] {
+            assert!(parse(form, not_utf8).is_err_and(|error| error.ends_with("is not UTF-8")), "{not_utf8}");
+        }
         assert_eq!(parse(form, r#"{"a": 1}"#), Ok(json!({ "a": 1 })));
         assert_eq!(
             parse("application/json", "\u{feff}{\"id\": 123456789012345678901234567890}"),

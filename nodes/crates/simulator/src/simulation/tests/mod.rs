@@ -6,6 +6,7 @@ mod histories;
 mod order;
 mod outside;
 mod payloads;
+mod steps;
 
 use super::world::World;
 use super::{Counterexample, Options, Profile, Report, Simulation};

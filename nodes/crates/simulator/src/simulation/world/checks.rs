@@ -114,7 +114,8 @@ impl World<'_> {
         let rows = self.cluster.runner.store.committed();
         for reason in queries::waits_for(&rows, (tenant, id), def, instance)? {
             match reason {
-                WaitsFor::Timer { .. } => return Ok(()),
+                // The child has its own check.
+                WaitsFor::Timer { .. } | WaitsFor::Work { child: Some(_), .. } => return Ok(()),
                 WaitsFor::Cancel { name, why, .. } => {
                     return Err(stands_still(self.simulation.sources.step(saga, &name))
                         .with(format!("{saga}/{id}: {why}")));

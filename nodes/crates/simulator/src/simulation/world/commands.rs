@@ -12,7 +12,7 @@ use cloudlysis_core::aggregate::{Input, Reply, RequestId};
 use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::wire::context::Context;
-use cloudlysis_core::wire::envelope::{self, Command, EventMessage};
+use cloudlysis_core::wire::envelope::{self, Command, EventMessage, Read};
 use cloudlysis_core::wire::id::CommandId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,27 +91,40 @@ impl World<'_> {
         match event {
             CommandEvent::Due(at, pause_ms) => self.send_request(at, pause_ms)?,
             CommandEvent::Repeated(sent) => self.send(sent.caller, sent.command),
-            CommandEvent::Arrived(sent) => self.on_arrived(sent),
+            CommandEvent::Arrived(sent) => self.on_arrived(sent)?,
             CommandEvent::Answered(sent, reply) => self.on_answered(sent, reply)?,
         }
         Ok(())
     }
 
     /// Gives a command to the aggregate node. It stays open until the node replies or crashes.
-    fn on_arrived(&mut self, sent: SentCommand) {
-        // A simulation of a recorded instance has no aggregates.
-        if self.simulation.recording.is_some() {
-            let reply = self.recorded_reply(&sent.command);
-            return self.answer(sent, reply);
-        }
-        if !self.cluster.aggregate.is_up() {
-            return self.answer(sent, Reply::Busy { reason: "unreachable" });
+    fn on_arrived(&mut self, sent: SentCommand) -> CheckResult {
+        if let Some(reply) = self.reply_without_aggregate(&sent.command)? {
+            self.answer(sent, reply);
+            return Ok(());
         }
 
         self.commands.count += 1;
         let request = RequestId(self.commands.count);
         self.cluster.aggregate.send(Input::Commanded { request, command: Command::clone(&sent.command) });
         self.commands.open.insert(request, sent);
+        Ok(())
+    }
+
+    /// The reply to a command that does not reach the aggregate node.
+    fn reply_without_aggregate(&mut self, command: &Command) -> CheckResult<Option<Reply>> {
+        let unreachable = Reply::Busy { reason: "unreachable" };
+
+        // A simulation of a recorded instance has no aggregates and no views.
+        Ok(if self.simulation.recording.is_some() {
+            Some(self.recorded_reply(command))
+        } else if command.read == Some(Read::Row) {
+            let is_up_to_date = self.cluster.is_healthy(NodeId::Projection)
+                && self.cluster.projection.machine().not_ready().is_empty();
+            Some(if is_up_to_date { self.cluster.read_row(command)? } else { unreachable })
+        } else {
+            (!self.cluster.aggregate.is_up()).then_some(unreachable)
+        })
     }
 
     /// A reply has reached its caller. A client repeats its command after a reply that is not definite.
@@ -183,6 +196,8 @@ impl World<'_> {
                     context,
                     record_refusal: false,
                     precondition: None,
+                    caller: None,
+                    read: None,
                 };
                 self.send(Caller::Client(at), Arc::new(command));
                 Ok(())
@@ -205,6 +220,8 @@ impl World<'_> {
                     command_id: None,
                     timestamp: Some(now.rfc3339()),
                     context,
+                    caller: None,
+                    reply: None,
                 };
                 let subject = message.route().subject().to_string();
                 self.cluster.publish(subject, message.context.headers(&message.tenant), message.encode());
@@ -295,7 +312,7 @@ impl World<'_> {
     pub(super) fn on_reply(&mut self, request: RequestId, reply: Reply) -> CheckResult {
         // A command that was open at a crash has its answer already.
         let Some(sent) = self.commands.open.remove(&request) else { return Ok(()) };
-        if !self.has_lost_messages() {
+        if !self.has_lost_messages() && sent.command.read.is_none() {
             self.check_reply(&sent.command, &reply)?;
         }
         self.answer(sent, reply);

@@ -8,6 +8,7 @@ use crate::simulation::format::Collection;
 use crate::simulation::story::{InstanceStory, Violation, payload_text};
 use crate::sources::Location;
 use cloudlysis_core::aggregate::Record;
+use cloudlysis_core::manifest::AggregateDef;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::projection::{self, ViewRow};
 use cloudlysis_core::recurring::{Row, RowKey};
@@ -52,6 +53,8 @@ pub(super) struct Observations {
     /// The number of publishes to all streams.
     pub(super) published: u64,
     pub(super) aggregates: BTreeMap<Key, Record>,
+    /// The last aggregate that has had each unique value, by the id of its claim.
+    holders: BTreeMap<(TenantId, EntityId), Key>,
     /// The last row of each instance. It stays here after its retention.
     pub(super) instances: BTreeMap<Key, Instance>,
     pub(super) steps: BTreeMap<WorkKey, Step>,
@@ -132,7 +135,28 @@ impl World<'_> {
             // An erased aggregate has no state, so rules do not see it.
             self.data.set(Collection::Aggregates, &key, (!record.is_erased).then(|| record.state.clone()));
         }
+        self.check_unique(def, &key, &record)?;
         self.observed.aggregates.insert(key, record);
+        Ok(())
+    }
+
+    /// INV-AGG-13: no other aggregate has one of the unique values of `record`.
+    fn check_unique(&mut self, def: &AggregateDef, key: &Key, record: &Record) -> CheckResult {
+        let (tenant, aggregate, id) = key;
+        for value in def.unique_values(&record.state, GAS_MAX_DEFAULT).unwrap_or_default() {
+            let earlier = self.observed.holders.insert((tenant.clone(), value.claim.clone()), key.clone());
+            let Some(other @ (_, _, other_id)) = earlier.as_ref().filter(|earlier| *earlier != key) else {
+                continue;
+            };
+
+            let of_other = self.observed.aggregates.get(other);
+            if of_other.is_some_and(|of_other| def.has_unique_value(&of_other.state, &value, GAS_MAX_DEFAULT))
+            {
+                let detail =
+                    format!("{aggregate}/{id} and {aggregate}/{other_id} have the same `{}`", value.name);
+                return Err(Violation::of_platform("two aggregates have the same unique value", detail));
+            }
+        }
         Ok(())
     }
 

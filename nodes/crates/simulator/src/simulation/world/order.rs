@@ -53,7 +53,7 @@ impl Order {
                 let id = CommandId::parse(event["command_id"].as_str()?).ok()?;
                 self.outcomes.get(&(tenant.clone(), id)).copied()
             }
-            Trigger::Timer { .. } | Trigger::Schedule { .. } => None,
+            Trigger::Timer { .. } | Trigger::Schedule { .. } | Trigger::Parent { .. } => None,
         }
     }
 }

@@ -38,6 +38,18 @@ impl World<'_> {
     pub(super) fn recorded_reply(&mut self, command: &Command) -> Reply {
         let key = &(command.tenant.clone(), command.command_id.clone());
         let (is_done, payload) = self.recorded_outcome(key).unwrap_or((true, Value::Null));
+        if command.read.is_some() {
+            return match payload["error"].as_str().filter(|_| !is_done) {
+                Some(code) => Reply::Refused(Refusal::new(code, "")),
+                None => Reply::Accepted {
+                    command_id: key.1.clone(),
+                    seq: 0,
+                    version: 0,
+                    duplicate: false,
+                    reply: Some(payload),
+                },
+            };
+        }
         if !is_done {
             let text = |field: &str| payload[field].as_str().unwrap_or_default();
             return Reply::Refused(Refusal::new(text("code"), text("message")));
@@ -53,7 +65,13 @@ impl World<'_> {
             self.commands.placeholders.get(key).copied().unwrap_or_else(|| self.publish_placeholder(command));
         self.commands.placeholders.insert(key.clone(), seq);
         let version = payload["version"].as_u64().unwrap_or(1);
-        Reply::Accepted { command_id: key.1.clone(), seq, version, duplicate: false }
+        Reply::Accepted {
+            command_id: key.1.clone(),
+            seq,
+            version,
+            duplicate: false,
+            reply: payload.get("reply").cloned(),
+        }
     }
 
     /// Stores an event that no saga reads, and returns its sequence. The runner checks that the stream contains the message
@@ -76,6 +94,8 @@ impl World<'_> {
             command_id: Some(command_id),
             timestamp: None,
             context,
+            caller: None,
+            reply: None,
         };
 
         self.cluster.publish(message.route().subject().to_string(), headers, message.encode());

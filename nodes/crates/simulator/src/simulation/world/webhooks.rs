@@ -143,7 +143,7 @@ impl World<'_> {
             )
         });
         if *kind == MessageKind::Command {
-            let command = webhook::command(message);
+            let command = webhook::command(webhook, message);
             let earlier = self.commands.all.get(&(tenant.clone(), message_id.clone()));
             if earlier.is_some_and(|earlier| **earlier != command) {
                 let title = format!("different deliveries of webhook {webhook} have the same id");

@@ -1,0 +1,30 @@
+//! Reads: a saga or a claim gets the state of an aggregate, and nothing is stored.
+//!
+//! A read waits in the queue of its aggregate, and is answered only after the tail was read from the stream's leader. So it
+//! sees every command that was accepted before it arrived, at any node.
+
+use super::{Aggregate, AggregateKey, Input, Output, Record, Reply};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::wire::envelope::NOT_FOUND;
+use cloudlysis_manifest::program::contract::Refusal;
+
+impl Aggregate {
+    /// Answers the current request with `record`, which is up to date.
+    pub(super) fn answer_with_state(
+        &mut self,
+        key: &AggregateKey,
+        record: Record,
+        cx: &mut Cx<'_, Input, Output>,
+    ) {
+        let Some(current) = self.queues.current(key) else { return };
+        let Record { version, last_seq, state, .. } = record;
+
+        let reply = if version == 0 {
+            Reply::Refused(Refusal::new(NOT_FOUND, format!("{} `{}` has no events", key.kind, key.id)))
+        } else {
+            let command_id = current.pending.command.command_id.clone();
+            Reply::Accepted { command_id, seq: last_seq, version, duplicate: false, reply: Some(state) }
+        };
+        self.finish(key, reply, cx);
+    }
+}

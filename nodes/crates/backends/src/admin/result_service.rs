@@ -1,0 +1,108 @@
+//! The gRPC service of a runner for the results of sagas. Gateways call it while their clients wait.
+//!
+//! ```text
+//! gateway ─ Get ─► is the tenant here? ─► the message of the command ─► its instance ─ not finished ─► pause, read again
+//! ```
+//!
+//! It reads committed rows, so a result that a client has seen is durable.
+//!
+//! Limit: a call waits for [`WAIT_MS_MAX`] at most.
+
+use super::sagas::Sagas;
+use super::signal_service::Signals;
+use super::{fields, rows};
+use cloudlysis_core::json;
+use cloudlysis_core::saga::result::{self, Progress};
+use cloudlysis_core::wire::envelope::EventMessage;
+use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_io_nats::client::MessageSelector;
+use cloudlysis_process::admin_error::{AdminError, Kind};
+use cloudlysis_proto::result::result_service_server::ResultService;
+use cloudlysis_proto::result::{GetResultRequest, GetResultResponse};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+use tonic::{Request, Response, Status};
+
+/// How long one call waits. A longer wait would delay the drain of a runner.
+pub const WAIT_MS_MAX: u32 = 2_000;
+/// The pauses between two reads grow from the first to the last.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LAST_PAUSE: Duration = Duration::from_millis(100);
+
+impl Sagas {
+    async fn wait_for_result(
+        &self,
+        tenant: &TenantId,
+        request: &GetResultRequest,
+    ) -> Result<GetResultResponse, AdminError> {
+        let deadline = Instant::now() + Duration::from_millis(request.wait_ms.min(WAIT_MS_MAX).into());
+        let saga = fields::name("saga", &request.saga)?;
+        let Some(definition) = self.application.borrow().app.sagas.get(&saga).cloned() else {
+            return Err(AdminError::new(
+                Kind::NotFound,
+                "unknown_saga",
+                format!("there is no saga `{saga}`"),
+            ));
+        };
+        let message = self.message_of_command(tenant, request).await?;
+
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let (id, progress) = rows::read(&self.snapshots, |txn| {
+                result::of_command(txn, &definition, &message, request.stream_seq)
+            })?;
+            if progress.is_final() || Instant::now() >= deadline {
+                let result = match &progress {
+                    Progress::Started { status, result: Some(result) } if status.is_final() => {
+                        json::encode(result)
+                    }
+                    Progress::Started { .. }
+                    | Progress::Pending
+                    | Progress::NotStarted
+                    | Progress::Expired => Vec::new(),
+                };
+                let id = id.map(|id| id.to_string());
+                return Ok(GetResultResponse {
+                    id,
+                    status: progress.as_str().to_owned(),
+                    is_final: progress.is_final(),
+                    result,
+                });
+            }
+
+            sleep_until(deadline.min(Instant::now() + pause)).await;
+            pause = LAST_PAUSE.min(pause * 3 / 2);
+        }
+    }
+
+    /// The error is the same for all messages that the caller may not know of.
+    async fn message_of_command(
+        &self,
+        tenant: &TenantId,
+        request: &GetResultRequest,
+    ) -> Result<EventMessage, AdminError> {
+        let stored = self.event_message(MessageSelector::At(request.stream_seq)).await?;
+        let message = stored.and_then(|stored| {
+            EventMessage::decode(&stored.subject, &stored.headers, &stored.payload, "").ok()
+        });
+
+        let is_own = |message: &EventMessage| {
+            message.tenant == *tenant && (request.caller.is_none() || message.caller == request.caller)
+        };
+        message.filter(is_own).ok_or_else(|| {
+            let detail =
+                format!("the caller has sent no command with the `stream_seq` {}", request.stream_seq);
+            AdminError::new(Kind::NotFound, "command_not_found", detail)
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl ResultService for Signals {
+    async fn get(&self, request: Request<GetResultRequest>) -> Result<Response<GetResultResponse>, Status> {
+        cloudlysis_process::context::log_call("Get", request.metadata().as_ref());
+        let request = request.into_inner();
+        let tenant = self.own_tenant(&request.tenant_id)?;
+        Ok(Response::new(self.sagas.wait_for_result(&tenant, &request).await?))
+    }
+}

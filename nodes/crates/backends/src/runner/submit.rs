@@ -1,0 +1,111 @@
+//! Sends the commands and reads of a runner to a gateway, and converts the responses for its outbox.
+//!
+//! After an error the outcome is unknown. That includes a denial by the gateway: a missing grant must not make sagas compensate.
+
+use crate::aggregate::context_message;
+use crate::upstream::{Call, Upstream};
+use cloudlysis_core::aggregate::Reply;
+use cloudlysis_core::erasure::TENANT_ERASED;
+use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::outbox::{CommandAccepted, CommandRefused};
+use cloudlysis_core::program::contract::Refusal;
+use cloudlysis_core::program::payload::FieldError;
+use cloudlysis_core::query::Position;
+use cloudlysis_core::wire::envelope::{Command, NOT_FOUND, Read};
+use cloudlysis_core::{Outcome, json};
+use cloudlysis_proto::command::submit_response::Outcome as WireOutcome;
+use cloudlysis_proto::command::{self as wire, SubmitRequest};
+use cloudlysis_proto::query::{GetRequest, GetResponse};
+use std::time::Duration;
+use tonic::Code;
+
+/// A view must have reached `known` before its row is read.
+pub(super) async fn submit(
+    client: Upstream,
+    command: Command,
+    known: Option<Position>,
+    deadline: Duration,
+) -> Outcome<CommandAccepted, CommandRefused> {
+    let call = Call { context: Some(&command.context), ..Call::within(deadline) };
+    match command.read {
+        Some(Read::Row) => read_row(&client, &command, known, call).await,
+        Some(Read::State) | None => send(&client, &command, call).await.outcome(InjectedFaults::NONE),
+    }
+}
+
+async fn send(client: &Upstream, command: &Command, call: Call<'_>) -> Reply {
+    let request = SubmitRequest {
+        tenant_id: command.tenant.to_string(),
+        aggregate_type: command.aggregate.to_string(),
+        aggregate_id: command.id.to_string(),
+        command: command.name.to_string(),
+        payload: json::encode(&command.payload),
+        command_id: command.command_id.to_string(),
+        context: Some(context_message(&command.context)),
+        record_refusal: command.record_refusal,
+        precondition: None,
+        caller: command.caller.clone().unwrap_or_default(),
+        read_state: command.read.is_some(),
+    };
+    let Ok(response) = client.submit(request, call).await else { return Reply::Unknown };
+
+    match response.outcome {
+        Some(WireOutcome::Accepted(accepted)) => {
+            let reply = (!accepted.reply.is_empty()).then(|| json::decode(&accepted.reply));
+            let Ok(reply) = reply.transpose() else { return Reply::Unknown };
+            Reply::Accepted {
+                command_id: command.command_id.clone(),
+                seq: accepted.stream_seq,
+                version: accepted.version,
+                duplicate: accepted.duplicate,
+                reply,
+            }
+        }
+        Some(WireOutcome::Refused(reason)) => Reply::Refused(refusal(reason)),
+        Some(WireOutcome::Invalid(reason)) => Reply::Invalid(refusal(reason)),
+        Some(WireOutcome::Unreadable(wire::Unreadable { detail })) => Reply::Unreadable { detail },
+        // Commands of a runner have no precondition, so the second case cannot occur.
+        Some(WireOutcome::Busy(_) | WireOutcome::PreconditionFailed(_)) => {
+            Reply::Busy { reason: "aggregate_busy" }
+        }
+        Some(WireOutcome::Unknown(_)) | None => Reply::Unknown,
+    }
+}
+
+fn refusal(wire::Refusal { code, message, errors }: wire::Refusal) -> Refusal {
+    let error = |wire::FieldError { field, message }| FieldError { field, message };
+    Refusal { code, message, errors: errors.into_iter().map(error).collect() }
+}
+
+async fn read_row(
+    client: &Upstream,
+    command: &Command,
+    known: Option<Position>,
+    call: Call<'_>,
+) -> Outcome<CommandAccepted, CommandRefused> {
+    let Command { tenant, aggregate: view, id, .. } = command;
+    let request = GetRequest {
+        tenant_id: tenant.to_string(),
+        view: view.to_string(),
+        id: id.to_string(),
+        at_least: known.as_ref().map(Position::to_string).unwrap_or_default(),
+        ..GetRequest::default()
+    };
+
+    let refused =
+        |code: &str, message: &str| Outcome::Refused(CommandRefused::Refusal(Refusal::new(code, message)));
+    match client.get_row(&request, call).await {
+        Ok(GetResponse { row: Some(row), .. }) => match json::decode(&row.value) {
+            Ok(value) => Outcome::Done(CommandAccepted { seq: row.seq, version: 0, reply: Some(value) }),
+            Err(_) => Outcome::Unknown,
+        },
+        Ok(GetResponse { row: None, .. }) => refused(NOT_FOUND, "the view has no such row"),
+        Err(status) if status.message() == TENANT_ERASED => refused("tenant_erased", TENANT_ERASED),
+        // The view is unknown, or the address is not that of a gateway. Waiting does not help.
+        Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => {
+            let message = format!("view `{view}` cannot be read at the gateway: {}", status.message());
+            Outcome::Refused(CommandRefused::Failed(Refusal::new("unknown_view", message)))
+        }
+        Err(_) => Outcome::Unknown,
+    }
+}

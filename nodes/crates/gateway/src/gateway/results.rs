@@ -1,0 +1,221 @@
+//! The results of sagas: `?wait=SAGA` of a command, and `GET /v1/results/{saga}/{stream_seq}`.
+//!
+//! ```text
+//! 200 {"name": "checkout", "id": "o-1", "status": "completed", "result": {…}, "url": "/v1/results/checkout/7"}
+//! 202 the same with the status `pending`, `running` or `compensating`, and the header `Location`
+//! ```
+//!
+//! The `stream_seq` of a command identifies the instance that it has started. With enforced access rules, a caller needs
+//! `results` in a role, and gets only the results of its own commands.
+//!
+//! Once a command is accepted, no error of its wait hides that: the response is then 202.
+//!
+//! Limit: a request waits for [`WAIT_MS_MAX`] at most, and counts as a live query meanwhile.
+
+use super::admission::{Ids, Incoming, Permit};
+use super::input::{self, bad_request};
+use super::partitions::problem_code;
+use axum::Json;
+use axum::extract::{Query, Request};
+use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use cloudlysis_backends::admin::result_service;
+use cloudlysis_backends::upstream::Call;
+use cloudlysis_core::access::Action;
+use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_process::context;
+use cloudlysis_process::problem::Problem;
+use cloudlysis_proto::result::{GetResultRequest, GetResultResponse};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+use tonic::{Code, Status};
+
+pub(crate) const WAIT_MS_MAX: u64 = 30_000;
+/// How long a command with `wait` waits without `wait_ms`.
+pub(crate) const WAIT_MS_DEFAULT: u64 = 10_000;
+/// The time that a runner gets to respond after its wait.
+const RESPONSE_TIME: Duration = Duration::from_secs(2);
+/// The pause after a runner has not responded.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Other arguments are ignored, as in earlier releases.
+#[derive(Deserialize)]
+struct Arguments {
+    wait: Option<String>,
+    wait_ms: Option<u64>,
+}
+
+impl Arguments {
+    fn of(uri: &Uri) -> Result<Self, Problem> {
+        let Query(arguments) = Query::<Self>::try_from_uri(uri)
+            .map_err(|error| bad_request("invalid_wait", error.body_text()))?;
+        if arguments.wait_ms > Some(WAIT_MS_MAX) {
+            return Err(bad_request("invalid_wait", format!("wait_ms: at most {WAIT_MS_MAX} is allowed")));
+        }
+        Ok(arguments)
+    }
+}
+
+/// What has become of the instance that a command has started.
+#[derive(Serialize)]
+pub(super) struct SagaResult {
+    name: Name,
+    id: Option<String>,
+    status: String,
+    result: Value,
+    url: String,
+    #[serde(skip)]
+    is_final: bool,
+}
+
+impl SagaResult {
+    /// Gives a response the status and the address that say whether the client should ask again.
+    pub(super) fn mark(&self, response: &mut Response) {
+        *response.status_mut() = if self.is_final { StatusCode::OK } else { StatusCode::ACCEPTED };
+        if !self.is_final
+            && let Ok(url) = HeaderValue::from_str(&self.url)
+        {
+            response.headers_mut().insert(header::LOCATION, url);
+        }
+    }
+}
+
+/// A permitted wait for a saga.
+pub(super) struct Wait<'i> {
+    permit: Permit<'i>,
+    saga: Name,
+    time: Duration,
+}
+
+impl<'i> Wait<'i> {
+    /// The wait that a command for this aggregate type asks for. It is checked before the command is sent.
+    pub(super) fn of_command(
+        incoming: &'i Incoming,
+        tenant: Option<TenantId>,
+        aggregate: &Name,
+        uri: &Uri,
+    ) -> Result<Option<Self>, Problem> {
+        if uri.query().is_none() {
+            return Ok(None);
+        }
+        let Arguments { wait: Some(saga), wait_ms } = Arguments::of(uri)? else { return Ok(None) };
+        let wait = Self::permitted(incoming, tenant, &saga, wait_ms.unwrap_or(WAIT_MS_DEFAULT))?;
+
+        let app = wait.permit.app();
+        let mut start_events = app.sagas.get(&wait.saga).into_iter().flat_map(|saga| &saga.starts_on);
+        if !start_events.any(|(kind, _)| kind == aggregate) {
+            return Err(bad_request(
+                "invalid_wait",
+                format!("wait: no event of `{aggregate}` starts the saga `{saga}`"),
+            ));
+        }
+        Ok(Some(wait))
+    }
+
+    fn permitted(
+        incoming: &'i Incoming,
+        tenant: Option<TenantId>,
+        saga: &str,
+        wait_ms: u64,
+    ) -> Result<Self, Problem> {
+        let name = Name::parse(saga).map_err(|error| bad_request("invalid_saga", error))?;
+        let permit = incoming.permit(tenant, Action::Result { saga }, Ids::default())?;
+        if !permit.app().sagas.contains_key(&name) {
+            return Err(Problem::new(
+                StatusCode::NOT_FOUND,
+                "unknown_saga",
+                format!("there is no saga `{saga}`"),
+            ));
+        }
+        Ok(Self { permit, saga: name, time: Duration::from_millis(wait_ms) })
+    }
+
+    /// The result for a command that was just accepted.
+    pub(super) async fn after_command(&self, stream_seq: u64) -> SagaResult {
+        let response = self.ask_until_final(stream_seq).await;
+        let pending = || GetResultResponse { status: "pending".to_owned(), ..GetResultResponse::default() };
+        self.result(stream_seq, response.unwrap_or_else(|_| pending()))
+    }
+
+    /// Asks the runner until the instance has finished, or the time is over. Returns the last response.
+    async fn ask_until_final(&self, stream_seq: u64) -> Result<GetResultResponse, Problem> {
+        let call = self.permit.call;
+        let own_end = Instant::now() + self.time;
+        // A client that has set a timeout must get its response before that.
+        let end = if call.is_shortened { own_end.min(call.deadline - RETRY_PAUSE) } else { own_end };
+
+        loop {
+            let answer = self.ask(stream_seq, end.saturating_duration_since(Instant::now())).await;
+            let may_change =
+                answer.as_ref().map_or_else(Problem::is_retryable, |response| !response.is_final);
+            if !may_change || Instant::now() >= end {
+                return answer;
+            }
+            if answer.is_err() {
+                sleep_until(end.min(Instant::now() + RETRY_PAUSE)).await;
+            }
+        }
+    }
+
+    async fn ask(&self, stream_seq: u64, time_left: Duration) -> Result<GetResultResponse, Problem> {
+        let wait = time_left.min(Duration::from_millis(result_service::WAIT_MS_MAX.into()));
+        let permit = &self.permit;
+        let request = GetResultRequest {
+            tenant_id: permit.one_tenant().to_string(),
+            saga: self.saga.to_string(),
+            stream_seq,
+            caller: permit.call.caller.filter(|_| permit.is_enforced()).map(str::to_owned),
+            wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
+        };
+
+        let call =
+            Call { deadline: Instant::now() + wait + RESPONSE_TIME, is_shortened: false, ..permit.call };
+        let path = "/runner.gateway.v1.ResultService/Get";
+        let answer = permit.nodes().runners.call(permit.one_tenant(), path, &request, call).await;
+        answer.map_err(|error| error.into_problem(problem))
+    }
+
+    fn result(&self, stream_seq: u64, response: GetResultResponse) -> SagaResult {
+        let GetResultResponse { id, status, is_final, result } = response;
+        SagaResult {
+            name: self.saga.clone(),
+            id,
+            status,
+            // It is empty if there is none.
+            result: serde_json::from_slice(&result).unwrap_or_default(),
+            url: format!("/v1/results/{}/{stream_seq}", self.saga),
+            is_final,
+        }
+    }
+}
+
+pub(super) async fn get(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
+    let (mut request, _) = request.into_parts();
+    let tenant = context::tenant(&request.headers)?;
+    let (saga, stream_seq): (String, String) = input::path(&mut request).await?;
+    let stream_seq = stream_seq.parse().ok().filter(|seq| *seq > 0);
+    let stream_seq = stream_seq
+        .ok_or_else(|| bad_request("invalid_stream_seq", "use the `url` in the response to a command"))?;
+    let wait_ms = Arguments::of(&request.uri)?.wait_ms.unwrap_or_default();
+
+    let wait = Wait::permitted(incoming, tenant, &saga, wait_ms)?;
+    let result = wait.result(stream_seq, wait.ask_until_final(stream_seq).await?);
+
+    let mut response = Json(&result).into_response();
+    result.mark(&mut response);
+    Ok(response)
+}
+
+/// Converts the error of a runner.
+fn problem(status: &Status) -> Problem {
+    match problem_code(status).filter(|_| status.code() == Code::NotFound) {
+        Some(code @ "tenant_erased") => Problem::new(StatusCode::GONE, code, status.message()),
+        Some(code) => Problem::new(StatusCode::NOT_FOUND, code, status.message()),
+        None => {
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", "the runner is not available; ask again")
+                .retryable(1_000)
+        }
+    }
+}
