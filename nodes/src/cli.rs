@@ -51,7 +51,7 @@ pub use query::QueryArguments;
 pub use schedule::Schedule;
 pub use serve::{
     AggregateFlags, Flags, GatewayFlags, NodeFlags, PartitionFlags, ProjectionFlags, ReaderFlags,
-    RunnerFlags, Serve,
+    RunnerFlags, Serve, SinkFlags,
 };
 pub use simulate::{FaultProfile, SimulateArguments};
 pub use storage::{Store, StoreArguments, Stream};

@@ -18,6 +18,8 @@ pub enum Serve {
     Runner(RunnerFlags),
     /// Run a gateway: it forwards HTTP and gRPC requests to the other nodes.
     Gateway(GatewayFlags),
+    /// Run a sink: it keeps tables in PostgreSQL equal to views.
+    Sink(SinkFlags),
     /// Run a broker: a NATS server with JetStream.
     Broker(BrokerArguments),
 }
@@ -117,6 +119,32 @@ pub struct ProjectionFlags {
     /// Accept commands and queries without credentials, also from other machines.
     #[arg(long)]
     pub allow_unauthenticated: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct SinkFlags {
+    /// A view that gets a table; can be repeated. By default, the table has the name of the view.
+    #[arg(long = "view", value_name = "VIEW[=TABLE]")]
+    pub views: Vec<String>,
+    /// File with the URL of the database, such as `postgres://user:password@host/database`.
+    ///
+    /// The variable SINK_POSTGRES__URL can contain the URL instead.
+    #[arg(long, value_name = "FILE")]
+    pub postgres_url_file: Option<String>,
+    /// File with the CA certificates that verify PostgreSQL; by default, those of the system.
+    #[arg(long, value_name = "FILE")]
+    pub postgres_ca_file: Option<String>,
+    /// Schema of the tables [default: public].
+    #[arg(long, value_name = "NAME")]
+    pub postgres_schema: Option<String>,
+    /// Name of this node, if its partition has several sinks [default: postgres].
+    #[arg(long, value_name = "NAME")]
+    pub replica: Option<String>,
+    /// Choose a name for this node, and keep it in the data directory.
+    #[arg(long, conflicts_with = "replica")]
+    pub auto_replica: bool,
+    #[command(flatten)]
+    pub reader: ReaderFlags,
 }
 
 /// The options of all nodes that consume streams.
@@ -309,6 +337,25 @@ impl Flags for ProjectionFlags {
                 switch(Key::AutoReplica, self.auto_replica),
             ])
             .collect()
+    }
+}
+
+impl Flags for SinkFlags {
+    fn node(&self) -> &NodeFlags {
+        self.reader.node()
+    }
+
+    fn pairs(&self) -> Vec<Pair> {
+        let views = (!self.views.is_empty()).then(|| self.views.join(","));
+        let pairs = [
+            text(Key::PostgresViews, views.as_ref()),
+            text(Key::PostgresUrlFile, self.postgres_url_file.as_ref()),
+            text(Key::PostgresCaFile, self.postgres_ca_file.as_ref()),
+            text(Key::PostgresSchema, self.postgres_schema.as_ref()),
+            text(Key::Replica, self.replica.as_ref()),
+            switch(Key::AutoReplica, self.auto_replica),
+        ];
+        self.reader.pairs().into_iter().chain(pairs).collect()
     }
 }
 

@@ -455,6 +455,7 @@ fn service_name(verb: &Verb) -> Option<String> {
         Verb::Serve(serve) => match **serve {
             Serve::Aggregate(_) => "aggregate",
             Serve::Projection(_) => "projection",
+            Serve::Sink(_) => "sink",
             Serve::Runner(_) => "runner",
             Serve::Gateway(_) => "gateway",
             Serve::Broker(_) => return None,

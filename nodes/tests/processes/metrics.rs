@@ -6,7 +6,7 @@ use cloudlysis_testkit::shop::Command;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Metrics that only schedules, webhooks, jobs, separate nodes and journals in streams have.
-const NOT_IN_THIS_TEST: [&str; 12] = [
+const NOT_IN_THIS_TEST: [&str; 15] = [
     "cloudlysis_gateway_webhooks_total",
     "cloudlysis_jobs_queued",
     "cloudlysis_journal_append_duration_seconds",
@@ -16,6 +16,9 @@ const NOT_IN_THIS_TEST: [&str; 12] = [
     "cloudlysis_journal_takeovers_total",
     "cloudlysis_schedule_lag_seconds",
     "cloudlysis_schedule_occurrences_total",
+    "cloudlysis_sink_lag_seconds",
+    "cloudlysis_sink_unfit_rows_total",
+    "cloudlysis_sink_writing",
     "cloudlysis_upstream_circuits_open",
     "cloudlysis_upstream_ready",
     "cloudlysis_upstream_retries_total",

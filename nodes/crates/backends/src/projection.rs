@@ -10,12 +10,14 @@ pub mod errors;
 pub mod lag;
 mod live;
 mod lookup;
+mod observer;
 mod queries;
 mod row_rules;
 mod waiters;
 mod waiting;
 
 pub use live::POLL_TIME;
+pub use observer::RowObserver;
 pub use queries::Queries;
 pub use waiting::wait_time;
 
@@ -52,7 +54,7 @@ const RESERVED_INPUTS: usize = 256;
 /// What the machine, the queries and the measurement of the lag share.
 #[derive(Debug)]
 pub struct Shared {
-    pub(crate) snapshots: Snapshots,
+    pub snapshots: Snapshots,
     clock: Clock,
     /// Zero if readiness does not depend on the lag.
     lag_ms_max: u64,
@@ -88,6 +90,11 @@ impl Shared {
     /// The durable consumers of all versions.
     pub fn consumers(&self) -> Vec<ConsumerName> {
         self.statuses.borrow().values().filter_map(|status| status.consumer.clone()).collect()
+    }
+
+    /// A sequence up to which a version has all its events, as far as the broker has said. `None` unless its consumer is bound.
+    pub fn complete_up_to(&self, version: &Name) -> Option<u64> {
+        self.status(version).is_bound.then(|| self.lag(version).map_or(0, |lag| lag.complete_up_to))
     }
 
     pub(crate) fn lag(&self, version: &Name) -> Option<Lag> {
@@ -147,6 +154,7 @@ pub struct ProjectionAdapter {
     redeliveries: BTreeMap<Name, Redeliveries>,
     /// The changes of this turn.
     changes: Vec<RowChanged>,
+    observer: Option<Arc<dyn RowObserver>>,
     waiting: PendingRequests,
     waiting_for_views: PendingRequests<u32>,
     drained: Option<Report>,
@@ -175,6 +183,7 @@ impl ProjectionAdapter {
         inputs: &mpsc::Sender<Input>,
         runtime: Handle,
         shared: Arc<Shared>,
+        observer: Option<Arc<dyn RowObserver>>,
     ) -> Self {
         Self {
             broker,
@@ -184,6 +193,7 @@ impl ProjectionAdapter {
             consumers: BTreeMap::new(),
             redeliveries: BTreeMap::new(),
             changes: Vec::new(),
+            observer,
             waiting: PendingRequests::default(),
             waiting_for_views: PendingRequests::default(),
             drained: None,
@@ -240,6 +250,9 @@ impl Adapter<Projection> for ProjectionAdapter {
             self.shared.changes.wake_all();
         }
 
+        if let Some(observer) = &self.observer {
+            observer.committed(machine, &outputs);
+        }
         for output in outputs {
             self.perform(output);
         }
@@ -295,6 +308,9 @@ impl Adapter<Projection> for ProjectionAdapter {
         self.consumers.clear();
         // The changes of a commit with an unknown outcome are missing, and an erased tenant must leave no rows.
         self.shared.changes.clear();
+        if let Some(observer) = &self.observer {
+            observer.recovered();
+        }
         self.shared.statuses.send_modify(|all| all.values_mut().for_each(|status| status.is_bound = false));
         if !has_answered_all {
             self.waiting.drop_all();

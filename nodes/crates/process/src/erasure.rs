@@ -83,6 +83,8 @@ pub struct ErasureParts {
     pub reloads: mpsc::Sender<Reload>,
     /// The deadline for work in flight when the machine is drained.
     pub within: Duration,
+    /// If the node copies its rows to another place: the erasures that have reached it. Only these are reported as finished.
+    pub erased_in_copies: Option<watch::Receiver<Erased>>,
 }
 
 impl Erasures {
@@ -195,7 +197,9 @@ impl ErasureTask {
     async fn report_removal(&mut self, erasure: &ErasureId) -> Result<(), ErasureError> {
         let id = erasure.clone();
         let finished = self.with_store(move |txn| finished_everywhere(&id, txn)).await.flatten();
-        let removed = finished.map(|finished| finished.removed);
+        let copies = self.follower.erased_in_copies.as_ref();
+        let has_no_copy = copies.is_none_or(|erased| erased.borrow().iter().any(|known| known == erasure));
+        let removed = finished.filter(|_| has_no_copy).map(|finished| finished.removed);
         let is_finished = removed.is_some();
 
         let earlier_report = self.bucket.reported(erasure, &self.erasures.store_id).await?;

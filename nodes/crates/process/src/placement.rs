@@ -9,7 +9,7 @@
 //! its views can move, because the other partition builds them from the events.
 
 use crate::partition::Reload;
-use crate::settings::{NodeKind, PlacementFrom, Settings};
+use crate::settings::{PlacementFrom, Settings};
 use cloudlysis_core::erasure::ErasureId;
 use cloudlysis_core::placement::{Placement, Tenants};
 use cloudlysis_core::wire::id::TenantId;
@@ -81,7 +81,7 @@ impl PartitionTenants {
             }
         };
 
-        let has_views = settings.node() == NodeKind::Projection;
+        let has_views = settings.node().has_views();
         let (tenants, moved) =
             placement.as_ref().map(|placement| read(placement, partition, has_views)).unwrap_or_default();
 

@@ -50,7 +50,7 @@ pub struct Probes {
 
 type LineFilter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// What a gateway or a replica adds to `/ready`.
+/// What a gateway, a replica or a sink adds to `/ready`.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
     pub not_ready: Vec<String>,
@@ -205,7 +205,8 @@ impl Probes {
         }
 
         // A full stream does not matter to a projection: it writes to no stream, and can still answer queries.
-        let writes_to_streams = self.inner.partitions.iter().any(|(name, _)| *name != "projection");
+        let writes_to_streams =
+            self.inner.partitions.iter().any(|(name, _)| !matches!(*name, "projection" | "sink"));
         if writes_to_streams {
             reasons.extend_from_slice(&self.inner.streams.borrow().full);
         }

@@ -2,8 +2,10 @@
 
 mod projection_parts;
 mod runner_parts;
+mod sink;
 
 pub(crate) use runner_parts::service_names as services_of_runner;
+pub use sink::sink;
 
 use super::node_store::seed;
 use super::stopped::Stopped;
@@ -18,7 +20,7 @@ use cloudlysis_backends::admin::redrive::Redrive;
 use cloudlysis_backends::admin::reload::{Peer, Read, ReloadContext, Reloader, Reloaders};
 use cloudlysis_backends::admin::{self, grpc, http};
 use cloudlysis_backends::aggregate::{Commands, erasure, unknown};
-use cloudlysis_backends::projection::{ProjectionAdapter, Queries, Shared, lag};
+use cloudlysis_backends::projection::{ProjectionAdapter, Queries, RowObserver, Shared, lag};
 use cloudlysis_backends::runner::{Application, RunnerAdapter, Targets, Watcher};
 use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_core::erasure::Erased;
@@ -35,7 +37,7 @@ use cloudlysis_process::application::time_limit;
 use cloudlysis_process::erasure::{ErasureParts, Erasures};
 use cloudlysis_process::partition::{self, INPUTS_MAX, Journal, Partition, Parts, Reload};
 use cloudlysis_process::placement::PartitionTenants;
-use cloudlysis_process::probes::{Info, Probes};
+use cloudlysis_process::probes::{Findings, Info, Probes};
 use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_process::status::Status;
 use cloudlysis_process::{server, telemetry};
@@ -88,6 +90,8 @@ pub struct Node {
     pub peer: Option<Peer>,
     admin: Admin,
     pub info: Info,
+    /// What it adds to `/ready`, beside the status of its partition.
+    pub findings: Arc<dyn Fn() -> Findings + Send + Sync>,
     drainable: Drainable,
     drain_deadline: Duration,
     join: BoxFuture<'static, ()>,
@@ -211,7 +215,14 @@ fn erasure_parts(
     reloads: &mpsc::Sender<Reload>,
 ) -> ErasureParts {
     let within = common.settings.time(Key::DrainDeadlineMs);
-    ErasureParts { node, partition, broker: common.broker.clone(), reloads: reloads.clone(), within }
+    ErasureParts {
+        node,
+        partition,
+        broker: common.broker.clone(),
+        reloads: reloads.clone(),
+        within,
+        erased_in_copies: None,
+    }
 }
 
 /// Makes a node of a running partition and its services. The name of the store's folder is added to `/info`.
@@ -239,6 +250,7 @@ fn assemble<I: Send + 'static>(
         peer: None,
         admin,
         info,
+        findings: Arc::new(Findings::default),
         drainable: Drainable { name, stop: partition.stop.clone(), status },
         drain_deadline: settings.time(Key::DrainDeadlineMs),
         join: Box::pin(partition.join()),
@@ -337,12 +349,27 @@ pub fn projection(common: &Common, store: HeedStore) -> Result<Node, ServeError>
 
 /// The projection node, and its query service for callers in this process.
 pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node, Queries), ServeError> {
+    observed_projection(common, store, None, None)
+}
+
+/// A projection node whose rows `observer` copies. An erasure is finished only when it is in `erased_in_copies`.
+fn observed_projection(
+    common: &Common,
+    store: HeedStore,
+    observer: Option<Arc<dyn RowObserver>>,
+    erased_in_copies: Option<watch::Receiver<Erased>>,
+) -> Result<(Node, Queries), ServeError> {
     // A turn of this node can take `INPUTS_MAX` inputs, so the channel has room for two turns.
     let (sender, receiver) = mpsc::channel(2 * INPUTS_MAX);
     let shared = Shared::new(store.snapshots(), common.settings.number(Key::ReadyLagMsMax));
     tokio::spawn(lag::follow(Arc::downgrade(&shared), common.broker.clone(), store.store_id().to_owned()));
-    let adapter =
-        ProjectionAdapter::new(common.broker.clone(), &sender, Handle::current(), Arc::clone(&shared));
+    let adapter = ProjectionAdapter::new(
+        common.broker.clone(),
+        &sender,
+        Handle::current(),
+        Arc::clone(&shared),
+        observer,
+    );
     let operator = adapter.operator();
     let views = http::views(adapter.views());
     follow_connection(&common.broker, &sender, |connected| projection::Input::ConnectionChanged {
@@ -366,7 +393,9 @@ pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node
     };
     let running = partition::start::<projection::Projection, _>(parts, (sender, receiver), adapter)
         .map_err(thread_error)?;
-    erasures.follow(erasure_parts(common, "projection", Some(common.placed.partition()), &running.reloads));
+    let name = common.settings.node().name();
+    let erasure = erasure_parts(common, name, Some(common.placed.partition()), &running.reloads);
+    erasures.follow(ErasureParts { erased_in_copies, ..erasure });
     common.placed.follow(running.reloads.clone(), common.settings.time(Key::DrainDeadlineMs));
 
     let queries = Queries::new(

@@ -165,6 +165,9 @@ async fn inspect_node(node: NodeArguments, application: &str) -> Result<Vec<Sour
     }
 
     match info.nodes.len() {
+        1 if info.nodes.contains_key("sink") => {
+            return Err(unsuitable("a sink needs no backup: it builds its views and tables again"));
+        }
         1 => {}
         0 => return Err(unsuitable("a gateway has no store; name the runners and projection nodes")),
         _ => return Err(unsuitable("to back up `cloudlysis dev`, stop it and copy its data directory")),

@@ -5,6 +5,7 @@ mod manifests;
 mod process;
 mod replica;
 mod runners;
+mod sink;
 mod splitting;
 
 pub(super) use attach::{read_position, write};
@@ -75,6 +76,10 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
             }
             None => Ok(()),
         },
+        Serve::Sink(flags) => match load_settings(NodeKind::Sink, &flags)? {
+            Some(settings) => sink::serve(settings, flags.node()).await,
+            None => Ok(()),
+        },
         Serve::Broker(arguments) => embedded::serve(&arguments).await,
     }
 }
@@ -133,7 +138,16 @@ async fn serve_partition(
     flags: &NodeFlags,
     start: impl FnOnce(&Common, HeedStore) -> Result<Node, ServeError>,
 ) -> Result<(), VerbError> {
-    let app = &load_application(flags)?;
+    serve_application(&load_application(flags)?, settings, flags, start).await
+}
+
+/// The same, with manifests that are loaded already.
+async fn serve_application(
+    app: &Arc<App>,
+    settings: Settings,
+    flags: &NodeFlags,
+    start: impl FnOnce(&Common, HeedStore) -> Result<Node, ServeError>,
+) -> Result<(), VerbError> {
     let store = open_local_store(&settings, app)?;
     let (process, mut signals) = Process::start(settings, flags).await?;
 
@@ -263,7 +277,7 @@ async fn read_tenants(
     // A store that has applied messages without a record of its tenants may have rows of all tenants.
     let has_every_tenant = node_store::has_checkpoints(store) && !node_store::is_placed(store);
     let placed = match settings.node() {
-        NodeKind::Projection | NodeKind::Runner => {
+        NodeKind::Projection | NodeKind::Sink | NodeKind::Runner => {
             PartitionTenants::find(settings, broker, has_every_tenant).await?
         }
         NodeKind::Aggregate | NodeKind::Gateway => PartitionTenants::all(),
@@ -276,7 +290,7 @@ const fn streams_written_by(node: NodeKind) -> &'static [PlatformStream] {
     match node {
         NodeKind::Aggregate => &[PlatformStream::AggregateEvents],
         NodeKind::Runner => &[PlatformStream::WorkflowCommands, PlatformStream::WorkflowEvents],
-        NodeKind::Projection | NodeKind::Gateway => &[],
+        NodeKind::Projection | NodeKind::Sink | NodeKind::Gateway => &[],
     }
 }
 
@@ -348,7 +362,7 @@ async fn ensure_streams_once(
     has_checkpoints: bool,
 ) -> Result<(), StreamsError> {
     let application = Application::of(app);
-    if settings.node() == NodeKind::Projection && streams::check_mirror(broker, application).await? {
+    if settings.node().has_views() && streams::check_mirror(broker, application).await? {
         return Ok(());
     }
 

@@ -142,7 +142,9 @@ impl<'f> Process<'f> {
                 Some(self.broker.names()),
             ),
         };
-        let probes = Probes::new(parts).start_sampling(&self.settings.store_name());
+        let findings = Arc::clone(&node.findings);
+        let probes =
+            Probes::new(parts).with_findings(move || findings()).start_sampling(&self.settings.store_name());
 
         let admin = node::admin_router(common, &[&node], &probes, stopping.clone()).merge(backup);
         let routes = self.guard.around(admin).merge(self.protect(node.services.clone()));
@@ -178,7 +180,7 @@ impl Running {
 }
 
 fn warn_if_adopting(settings: &Settings) {
-    let has_consumers = matches!(settings.node(), NodeKind::Projection | NodeKind::Runner);
+    let has_consumers = matches!(settings.node(), NodeKind::Projection | NodeKind::Sink | NodeKind::Runner);
     if has_consumers && settings.is_on(Key::Adopt) {
         tracing::warn!(
             "`adopt` is set: this node takes over the consumers of other data directories; remove the setting after this \

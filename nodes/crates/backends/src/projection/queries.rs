@@ -220,6 +220,16 @@ impl Queries {
         }))
     }
 
+    /// The store and the state of the views.
+    pub fn shared(&self) -> Arc<Shared> {
+        Arc::clone(&self.0.shared)
+    }
+
+    /// The erased tenants. The store may still have some of their rows.
+    pub fn erased(&self) -> watch::Receiver<Erased> {
+        self.0.erased.clone()
+    }
+
     /// Reads one row, after waiting for the position that the request names. A hidden row is answered like a missing one.
     pub(crate) async fn row(&self, request: &GetRequest) -> Result<GetResponse, Status> {
         let GetRequest { tenant_id, view, id, fields, at_least, wait_ms, stale_ok, row_rules, routing } =

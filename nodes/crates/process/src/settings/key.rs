@@ -22,10 +22,12 @@ pub enum NodeKind {
     Runner,
     /// The HTTP API for clients.
     Gateway,
+    /// Builds views, and keeps tables in PostgreSQL equal to them.
+    Sink,
 }
 
 impl NodeKind {
-    pub const ALL: [Self; 4] = [Self::Aggregate, Self::Projection, Self::Runner, Self::Gateway];
+    pub const ALL: [Self; 5] = [Self::Aggregate, Self::Projection, Self::Runner, Self::Gateway, Self::Sink];
 
     /// The name on the command line.
     #[must_use]
@@ -35,6 +37,7 @@ impl NodeKind {
             Self::Projection => "projection",
             Self::Runner => "runner",
             Self::Gateway => "gateway",
+            Self::Sink => "sink",
         }
     }
 
@@ -46,7 +49,14 @@ impl NodeKind {
             Self::Projection => "PROJECTION_",
             Self::Runner => "RUNNER_",
             Self::Gateway => "GATEWAY_",
+            Self::Sink => "SINK_",
         }
+    }
+
+    /// Whether it builds views.
+    #[must_use]
+    pub const fn has_views(self) -> bool {
+        matches!(self, Self::Projection | Self::Sink)
     }
 }
 
@@ -58,15 +68,17 @@ impl fmt::Display for NodeKind {
 
 const EVERY: &[NodeKind] = &NodeKind::ALL;
 /// Nodes with a partition.
-const OWNERS: &[NodeKind] = &[NodeKind::Aggregate, NodeKind::Projection, NodeKind::Runner];
+const OWNERS: &[NodeKind] = &[NodeKind::Aggregate, NodeKind::Projection, NodeKind::Runner, NodeKind::Sink];
 /// Nodes with consumers.
-const READERS: &[NodeKind] = &[NodeKind::Projection, NodeKind::Runner];
+const READERS: &[NodeKind] = &[NodeKind::Projection, NodeKind::Runner, NodeKind::Sink];
 /// Nodes that submit commands to other nodes.
 const CALLERS: &[NodeKind] = &[NodeKind::Runner, NodeKind::Gateway];
 const AGGREGATE: &[NodeKind] = &[NodeKind::Aggregate];
-const PROJECTION: &[NodeKind] = &[NodeKind::Projection];
+/// Nodes with views.
+const PROJECTION: &[NodeKind] = &[NodeKind::Projection, NodeKind::Sink];
 const RUNNER: &[NodeKind] = &[NodeKind::Runner];
 const GATEWAY: &[NodeKind] = &[NodeKind::Gateway];
+const SINK: &[NodeKind] = &[NodeKind::Sink];
 
 /// A JetStream request times out after five seconds. The timeout of a machine is longer, so that it only applies if the
 /// adapter does not even report the timeout.
@@ -218,11 +230,16 @@ keys! {
     DeadLettersMax = "dead_letters_max", READERS, number((1, 100_000_000)), defaults::DEAD_LETTERS_MAX, "The limit of stored dead letters. The node stops before it exceeds the limit; raise it and start the node again.";
     // One day longer than the workflow streams keep their messages, because these can be read again during that time.
     RetentionMs = "retention_ms", RUNNER, number((1_000, 315_360_000_000)), defaults::RETENTION_MS, "How long finished sagas and effects are kept. It must be longer than the maximum age of the workflow streams; otherwise `audit` reports removed effects as lost.";
-    Replica = "replica", PROJECTION, Kind::Replica, "", "The name of the node, if its partition has several projection nodes.";
+    Replica = "replica", PROJECTION, Kind::Replica, "", "The name of the node, if its partition has several projection nodes. A sink without a name is called `postgres`.";
     AutoReplica = "auto_replica", PROJECTION, Kind::Switch, "false", "The node names itself after its data directory, unless `replica` is set. Its consumers are removed when it has been gone for an hour.";
     ReadyLagMsMax = "ready.lag_ms_max", PROJECTION, number((0, 86_400_000)), "0", "The node is not ready while the lag of a view is longer. 0 turns this off.";
     ViewsRetentionMs = "views.retention_ms", PROJECTION, number((0, 315_360_000_000)), defaults::VIEW_RETENTION_MS, "How long the previous version of a view is kept and updated for a rollback.";
     ViewsAlwaysPromote = "views.always_promote", PROJECTION, Kind::Switch, "false", "Promote changed views even with `promote: manual` or with new dead letters, as `dev` does.";
+    PostgresUrl = "postgres.url", SINK, Kind::Secret, "", "The database of a sink: `postgres://user:password@host/database`.";
+    PostgresUrlFile = "postgres.url_file", SINK, Kind::File, "", "The file with that URL. It is read for each connection.";
+    PostgresCaFile = "postgres.ca_file", SINK, Kind::File, "", "The CA certificates that the certificate of PostgreSQL is checked with. Default: those of the system.";
+    PostgresSchema = "postgres.schema", SINK, Kind::Text, "public", "The schema of the tables. It must exist.";
+    PostgresViews = "postgres.views", SINK, Kind::List, "", "The views that get a table: `VIEW`, or `VIEW=TABLE` for a table with another name.";
     ConsumerPrefix = "consumer.prefix", OWNERS, Kind::NatsName, "", "What the names of durable consumers begin with. The streams record it, so it cannot be changed later.";
     ConsumerMaxDeliver = "consumer.max_deliver", READERS, number((0, 1_000)), defaults::CONSUMER.max_deliver, "A message that was delivered this often without being applied becomes a dead letter. 0 means no limit.";
     ConsumerBatch = "consumer.batch", READERS, number((1, 10_000)), defaults::CONSUMER.batch, "The number of messages in one pull request; 8192 for projection nodes. A request for more than 256 ends after 16 MiB.";
@@ -271,8 +288,8 @@ impl Key {
     #[must_use]
     pub fn default_of(self, node: NodeKind) -> String {
         match (node, self) {
-            (NodeKind::Projection, Self::ConsumerBatch) => "8192".to_owned(),
-            (NodeKind::Projection, Self::ConsumerInFlightMax) => "16384".to_owned(),
+            (NodeKind::Projection | NodeKind::Sink, Self::ConsumerBatch) => "8192".to_owned(),
+            (NodeKind::Projection | NodeKind::Sink, Self::ConsumerInFlightMax) => "16384".to_owned(),
             _ => self.default(),
         }
     }

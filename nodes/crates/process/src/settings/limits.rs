@@ -108,7 +108,7 @@ impl Settings {
     pub fn store_name(&self) -> String {
         match self.node() {
             NodeKind::Aggregate | NodeKind::Gateway => self.node().name().to_owned(),
-            NodeKind::Projection => {
+            NodeKind::Projection | NodeKind::Sink => {
                 match (of_partition(self.node().name(), self.partition()), self.text(Key::Replica)) {
                     (name, "") => name,
                     (name, replica) => format!("{name}_{replica}"),
@@ -132,7 +132,7 @@ impl Settings {
     #[must_use]
     pub fn store_names_of_other_modes(&self) -> Vec<String> {
         let others: &[&str] = match self.node() {
-            NodeKind::Aggregate | NodeKind::Gateway | NodeKind::Projection => &[],
+            NodeKind::Aggregate | NodeKind::Gateway | NodeKind::Projection | NodeKind::Sink => &[],
             NodeKind::Runner => match self.mode() {
                 Mode::Combined(_) => &[SAGAS, EFFECTS],
                 Mode::Sagas | Mode::Effects => &[COMBINED],

@@ -36,7 +36,7 @@ impl Settings {
         let filters = filters.map_err(|error| format!("filters such as `tenant.acme.>`: {error}"))?;
         let classes: &[&str] = match self.node() {
             NodeKind::Runner => &["aggregate", "effect", "effect_result", "workflow_event"],
-            NodeKind::Aggregate | NodeKind::Gateway | NodeKind::Projection => &["aggregate"],
+            NodeKind::Aggregate | NodeKind::Gateway | NodeKind::Projection | NodeKind::Sink => &["aggregate"],
         };
 
         let mut placed = BTreeMap::new();

@@ -42,7 +42,7 @@ fn all_defaults_are_valid_and_reach_the_limits_of_each_node() {
         assert_eq!(settings.all().count(), Key::ALL.iter().filter(|key| key.is_of(node)).count());
         match node {
             NodeKind::Aggregate => assert_eq!(settings.aggregate_limits().commands_max, 4_096),
-            NodeKind::Projection => assert_eq!(settings.consumer_limits().batch, 8_192),
+            NodeKind::Projection | NodeKind::Sink => assert_eq!(settings.consumer_limits().batch, 8_192),
             NodeKind::Runner => {
                 assert_eq!(settings.consumer_limits().batch, 256);
                 assert_eq!(settings.outbox_limits().tracked_max, 8_192);
@@ -146,7 +146,7 @@ fn an_unknown_name_is_reported_with_a_suggestion() {
     assert_eq!(
         diagnostics(NodeKind::Gateway, &flags(&[("gate.batch", "5")])),
         [
-            "a gateway node has no setting `consumer.batch` (flag); nodes with this setting: projection, runner"
+            "a gateway node has no setting `consumer.batch` (flag); nodes with this setting: projection, runner, sink"
         ]
     );
     assert_eq!(

@@ -266,6 +266,19 @@ pub const CATALOGUE: &[Metric] = &[
         "The duration of the last step that searched for due timers.",
     ),
     metric(
+        "cloudlysis_sink_lag_seconds",
+        Kind::Gauge,
+        &["view"],
+        "The age of the oldest change that a sink has in its view, but not in its table.",
+    ),
+    metric(
+        "cloudlysis_sink_unfit_rows_total",
+        Kind::Counter,
+        &["view"],
+        "Rows that a sink has sent with a value that does not fit its column.",
+    ),
+    metric("cloudlysis_sink_writing", Kind::Gauge, &["view"], "1 while a sink keeps its table up to date."),
+    metric(
         "cloudlysis_storage_commit_duration_seconds",
         Kind::Histogram,
         &["node"],
