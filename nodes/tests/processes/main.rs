@@ -16,6 +16,7 @@
 //! | [`aggregates`] | aggregates with missing events, or with events that no manifest defines |
 //! | [`reload`] | new manifests for a running node |
 //! | [`views`] | views that are changed, removed and added again |
+//! | [`postgres`] | sinks, which keep tables in PostgreSQL equal to views |
 //! | [`timers`] | timers and signals of sagas; operators pause, cancel and kill instances |
 //! | [`restarts`] | restarts of compensated sagas, and replays of old events |
 //! | [`schedules`] | recurring schedules |
@@ -100,6 +101,7 @@ mod on_broker;
 mod openapi;
 mod orders;
 mod partitions;
+mod postgres;
 mod preconditions;
 mod real_apis;
 mod recovery;
