@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 69] = [
+const JSON: [(&str, &str); 70] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     ("aggregate claim", "on each line `tenant_id`, `id`, `problem`"),

@@ -65,7 +65,9 @@ fn operations(txn: &dyn ReadTxn) -> Vec<Operation> {
             events: Vec::new(),
             command_id: None,
             timestamp: None,
-            context: Context::generate(""), caller: None, reply: None,
+            context: Context::generate(""),
+            caller: None,
+            reply: None,
         };
         let instance = saga::Restart {
             tenant: tenant(),

@@ -332,6 +332,8 @@ async fn submit(commands: &Commands, id: EntityId, command_id: CommandId) -> Res
         command_id,
         record_refusal: false,
         precondition: None,
+        caller: None,
+        read: None,
     };
 
     let reply = commands.submit(command).await;

@@ -35,6 +35,8 @@ fn message(nth: u64) -> EventMessage {
         command_id: Some(CommandId::derive(&[&nth.to_string()])),
         timestamp: Some("2026-12-24T18:00:00.000Z".to_owned()),
         context: Context::generate(&order.to_string()),
+        caller: None,
+        reply: None,
     }
 }
 
