@@ -10,6 +10,7 @@ pub mod envelopes;
 pub mod expression_cost;
 pub mod expressions;
 pub mod headers;
+pub mod imports;
 pub mod journal;
 pub mod log_store;
 pub mod manifests;
@@ -33,6 +34,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("expression_cost", expression_cost::run),
     ("expressions", expressions::run),
     ("headers", headers::run),
+    ("imports", imports::run),
     ("journal", journal::run),
     ("log_store", log_store::run),
     ("manifests", manifests::run),

@@ -1,0 +1,106 @@
+//! Derives the command id of a row from its content. An aggregate never forgets the id of an accepted command, so an import
+//! needs no state of its own.
+//!
+//! | the id depends on | so that |
+//! |---|---|
+//! | the command, the aggregate and the payload, but not the line or the file | an edited or sorted file repeats no row |
+//! | the number of equal rows before it | two equal rows are two commands |
+//! | the key of a row in a file of rejected rows | it is not taken for an accepted row that is equal, and a refusal is decided again |
+//! | the id of the import | the user can send the same rows again |
+//!
+//! Changing this derivation would double the rows of an import that continues after an upgrade.
+
+use crate::options::Options;
+use crate::row::Row;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+/// A slot has a hash of 16 bytes, and a count of 8. The count of a free slot is 0.
+const SLOT_BYTES: usize = 24;
+
+/// Counts equal rows in a hash table with linear probing. It is in a temporary file, so that memory does not grow.
+pub(crate) struct Identities {
+    command: String,
+    import_id: String,
+    table: File,
+    slots: u64,
+}
+
+impl Identities {
+    /// It must not get more than this many rows.
+    pub(crate) fn new(options: &Options, rows: u64) -> io::Result<Self> {
+        let slots = 2 * rows + 1;
+        let table = tempfile::tempfile()?;
+        table.set_len(slots * SLOT_BYTES as u64)?;
+        Ok(Self { command: options.command.clone(), import_id: options.import_id.clone(), table, slots })
+    }
+
+    /// The command id of the next row. `row.key` is still the key that the file has for it.
+    pub(crate) fn next(&mut self, row: &Row) -> io::Result<String> {
+        let content = match &row.command {
+            Ok(command) => hash([command.id.as_str(), &canonical(&command.payload)]),
+            Err(_) => hash(["", "rejected"].into_iter().chain(row.cells.iter().map(String::as_str))),
+        };
+        let identity = hash([self.import_id.as_str(), &self.command, &row.key, &format!("{content:032x}")]);
+
+        let count = self.count(identity)?;
+        Ok(format!("import-{identity:032x}-{count}"))
+    }
+
+    /// Counts a row, and returns how many there are now.
+    fn count(&mut self, identity: u128) -> io::Result<u64> {
+        let mut slot = identity as u64 % self.slots;
+        loop {
+            let offset = slot * SLOT_BYTES as u64;
+            let mut bytes = [0; SLOT_BYTES];
+            self.table.read_exact_at(&mut bytes, offset)?;
+
+            let (stored, count) = bytes.split_at_mut(16);
+            let before = u64::from_le_bytes((&*count).try_into().expect("8 bytes"));
+            if before == 0 || *stored == identity.to_le_bytes() {
+                stored.copy_from_slice(&identity.to_le_bytes());
+                count.copy_from_slice(&(before + 1).to_le_bytes());
+                self.table.write_all_at(&bytes, offset)?;
+                return Ok(before + 1);
+            }
+            slot = (slot + 1) % self.slots;
+        }
+    }
+}
+
+fn hash<'p>(parts: impl IntoIterator<Item = &'p str>) -> u128 {
+    let mut hash = Sha256::new();
+    for part in parts {
+        hash.update((part.len() as u64).to_be_bytes());
+        hash.update(part);
+    }
+    u128::from_be_bytes(hash.finalize()[..16].try_into().expect("16 bytes"))
+}
+
+/// JSON with sorted fields, and without the zeros that a spreadsheet removes when it saves `012.50` as `12.5`.
+fn canonical(payload: &Value) -> String {
+    let mut payload = payload.clone();
+    payload.sort_all_objects();
+    remove_zeros(&mut payload);
+    payload.to_string()
+}
+
+fn remove_zeros(value: &mut Value) {
+    match value {
+        Value::String(text)
+            if text.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'.' | b'-')) =>
+        {
+            let short = if text.contains('.') {
+                text.trim_end_matches('0').trim_end_matches('.')
+            } else {
+                text.as_str()
+            };
+            *text = short.trim_start_matches('0').to_owned();
+        }
+        Value::Object(fields) => fields.values_mut().for_each(remove_zeros),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {}
+    }
+}

@@ -1,0 +1,37 @@
+//! Reads the rows of a CSV or JSON Lines file as commands. It sends nothing.
+//!
+//! ```text
+//! bytes ─► text ─┬─► records ─► header ─► columns ─► values ─┬─► identity ─► Row ─► rejects
+//!                │   └─────────────── table ─────────────┘   │
+//!                └─► lines ──────────────────────────────────┘
+//! ```
+//!
+//! - [`Import::open`] reads the whole file once. So a fault of the file, or an ambiguous value, is an error before the first row.
+//! - A fault of one row rejects only that row.
+//! - A value is never guessed: the schema, an option or another value of its column must settle how it is read.
+//! - Memory does not grow with the file.
+
+pub mod cells;
+mod columns;
+mod dates;
+mod error;
+mod header;
+mod identity;
+mod lines;
+mod numbers;
+mod options;
+mod records;
+mod rejects;
+mod row;
+mod rows;
+mod schema;
+mod table;
+mod text;
+mod values;
+
+pub use error::FileError;
+pub use options::{DateOrder, DecimalMark, Format, Kind, Options};
+pub use rejects::Rejects;
+pub use row::{Command, Row};
+pub use rows::Import;
+pub use schema::Schema;

@@ -1,0 +1,107 @@
+//! The lines of a JSON Lines file as commands. Each is an object with the id and the fields of the payload.
+//!
+//! JSON has its own types, so no value is converted.
+
+use crate::error::FileError;
+use crate::options::Options;
+use crate::row::{Command, KEY_COLUMN, REASON_COLUMN, ROW_BYTES_MAX, Row};
+use crate::schema::Schema;
+use crate::text::Text;
+use serde_json::{Map, Value};
+use std::io::{Read, Seek};
+
+pub(crate) struct Lines {
+    options: Options,
+    /// Whether the id is also a field of the payload.
+    keeps_id: bool,
+}
+
+impl Lines {
+    /// Also returns the number of rows.
+    pub(crate) fn open(
+        text: &mut Text<impl Read + Seek>,
+        schema: &Schema,
+        options: &Options,
+    ) -> Result<(Self, u64), FileError> {
+        let for_csv = [
+            ("--column", !options.renamed.is_empty()),
+            ("--type", !options.kinds.is_empty()),
+            ("--decimal-mark", options.decimal_mark.is_some()),
+            ("--date-order", options.date_order.is_some()),
+            ("--time-zone", options.time_zone.is_some()),
+        ];
+        if let Some((flag, _)) = for_csv.into_iter().find(|(_, is_given)| *is_given) {
+            return Err(FileError::OnlyForCsv(flag));
+        }
+
+        let mut rows = 0;
+        while next_line(text)?.is_some() {
+            rows += 1;
+        }
+        text.rewind()?;
+
+        let keeps_id = schema.payload().fields().contains(options.id_column.as_str());
+        Ok((Self { options: options.clone(), keeps_id }, rows))
+    }
+
+    /// The next row, with the key that the file has for it; `None` at the end.
+    pub(crate) fn next(&self, text: &mut Text<impl Read + Seek>) -> Result<Option<Row>, FileError> {
+        let Some((line, json)) = next_line(text)? else { return Ok(None) };
+
+        let fields = serde_json::from_str::<Map<String, Value>>(&json);
+        let key = fields.as_ref().ok().and_then(|fields| fields.get(KEY_COLUMN)?.as_str());
+        let key = key.unwrap_or_default().to_owned();
+        let fields = fields.map_err(|error| {
+            format!(
+                "the line is not a JSON object: {}",
+                error.to_string().replace("line 1 column", "character")
+            )
+        });
+
+        let command = fields.and_then(|fields| self.command(fields, &json));
+        Ok(Some(Row { line, key, command, cells: vec![json] }))
+    }
+
+    fn command(&self, mut fields: Map<String, Value>, json: &str) -> Result<Command, String> {
+        let Options { id_column, ignored, check_numbers, .. } = &self.options;
+        check_numbers(json)?;
+
+        let id = match fields.get(id_column) {
+            Some(Value::String(id)) => id.clone(),
+            Some(Value::Number(id)) if !id.is_f64() => id.to_string(),
+            Some(_) => return Err(format!("field `{id_column}` is neither a string nor an integer")),
+            None => {
+                return Err(format!(
+                    "field `{id_column}` is missing; --id-column names the field with the id"
+                ));
+            }
+        };
+
+        fields.retain(|name, _| {
+            let is_own = name == KEY_COLUMN || name == REASON_COLUMN;
+            !is_own && !ignored.contains(name) && (self.keeps_id || name != id_column)
+        });
+        Ok(Command { id, payload: fields.into() })
+    }
+}
+
+/// The next line that is not empty, with its number.
+fn next_line(text: &mut Text<impl Read + Seek>) -> Result<Option<(u64, String)>, FileError> {
+    text.skip(b" \t\r\n")?;
+    let line = text.line();
+
+    let mut bytes = Vec::new();
+    loop {
+        let input = text.peek()?;
+        let length = input.iter().position(|byte| matches!(byte, b'\r' | b'\n')).unwrap_or(input.len());
+        if length == 0 {
+            return Ok((!bytes.is_empty()).then(|| (line, String::from_utf8_lossy(&bytes).into_owned())));
+        }
+
+        bytes.extend_from_slice(&input[..length]);
+        text.consume(length);
+        if bytes.len() > ROW_BYTES_MAX {
+            return Err(FileError::RowTooLarge { line, bytes_max: ROW_BYTES_MAX });
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The text of a file of rejected rows. It has the format of its original, in UTF-8, and can be corrected and imported itself.
+//!
+//! Each row keeps its cells. The reason and the key come first, so that they are in their columns also if a row has too many cells.
+
+use crate::cells::{append_row, protected};
+use crate::row::{KEY_COLUMN, REASON_COLUMN, Row};
+use crate::table::Table;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+pub struct Rejects(Form);
+
+enum Form {
+    /// `replaced` are the positions of the reason and the key, if the original is such a file itself.
+    Table {
+        delimiter: char,
+        names: Vec<String>,
+        replaced: [Option<usize>; 2],
+    },
+    Lines,
+}
+
+impl Rejects {
+    pub(crate) fn of_table(Table { header, columns, .. }: &Table) -> Self {
+        let replaced = [columns.reason, columns.key];
+        Self(Form::Table { delimiter: header.delimiter.into(), names: columns.names.clone(), replaced })
+    }
+
+    pub(crate) const fn of_lines() -> Self {
+        Self(Form::Lines)
+    }
+
+    /// Whether a file with this start is one of rejected rows.
+    #[must_use]
+    pub fn is_start(start: &[u8]) -> bool {
+        String::from_utf8_lossy(start).contains(REASON_COLUMN)
+    }
+
+    /// The text before the first row. With the byte order mark, Excel recognises UTF-8.
+    #[must_use]
+    pub fn header(&self) -> String {
+        match &self.0 {
+            Form::Table { delimiter, names, replaced } => {
+                format!("\u{feff}{}", table_row([REASON_COLUMN, KEY_COLUMN], names, *replaced, *delimiter))
+            }
+            Form::Lines => String::new(),
+        }
+    }
+
+    /// The text for a row.
+    #[must_use]
+    pub fn row(&self, row: &Row, reason: &str) -> String {
+        let reason = format!("line {}: {reason}", row.line);
+        match &self.0 {
+            Form::Table { delimiter, replaced, .. } => {
+                table_row([&protected(&reason), &row.key], &row.cells, *replaced, *delimiter)
+            }
+            Form::Lines => json_line(&reason, &row.key, &row.cells[0]),
+        }
+    }
+}
+
+fn table_row(first: [&str; 2], cells: &[String], replaced: [Option<usize>; 2], delimiter: char) -> String {
+    let kept = cells.iter().enumerate().filter(|(at, _)| !replaced.contains(&Some(*at)));
+    let mut text = String::new();
+    append_row(&mut text, first.into_iter().chain(kept.map(|(_, cell)| cell.as_str())), delimiter);
+    text
+}
+
+/// Values are copied as text, so that no number is rounded. A line that is no object follows as it is, for the user to repair.
+fn json_line(reason: &str, key: &str, line: &str) -> String {
+    let start =
+        format!("{{\"{REASON_COLUMN}\":{},\"{KEY_COLUMN}\":{}", Value::from(reason), Value::from(key));
+    let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(line) else {
+        return format!("{start},{}\n", line.strip_prefix('{').unwrap_or(line));
+    };
+
+    let kept = fields.into_iter().filter(|(name, _)| name != REASON_COLUMN && name != KEY_COLUMN);
+    let rest: String = kept.map(|(name, value)| format!(",{}:{value}", Value::from(name))).collect();
+    format!("{start}{rest}}}\n")
+}

@@ -1,0 +1,37 @@
+//! One row of a file.
+
+use serde_json::Value;
+
+/// The size of a row in the file: four times that of the largest payload.
+pub(crate) const ROW_BYTES_MAX: usize = 1 << 20;
+/// The column that a file of rejected rows has for the reason. An import ignores it.
+pub(crate) const REASON_COLUMN: &str = "import_reason";
+/// The column that a file of rejected rows has for [`Row::key`].
+pub(crate) const KEY_COLUMN: &str = "import_key";
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct Command {
+    /// The id of the aggregate.
+    pub id: String,
+    pub payload: Value,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct Row {
+    /// The line on which it begins.
+    pub line: u64,
+    /// The id of its command. It is the same each time that the file is read.
+    pub key: String,
+    /// The error is the reason for which the row is rejected.
+    pub command: Result<Command, String>,
+    /// The cells as they are written; for JSON Lines, the line.
+    pub(crate) cells: Vec<String>,
+}
+
+impl Row {
+    /// About its size in the file.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.cells.iter().map(|cell| cell.len() + 1).sum()
+    }
+}
