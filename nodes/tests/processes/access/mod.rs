@@ -1,5 +1,6 @@
 //! Access control and protection at the gateway. This file has what the tests share.
 
+mod export;
 mod live;
 mod operators;
 mod protection;

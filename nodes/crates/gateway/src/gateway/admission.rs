@@ -351,7 +351,7 @@ impl Incoming {
         problem
     }
 
-    /// Counts a live query for as long as it lasts.
+    /// Counts a live query or an export for as long as it lasts.
     pub(super) fn live_slot(&self, tenant: &TenantId) -> Result<Slot<'_>, Problem> {
         self.gateway.limits.admit(Class::Live, Some(tenant))
     }

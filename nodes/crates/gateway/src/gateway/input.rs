@@ -2,6 +2,7 @@
 
 use axum::body::{Body, Bytes};
 use axum::extract::{FromRequestParts, Path};
+use axum::http::header::ACCEPT;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use cloudlysis_core::json::check_payload_depth;
@@ -83,4 +84,13 @@ pub(super) fn id(field: &str, in_body: Option<String>, headers: &HeaderMap) -> R
         (None, None) => uuid::Uuid::now_v7().to_string(),
     };
     CommandId::of_idempotency_key(&id).map_err(|error| invalid(&error))
+}
+
+/// Whether the header `Accept` asks for this media type. The weight `q=0` means that a type is not accepted.
+pub(super) fn prefers(headers: &HeaderMap, media_type: &str) -> bool {
+    // The first type decides, so that a client which accepts several gets JSON as before.
+    let first = headers.get(ACCEPT).and_then(|value| value.to_str().ok()?.split(',').next());
+    let mut parts = first.unwrap_or_default().split(';').map(str::trim);
+    parts.next().is_some_and(|name| name.eq_ignore_ascii_case(media_type))
+        && !parts.any(|part| part.strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0)))
 }

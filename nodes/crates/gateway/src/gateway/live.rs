@@ -8,11 +8,12 @@
 //! only the latest state of a row. The stream outlasts a node that is not available, and ends with the rights of the caller.
 
 use super::admission::{Incoming, Permit};
+use super::input;
 use super::queries::{self, append, append_row};
 use super::replicas::{Target, Wait};
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::projection::{POLL_TIME, wait_time};
 use cloudlysis_backends::upstream::Retry;
@@ -35,13 +36,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The pause after a reader is up to date. Changes of that time are sent together.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Whether the header `Accept` asks for server-sent events. The weight `q=0` means that a type is not accepted.
 pub(super) fn is_requested(headers: &HeaderMap) -> bool {
-    // The first type decides, so that a client which accepts several gets JSON as before.
-    let first = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()?.split(',').next());
-    let mut parts = first.unwrap_or_default().split(';').map(str::trim);
-    parts.next().is_some_and(|name| name.eq_ignore_ascii_case(MEDIA_TYPE))
-        && !parts.any(|part| part.strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0)))
+    input::prefers(headers, MEDIA_TYPE)
 }
 
 /// Makes one call of a live query to a projection node. `resume` is empty for the first call.

@@ -10,6 +10,7 @@
 //! | [`routes`], `grpc` | all HTTP routes and gRPC methods |
 //! | `admission` | the checks of every request. A handler reaches the nodes only with the `Permit` for an action |
 //! | `commands`, `signals`, `queries`, `hooks`, `jobs`, `admin`, `nodes`, `description` | the handlers |
+//! | `live`, `export` | queries whose response is a stream: server-sent events, and CSV |
 //! | `console` | the files of the web console |
 //! | `redact` | removes error texts that may contain hidden values |
 //! | `partitions`, `replicas` | find the runner or the projection node that has a tenant |
@@ -23,6 +24,7 @@ mod audit;
 mod commands;
 pub mod console;
 mod description;
+mod export;
 mod grpc;
 pub mod hooks;
 mod input;

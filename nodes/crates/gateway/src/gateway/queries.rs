@@ -9,7 +9,7 @@ use super::admission::{Ids, Incoming, Permit};
 use super::commands::entity_tag;
 use super::replicas::{Target, Wait};
 use super::response::POSITION_HEADER;
-use super::{input, live, query_arguments};
+use super::{export, input, live, query_arguments};
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -235,7 +235,7 @@ pub(super) async fn one(incoming: &Incoming, mut request: Parts) -> Result<Respo
     Ok(response)
 }
 
-/// The HTTP handler for a page, or for a live query if the client asks for server-sent events.
+/// The HTTP handler for a page, or for a live query or an export if the client asks for server-sent events or CSV.
 pub(super) async fn list(
     incoming: &Incoming,
     request: Request,
@@ -249,6 +249,9 @@ pub(super) async fn list(
 
     if live::is_requested(&request.headers) {
         return Box::pin(live::serve(incoming.clone(), request, tenant, message, probes.draining())).await;
+    }
+    if export::is_requested(&request.headers) {
+        return Box::pin(export::serve(incoming.clone(), request, tenant, message)).await;
     }
     let page = page(incoming, tenant, message).await?;
     Ok(respond(open_page(&page), page.as_of, page.stale))

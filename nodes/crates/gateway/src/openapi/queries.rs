@@ -76,7 +76,7 @@ fn add_view(view: &ProjectionDef, app: &App, arguments: &str, document: &mut Doc
         "tags": [name],
         "parameters": [parameter("Tenant")],
         "requestBody": { "required": true, "content": { "application/json": { "schema": schema(arguments) } } },
-        "responses": responses(&page, &["unknown_view", "tenant_not_placed"]),
+        "responses": page_responses(&page),
     });
     let list = json!({
         "operationId": list,
@@ -84,7 +84,7 @@ fn add_view(view: &ProjectionDef, app: &App, arguments: &str, document: &mut Doc
         "description": "With `Accept: text/event-stream`, the response is a stream of the rows and their changes.",
         "tags": [name],
         "parameters": OF_PAGE.iter().chain(&OF_ALL).copied().map(parameter).collect::<Value>(),
-        "responses": responses(&page, &["unknown_view", "tenant_not_placed"]),
+        "responses": page_responses(&page),
     });
     let mut get = json!({
         "operationId": get,
@@ -110,6 +110,14 @@ fn arguments() -> Value {
         Some((one["name"].as_str()?.to_owned(), field))
     });
     json!({ "type": "object", "additionalProperties": false, "properties": fields.collect::<Map<_, _>>() })
+}
+
+/// The responses of a query for a page. `page` names its schema.
+fn page_responses(page: &str) -> Value {
+    let mut responses = responses(page, &["unknown_view", "tenant_not_placed"]);
+    let csv = json!({ "type": "string", "description": "The rows of all pages, if this is the first type in `Accept`." });
+    responses["200"]["content"]["text/csv"] = json!({ "schema": csv });
+    responses
 }
 
 /// The responses of a query. `found` names the schema of its result; `not_found` has the codes of status 404.

@@ -1,0 +1,188 @@
+//! A whole view as CSV: a query with `Accept: text/csv`.
+//!
+//! ```text
+//! first page ─► columns ─► header and rows ─► authenticate and decide again ─► next page ─► rows …
+//! ```
+//!
+//! - Each page takes the way of any other query, so row rules and hidden fields apply.
+//! - An export holds at most three pages. The next one is read when the connection has taken the one before the last.
+//! - Only a complete export ends its body. After a failure the body is aborted, and the reason is logged.
+
+mod columns;
+
+use super::admission::Incoming;
+use super::{input, queries, query_arguments};
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use cloudlysis_core::query::LIMIT_MAX;
+use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_process::problem::Problem;
+use cloudlysis_proto::query::{ListRequest, ListResponse};
+use columns::Columns;
+use futures_util::{StreamExt, stream};
+use std::io;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+/// A reader that takes nothing for this time is disconnected.
+const SEND_WITHIN: Duration = Duration::from_secs(60);
+/// How long the request for a further page is repeated.
+const REPEAT_WITHIN: Duration = Duration::from_secs(20);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The CSV of one page.
+struct Chunk {
+    text: String,
+    is_last: bool,
+}
+
+type Sender = mpsc::Sender<Result<Chunk, Problem>>;
+
+pub(super) fn is_requested(headers: &HeaderMap) -> bool {
+    input::prefers(headers, "text/csv")
+}
+
+/// Starts the task of an export, and returns the response that streams its rows.
+pub(super) async fn serve(
+    mut incoming: Incoming,
+    request: Parts,
+    tenant: Option<TenantId>,
+    mut query: ListRequest,
+) -> Result<Response, Problem> {
+    if query.count != 0 || query.explain {
+        return Err(query_arguments::invalid("`count` and `explain` have no place in CSV"));
+    }
+    if query.limit == 0 {
+        query.limit = LIMIT_MAX as u32;
+    }
+    // A timeout of the caller would end the export, because every page is measured from the start of the request.
+    incoming.request.timeout = None;
+
+    let file = HeaderValue::try_from(format!("attachment; filename=\"{}.csv\"", query.view));
+    let (sender, mut chunks) = mpsc::channel(1);
+    tokio::spawn(async move {
+        tokio::select! {
+            () = run(&incoming, &request, tenant, query, &sender) => {}
+            () = sender.closed() => {}
+        }
+    });
+
+    // The first page decides about the HTTP status.
+    let first = chunks.recv().await.unwrap_or_else(|| Err(incomplete("the gateway is stopping")))?;
+    let headers = [
+        (header::CONTENT_TYPE, "text/csv; charset=utf-8; header=present"),
+        (header::CACHE_CONTROL, "no-store"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
+    let mut response = (headers, body(first, chunks)).into_response();
+    response.headers_mut().extend(file.map(|file| (header::CONTENT_DISPOSITION, file)));
+    Ok(response)
+}
+
+/// A body that ends behind the last chunk, and fails if that does not come.
+fn body(first: Chunk, chunks: mpsc::Receiver<Result<Chunk, Problem>>) -> Body {
+    let rest = stream::try_unfold((chunks, first.is_last), async |(mut chunks, has_ended)| {
+        if has_ended {
+            return Ok(None);
+        }
+        match chunks.recv().await {
+            Some(Ok(Chunk { text, is_last })) => Ok(Some((text, (chunks, is_last)))),
+            Some(Err(_)) | None => Err(io::Error::other("the export is incomplete")),
+        }
+    });
+    Body::from_stream(stream::iter([Ok(first.text)]).chain(rest))
+}
+
+fn incomplete(detail: impl Into<String>) -> Problem {
+    Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "export_incomplete", detail)
+}
+
+/// Sends the whole export, or else its error.
+async fn run(
+    incoming: &Incoming,
+    request: &Parts,
+    tenant: Option<TenantId>,
+    query: ListRequest,
+    sender: &Sender,
+) {
+    let mut has_begun = false;
+    let Err(problem) = send_pages(incoming, request, tenant, query, sender, &mut has_begun).await else {
+        return;
+    };
+
+    if has_begun {
+        let request_id = incoming.request.id.as_str();
+        tracing::warn!(request_id, code = problem.code(), detail = problem.detail(), "an export was aborted");
+    }
+    drop(sender.send_timeout(Err(problem), SEND_WITHIN).await);
+}
+
+async fn send_pages(
+    first: &Incoming,
+    request: &Parts,
+    tenant: Option<TenantId>,
+    mut query: ListRequest,
+    sender: &Sender,
+    has_begun: &mut bool,
+) -> Result<(), Problem> {
+    let permit = queries::permit(first, tenant, &mut query)?;
+    let tenant = permit.one_tenant().clone();
+    let mut columns = Columns::of_view(&permit, &query.view, &query.fields);
+    drop(permit);
+    let _slot = first.live_slot(&tenant)?;
+
+    let mut page = read_page(first, request, &tenant, &query).await?;
+    columns.make_room_for(&page.rows)?;
+    let mut text = columns.header();
+    loop {
+        columns.append(&page.rows, &mut text)?;
+        let is_last = page.next.is_empty();
+        let sent = sender.send_timeout(Ok(Chunk { text, is_last }), SEND_WITHIN).await;
+        sent.map_err(|_| incomplete("the client does not read"))?;
+        *has_begun = true;
+        if is_last {
+            return Ok(());
+        }
+
+        query.after = page.next;
+        page = read_further_page(first, request, &tenant, &query).await?;
+        text = String::new();
+    }
+}
+
+/// Reads a page with the current rights of the caller. They must be those with which the export has begun.
+async fn read_page(
+    first: &Incoming,
+    request: &Parts,
+    tenant: &TenantId,
+    query: &ListRequest,
+) -> Result<ListResponse, Problem> {
+    let incoming = first.continued(request).await?;
+    let mut message = query.clone();
+    drop(queries::permit(&incoming, Some(tenant.clone()), &mut message)?);
+    if message.row_rules != query.row_rules {
+        return Err(incomplete("the rights of the caller have changed"));
+    }
+    queries::page(&incoming, Some(tenant.clone()), message).await
+}
+
+/// Repeats [`read_page`] while its error is temporary, because the client would have to start again.
+async fn read_further_page(
+    first: &Incoming,
+    request: &Parts,
+    tenant: &TenantId,
+    query: &ListRequest,
+) -> Result<ListResponse, Problem> {
+    let started = Instant::now();
+    loop {
+        match read_page(first, request, tenant, query).await {
+            Err(problem) if problem.is_retryable() && started.elapsed() < REPEAT_WITHIN => {
+                sleep(RETRY_AFTER).await
+            }
+            result => return result,
+        }
+    }
+}
