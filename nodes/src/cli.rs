@@ -14,6 +14,7 @@ mod effect;
 mod event;
 mod generate;
 mod graph;
+mod import;
 mod installation;
 mod new;
 mod partition;
@@ -44,10 +45,11 @@ pub use effect::{Effect, Outcome, RetriedEffects, Stage as EffectStage};
 pub use event::{Event, EventsArguments};
 pub use generate::{GenerateArguments, Language};
 pub use graph::{GraphArguments, GraphFormat};
+pub use import::{DateOrder, DecimalMark, ImportArguments};
 pub use installation::{BackupArguments, DoctorArguments, HealthArguments, NodeList, RestoreArguments};
 pub use new::{NewArguments, SchemaArguments, SchemaKind, Template};
 pub use partition::{NewPartition, Partition, StoppedReplica};
-pub use query::QueryArguments;
+pub use query::{QueryArguments, QueryFormat};
 pub use schedule::Schedule;
 pub use serve::{
     AggregateFlags, Flags, GatewayFlags, NodeFlags, PartitionFlags, ProjectionFlags, ReaderFlags,
@@ -128,9 +130,11 @@ pub enum Verb {
     /// Run one node.
     #[command(subcommand)]
     Serve(Box<Serve>),
-    /// Send a command to an aggregate.
+    /// Send a command to an aggregate, or one for each row of a file.
     ///
     /// If there is no response, it is sent again with the same id, so that it is carried out once.
+    #[command(override_usage = "cloudlysis command [OPTIONS] <AGGREGATE> <ID> <NAME>\n       \
+                                cloudlysis command [OPTIONS] <AGGREGATE> <NAME> --from <FILE>")]
     Command(CommandArguments),
     /// Read the rows of a view.
     Query(QueryArguments),

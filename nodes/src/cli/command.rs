@@ -1,6 +1,6 @@
 //! The arguments of `cloudlysis command`.
 
-use super::NodeArguments;
+use super::{ImportArguments, NodeArguments};
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -9,10 +9,13 @@ pub struct CommandArguments {
     pub node: NodeArguments,
     /// Type of the aggregate.
     pub aggregate: String,
-    /// Id of the aggregate.
+    /// Id of the aggregate; left out with --from.
     pub id: String,
     /// Name of the command.
-    pub name: String,
+    #[arg(required_unless_present = "from")]
+    pub name: Option<String>,
+    #[command(flatten)]
+    pub import: Box<ImportArguments>,
     /// Payload of the command: JSON, `@FILE` for the content of a file, or `-` for standard input.
     #[arg(long)]
     pub payload: Option<String>,
@@ -25,6 +28,6 @@ pub struct CommandArguments {
     /// Wait for the instance of this saga that the command starts, and print its result.
     ///
     /// The exit code is 4 if the instance has not completed, and 6 if it is still running after 30 seconds.
-    #[arg(long, value_name = "SAGA")]
+    #[arg(long, value_name = "SAGA", conflicts_with = "from")]
     pub wait: Option<String>,
 }

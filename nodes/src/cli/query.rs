@@ -1,7 +1,7 @@
 //! The arguments of `cloudlysis query`.
 
 use super::NodeArguments;
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 #[derive(Debug, Args)]
 pub struct QueryArguments {
@@ -39,4 +39,13 @@ pub struct QueryArguments {
     /// List all pages.
     #[arg(long)]
     pub all: bool,
+    /// Print the rows of all pages in this format, instead of a table.
+    #[arg(long, value_enum, conflicts_with_all = ["id", "count", "explain", "limit", "json"])]
+    pub format: Option<QueryFormat>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum QueryFormat {
+    /// For spreadsheets.
+    Csv,
 }

@@ -41,7 +41,7 @@ const JSON: [(&str, &str); 70] = [
     ("bench view", "one object for each measurement"),
     (
         "command",
-        "`command_id`, `version`, `stream_seq`, `position`, `duplicate`, `reply`; with `--wait` also `saga` (`name`, `id`, `status`, `result`, `url`); if it was refused, `status`, `code`, `detail`",
+        "`command_id`, `version`, `stream_seq`, `position`, `duplicate`, `reply`; with `--wait` also `saga` (`name`, `id`, `status`, `result`, `url`); if it was refused, `status`, `code`, `detail`; with `--from` only `rows`, `accepted`, `accepted_before`, `valid`, `rejected`, `finished`, `rejects_file`",
     ),
     ("dlq discard", "on each line one selection, as `dlq selections`"),
     ("dlq edit", "`key`, `messages`, `changed`"),

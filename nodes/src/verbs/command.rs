@@ -27,7 +27,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(35);
 const WAIT: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
-    let CommandArguments { node, aggregate, id, name, payload, command_id, if_version, wait } = arguments;
+    let CommandArguments { node, aggregate, id, name, import: _, payload, command_id, if_version, wait } =
+        arguments;
     let payload = match payload {
         Some(source) => request::payload(&read_payload(&source)?)?,
         None => Value::Null,

@@ -16,10 +16,12 @@ mod effect;
 mod embedded;
 mod erase;
 mod event;
+mod export;
 mod gateway;
 mod generate;
 mod graph;
 mod health;
+mod import;
 mod info;
 mod installation;
 mod move_views;
@@ -249,6 +251,10 @@ pub enum VerbError {
     /// The application refused a command, or the aggregate has another version than expected.
     #[error("refused: {code}: {detail}")]
     Refused { code: String, detail: String },
+    #[error("{0}")]
+    Import(#[from] import::ImportError),
+    #[error("the export is incomplete, and the log of the gateway may say why: {0}")]
+    IncompleteExport(RequestError),
     /// The file in `--payload` cannot be read.
     #[error("--payload {name}: {source}")]
     PayloadFile { name: String, source: std::io::Error },
@@ -313,7 +319,8 @@ impl VerbError {
             Self::Backup(error) => error.exit_code(),
             Self::Simulate(error) => error.exit_code(),
             Self::New(error) => error.exit_code(),
-            Self::Request(error) => error.exit_code(),
+            Self::Import(error) => error.exit_code(),
+            Self::Request(error) | Self::IncompleteExport(error) => error.exit_code(),
             Self::UnknownTenant { .. } => exit::NOT_FOUND,
             Self::InvalidTenant { .. } | Self::Reason(_) | Self::PayloadFile { .. } => exit::INVALID,
             Self::TenantErased { .. }
@@ -413,6 +420,7 @@ async fn dispatch(verb: Verb) -> Result<(), VerbError> {
         Verb::Access(AccessVerb::Check(arguments)) => access::check(&arguments),
         Verb::Key(verb) => access::key(verb),
         Verb::Serve(node) => boxed(|| serve::run(*node)).await,
+        Verb::Command(arguments) if arguments.import.from.is_some() => boxed(|| import::run(arguments)).await,
         Verb::Command(arguments) => boxed(|| command::run(arguments)).await,
         Verb::Query(arguments) => boxed(|| query::run(arguments)).await,
         Verb::Event(verb) => boxed(|| event::run(verb)).await,

@@ -4,8 +4,8 @@
 
 use super::output::cell;
 use super::request::{Response, exchange};
-use super::{VerbError, print, progress};
-use crate::cli::{NodeArguments, QueryArguments};
+use super::{VerbError, export, print, progress};
+use crate::cli::{NodeArguments, QueryArguments, QueryFormat};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +32,7 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
         limit,
         mut after,
         all,
+        format,
     } = arguments;
 
     let default_limit = if all { Some(PAGE_WITH_ALL) } else { None };
@@ -51,6 +52,11 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
 
     if let Some(id) = id {
         return print_one_row(&node, &view, &id, &parameters).await;
+    }
+
+    if format == Some(QueryFormat::Csv) {
+        let query = parameters.into_iter().chain(after.map(|after| ("after", after))).collect();
+        return export::run(&node, &view, &query).await;
     }
 
     // One page per round. Without `--all`, the first page that has rows is the last.

@@ -2,7 +2,7 @@
 
 mod response;
 
-pub(super) use response::{Response, download, exchange};
+pub(super) use response::{Response, download, download_with, exchange};
 
 use super::answer::Answer;
 use super::exit;

@@ -37,6 +37,7 @@
 //! | [`webhooks`] | incoming webhooks |
 //! | [`jobs`] | workers at the gateway |
 //! | [`client_verbs`] | `command`, `query` and `event` on the command line |
+//! | [`import_export`] | `command --from`, and views as CSV |
 //! | [`clients`] | async-nats on the broker of a running shop |
 //! | [`separate_nodes`] | each node as a separate process |
 //! | [`partitions`] | tenants in two partitions |
@@ -88,6 +89,7 @@ mod failover;
 mod foreign_data;
 mod gated;
 mod ids;
+mod import_export;
 mod jobs;
 mod kill;
 mod leaf_links;

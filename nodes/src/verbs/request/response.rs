@@ -4,7 +4,7 @@ use super::{DEADLINE, RequestError, client, token, url};
 use crate::cli::NodeArguments;
 use cloudlysis_core::json;
 use cloudlysis_process::loopback::is_loopback_host;
-use reqwest::header::ETAG;
+use reqwest::header::{CONTENT_TYPE, ETAG};
 use reqwest::{Method, RequestBuilder, StatusCode};
 use serde::Deserialize;
 use serde_json::Value;
@@ -95,6 +95,11 @@ pub(in crate::verbs) struct Download<'n> {
 }
 
 impl Download<'_> {
+    pub(in crate::verbs) fn has_type(&self, media_type: &str) -> bool {
+        let found = self.response.headers().get(CONTENT_TYPE);
+        found.is_some_and(|found| found.as_bytes().starts_with(media_type.as_bytes()))
+    }
+
     /// `None` at the end. It is an error if the body is incomplete.
     pub(in crate::verbs) async fn chunk(&mut self) -> Result<Option<bytes::Bytes>, RequestError> {
         let chunk = timeout(DEADLINE, self.response.chunk()).await.map_err(|_| RequestError::Stalled)?;
@@ -107,7 +112,17 @@ pub(in crate::verbs) async fn download<'n>(
     node: &'n NodeArguments,
     path: &[&str],
 ) -> Result<Download<'n>, RequestError> {
-    let sent = timeout(PREPARED_WITHIN, request(node, Method::GET, path)?.send())
+    download_with(node, Method::GET, path, |request| request).await
+}
+
+/// Like [`download`]. `with` can add a body and headers.
+pub(in crate::verbs) async fn download_with<'n>(
+    node: &'n NodeArguments,
+    method: Method,
+    path: &[&str],
+    with: impl FnOnce(RequestBuilder) -> RequestBuilder,
+) -> Result<Download<'n>, RequestError> {
+    let sent = timeout(PREPARED_WITHIN, with(request(node, method, path)?).send())
         .await
         .map_err(|_| RequestError::Stalled)?;
     let response = sent.map_err(no_answer(node))?;

@@ -1,0 +1,141 @@
+//! Sends the command of one row until its outcome is known.
+//!
+//! A row is rejected only if its command was certainly not carried out, and if the cause is in the row. Any other failure stops
+//! the import: a row with an unknown outcome must not get into the file of rejected rows, where it would get a new id.
+
+use super::ImportError;
+use crate::cli::NodeArguments;
+use crate::verbs::request::{RequestError, Response, exchange};
+use cloudlysis_core::program::payload::FieldError;
+use cloudlysis_import::{Command, Row};
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+/// A command is not sent again after this time, unless the gateway only limits the rate.
+const REPEAT_WITHIN: Duration = Duration::from_secs(60);
+/// The pause before a command is sent again, if the response does not say how long to wait.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The timeout of one attempt: longer than the default deadline of a gateway, so that its response arrives.
+const RESPONSE_WITHIN: Duration = Duration::from_secs(35);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Outcome {
+    Accepted,
+    /// An earlier import has sent the row.
+    AcceptedBefore,
+    /// In a dry run: the row matches the schema.
+    Valid,
+    Rejected(String),
+    /// An earlier import has sent the row with other zeros in a number. It may have been accepted or refused.
+    SentInOtherForm,
+}
+
+impl Outcome {
+    pub(super) fn of_invalid_payload(errors: &[FieldError]) -> Self {
+        let errors = Vec::from_iter(errors.iter().map(|error| format!("{}: {}", error.field, error.message)));
+        Self::Rejected(format!("invalid_payload: {}", errors.join("; ")))
+    }
+}
+
+/// Where the commands go.
+pub(super) struct Target<'a> {
+    pub(super) node: &'a NodeArguments,
+    pub(super) aggregate: &'a str,
+    pub(super) command: &'a str,
+}
+
+impl<'a> Target<'a> {
+    /// The future does not borrow the row.
+    pub(super) fn submit<'t>(
+        &'t self,
+        row: &Row,
+        command: &Command,
+    ) -> impl Future<Output = Result<Outcome, ImportError>> + use<'t, 'a> {
+        let line = row.line;
+        let id = command.id.clone();
+        let body =
+            json!({ "command": self.command, "payload": command.payload, "command_id": row.key }).to_string();
+        async move { self.repeat(&id, &body).await.map_err(|source| ImportError::Stopped { line, source }) }
+    }
+
+    async fn repeat(&self, id: &str, body: &str) -> Result<Outcome, RequestError> {
+        let path = ["v1", "commands", self.aggregate, id];
+        let mut started = Instant::now();
+        let mut is_repeated = false;
+        loop {
+            let with_body =
+                |request: reqwest::RequestBuilder| request.timeout(RESPONSE_WITHIN).body(body.to_owned());
+            let result = exchange(self.node, Method::POST, &path, with_body).await;
+
+            let pause = match &result {
+                Ok(response) if matches!(response.status.as_u16(), 408 | 429 | 502..=504) => {
+                    Some(response.body["retry_after_ms"].as_u64().map_or(PAUSE, Duration::from_millis))
+                }
+                Err(RequestError::NoAnswer { .. }) => Some(PAUSE),
+                Ok(_) | Err(_) => None,
+            };
+            if result.as_ref().is_ok_and(|response| response.body["code"] == "rate_limited") {
+                started = Instant::now();
+            }
+
+            match pause {
+                Some(pause) if started.elapsed() + pause <= REPEAT_WITHIN => tokio::time::sleep(pause).await,
+                Some(_) | None => return outcome(&result?, is_repeated),
+            }
+            is_repeated |= !result.is_ok_and(|response| matches!(response.status.as_u16(), 429 | 503));
+        }
+    }
+}
+
+/// `is_repeated` says that an earlier attempt of this import may have been carried out.
+fn outcome(response: &Response, is_repeated: bool) -> Result<Outcome, RequestError> {
+    let Response { status, body, .. } = response;
+    let errors = Vec::<FieldError>::deserialize(&body["errors"]).unwrap_or_default();
+
+    match (status.as_u16(), body["code"].as_str()) {
+        (200 | 202, _) if body["duplicate"] == true && !is_repeated => Ok(Outcome::AcceptedBefore),
+        // A proxy or a login page can respond with 200 too.
+        (200 | 202, _) if body["version"].is_u64() => Ok(Outcome::Accepted),
+        (422, Some("command_id_reused")) => Ok(Outcome::SentInOtherForm),
+        (422, Some("invalid_payload")) if !errors.is_empty() => Ok(Outcome::of_invalid_payload(&errors)),
+        (413 | 422, Some(_)) | (400, Some("invalid_aggregate_id" | "invalid_payload" | "invalid_body")) => {
+            Ok(Outcome::Rejected(response.refusal().to_string()))
+        }
+        _ => Err(response.refusal()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use reqwest::StatusCode;
+
+    #[test]
+    fn only_a_fault_of_the_row_rejects_it() {
+        let outcome = |status, code: &str| {
+            let status = StatusCode::from_u16(status).expect("a status");
+            outcome(
+                &Response { status, version: None, body: json!({ "code": code, "detail": "why" }) },
+                false,
+            )
+        };
+
+        for (status, code) in [(422, "sold_out"), (413, "too_large"), (400, "invalid_aggregate_id")] {
+            assert_eq!(outcome(status, code).expect("an outcome"), Outcome::Rejected(format!("{code}: why")));
+        }
+        for (status, code) in [
+            (200, "login"),
+            (400, "tenant_required"),
+            (401, "invalid_token"),
+            (403, "forbidden"),
+            (404, "unknown_command"),
+            (410, "tenant_erased"),
+            (500, "aggregate_unreadable"),
+            (504, "outcome_unknown"),
+        ] {
+            assert!(outcome(status, code).is_err(), "{code}");
+        }
+    }
+}
