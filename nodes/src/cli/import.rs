@@ -45,11 +45,11 @@ pub struct ImportArguments {
     /// Time zone of times without an offset, such as `UTC` or `Europe/Berlin`.
     #[arg(help_heading = IMPORT, long, value_name = "ZONE", conflicts_with = "name")]
     pub time_zone: Option<String>,
-    /// Take values such as 1.23E+15 as they are written, although a spreadsheet may have removed digits.
+    /// Take 1.23E+15, and an id such as 1001.0, as they are written, although a spreadsheet may have changed them.
     #[arg(help_heading = IMPORT, long, conflicts_with = "name")]
-    pub allow_exponents: bool,
+    pub as_written: bool,
     /// Maximum number of commands in flight; with 1, all rows are sent in the order of the file.
-    #[arg(help_heading = IMPORT, long, value_name = "NUMBER", default_value_t = 128, conflicts_with = "name")]
+    #[arg(help_heading = IMPORT, long, value_name = "NUMBER", default_value_t = 256, conflicts_with = "name")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=512))]
     pub concurrency: u16,
 }

@@ -33,6 +33,11 @@ pub enum FileError {
         "no header has the column `{id_column}`: name the column with the ids of the aggregates with --id-column; found {found}"
     )]
     NoHeader { id_column: String, found: String },
+    #[error(
+        "line {line} could be the header, but so could a line above it: remove the lines above the header, or name the \
+         column with the ids of the aggregates with --id-column"
+    )]
+    UnclearHeader { line: u64 },
     #[error("{flag}: the file has no column `{column}`")]
     NoSuchColumn { flag: &'static str, column: String },
     #[error("{0} is only for CSV, and this file is JSON Lines")]

@@ -20,6 +20,8 @@ pub(crate) struct Header {
     pub(crate) record: Record,
     /// The number of rows above it that are not empty.
     pub(crate) rows_above: usize,
+    /// The most values in one of those.
+    values_above: usize,
 }
 
 pub(crate) fn find(
@@ -39,6 +41,7 @@ pub(crate) fn find(
     for delimiter in DELIMITERS {
         text.rewind()?;
         let mut records = Records::new(delimiter);
+        let mut values_above = 0;
         for rows_above in 0..SEARCHED_ROWS_MAX {
             let record = match records.next(text) {
                 Ok(Some(record)) => record,
@@ -48,13 +51,19 @@ pub(crate) fn find(
             };
 
             let rank = rank(&record);
+            let values = count_values(&record);
             if best.as_ref().is_none_or(|(best_rank, _)| rank > *best_rank) {
-                best = Some((rank, Header { delimiter, record, rows_above }));
+                best = Some((rank, Header { delimiter, record, rows_above, values_above }));
             }
+            values_above = values_above.max(values);
         }
     }
 
     let found = match best {
+        // No field of the schema confirms it, so it can be a row of data with a value such as the country code `ID`.
+        Some(((true, 0, _), header)) if header.values_above >= count_values(&header.record).max(2) => {
+            return Err(FileError::UnclearHeader { line: header.record.line });
+        }
         Some(((true, ..), header)) => return Ok(header),
         Some((_, Header { record, .. })) => {
             format!("`{:.200}` on line {}", record.cells.join("`, `"), record.line)
@@ -62,4 +71,8 @@ pub(crate) fn find(
         None => "no row with valid quotes and a value".to_owned(),
     };
     Err(FileError::NoHeader { id_column: options.id_column.clone(), found })
+}
+
+fn count_values(record: &Record) -> usize {
+    record.cells.iter().filter(|cell| !cell.is_empty()).count()
 }

@@ -90,6 +90,13 @@ pub(crate) fn looks_shortened(text: &str) -> bool {
     whole.len() == 1 && exponent.len() == 2 && [whole, fraction, exponent].into_iter().all(is_digits)
 }
 
+/// Whether a string is an integer with groups, or with zeros as its fraction.
+pub(crate) fn looks_formatted(text: &str) -> bool {
+    let is_integer = |mark| parse(text, mark).is_some_and(|number| number.integer().is_some());
+    let has_separator = text.contains(['.', ',']) || text.contains(GROUP_SEPARATORS);
+    has_separator && (is_integer(DecimalMark::Point) || is_integer(DecimalMark::Comma))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -83,8 +83,8 @@ pub struct Options {
     pub date_order: Option<DateOrder>,
     /// For times without an offset.
     pub time_zone: Option<String>,
-    /// Whether `1.23E+15` is meant as it is written.
-    pub allows_exponents: bool,
+    /// Whether `1.23E+15`, and an id such as `1001.0`, are meant as they are written.
+    pub is_as_written: bool,
     /// Refuses JSON with a number that the platform would not store exactly.
     pub check_numbers: fn(&str) -> Result<(), String>,
 }
@@ -103,7 +103,7 @@ impl Default for Options {
             decimal_mark: None,
             date_order: None,
             time_zone: None,
-            allows_exponents: false,
+            is_as_written: false,
             check_numbers: |_| Ok(()),
         }
     }

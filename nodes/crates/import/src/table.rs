@@ -245,7 +245,7 @@ impl Table {
             return Err(format!("column `{}` is empty", names[*id]));
         }
         let converter = self.converter(*id, Notation::default());
-        converter.string(&cells[*id]).map_err(|error| reason(&names[*id], &cells[*id], error))
+        converter.id(&cells[*id]).map_err(|error| reason(&names[*id], &cells[*id], error))
     }
 
     fn command(&self, record: &Record) -> Result<Command, String> {

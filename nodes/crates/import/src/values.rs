@@ -107,11 +107,20 @@ impl Converter<'_> {
         }
     }
 
-    pub(crate) fn string(&self, cell: &str) -> Result<String, CellError> {
+    /// The id of an aggregate. `1001.0` and `1,001` would be other aggregates than `1001`.
+    pub(crate) fn id(&self, cell: &str) -> Result<String, CellError> {
+        let id = self.string(cell)?;
+        if !self.options.is_as_written && numbers::looks_formatted(&id) {
+            return Err(invalid("may be a formatted number: write only its digits, or add --as-written"));
+        }
+        Ok(id)
+    }
+
+    fn string(&self, cell: &str) -> Result<String, CellError> {
         if ERRORS.contains(&cell) {
             return Err(invalid("is the error of a formula"));
         }
-        if !self.options.allows_exponents && numbers::looks_shortened(cell) {
+        if !self.options.is_as_written && numbers::looks_shortened(cell) {
             return Err(shortened());
         }
         Ok(unprotected(cell).into_owned())
@@ -151,7 +160,7 @@ impl Converter<'_> {
     /// A number of which all digits are written.
     fn exact(&self, cell: &str) -> Result<numbers::Number, CellError> {
         let number = self.number(cell)?;
-        if number.is_shortened && !self.options.allows_exponents { Err(shortened()) } else { Ok(number) }
+        if number.is_shortened && !self.options.is_as_written { Err(shortened()) } else { Ok(number) }
     }
 
     fn integer(&self, cell: &str) -> Result<Value, CellError> {
@@ -218,7 +227,7 @@ fn double_text(plain: &str) -> String {
 }
 
 fn shortened() -> CellError {
-    invalid("may have lost digits in a spreadsheet: write all of them, or add --allow-exponents")
+    invalid("may have lost digits in a spreadsheet: write all of them, or add --as-written")
 }
 
 fn integer_of(digits: &str) -> Option<Value> {

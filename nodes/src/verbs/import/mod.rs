@@ -151,7 +151,7 @@ fn options(arguments: &ImportArguments, path: &Path, command: &str, import_id: O
             cli::DateOrder::MonthFirst => DateOrder::MonthFirst,
         }),
         time_zone: arguments.time_zone.clone(),
-        allows_exponents: arguments.allow_exponents,
+        is_as_written: arguments.as_written,
         check_numbers: |json| exact::check_json("value", json).map_err(|error| error.to_string()),
     }
 }
