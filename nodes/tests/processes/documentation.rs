@@ -223,6 +223,7 @@ async fn the_examples_of_the_api_page_work() {
 async fn the_examples_of_the_pages_on_views_work() {
     execute(include_str!("../../../docs/reference/queries.md")).await;
     execute(include_str!("../../../docs/guides/summary-views.md")).await;
+    execute(include_str!("../../../docs/guides/import-export.md")).await;
 }
 
 /// Runs the program, and returns what it prints. It must succeed.
