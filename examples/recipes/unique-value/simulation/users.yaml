@@ -4,5 +4,5 @@ clients:
     times: 5
     choose: { email: [a@example.com, A@example.com, b@example.com] }
     payload: { email: = email }
-eventually:
-  each address has one user: aggregates.user.filter(u, u.email == user.email && u.status == 'active').size() == 1
+always:
+  each address has one user: aggregates.user.filter(u, u.email.lower() == user.email.lower()).size() == 1

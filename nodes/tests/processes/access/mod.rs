@@ -4,6 +4,7 @@ mod export;
 mod live;
 mod operators;
 mod protection;
+mod results;
 mod table;
 mod tls;
 pub(crate) mod tokens;

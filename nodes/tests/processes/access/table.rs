@@ -15,6 +15,7 @@ use tonic::{Code, Request};
 const TABLE: &str = "\
 command          Submit !commands/{type}/{id}
 signal           Send !{id}/{name}
+result           {saga}/{stream_seq}
 job              !take !heartbeat !complete !fail
 query            Get List Watch {view} !{view} {view}/{id}
 view.list        views
@@ -157,6 +158,7 @@ async fn http(caller: &Caller, method: &str, pattern: &str, tenant: &str) -> u16
         ("{view}", "order_summary"),
         ("{saga}", "alarm"),
         ("{name}", "stop"),
+        ("{stream_seq}", "1"),
         ("jobs/{effect}", "jobs/render"),
         ("{", ""),
         ("}", ""),
@@ -212,6 +214,7 @@ async fn every_route_and_method_needs_its_right_for_its_tenant() {
         let rule = match right {
             "command" => "commands: { order.cancel: {} }".to_owned(),
             "signal" => "signals: { alarm.stop: {} }".to_owned(),
+            "result" => "results: [alarm]".to_owned(),
             "job" => "jobs: [render]".to_owned(),
             "query" => "views: { order_summary: {} }".to_owned(),
             verb => format!("admin: [{verb}]"),
@@ -251,7 +254,9 @@ async fn every_route_and_method_needs_its_right_for_its_tenant() {
                 let has_tenant = *tenants == "all"
                     || *needed == "openapi"
                     || (tenant == "acme" && !FOR_ALL_TENANTS.contains(needed));
-                let expected = if right == needed && has_tenant { 200 } else { 403 };
+                // The steps of sagas read views.
+                let has_right = right == needed || (name == "runner" && *needed == "query");
+                let expected = if has_right && has_tenant { 200 } else { 403 };
                 assert_eq!(
                     status(path, &key(name), tenant).await,
                     expected,

@@ -1,6 +1,7 @@
-//! SIGKILL of a sink while 100,000 rows are loaded.
+//! SIGKILL of a sink, an import and an aggregate node while 100,000 rows are loaded.
 
 use super::setup::Setup;
+use crate::world::cloudlysis;
 use cloudlysis_testkit::{eventually, note};
 use std::cell::Cell;
 use tokio_postgres::Client;
@@ -16,12 +17,12 @@ async fn load(setup: &Setup) {
 }
 
 /// Waits until the table has this many rows. Meanwhile it always has exactly the rows of its checkpoint, and loses none.
-async fn until_rows(client: &Client, wanted: usize, seen: &Cell<usize>) {
+async fn until_rows(client: &Client, rows_per_command: usize, wanted: usize, seen: &Cell<usize>) {
     let query = "SELECT (SELECT count(*) FROM items), sequence FROM cloudlysis_sinks";
     eventually("the table has more rows", async || {
         let row = client.query_one(query, &[]).await.expect("a record");
         let [rows, seq] = [0, 1].map(|column| usize::try_from(row.get::<_, i64>(column)).expect("a number"));
-        assert_eq!(rows, seq * ROWS_PER_COMMAND, "the rows of the checkpoint {seq}");
+        assert_eq!(rows, seq * rows_per_command, "the rows of the checkpoint {seq}");
         assert!(rows >= seen.get(), "{rows} rows after {}", seen.get());
 
         seen.set(rows);
@@ -41,12 +42,12 @@ async fn the_table_equals_the_view_after_three_kills() {
     let kill_three_times = async {
         let seen = Cell::new(0);
         for fifths in 1..=3 {
-            until_rows(&client, ROWS * fifths / 5, &seen).await;
+            until_rows(&client, ROWS_PER_COMMAND, ROWS * fifths / 5, &seen).await;
             sink.kill();
             note(&format!("killed after {} rows", seen.get()));
             sink.restart().await;
         }
-        until_rows(&client, ROWS, &seen).await;
+        until_rows(&client, ROWS_PER_COMMAND, ROWS, &seen).await;
     };
     tokio::join!(load(&setup), kill_three_times);
     setup.table_equals_view(ROWS).await;
@@ -62,4 +63,44 @@ async fn the_table_equals_the_view_after_three_kills() {
         !comparisons.is_empty() && comparisons.iter().all(|line| line.contains("changed_rows=0")),
         "{log}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn the_table_equals_the_view_after_an_import_that_was_interrupted_three_times() {
+    let mut setup = Setup::start().await;
+    setup.aggregate.keep_address();
+    let mut sink = setup.sink("sink", &[]).await;
+    sink.ready().await;
+    let client = setup.postgres.client().await;
+
+    let rows = (0..ROWS).map(|row| format!("d-{row};tea;\"[\"\"r-{row}\"\"]\"\r\n"));
+    let file = setup.world.data("deliveries.csv");
+    std::fs::write(&file, format!("\u{feff}id;name;ids\r\n{}", String::from_iter(rows))).expect("written");
+    let file = file.display().to_string();
+    let url = setup.gateway.url();
+    let arguments = ["command", "delivery", "receive", "--from", &file, "--tenant", "acme", "--node", &url]
+        .map(str::to_owned);
+
+    let seen = Cell::new(0);
+    for round in 1..=3 {
+        let mut import = cloudlysis("import", &arguments, setup.world.dir());
+        until_rows(&client, 1, ROWS * round / 20, &seen).await;
+        import.kill();
+
+        let node = if round == 2 { &mut setup.aggregate } else { &mut sink };
+        node.kill();
+        node.restart().await;
+    }
+
+    // One wait for all rows would take longer than a test may wait.
+    let mut import = cloudlysis("import", &arguments, setup.world.dir());
+    for twentieths in 4..=20 {
+        until_rows(&client, 1, ROWS * twentieths / 20, &seen).await;
+    }
+    assert!(import.exit().await.success(), "{}", import.log());
+    setup.table_equals_view(ROWS).await;
+
+    // The checkpoint is the number of messages, so no row was sent twice.
+    until_rows(&client, 1, ROWS, &seen).await;
 }

@@ -371,7 +371,7 @@ fn errors_in_manifests_are_reported() {
         (
             "sagas/s.yaml",
             "saga: s\ncorrelate: { order.order_placed: event.aggregate_id }\nstarts_on: []\non_event:\n  order.order_placed: { work: [{ name: x, effect: { name: ship_parcel }, command: {} }] }\n",
-            "either a `command` or an `effect`",
+            "one of `command`, `effect`, `read` and `saga`",
         ),
         ("sagas/s.yaml", &timers("{ name: late, after: soon }"), "@soon: \"soon\" is not a duration"),
         ("sagas/s.yaml", &timers("{ name: late }"), "a timer must have either `after` or `at`"),

@@ -75,7 +75,7 @@ fn an_answer_has_a_status_that_means_the_same_for_the_effect() {
 
 #[test]
 fn errors_point_at_the_mistake_and_propose_a_correction() {
-    let known = "test, simulation, tenant, at, given, effects, steps, command, event, signal, webhook, schedule, respond, wait, until, id, payload, body, headers, then";
+    let known = "test, simulation, tenant, at, given, effects, steps, command, event, signal, webhook, schedule, respond, wait, until, id, payload, caller, body, headers, then";
     for (fields, error) in [
         ("comand: booking.book", "comand: unknown field `comand` in this test (did you mean `command`?)"),
         ("xyz: 1", &format!("xyz: unknown field `xyz` in this test (allowed: {known})")),
@@ -116,7 +116,7 @@ fn errors_point_at_the_mistake_and_propose_a_correction() {
         ),
         (
             "wait: 1s, given: [{ wait: 1s }]",
-            "wait: unknown field `wait` in this event or command (allowed: event, command, id, payload)",
+            "wait: unknown field `wait` in this event or command (allowed: event, command, id, payload, caller)",
         ),
         (
             "wait: 1s, then: { event: [] }",

@@ -9,12 +9,12 @@ use cloudlysis_core::aggregate::{Record, keys};
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetters, KeyFilter};
 use cloudlysis_core::effect::queries::{EffectFilter, Stage};
 use cloudlysis_core::effect::{self, Arrival, LedgerRow, Phase};
-use cloudlysis_core::manifest::{CLAIMS, Trigger};
+use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::manifest::{EffectRequest, SecretHeader};
 use cloudlysis_core::outbox::{self, Body, Entry, Origin, Row, WorkRef};
-use cloudlysis_core::runner;
+use cloudlysis_core::saga::Parent;
+use cloudlysis_core::saga::history::{self, Received};
 use cloudlysis_core::saga::{self, Instance};
-use cloudlysis_core::saga::{Incoming, Parent};
 use cloudlysis_core::store::{ReadTxn, Table, try_scan};
 use cloudlysis_core::wire::envelope::{Command, EffectCommand, EventMessage, SagaRef};
 use cloudlysis_core::wire::headers::Headers;
@@ -59,7 +59,7 @@ pub(crate) struct Trouble {
 
 /// Whether a change of the runner's store may show a work item.
 pub(super) fn shows_work(change: &Change) -> bool {
-    change.before.is_none() && matches!(change.table, Table::Outbox | Table::Effect | Table::Deferred)
+    change.before.is_none() && matches!(change.table, Table::Outbox | Table::Effect | Table::Saga)
 }
 
 impl World {
@@ -221,26 +221,30 @@ impl World {
             return Some(((false, call.position), effect_item(&call.saga?, &effect, &call.payload)));
         }
 
-        if *table == Table::Deferred {
-            return Some(((false, u64::MAX), self.child_item(after)?));
+        if *table == Table::Saga {
+            return Some(((false, 0), self.child_item(key, after)?));
         }
 
         let (_, position) = outbox::keys::parse_outbox(key)?;
         Some(((true, position), self.outbox_item(after)?))
     }
 
-    /// The work item in a row of deferred messages. `None` if the row is not the start of a child saga of this tenant.
-    fn child_item(&self, row: &[u8]) -> Option<Value> {
-        let Incoming::Happened(start) = runner::deferred_message(row)? else { return None };
-        if start.trigger != Trigger::PARENT_STARTED || start.tenant != self.tenant {
-            return None;
-        }
-
-        let Parent { saga, id, work, .. } = Parent::of(&start)?;
+    /// The work item that has started a new instance. `None` if that is no child saga of this tenant.
+    fn child_item(&self, key: &[u8], row: &[u8]) -> Option<Value> {
+        let (tenant, child, child_id) =
+            saga::keys::parse_saga(key).filter(|(tenant, ..)| *tenant == self.tenant)?;
+        let Parent { saga, id, work, .. } = *Instance::decode(row).ok()?.parent?;
         let mut item = of_saga(&SagaRef { saga, correlation: id, work });
-        item["child"] = start.saga.to_string().into();
-        item["id"] = start.correlation.to_string().into();
-        add(&mut item, "payload", &start.event["payload"]);
+        item["child"] = child.to_string().into();
+        item["id"] = child_id.to_string().into();
+
+        // The payload is in the first entry of its history.
+        let rows = self.cluster.runner.store.committed();
+        let instance = Instance::read(&rows, key).ok()??;
+        let history = history::read(&rows, (&tenant, &child, &child_id), &instance).ok()?;
+        if let Received::Message { event, .. } = &history.entries.first()?.received {
+            add(&mut item, "payload", &event["payload"]);
+        }
         Some(item)
     }
 
