@@ -64,6 +64,7 @@ class Outages(unittest.TestCase):
         self.wait_until_at_rest()
 
         self.check_payments()
+        self.check_numbers()
         self.check_pdfs()
         self.check_notifications()
         self.check_operations()
@@ -87,17 +88,23 @@ class Outages(unittest.TestCase):
         self.installation.start(victim)
 
     def subscribe(self, subscription: Subscription) -> None:
+        """The subscription has a plan and a customer of its own, with the same id."""
+        client = self.clients[subscription.tenant]
         customer = {
             "name": "Café (Zürich)",
+            "email": f"{subscription.id}@example.com",
             "country": "DE",
             "provider_id": "cus_1",
             "payment_method": subscription.payment_method,
             "webhook_url": f"http://{self.services.host}/customers/{subscription.tenant}",
         }
+        client.command("plan", subscription.id, "set_price", {"net_cents": 100 * subscription.net_euros})
+        client.command("customer", subscription.id, "register", customer)
+
         # In the middle of a month, so that no further renewal becomes due during the test.
         start = datetime.now(timezone.utc) - timedelta(days=30.5 * (RENEWALS_EACH + 0.5))
-        payload = {"customer": customer, "net_cents": 100 * subscription.net_euros, "starts_at": start.isoformat()}
-        self.clients[subscription.tenant].command("subscription", subscription.id, "subscribe", payload)
+        payload = {"customer": subscription.id, "plan": subscription.id, "starts_at": start.isoformat()}
+        client.command("subscription", subscription.id, "subscribe", payload)
 
         for month in range(1, INVOICES_EACH + 1):
             self.cents[subscription.tenant, f"{subscription.id}-{month}"] = 119 * subscription.net_euros
@@ -126,14 +133,23 @@ class Outages(unittest.TestCase):
         recorded = self.payments_in_view()
         self.assertEqual(sorted(made), sorted((invoice, recorded[invoice], cents) for invoice, cents in self.cents.items()))
 
+    def numbers(self, tenant: str) -> dict[str, int]:
+        return {invoice.id: invoice.row["number"] for invoice in self.clients[tenant].rows("invoices")}
+
+    def check_numbers(self) -> None:
+        for tenant in TENANTS:
+            numbers = sorted(self.numbers(tenant).values())
+            self.assertEqual(numbers, list(range(1, len(numbers) + 1)))
+
     def check_pdfs(self) -> None:
+        numbers = {tenant: self.numbers(tenant) for tenant in TENANTS}
         files = {(file.parent.name, file.stem): file for file in (self.installation.folder / "pdfs").rglob("*.pdf")}
         self.assertEqual(files.keys(), self.cents.keys())
 
         for (tenant, invoice), cents in self.cents.items():
             (page,) = PdfReader(files[tenant, invoice], strict=True).pages
             text = page.extract_text()
-            self.assertIn(f"Invoice {invoice} from {tenant}\nFor Café (Zürich)", text)
+            self.assertIn(f"Invoice {numbers[tenant][invoice]} from {tenant}\nFor Café (Zürich)", text)
             self.assertIn(f" {cents / 100:.2f} EUR", text)
 
     def check_notifications(self) -> None:

@@ -16,6 +16,7 @@ from .pdf import one_page
 
 class Invoice(TypedDict):
     invoice: str
+    number: int
     name: str
     paid_on: str
     net_cents: int
@@ -26,7 +27,7 @@ def render(job: Job[Invoice], out: Path) -> dict[str, str]:
     """A job can run more than once. Each run writes the same bytes to the same file."""
     invoice = job.payload
     lines = [
-        f"Invoice {invoice['invoice']} from {job.tenant}",
+        f"Invoice {invoice['number']} from {job.tenant}",
         f"For {invoice['name']}, paid on {invoice['paid_on']}",
         "",
         amount("Net", invoice["net_cents"]),
