@@ -75,16 +75,19 @@ function makeRepeatable() {
     [/\b[\d.]+ (ms|s|min)\b/g, "1 s"],
     [/\b[\d.]+ [KM]iB/g, "1 MiB"],
   ];
-  const [walker, originals] = [document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), new Map<Text, string>()];
+  const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+  const changed: { text: Text; original: string; fixed: string }[] = [];
   while (walker.nextNode()) {
     const text = walker.currentNode as Text;
-    originals.set(text, text.data);
-    text.data = replacements.reduce((data, [pattern, fixed]) => data.replace(pattern, fixed), text.data);
+    const fixed = replacements.reduce((data, [pattern, fixed]) => data.replace(pattern, fixed), text.data);
+    changed.push({ text, original: text.data, fixed });
+    text.data = fixed;
   }
   const measured = [...document.querySelectorAll<HTMLElement>(".measured")];
   measured.forEach(({ style }) => (style.visibility = "hidden"));
   return () => {
-    originals.forEach((data, text) => (text.data = data));
+    // A late response can change a text meanwhile. The page would never repair it if that were undone.
+    for (const { text, original, fixed } of changed) if (text.data === fixed) text.data = original;
     measured.forEach(({ style }) => (style.visibility = ""));
   };
 }
@@ -99,6 +102,7 @@ export async function look(page: Page, name: string, themes: ("light" | "dark")[
         select.value = value;
         select.dispatchEvent(new Event("change"));
       }, value);
+  // Switching it on starts all requests of the page. Some responses arrive only during later attempts.
   const refreshOnce = async () => {
     const response = page.waitForResponse(/\/v1\//, { timeout: 10_000 });
     await setRefresh("on");
@@ -121,12 +125,15 @@ export async function look(page: Page, name: string, themes: ("light" | "dark")[
     let attempts = 0;
     await expect(async () => {
       // The page has stopped with what it had, which can be older than what the test has waited for.
-      if (attempts++ > 0) await refreshOnce();
+      // Not every attempt refreshes, because a new request discards a slow earlier one.
+      if (attempts++ % 4 === 1) await refreshOnce();
       const restore = await page.evaluateHandle(makeRepeatable);
       const picture = await page.screenshot({ fullPage: true });
       await restore.evaluate((restore) => restore());
       const text = await page.getByRole("main").innerText();
-      expect(picture, `${name} shows:\n${text}`).toMatchSnapshot(`${name}-${colorScheme}.png`, { maxDiffPixelRatio: 0.002 });
+      expect(picture, `${name} shows:\n${text}`).toMatchSnapshot(`${name}-${colorScheme}.png`, {
+        maxDiffPixelRatio: 0.002,
+      });
     }).toPass({ timeout: 30_000 });
   }
   await setRefresh("on");
