@@ -193,8 +193,8 @@ export function App() {
     document.documentElement.dataset.theme = chosenTheme;
   }, [chosenTheme]);
   // Filters and tabs are no new place: they keep the focus.
-  const { id, q, seq, view, command, saga, type } = route.parameters;
-  const place = JSON.stringify([route.page, tenant, id, q, seq, view, command, id && [saga, type]]);
+  const { id, q, seq, view, command, saga, type, at } = route.parameters;
+  const place = JSON.stringify([route.page, tenant, id, q, seq, view, command, id && [saga, type, at]]);
   const firstPlace = useRef(place);
   useEffect(() => {
     if (place === firstPlace.current) return;

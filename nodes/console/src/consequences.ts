@@ -1,19 +1,23 @@
 // Finds what one message of an aggregate has caused, from later events and from the timelines of saga instances.
 //
 //   message ─► step of an instance ─► command ─► message ─► …
-//      └► views         └─► effect ─► next step
+//      └► views         ├─► effect or read ─► next step
+//                       └─► step of a child ─► … ─► its last step ─► next step
 //
 // An arrow needs a matching id or version. Nothing is connected because it happened at the same time.
 
 import { subjectOf } from "./api/deadLetters";
 import { isIgnored } from "./api/types";
-import type { EventRecord, Graph, InstanceKey, Step, ViewVersion, WorkRequest } from "./api/types";
+import type { EventRecord, Graph, InstanceKey, Relative, Step, ViewVersion, WorkRequest } from "./api/types";
+import { rowFilter } from "./format";
 import type { Parameters } from "./route";
 
 export const BOXES_MAX = 300;
 
 /** The columns are those of the application's diagram. */
 const [VIEWS, AGGREGATES, SAGAS, EFFECTS] = [0, 1, 2, 3];
+
+const ENDINGS = ["completed", "compensated", "killed"];
 
 export interface Known {
   events: EventRecord[];
@@ -35,9 +39,17 @@ export interface Consequence {
 
 type Instance = Known["instances"][number];
 
+/** `missing` has the parents and children that the graph leads to, and that are not among the instances. */
 export function findConsequences(first: EventRecord, { events, instances, versions, blocked, graph }: Known) {
   const [boxes, edges] = [[] as Consequence[], [] as { from: number; to: number }[]];
   const [positions, freeRows, queue] = [new Map<unknown, number>(), [0, 0, 0, 0], [] as (() => void)[]];
+  const missing = new Map<string, Relative>();
+
+  function findRelative({ saga, id }: Relative): Instance | undefined {
+    const found = instances.find(({ key }) => key.saga === saga && key.correlation === id);
+    if (!found) missing.set(`${saga} ${id}`, { saga, id });
+    return found;
+  }
 
   /** Adds a box once, with an arrow from its cause. `follow` adds what the box has caused. */
   function add(
@@ -116,13 +128,38 @@ export function findConsequences(first: EventRecord, { events, instances, versio
       for (const next of [later[0]?.kind === "compensation" ? later[0] : undefined, ...fired]) {
         if (next) addStep(instance, next, at);
       }
+      if (step.status === "compensating") cancelChildren(steps.slice(0, steps.indexOf(step) + 1), at);
+      if (step === steps.find(({ status }) => ENDINGS.includes(status ?? ""))) returnToParent(steps, at);
     });
   }
 
+  /** Adds the step in which a child has received this message of its parent. Returns whether there is one. */
+  function addStepOfChild({ id, child }: WorkRequest, message: string, cause: number): boolean {
+    const instance = child && findRelative(child);
+    const step = instance?.steps.find(
+      ({ name, detail, event }) => name === message && detail === null && event?.parent?.command_id === id,
+    );
+    if (instance && step) addStep(instance, step, cause);
+    return step !== undefined;
+  }
+
+  function cancelChildren(steps: Step[], cause: number) {
+    const open = steps.flatMap((step) => step.requests).filter(({ id }) => !outcomeOf(steps, id));
+    open.forEach((request) => addStepOfChild(request, "parent.cancelled", cause));
+  }
+
+  function returnToParent(stepsOfChild: Step[], cause: number) {
+    const parent = stepsOfChild[0]?.event?.parent;
+    const instance = parent && findRelative(parent);
+    const outcome = instance && outcomeOf(instance.steps, parent.command_id);
+    if (outcome) addStep(instance, outcome, cause);
+  }
+
   function addWork(instance: Instance, request: WorkRequest, cause: number) {
-    const { id, command, effect } = request;
+    const { id, command, effect, saga, child, read } = request;
+    if (addStepOfChild(request, "parent.started", cause)) return;
     const own = instance.steps.filter((step) => id !== null && step.work_id === id);
-    const outcome = own.find((step) => step.kind === "outcome");
+    const outcome = outcomeOf(own, id);
     const next = (at: number) => outcome && addStep(instance, outcome, at);
     const record = events.find((record) => id !== null && "command_id" in record && record.command_id === id);
     if (record) return addMessage(record, cause, next);
@@ -145,13 +182,32 @@ export function findConsequences(first: EventRecord, { events, instances, versio
     } else if (effect) {
       const link: Consequence["link"] = id === null ? ["effects", { effect: effect.name }] : ["effect", { id }];
       add(request, cause, { column: EFFECTS, caption: `effect${state}`, name: effect.name, link, isFailed }, next);
+    } else if (read) {
+      const [name, link]: [string, Consequence["link"]] =
+        "view" in read
+          ? [read.view, ["view", { view: read.view, filter: rowFilter(read.id) }]]
+          : [read.aggregate, ["aggregate", { type: read.aggregate, id: read.id }]];
+      add(
+        request,
+        cause,
+        { column: EFFECTS, caption: `read${state}`, name: `${name} ${read.id}`, link, isFailed },
+        next,
+      );
+    } else if (saga) {
+      // The child has not started, or its steps are unknown.
+      const link: Consequence["link"] = child ? ["saga", { ...child }] : ["sagas", { saga: saga.name }];
+      add(request, cause, { column: EFFECTS, caption: `child saga${state}`, name: saga.name, link, isFailed }, next);
     }
   }
 
   addMessage(first);
   // The loop also reaches what is added while it runs, so causes come before their consequences.
   for (const follow of queue) follow();
-  return { boxes, edges };
+  return { boxes, edges, missing: [...missing.values()] };
+}
+
+function outcomeOf(steps: Step[], workId: string | null): Step | undefined {
+  return steps.find(({ kind, work_id }) => kind === "outcome" && workId !== null && work_id === workId);
 }
 
 /** The views that read one of these events. */

@@ -38,6 +38,11 @@ export function tenantName(tenant: string): string {
   return tenant === "" ? "_" : tenant;
 }
 
+/** The filter of a view that selects one row. */
+export function rowFilter(id: string): string {
+  return `id == ${JSON.stringify(id)}`;
+}
+
 export interface CommandLine {
   /** Such as `saga pause`. */
   verb: string;

@@ -41,17 +41,35 @@ export function address(path: string[], query: Parameters = {}): string {
   return `../v1/${parts.join("/")}${queryString(id === undefined ? query : { ...query, id })}`;
 }
 
-async function send<T>(path: string[], options: Options, body?: string): Promise<T> {
-  const headers = Object.entries({
-    authorization: token.value ? `Bearer ${token.value}` : undefined,
-    "content-type": body && "application/json",
-    "idempotency-key": options.idempotencyKey,
-    "x-node": options.node,
-    "x-tenant-id": options.tenant,
-  }).filter((header): header is [string, string] => header[1] !== undefined);
+function headersOf(options: Options, others: Record<string, string | undefined>): [string, string][] {
   if (/[^\w-]/.test(options.tenant ?? "")) {
     throw new ApiError(400, "invalid_tenant_id", "The id of a tenant contains only letters, digits, - and _.");
   }
+  return Object.entries({
+    authorization: token.value ? `Bearer ${token.value}` : undefined,
+    "idempotency-key": options.idempotencyKey,
+    "x-node": options.node,
+    "x-tenant-id": options.tenant,
+    ...others,
+  }).filter((header): header is [string, string] => header[1] !== undefined);
+}
+
+/** The JSON of a successful response. Any other one is thrown as an error. */
+function readJson(response: Response, text: string, keepsFractions: boolean): unknown {
+  let answer;
+  try {
+    answer = parseJson(text, keepsFractions);
+  } catch {
+    throw new ApiError(response.status, "not_json", `The response has status ${response.status}, and is not JSON.`);
+  }
+  if (response.ok) return answer;
+  const problem = (answer ?? {}) as { code?: string; detail?: string; nodes?: string[]; missing_nodes?: string[] };
+  const detail = problem.detail ?? `The response has status ${response.status}.`;
+  throw new ApiError(response.status, problem.code ?? "", detail, problem.nodes, problem.missing_nodes);
+}
+
+async function send<T>(path: string[], options: Options, body?: string): Promise<T> {
+  const headers = headersOf(options, { "content-type": body && "application/json" });
   const [method, timeout] = body === undefined ? ["GET", READ_WITHIN_MS] : ["POST", CHANGE_WITHIN_MS];
   let response, text;
   try {
@@ -62,17 +80,24 @@ async function send<T>(path: string[], options: Options, body?: string): Promise
     const outcome = body === undefined ? "" : " The change may have been carried out.";
     throw new ApiError(0, "no_answer", `The gateway does not respond.${outcome}`);
   }
-  let answer;
+  // Only the reports of nodes have fractions that the console computes with.
+  return readJson(response, text, path[1] !== "nodes") as T;
+}
+
+/** A whole export. It has no timeout, because a large one takes long: the gateway aborts one that fails. */
+export async function getCsv(path: string[], options: Options, signal?: AbortSignal): Promise<Blob> {
+  const headers = headersOf(options, { accept: "text/csv" });
+  let response, body;
   try {
-    // Only the reports of nodes have fractions that the console computes with.
-    answer = parseJson(text, path[1] !== "nodes");
+    response = await fetch(address(path, options.query), { headers, signal, cache: "no-store" });
+    body = await response.blob();
   } catch {
-    throw new ApiError(response.status, "not_json", `The response has status ${response.status}, and is not JSON.`);
+    const cause = response ? "The export was aborted" : "The gateway does not respond";
+    throw new ApiError(0, "no_answer", `${cause}. No file was saved.`);
   }
-  if (response.ok) return answer as T;
-  const problem = (answer ?? {}) as { code?: string; detail?: string; nodes?: string[]; missing_nodes?: string[] };
-  const detail = problem.detail ?? `The response has status ${response.status}.`;
-  throw new ApiError(response.status, problem.code ?? "", detail, problem.nodes, problem.missing_nodes);
+  if (!response.ok) readJson(response, await body.text(), false);
+  if (body.type.startsWith("text/csv")) return body;
+  throw new ApiError(response.status, "not_csv", "The response is not CSV. No file was saved.");
 }
 
 export function get<T>(path: string[], options: Options = {}): Promise<T> {

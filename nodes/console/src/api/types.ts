@@ -7,6 +7,9 @@ export const VIEWS = ["admin", "projection", "views"];
 export const EVENTS = ["admin", "events"];
 export const NODES = ["admin", "nodes"];
 
+/** The aggregate type of the messages that claim unique values. It is in no manifest. */
+export const CLAIMS = "cloudlysis-unique";
+
 export interface Caller {
   application: string;
   development: boolean;
@@ -43,6 +46,18 @@ export interface InstanceKey {
   tenant_id: string;
   saga: string;
   correlation: string;
+}
+
+/** A parent or a child. It has the tenant of the instance that names it. */
+export interface Relative {
+  saga: string;
+  id: string;
+}
+
+export interface Parent extends Relative {
+  /** The name and the id of the work item that has started the child. */
+  work: string;
+  command_id: string;
 }
 
 export interface ListedInstance extends InstanceKey {
@@ -82,7 +97,7 @@ export type WaitsFor =
   | { kind: "resume"; reason: string; since: number; held: number }
   | { kind: "operator"; key: string; position: number; cause: Cause; can: { command: string; outcome: string }[] }
   | { kind: "cancel"; name: string; why: string }
-  | { kind: "work"; name: string; command_id: string; compensates: boolean; effect?: AwaitedEffect }
+  | { kind: "work"; name: string; command_id: string; compensates: boolean; effect?: AwaitedEffect; child?: Relative }
   | { kind: "timer"; name: string; due: number; overdue?: boolean; blocked_by?: string }
   | { kind: "event"; aggregate: string; event: string }
   | { kind: "signal"; signal: string }
@@ -94,6 +109,7 @@ export interface Work {
   compensates: boolean;
   state: string;
   by_hand?: string;
+  child?: Relative;
 }
 
 export interface Instance extends InstanceKey {
@@ -110,6 +126,8 @@ export interface Instance extends InstanceKey {
   ended_at: number | null;
   definition: { reacts_by: string; today: string | null };
   state: unknown;
+  result?: unknown;
+  parent?: Parent;
   works: Work[];
   earlier_works: number;
   correlation_id: string;
@@ -124,7 +142,13 @@ export interface WorkRequest {
   undoes?: string;
   command?: { aggregate: string; id: string; name: string; payload: unknown };
   effect?: { name: string; payload: unknown };
+  saga?: { name: string; payload: unknown };
+  /** The instance that `saga` has started. It is known only together with `id`. */
+  child?: Relative;
+  read?: Read;
 }
+
+export type Read = { aggregate: string; id: string } | { view: string; id: string };
 
 export interface Step {
   at: number;
@@ -133,7 +157,7 @@ export interface Step {
   detail: string | null;
   failed: boolean;
   work_id: string | null;
-  event: { aggregate_type?: string; aggregate_id?: string; version?: number; payload: unknown } | null;
+  event: { aggregate_type?: string; aggregate_id?: string; version?: number; parent?: Parent; payload: unknown } | null;
   requests: WorkRequest[];
   timers: Record<string, number>;
   status: string | null;
@@ -204,6 +228,7 @@ export type EventRecord = {
   tenant_id: string | null;
   aggregate: string | null;
   id: string | null;
+  caller?: string;
 } & (
   | { kind: "events"; version: number; command_id: string | null; events: { event_type: string; payload: unknown }[] }
   | { kind: "refused"; version: number; command_id: string | null; code: string; message: string }

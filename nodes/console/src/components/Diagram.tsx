@@ -43,9 +43,9 @@ export function Diagram({ label, width, height, boxes, edges }: DiagramProps) {
         >
           <path d="M0 0L8 4L0 8Z" />
         </marker>
-        {edges.map(({ from, to, path, isDashed }) => (
+        {edges.map(({ from, to, path, isDashed }, at) => (
           <path
-            key={`${from} ${to}`}
+            key={at}
             class={`edge ${isDashed ? "dashed" : ""} ${from === chosen || to === chosen ? "chosen" : ""}`}
             d={path}
             marker-end="url(#arrow)"

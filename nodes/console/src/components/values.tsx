@@ -3,8 +3,8 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { subjectOf } from "../api/deadLetters";
-import type { InstanceKey } from "../api/types";
-import { formatDuration, formatTime, tenantName } from "../format";
+import type { InstanceKey, Read, Relative } from "../api/types";
+import { formatDuration, formatTime, rowFilter, tenantName } from "../format";
 import { href } from "../route";
 import { seenTenants } from "../session";
 import { timeZone, useStore } from "../store";
@@ -62,6 +62,15 @@ export function Json({ value }: { value: unknown }) {
   return <pre tabIndex={0}>{JSON.stringify(value, null, 2)}</pre>;
 }
 
+export function TitledJson({ title, value }: { title: string; value: unknown }) {
+  return (
+    <section aria-label={title}>
+      <h2>{title}</h2>
+      <Json value={value} />
+    </section>
+  );
+}
+
 /** A payload that is rendered only when it is opened. */
 export function Payload({ label = "Payload", value }: { label?: string; value: unknown }) {
   const [isOpen, setOpen] = useState(false);
@@ -110,6 +119,20 @@ export function AggregateLink({ tenant, type, id }: { tenant: string; type: stri
   return (
     <a href={href("aggregate", { tenant, type, id })}>
       {type} <Id>{id}</Id>
+    </a>
+  );
+}
+
+export function RelativeLink({ tenant, of: { saga, id } }: { tenant: string; of: Relative }) {
+  return <InstanceLink tenant_id={tenant} saga={saga} correlation={id} />;
+}
+
+/** A link to the state or the row that a step reads. */
+export function ReadLink({ tenant, read }: { tenant: string; read: Read }) {
+  if ("aggregate" in read) return <AggregateLink tenant={tenant} type={read.aggregate} id={read.id} />;
+  return (
+    <a href={href("view", { tenant, view: read.view, filter: rowFilter(read.id) })}>
+      {read.view} <Id>{read.id}</Id>
     </a>
   );
 }

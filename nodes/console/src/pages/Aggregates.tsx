@@ -1,13 +1,13 @@
 // The events of all aggregates, and the state and the events of one.
 
 import { get, post } from "../api/http";
-import { EVENTS, type Aggregate, type EventRecord } from "../api/types";
+import { CLAIMS, EVENTS, type Aggregate, type EventRecord } from "../api/types";
 import { Actions, REASON, type Action } from "../components/Action";
-import { allOr, Choice, Heading, Loaded, Notice, type PageProps } from "../components/layout";
+import { allOr, Choice, Heading, Loaded, Notice, submitted, type PageProps } from "../components/layout";
 import { List } from "../components/Table";
-import { AggregateLink, Json, Message, Payload, Sign, Tenant, Time } from "../components/values";
+import { AggregateLink, Id, Json, Message, Payload, Sign, Tenant, Time } from "../components/values";
 import { useResource } from "../resource";
-import { href, type Parameters } from "../route";
+import { href, setParameters, type Parameters } from "../route";
 import { useSession } from "../session";
 
 const PERIODS: [string, string][] = [
@@ -18,9 +18,29 @@ const PERIODS: [string, string][] = [
   ["all", "the first event"],
 ];
 
+/** A claim names only the id of its holder, and not the type. So the link is a search. */
+function Claim({ tenant, payload }: { tenant: string | null; payload: unknown }) {
+  const holder = (payload as { holder?: string } | null | undefined)?.holder;
+  return (
+    <span class="quiet">
+      claimed
+      {holder && (
+        <>
+          {" "}
+          for{" "}
+          <a href={href("search", { tenant, q: holder })}>
+            <Id>{holder}</Id>
+          </a>
+        </>
+      )}
+    </span>
+  );
+}
+
 export function EventContent({ record }: { record: EventRecord }) {
   switch (record.kind) {
     case "events":
+      if (record.aggregate === CLAIMS) return <Claim tenant={record.tenant_id} payload={record.events[0]?.payload} />;
       return (
         <>
           {record.events.map(({ event_type, payload }, at) => (
@@ -41,7 +61,19 @@ export function EventContent({ record }: { record: EventRecord }) {
   }
 }
 
+function Source({ record: { tenant_id, aggregate, id } }: { record: EventRecord }) {
+  if (aggregate === CLAIMS) return <span class="quiet">a unique value</span>;
+  return aggregate && id ? <AggregateLink tenant={tenant_id ?? ""} type={aggregate} id={id} /> : <>–</>;
+}
+
+function EarlierStateLink({ record }: { record: EventRecord }) {
+  if (record.kind !== "events") return null;
+  const { aggregate: type, id, version, events } = record;
+  return <a href={href("aggregate", { type, id, at: version + events.length - 1 })}>State after it</a>;
+}
+
 function Events({ tenant, query, empty }: { tenant?: string; query: Parameters; empty: string }) {
+  const linksState = useSession().may("aggregate.show") && query.id !== undefined && query.aggregate !== CLAIMS;
   return (
     <List<EventRecord>
       label="Events"
@@ -50,21 +82,20 @@ function Events({ tenant, query, empty }: { tenant?: string; query: Parameters; 
       options={{ tenant, query }}
       identify={({ seq }) => seq}
       empty={empty}
-      columns={[
+      columns={(records) => [
         ["Sequence", ({ seq }) => seq],
         ["Stored", ({ stored_at }) => <Time at={stored_at} />],
         tenant === undefined && ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
-        query.id === undefined && [
-          "Aggregate",
-          ({ tenant_id, aggregate, id }) =>
-            aggregate && id ? <AggregateLink tenant={tenant_id ?? ""} type={aggregate} id={id} /> : "–",
-        ],
+        query.id === undefined && ["Aggregate", (record) => <Source record={record} />],
         ["Version", (record) => ("version" in record ? record.version : "–")],
         ["Events", (record) => <EventContent record={record} />],
+        records.some(({ caller }) => caller) && ["Caller", ({ caller }) => (caller ? <Id>{caller}</Id> : "–")],
+        linksState && ["State", (record) => <EarlierStateLink record={record} />],
         [
           "Results",
-          ({ seq, tenant_id, kind }) =>
-            kind === "events" && <a href={href("consequences", { tenant: tenant_id, seq })}>What it caused</a>,
+          ({ seq, tenant_id, kind, aggregate }) =>
+            kind === "events" &&
+            aggregate !== CLAIMS && <a href={href("consequences", { tenant: tenant_id, seq })}>What it caused</a>,
         ],
       ]}
     />
@@ -89,9 +120,10 @@ export function EventsPage({ parameters: { type, minutes = "5" } }: PageProps) {
   );
 }
 
-function State({ tenant, type, id }: { tenant: string; type: string; id: string }) {
+/** `at` is a version or a time. Without it, the state is the current one. */
+function State({ tenant, type, id, at }: { tenant: string; type: string; id: string; at?: string }) {
   const path = ["admin", "aggregate", type, id];
-  const shown = useResource(path, () => get<Aggregate>(path, { tenant }));
+  const shown = useResource([path, at], () => get<Aggregate>(path, { tenant, query: { at } }));
   const acceptGap: Action = {
     label: "Accept the gap",
     description: `${type} ${id} accepts commands again. Its state is computed without the missing events. This cannot be undone.`,
@@ -138,27 +170,57 @@ function State({ tenant, type, id }: { tenant: string; type: string; id: string 
               <Actions of={[has_gap && acceptGap]} />
             </Notice>
           )}
-          <h2>State at version {version}</h2>
+          <h2>
+            {at === undefined ? "State" : "Earlier state"} at version {version}
+          </h2>
           {is_erased ? <p class="empty">It was erased, and refuses all commands.</p> : <Json value={state} />}
-          <Actions of={[!is_erased && erase]} />
+          <Actions of={[!is_erased && at === undefined && erase]} />
         </>
       )}
     </Loaded>
   );
 }
 
-export function AggregatePage({ parameters: { type = "", id = "" } }: PageProps) {
+function StateChoice({ type, id, at }: { type: string; id: string; at?: string }) {
+  return (
+    <form class="filters" onSubmit={(event) => setParameters({ at: submitted(event).at?.trim() || undefined })}>
+      <label>
+        Version or time
+        <input name="at" defaultValue={at} size={26} placeholder="3 or 2026-11-21T05:00:00Z" spellcheck={false} />
+      </label>
+      <button>Show</button>
+      {at !== undefined && <a href={href("aggregate", { type, id })}>Current state</a>}
+    </form>
+  );
+}
+
+export function AggregatePage({ parameters: { type = "", id = "", at } }: PageProps) {
   const { tenant = "", may, me } = useSession();
   const command = me.development && !me.read_only && me.commands.find((name) => name.startsWith(`${type}.`));
+  const events = <Events tenant={tenant} query={{ aggregate: type, id }} empty="It has no events." />;
+  if (type === CLAIMS) {
+    return (
+      <>
+        <Heading title="Claims of a unique value" />
+        <p class="quiet">An aggregate claims a unique value before it takes it. The value is not stored here.</p>
+        {events}
+      </>
+    );
+  }
   return (
     <>
-      <Heading title={`${type} ${id}`} command={{ verb: "aggregate show", arguments: [type, id] }}>
+      <Heading title={`${type} ${id}`} command={{ verb: "aggregate show", arguments: [type, id], options: { at } }}>
         <a href={href("search", { q: id })}>Everything with this id</a>
         {command && <a href={href("send", { command, id })}>Send a command</a>}
       </Heading>
-      {may("aggregate.show") && <State tenant={tenant} type={type} id={id} />}
+      {may("aggregate.show") && (
+        <>
+          <StateChoice type={type} id={id} at={at} />
+          <State tenant={tenant} type={type} id={id} at={at} />
+        </>
+      )}
       <h2>Events</h2>
-      <Events tenant={tenant} query={{ aggregate: type, id }} empty="It has no events." />
+      {events}
     </>
   );
 }

@@ -32,7 +32,9 @@ export function ApplicationPage() {
   return (
     <>
       <Heading title="Application" command={{ verb: "graph", options: { format: "svg", tenant: undefined } }} />
-      <p class="quiet">Dashed arrows are commands. The others are events, calls of effects, and starts by schedules.</p>
+      <p class="quiet">
+        Dashed arrows are commands. The others are events, calls of effects, and starts by schedules or parent sagas.
+      </p>
       {graph ? (
         <Diagram
           label="Diagram of the application"

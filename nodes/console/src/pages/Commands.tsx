@@ -11,6 +11,7 @@ import {
   VIEWS,
   type BlockedKey,
   type EventRecord,
+  type InstanceKey,
   type ListedInstance,
   type Timeline,
   type ViewVersion,
@@ -18,7 +19,7 @@ import {
 import { BOXES_MAX, findConsequences } from "../consequences";
 import { Diagram } from "../components/Diagram";
 import { ErrorNotice, Heading, Loaded, Notice, type PageProps } from "../components/layout";
-import { InstanceLink, InstanceStatus } from "../components/values";
+import { InstanceLink, InstanceStatus, TitledJson } from "../components/values";
 import { commandLine, tenantName } from "../format";
 import { payloadTemplate, type Description } from "../payloadTemplate";
 import { useResource } from "../resource";
@@ -27,12 +28,16 @@ import { useSession, type Session } from "../session";
 import { token } from "../store";
 
 const INSTANCES_MAX = 20;
+/** Parents and children that are read in addition. */
+const RELATIVES_MAX = 20;
 const EVENTS_MAX = 1_000;
 const [BOX_WIDTH, BOX_HEIGHT, COLUMN, ROW, MARGIN] = [204, 42, 254, 58, 10];
 
 /** The last payload of each command, so that it need not be typed again. */
 const payloads = new Map<string, string>();
-token.subscribe(() => payloads.clear());
+/** The replies to the commands that this page has sent, by the sequence of their events. */
+const replies = new Map<number, unknown>();
+token.subscribe(() => [payloads, replies].forEach((map) => map.clear()));
 
 export function SendPage({ parameters }: PageProps) {
   const { me, may, tenant = "" } = useSession();
@@ -49,11 +54,12 @@ export function SendPage({ parameters }: PageProps) {
     event.preventDefault();
     payloads.set(name, payload);
     try {
-      const { stream_seq } = await post<{ stream_seq: number }>(
+      const { stream_seq, reply } = await post<{ stream_seq: number; reply?: unknown }>(
         ["commands", type, id],
         withPayload({ command }, payload),
         { tenant, idempotencyKey },
       );
+      if (reply !== undefined) replies.set(stream_seq, reply);
       navigate("consequences", { tenant, seq: stream_seq });
     } catch (error) {
       // Without a definite response the key stays, so that the command is carried out once.
@@ -120,47 +126,65 @@ export function SendPage({ parameters }: PageProps) {
   );
 }
 
+/**
+ * The instances that have reacted to this message or a later one. An instance can finish between the two lists. In this
+ * order it is then in both, and not in neither.
+ */
+async function loadCandidates(tenant: string, seq: number): Promise<ListedInstance[]> {
+  const open = await findInstances(tenant, { open: true, reacted_since: seq, limit: 1_000 });
+  const finished = await findInstances(tenant, { status: "finished", reacted_since: seq, limit: 1_000 });
+  const all = [...open.instances, ...finished.instances];
+  return [...new Map(all.map((instance) => [`${instance.saga} ${instance.correlation}`, instance])).values()];
+}
+
+async function withSteps(key: InstanceKey) {
+  const path = [...SAGAS, key.saga, key.correlation, "timeline"];
+  const timeline = await unless([404], get<Timeline>(path, { tenant: key.tenant_id }));
+  return { key, steps: timeline?.steps ?? [] };
+}
+
 async function load({ tenant = "", may, graph }: Session, seq: number) {
-  const queries = may("saga.list") && may("saga.export") ? [{ open: true }, { status: "finished" }] : [];
-  const [first, later, versions, keys, ...lists] = await Promise.all([
+  const mayFollow = may("saga.list") && may("saga.export");
+  const [first, later, versions, keys, candidates] = await Promise.all([
     get<EventRecord>([...EVENTS, String(seq)], { tenant }),
     get<{ events: EventRecord[] }>(EVENTS, { tenant, query: { after: seq, limit: EVENTS_MAX } }),
     may("view.list") ? loadAll<ViewVersion>(VIEWS, "versions") : [],
     may("dlq.list") ? loadAll<BlockedKey>(dlq("projection"), "keys", { tenant, query: { limit: 1_000 } }) : [],
-    ...queries.map((query) => findInstances(tenant, { ...query, reacted_since: seq, limit: 1_000 })),
+    mayFollow ? loadCandidates(tenant, seq) : [],
   ]);
   // Instances that have the id of the aggregate, or started nearest to the event, are the most likely ones.
   const distance = ({ correlation, started_at = 0 }: ListedInstance) =>
     correlation === first.id ? 0 : 1 + Math.abs(started_at - Date.parse(first.stored_at));
-  const candidates = lists.flatMap((list) => list.instances).sort((a, b) => distance(a) - distance(b));
-  const instances = await Promise.all(
-    candidates.slice(0, INSTANCES_MAX).map(async (key) => {
-      const timeline = await unless(
-        [404],
-        get<Timeline>([...SAGAS, key.saga, key.correlation, "timeline"], { tenant }),
-      );
-      return { key, steps: timeline?.steps ?? [] };
-    }),
-  );
-  const found = findConsequences(first, {
-    events: later.events,
-    instances,
-    versions,
-    graph,
-    blocked: keys.map(({ key }) => key),
-  });
-  const isShown = ({ saga, correlation }: ListedInstance) =>
-    found.boxes.some(({ link: [, to] }) => to.saga === saga && to.id === correlation);
+  const listed = candidates.toSorted((a, b) => distance(a) - distance(b)).slice(0, INSTANCES_MAX);
+  const instances = await Promise.all(listed.map(withSteps));
+  const known = { events: later.events, instances, versions, graph, blocked: keys.map(({ key }) => key) };
+
+  // A parent or a child need not have reacted to any event, so the lists can lack it.
+  let found = findConsequences(first, known);
+  for (let room = RELATIVES_MAX; room > 0 && found.missing.length > 0; found = findConsequences(first, known)) {
+    const relatives = found.missing.slice(0, room);
+    room -= relatives.length;
+    const [lists, added] = await Promise.all([
+      Promise.all(relatives.map(({ saga, id }) => findInstances(tenant, { saga, id }))),
+      Promise.all(relatives.map(({ saga, id }) => withSteps({ tenant_id: tenant, saga, correlation: id }))),
+    ]);
+    listed.push(...lists.flatMap((list) => list.instances));
+    instances.push(...added);
+  }
+
+  const position = ({ saga, correlation }: ListedInstance) =>
+    found.boxes.findIndex(({ link: [, to] }) => to.saga === saga && to.id === correlation);
   const isPartial =
-    queries.length === 0 ||
+    !mayFollow ||
     candidates.length > INSTANCES_MAX ||
+    found.missing.length > 0 ||
     later.events.length === EVENTS_MAX ||
     found.boxes.length === BOXES_MAX;
   return {
     ...found,
     isPartial,
     storedAt: Date.parse(first.stored_at),
-    instances: candidates.slice(0, INSTANCES_MAX).filter(isShown),
+    instances: listed.filter((instance) => position(instance) >= 0).sort((a, b) => position(a) - position(b)),
   };
 }
 
@@ -183,6 +207,7 @@ export function ConsequencesPage({ parameters: { seq = "" } }: PageProps) {
   return (
     <>
       <Heading title={`What message ${seq} caused`} command={{ verb: "event show", arguments: [seq] }} />
+      {replies.has(Number(seq)) && <TitledJson title="Reply" value={replies.get(Number(seq))} />}
       <Loaded of={found}>
         {({ boxes, edges, isPartial, instances }) => {
           const firstColumn = Math.min(...boxes.map(({ column }) => column));
@@ -204,7 +229,7 @@ export function ConsequencesPage({ parameters: { seq = "" } }: PageProps) {
                 </Notice>
               )}
               {instances.map((instance) => (
-                <p key={instance.saga + instance.correlation}>
+                <p key={`${instance.saga} ${instance.correlation}`}>
                   <InstanceLink {...instance} /> <InstanceStatus {...instance} />
                 </p>
               ))}

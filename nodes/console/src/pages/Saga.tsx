@@ -6,7 +6,7 @@ import { SAGAS, type Instance, type Timeline } from "../api/types";
 import { Actions } from "../components/Action";
 import { Heading, Loaded, Notice, type PageProps } from "../components/layout";
 import { Table } from "../components/Table";
-import { Facts, Id, Json, Status, Tenant, Time, InstanceStatus } from "../components/values";
+import { Facts, Id, Json, RelativeLink, Status, Tenant, Time, TitledJson, InstanceStatus } from "../components/values";
 import { count } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
@@ -30,7 +30,7 @@ function Controls({ instance }: { instance: Instance }) {
   return <Actions of={isOpen(instance) ? ofOpen : [restart]} />;
 }
 
-function Work({ instance: { works, earlier_works } }: { instance: Instance }) {
+function Work({ instance: { tenant_id, works, earlier_works } }: { instance: Instance }) {
   return (
     <>
       {earlier_works > 0 && <p class="quiet">Not shown: {count(earlier_works, "earlier work item")}.</p>}
@@ -42,6 +42,10 @@ function Work({ instance: { works, earlier_works } }: { instance: Instance }) {
         columns={[
           ["Step", ({ name, compensates }) => `${name}${compensates ? " (compensation)" : ""}`],
           ["State", ({ state }) => <Status is={state} />],
+          works.some(({ child }) => child) && [
+            "Child saga",
+            ({ child }) => (child ? <RelativeLink tenant={tenant_id} of={child} /> : "–"),
+          ],
           ["Id", ({ id }) => <Id>{id}</Id>],
           ["By hand", ({ by_hand }) => by_hand ?? "–"],
         ]}
@@ -75,11 +79,18 @@ export function SagaPage({ parameters }: PageProps) {
       <Loaded of={shown}>
         {({ instance, timeline }) => (
           <>
-            <Why instance={instance} />
+            <Why instance={instance} timeline={timeline} />
+            {instance.result !== undefined && <TitledJson title="Result" value={instance.result} />}
             <div class="summary">
               <Facts
                 of={{
                   Tenant: <Tenant id={instance.tenant_id} />,
+                  Parent: instance.parent && (
+                    <>
+                      <RelativeLink tenant={instance.tenant_id} of={instance.parent} />, step{" "}
+                      <code>{instance.parent.work}</code>
+                    </>
+                  ),
                   Started: <Time at={instance.started_at} />,
                   Finished: instance.ended_at && <Time at={instance.ended_at} />,
                   Run: (instance.run ?? 1) > 1 || instance.many_runs ? instance.run : undefined,

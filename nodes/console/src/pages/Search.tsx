@@ -8,6 +8,7 @@ import { EFFECTS, EVENTS, type Effect, type EventRecord, type ListedInstance, ty
 import { Heading, Loaded, Notice, type PageProps } from "../components/layout";
 import { Table } from "../components/Table";
 import { AggregateLink, Id, InstanceLink, Message, Payload, Tenant, InstanceStatus } from "../components/values";
+import { rowFilter } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
 import { useSession, type Session } from "../session";
@@ -136,7 +137,7 @@ async function search({ tenant, may, me, names, graph }: Session, id: string) {
               kind: "row",
               tenant,
               name: view,
-              link: <a href={href("view", { tenant, view, filter: `id == ${JSON.stringify(id)}` })}>{view}</a>,
+              link: <a href={href("view", { tenant, view, filter: rowFilter(id) })}>{view}</a>,
               detail: <Payload label="JSON" value={row} />,
             },
           ],

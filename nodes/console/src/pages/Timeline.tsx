@@ -3,14 +3,15 @@
 import { useState } from "preact/hooks";
 import { isIgnored, type Step, type Timeline, type WorkRequest } from "../api/types";
 import { Notice } from "../components/layout";
-import { AggregateLink, Payload, Sign, Status, Time } from "../components/values";
+import { AggregateLink, Payload, ReadLink, RelativeLink, Sign, Status, Time } from "../components/values";
 import { count, formatDuration } from "../format";
 import { href } from "../route";
 
 /** A longer timeline begins with its last steps. */
 const SHOWN_AT_FIRST = 100;
 
-function Request({ tenant, request: { id, name, undoes, command, effect } }: { tenant: string; request: WorkRequest }) {
+function Request({ tenant, request }: { tenant: string; request: WorkRequest }) {
+  const { id, name, undoes, command, effect, saga, child, read } = request;
   return (
     <li>
       {undoes ? `compensates ${undoes} with` : "requests"} <strong>{name}</strong>:{" "}
@@ -20,6 +21,12 @@ function Request({ tenant, request: { id, name, undoes, command, effect } }: { t
         </>
       )}
       {effect && <>effect {id ? <a href={href("effect", { tenant, id })}>{effect.name}</a> : effect.name}</>}
+      {saga && <>child saga {child ? <RelativeLink tenant={tenant} of={child} /> : saga.name}</>}
+      {read && (
+        <>
+          read of <ReadLink tenant={tenant} read={read} />
+        </>
+      )}
     </li>
   );
 }
@@ -38,7 +45,10 @@ function Wait({ ms, longest }: { ms?: number; longest: number }) {
 
 function Details({ step, tenant }: { step: Step; tenant: string }) {
   const { kind, name, detail, failed, event, requests, timers, status } = step;
-  const payloads = requests.map((request) => [request.name, (request.command ?? request.effect)?.payload]);
+  const payloads = requests.map((request) => [
+    request.name,
+    (request.command ?? request.effect ?? request.saga)?.payload,
+  ]);
   const isUnusual = kind === "operator" || isIgnored(step);
   return (
     <div class="what">
@@ -47,6 +57,7 @@ function Details({ step, tenant }: { step: Step; tenant: string }) {
       {event?.aggregate_type && event.aggregate_id && (
         <AggregateLink tenant={tenant} type={event.aggregate_type} id={event.aggregate_id} />
       )}
+      {event?.parent && <RelativeLink tenant={tenant} of={event.parent} />}
       {detail && <code>{detail}</code>} {status && <Status is={status} />}
       <ul>
         {requests.map((request, at) => (

@@ -1,10 +1,12 @@
 // The versions of views with their lag, and the rows of one view.
 
+import { useEffect, useState } from "preact/hooks";
 import { versionActions } from "../actions/views";
+import { getCsv, type Options } from "../api/http";
 import { loadAll } from "../api/pages";
 import { VIEWS, type Row, type ViewVersion } from "../api/types";
 import { Actions } from "../components/Action";
-import { Heading, Loaded, Notice, submitted, type PageProps } from "../components/layout";
+import { ErrorNotice, Heading, Loaded, Notice, submitted, type PageProps } from "../components/layout";
 import { List, Table, type Column } from "../components/Table";
 import { Id, Message, Payload, Status } from "../components/values";
 import { count, formatDuration, tenantName } from "../format";
@@ -110,8 +112,50 @@ function rowColumns(rows: Row[]): Column<Row>[] {
   ];
 }
 
+function save(file: Blob, name: string) {
+  const link = Object.assign(document.createElement("a"), { href: URL.createObjectURL(file), download: name });
+  link.click();
+  URL.revokeObjectURL(link.href);
+}
+
+/** The file is saved only when it is complete. Leaving the page ends the export. */
+function Download({ view, options }: { view: string; options: Options }) {
+  const [running, setRunning] = useState<AbortController>();
+  const [error, setError] = useState<Error>();
+  useEffect(() => () => running?.abort(), [running]);
+  const download = async () => {
+    if (running) return running.abort();
+    const request = new AbortController();
+    setRunning(request);
+    setError(undefined);
+    try {
+      save(await getCsv(["query", view], options, request.signal), `${view}.csv`);
+    } catch (error) {
+      if (!request.signal.aborted) setError(error as Error);
+    }
+    setRunning(undefined);
+  };
+  return (
+    <>
+      <div class="actions">
+        <button onClick={() => void download()}>
+          {running ? (
+            "Cancel the download"
+          ) : (
+            <>
+              Download as CSV <code>query</code>
+            </>
+          )}
+        </button>
+      </div>
+      {error && <ErrorNotice error={error} />}
+    </>
+  );
+}
+
 export function ViewPage({ parameters: { view = "", filter, sort } }: PageProps) {
   const { me, may, tenant } = useSession();
+  const options = { tenant: tenant ?? "", query: { filter, sort } };
   const apply = (event: Event) => {
     const { filter, sort } = submitted(event);
     setParameters({ filter: filter || undefined, sort: sort || undefined });
@@ -139,11 +183,12 @@ export function ViewPage({ parameters: { view = "", filter, sort } }: PageProps)
             </label>
             <button>Apply</button>
           </form>
+          <Download key={JSON.stringify(options)} view={view} options={options} />
           <List<Row>
             label="Rows"
             path={["query", view]}
             field="rows"
-            options={{ tenant: tenant ?? "", query: { filter, sort } }}
+            options={options}
             identify={({ id }) => id}
             empty={
               tenant === undefined

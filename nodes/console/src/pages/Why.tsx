@@ -4,11 +4,11 @@ import { replayKey, skipMessage } from "../actions/deadLetters";
 import { effectActions } from "../actions/effects";
 import { sagaActions } from "../actions/sagas";
 import { findKey, messageName } from "../api/deadLetters";
-import type { Instance, WaitsFor } from "../api/types";
+import type { Instance, Read, Timeline, WaitsFor } from "../api/types";
 import { Actions } from "../components/Action";
 import { JobState } from "../components/Job";
 import { Notice } from "../components/layout";
-import { Id, Message, Time } from "../components/values";
+import { Id, Message, ReadLink, RelativeLink, Time } from "../components/values";
 import { count } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
@@ -23,14 +23,32 @@ const ENDINGS: Partial<Record<string, string>> = {
   killed: "It has finished without compensation.",
 };
 
-function WorkReason({ tenant, work, isFinished }: { tenant: string; work: Work; isFinished: boolean }) {
-  const { name, command_id, compensates, effect } = work;
+function WorkReason(props: { tenant: string; work: Work; read?: Read; isFinished: boolean }) {
+  const { tenant, work, read, isFinished } = props;
+  const { name, command_id, compensates, effect, child } = work;
   const step = (
     <>
       {compensates ? "compensation" : "step"} <code>{name}</code>
     </>
   );
   const start = isFinished ? <>Its {step} is still open</> : <>It waits for its {step}</>;
+  if (child) {
+    return (
+      <Notice tone="busy">
+        {start}. The child saga <RelativeLink tenant={tenant} of={child} /> has not finished.
+      </Notice>
+    );
+  }
+  if (read) {
+    return (
+      <Notice tone="busy">
+        <p class="lead">
+          {start}, which reads <ReadLink tenant={tenant} read={read} />.
+        </p>
+        {"view" in read && <p>A read waits while its view is behind or unavailable.</p>}
+      </Notice>
+    );
+  }
   if (!effect || effect.stage === "settled") return <Notice tone="busy">{start}, which has no response yet.</Notice>;
   const link = <a href={href("effect", { tenant, id: command_id })}>{effect.effect}</a>;
   const isParked = effect.stage === "parked";
@@ -127,7 +145,7 @@ function FailedMessage({ tenant, blocked }: { tenant: string; blocked: string })
   );
 }
 
-function Reason({ instance, reason }: { instance: Instance; reason: WaitsFor }) {
+function Reason({ instance, timeline, reason }: { instance: Instance; timeline?: Timeline; reason: WaitsFor }) {
   const [actions, tenant] = [sagaActions(instance), instance.tenant_id];
   const { may } = useSession();
   switch (reason.kind) {
@@ -173,8 +191,11 @@ function Reason({ instance, reason }: { instance: Instance; reason: WaitsFor }) 
           <Actions of={[actions.cancel]} suggested />
         </Notice>
       );
-    case "work":
-      return <WorkReason tenant={tenant} work={reason} isFinished={instance.status in ENDINGS} />;
+    case "work": {
+      // Only the timeline says that a work item is a read.
+      const request = timeline?.steps.flatMap((step) => step.requests).find(({ id }) => id === reason.command_id);
+      return <WorkReason tenant={tenant} work={reason} read={request?.read} isFinished={instance.status in ENDINGS} />;
+    }
     case "timer":
       return <TimerReason tenant={tenant} timer={reason} />;
     case "event":
@@ -190,7 +211,7 @@ function triggerName(reason: WaitsFor): string[] {
   return reason.kind === "schedule" ? [`schedule.${reason.schedule}`] : [];
 }
 
-export function Why({ instance }: { instance: Instance }) {
+export function Why({ instance, timeline }: { instance: Instance; timeline?: Timeline }) {
   const { status, intervention, waits_for, still_open } = instance;
   const messages = waits_for.flatMap(triggerName);
   const isBlocked = waits_for.some(({ kind }) => kind === "operator");
@@ -211,7 +232,7 @@ export function Why({ instance }: { instance: Instance }) {
         </Notice>
       )}
       {reasons.map((reason, at) => (
-        <Reason key={at} instance={instance} reason={reason} />
+        <Reason key={at} instance={instance} timeline={timeline} reason={reason} />
       ))}
       {messages.length > 0 &&
         (reasons.length === 0 ? (
