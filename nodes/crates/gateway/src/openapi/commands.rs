@@ -2,10 +2,10 @@
 
 use super::names::{component, operation};
 use super::responses::{header, known_problem, parameter, problem, schema};
-use super::results::Waiting;
+use super::results::{Waiting, location};
 use super::types::schema_of;
 use super::{Document, schemas::Components};
-use cloudlysis_core::cel::Type;
+use cloudlysis_core::cel::{Kind, Type};
 use cloudlysis_core::manifest::{AggregateDef, App, Subject, taken_code};
 use cloudlysis_core::wire::id::Name;
 use serde_json::{Map, Value, json};
@@ -52,7 +52,18 @@ fn send<'a>(app: &App, aggregate: &'a AggregateDef, name: &str, components: &mut
     let mut parameters = Vec::from(parameters.map(parameter));
     let waiting = Waiting::of(app, &aggregate.name);
     let response = response(app, aggregate, waiting.as_ref());
-    parameters.extend(waiting.into_iter().flat_map(|waiting| waiting.parameters));
+    let mut done = accepted("The same command was accepted before.", &response);
+    let mut begun = accepted("The command is accepted.", &response);
+    let mut not_found = vec!["unknown_aggregate", "unknown_command"];
+    if let Some(waiting) = waiting {
+        parameters.extend(waiting.parameters);
+        done["description"] =
+            "The same command was accepted before. With `wait`: the command is accepted, and the status of the saga is final."
+                .into();
+        begun["description"] = "The command is accepted. With `wait`: the saga has not finished.".into();
+        begun["headers"]["Location"] = location();
+        not_found.push("unknown_saga");
+    }
 
     let taken: Vec<String> = aggregate.unique.keys().map(taken_code).collect();
     let mut refusals = refusals(aggregate);
@@ -64,10 +75,10 @@ fn send<'a>(app: &App, aggregate: &'a AggregateDef, name: &str, components: &mut
         "parameters": parameters,
         "requestBody": { "required": true, "content": { "application/json": { "schema": body } } },
         "responses": {
-            "200": accepted("The same command was accepted before.", &response),
-            "202": accepted("The command is accepted.", &response),
+            "200": done,
+            "202": begun,
             "400": known_problem("invalid_request"),
-            "404": problem("Not found.", ["unknown_aggregate", "unknown_command"]),
+            "404": problem("Not found.", not_found),
             "410": known_problem("tenant_erased"),
             "412": known_problem("precondition_failed"),
             "413": known_problem("too_large"),
@@ -114,11 +125,22 @@ fn body<'a>(aggregate: &'a AggregateDef, command: &Name, components: &mut Compon
     schema(&components.add(&component(&name), body))
 }
 
+/// `None` if no case of the command has a reply. Null also stands for a response without the field.
+fn reply_of(app: &App, aggregate: &AggregateDef, command: &Name) -> Option<Type> {
+    let reply = app.types.of(&Subject::Reply(aggregate.name.clone(), command.clone()));
+    if reply.is_never() {
+        return None;
+    }
+
+    let is_certain = aggregate.commands.get(command)?.always_has_one_of(&["reply", "refusal"]);
+    Some(if is_certain { reply } else { reply.or(&Kind::Null.into()) })
+}
+
 /// The schema of the response to an accepted command. `x-replies` has the schema of the reply of each command.
 fn response(app: &App, aggregate: &AggregateDef, waiting: Option<&Waiting>) -> Value {
-    let reply_of = |command: &Name| app.types.of(&Subject::Reply(aggregate.name.clone(), command.clone()));
-    let replies = aggregate.commands.keys().map(|command| (command, reply_of(command)));
-    let replies: Vec<(&Name, Type)> = replies.filter(|(_, reply)| !reply.is_never()).collect();
+    let commands = aggregate.commands.keys();
+    let replies: Vec<(&Name, Type)> =
+        commands.filter_map(|command| Some((command, reply_of(app, aggregate, command)?))).collect();
 
     let mut further = Map::new();
     if !replies.is_empty() {

@@ -117,6 +117,7 @@ fn page_responses(page: &str) -> Value {
     let mut responses = responses(page, &["unknown_view", "tenant_not_placed"]);
     let csv = json!({ "type": "string", "description": "The rows of all pages, if this is the first type in `Accept`." });
     responses["200"]["content"]["text/csv"] = json!({ "schema": csv });
+    responses["500"] = problem("The export as CSV has failed.", ["export_incomplete"]);
     responses
 }
 

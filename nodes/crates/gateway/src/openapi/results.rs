@@ -2,7 +2,7 @@
 
 use super::Document;
 use super::names::operation;
-use super::responses::{known_problem, parameter, problem};
+use super::responses::{header, known_problem, parameter, problem};
 use super::types::schema_of;
 use crate::gateway::results::{WAIT_MS_DEFAULT, WAIT_MS_MAX};
 use cloudlysis_core::manifest::{App, SagaDef, Subject};
@@ -35,6 +35,8 @@ fn get(app: &App, saga: &SagaDef, name: &str) -> Value {
     });
     let schema = saga_result(&[saga], result_of(app, saga));
     let response = |description: &str| json!({ "description": description, "content": { "application/json": { "schema": schema } } });
+    let mut unfinished = response("The instance has not finished.");
+    unfinished["headers"] = json!({ "Location": location() });
 
     json!({
         "operationId": name,
@@ -43,13 +45,18 @@ fn get(app: &App, saga: &SagaDef, name: &str) -> Value {
         "parameters": [stream_seq, parameter("Tenant"), wait_ms(0)],
         "responses": {
             "200": response("The status does not change any more."),
-            "202": response("The instance has not finished."),
+            "202": unfinished,
             "400": known_problem("invalid_request"),
             "404": problem("Not found.", ["command_not_found", "unknown_saga"]),
             "410": known_problem("tenant_erased"),
-            "503": known_problem("busy"),
+            "503": problem("The result cannot be read now. Ask again.", ["busy"]),
         },
     })
+}
+
+/// The header of a response whose saga has not finished.
+pub(super) fn location() -> Value {
+    header("Where to ask again for the result of the saga.")
 }
 
 /// It is null until the instance has finished, and if no case gives one.
