@@ -1,4 +1,4 @@
-//! Finds the commands, signals, views and jobs among the paths of an OpenAPI document.
+//! Finds the commands, signals, sagas, views and jobs among the paths of an OpenAPI document.
 
 use super::schema::{Definitions, Reader, Type, items};
 use serde_json::Value;
@@ -13,9 +13,20 @@ pub(super) struct Job {
     pub(super) result: Type,
 }
 
+/// A saga that a command can wait for.
+#[derive(Debug)]
+pub(super) struct Saga {
+    /// The aggregate types whose events start it.
+    pub(super) started_by: Vec<String>,
+    pub(super) result: Type,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Application {
     pub(super) commands: Messages,
+    /// Only for the commands that can have a reply.
+    pub(super) replies: Messages,
+    pub(super) sagas: BTreeMap<String, Saga>,
     pub(super) signals: Messages,
     /// The types of rows.
     pub(super) views: BTreeMap<String, Type>,
@@ -32,6 +43,12 @@ impl Application {
             match path.split('/').collect::<Vec<_>>()[..] {
                 ["", "v1", "commands", aggregate, "{id}"] => {
                     application.commands.insert(aggregate.to_owned(), commands(&mut reader, &item["post"]));
+                    application.replies.insert(aggregate.to_owned(), replies(&mut reader, &item["post"]));
+                }
+                ["", "v1", "results", saga, "{stream_seq}"] => {
+                    let result = property(&mut reader, response(&item["get"]), "result");
+                    let started_by = aggregates_that_start(document, saga);
+                    application.sagas.insert(saga.to_owned(), Saga { started_by, result });
                 }
                 ["", "v1", "signal", saga, "{id}", signal] => {
                     let payload = property(&mut reader, request(&item["post"]), "payload");
@@ -68,6 +85,24 @@ fn commands<'a>(reader: &mut Reader<'a>, operation: &'a Value) -> BTreeMap<Strin
         }
     }
     commands
+}
+
+fn replies<'a>(reader: &mut Reader<'a>, operation: &'a Value) -> BTreeMap<String, Type> {
+    let parts = items(&response(operation)["allOf"]);
+    let schemas = parts.filter_map(|part| part["properties"]["reply"]["x-replies"].as_object()).flatten();
+    schemas.map(|(command, schema)| (command.clone(), reader.read(schema))).collect()
+}
+
+/// The aggregate types whose commands have this saga among the values of `wait`.
+fn aggregates_that_start(document: &Value, saga: &str) -> Vec<String> {
+    let can_wait = |item: &Value| {
+        let waits = items(&item["post"]["parameters"]).filter(|parameter| parameter["name"] == "wait");
+        waits.flat_map(|wait| items(&wait["schema"]["enum"])).any(|name| name == saga)
+    };
+
+    let paths = document["paths"].as_object().into_iter().flatten().filter(|(_, item)| can_wait(item));
+    let aggregates = paths.filter_map(|(path, _)| path.strip_prefix("/v1/commands/")?.strip_suffix("/{id}"));
+    aggregates.map(str::to_owned).collect()
 }
 
 fn property<'a>(reader: &mut Reader<'a>, object: &'a Value, name: &str) -> Type {

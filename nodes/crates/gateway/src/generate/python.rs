@@ -45,6 +45,13 @@ struct Signature {
     result: String,
 }
 
+/// A command or a signal, with the parameters that send it.
+struct Call<'a> {
+    receiver: &'a str,
+    name: &'a str,
+    parameters: Vec<String>,
+}
+
 struct Writer<'a> {
     definitions: &'a Definitions,
     names: Names,
@@ -64,8 +71,13 @@ pub(super) fn module(application: &Application) -> String {
 
 impl Writer<'_> {
     fn client(&mut self, application: &Application) -> String {
-        let commands = self.messages(&application.commands, ["aggregate", "aggregate_id", "command"]);
-        let signals = self.messages(&application.signals, ["saga", "instance_id", "signal"]);
+        let commands = self.calls(&application.commands, ["aggregate", "aggregate_id", "command"]);
+        let signals = self.calls(&application.signals, ["saga", "instance_id", "signal"]);
+        let accepted = |call: Call<'_>| Signature {
+            parameters: call.parameters,
+            result: "cloudlysis.AcceptedSignal".to_owned(),
+        };
+        let signals: Vec<Signature> = signals.into_iter().map(accepted).collect();
         let jobs = self.jobs(application);
 
         let views = application.views.iter();
@@ -81,23 +93,21 @@ impl Writer<'_> {
         };
 
         let methods = [
-            method("command", "Command", &commands),
+            self.command_methods(application, &commands),
             method("signal", "Signal", &signals),
             method("get", "Row", &queries(&["id: str"], "cloudlysis.VersionedRow[{row}] | None")),
             method("page", "Page", &queries(&[], "cloudlysis.Page[{row}]")),
             method("rows", "Rows", &queries(&[], "Iterator[cloudlysis.Row[{row}]]")),
+            method("export", "Export", &queries(&[], "Generator[bytes, None, None]")),
             method("live", "Live", &queries(&[], "Generator[dict[str, {row}], None, None]")),
             method("work", "Work", &jobs),
         ];
         CLIENT.to_owned() + &methods.concat()
     }
 
-    /// The signatures for commands or signals. The strings are the names of the first three parameters.
-    fn messages(&mut self, messages: &Messages, [receiver, id, kind]: [&str; 3]) -> Vec<Signature> {
-        let result =
-            if kind == "command" { "cloudlysis.AcceptedCommand" } else { "cloudlysis.AcceptedSignal" };
-
-        let mut signatures = Vec::new();
+    /// The strings are the names of the first three parameters.
+    fn calls<'m>(&mut self, messages: &'m Messages, [receiver, id, kind]: [&str; 3]) -> Vec<Call<'m>> {
+        let mut calls = Vec::new();
         for (receiver_name, payloads) in messages {
             for (name, payload) in payloads {
                 let annotation = self.annotation(payload, &format!("{name} {receiver_name} payload"));
@@ -108,10 +118,48 @@ impl Writer<'_> {
                     exactly(kind, name),
                     format!("payload: {annotation}{default}"),
                 ];
-                signatures.push(Signature { parameters, result: result.to_owned() });
+                calls.push(Call { receiver: receiver_name, name, parameters });
             }
         }
-        signatures
+        calls
+    }
+
+    /// The methods `command`, `command_and_wait` and `result`.
+    fn command_methods(&mut self, application: &Application, calls: &[Call<'_>]) -> String {
+        let mut commands = Vec::new();
+        let mut replies = Vec::new();
+        for Call { receiver, name, parameters } in calls {
+            let reply = application.replies.get(*receiver).and_then(|replies| replies.get(*name));
+            let reply = self.annotation(reply.unwrap_or(&Type::Null), &format!("{name} {receiver} reply"));
+            let result = format!("cloudlysis.AcceptedCommand[{reply}]");
+            commands.push(Signature { parameters: parameters.clone(), result });
+            replies.push(reply);
+        }
+
+        let mut waits = Vec::new();
+        let mut results = Vec::new();
+        for (name, saga) in &application.sagas {
+            let result = self.annotation(&saga.result, &format!("{name} saga result"));
+            for (call, reply) in calls.iter().zip(&replies) {
+                if saga.started_by.iter().any(|aggregate| aggregate == call.receiver) {
+                    waits.push(Signature {
+                        parameters: [vec![exactly("saga", name)], call.parameters.clone()].concat(),
+                        result: format!("cloudlysis.AwaitedCommand[{reply}, {result}]"),
+                    });
+                }
+            }
+            results.push(Signature {
+                parameters: vec![exactly("saga", name), "stream_seq: int".to_owned()],
+                result: format!("cloudlysis.SagaResult[{result}]"),
+            });
+        }
+
+        let methods = [
+            method("command", "Command", &commands),
+            method("command_and_wait", "CommandAndWait", &waits),
+            method("result", "Result", &results),
+        ];
+        methods.concat()
     }
 
     fn jobs(&mut self, application: &Application) -> Vec<Signature> {

@@ -127,6 +127,36 @@ fn a_job_has_a_payload_and_a_result() {
 }
 
 #[test]
+fn a_command_has_its_reply_and_the_results_of_its_sagas() {
+    let body =
+        |name: &str| content(&json!({ "oneOf": [{ "properties": { "command": { "const": name } } }] }));
+    let reply = json!({ "x-replies": { "place": { "type": "integer" } } });
+    let place = json!({
+        "parameters": [{ "name": "wait", "schema": { "enum": ["checkout"] } }],
+        "requestBody": body("place"),
+        "responses": { "200": content(&json!({ "allOf": [{}, { "properties": { "reply": reply } }] })) },
+    });
+    let result = content(&json!({ "properties": { "result": { "type": "string" } } }));
+    let document = json!({
+        "paths": {
+            "/v1/commands/order/{id}": { "post": place },
+            "/v1/commands/stock/{id}": { "post": { "requestBody": body("add") } },
+            "/v1/results/checkout/{stream_seq}": { "get": { "responses": { "200": result } } },
+        },
+    });
+
+    let module = typescript(&document);
+    assert_has(&module, "replies: {\n    order: {\n      place: number;\n");
+    assert_has(&module, "checkout: {\n      result: string;\n      startedBy: \"order\";\n");
+
+    let module = python(&document);
+    for result in ["AcceptedCommand[int]", "AcceptedCommand[None]", "AwaitedCommand[int, str]"] {
+        assert_has(&module, result);
+    }
+    assert_eq!(module.matches("AwaitedCommand").count(), 1);
+}
+
+#[test]
 fn an_empty_application_allows_no_name() {
     assert_has(&typescript(&json!({})), "views: Record<never, never>;");
     assert_has(&python(&json!({})), "def get(self, nothing: NoReturn) -> NoReturn: ...");

@@ -1,6 +1,6 @@
 //! Writes the types of an application as TypeScript. The module has no imports, and no code that runs.
 
-use super::application::{Application, Job, Messages};
+use super::application::{Application, Job, Messages, Saga};
 use super::names::{is_identifier, lines, quoted};
 use super::schema::{Definition, Field, Object, Type};
 
@@ -10,8 +10,11 @@ const INDENT: &str = "  ";
 pub(super) fn module(application: &Application) -> String {
     let views = application.views.iter().map(|(name, row)| (name.as_str(), row.clone()));
     let jobs = application.jobs.iter().map(|(name, job)| (name.as_str(), job_type(job)));
+    let sagas = application.sagas.iter().map(|(name, saga)| (name.as_str(), saga_type(saga)));
     let of = record([
         ("commands", messages(&application.commands)),
+        ("replies", messages(&application.replies)),
+        ("sagas", record(sagas)),
         ("signals", messages(&application.signals)),
         ("views", record(views)),
         ("jobs", record(jobs)),
@@ -25,6 +28,11 @@ pub(super) fn module(application: &Application) -> String {
 
 fn job_type(job: &Job) -> Type {
     record([("payload", job.payload.clone()), ("result", job.result.clone())])
+}
+
+fn saga_type(saga: &Saga) -> Type {
+    let aggregates = saga.started_by.iter().map(|name| Type::Literal(name.as_str().into()));
+    record([("startedBy", Type::Union(aggregates.collect())), ("result", saga.result.clone())])
 }
 
 fn messages(messages: &Messages) -> Type {
