@@ -22,7 +22,8 @@ class Response:
 
 
 # `lose` forwards the request, and closes the connection when the response arrives. `hang` does nothing.
-Fault = Response | Literal["lose", "hang"]
+# `truncate` closes it after the first part of the body.
+Fault = Response | Literal["lose", "hang", "truncate"]
 
 BAD_GATEWAY = Response(502, "<h1>Bad Gateway</h1>")
 
@@ -116,11 +117,11 @@ class Handler(BaseHTTPRequestHandler):
             self._write(fault.body.encode())
             self._end()
         elif fault != "hang":
-            self._forward(seen, is_lost=fault == "lose")
+            self._forward(seen, fault)
 
     do_POST = do_GET
 
-    def _forward(self, seen: Seen, is_lost: bool) -> None:
+    def _forward(self, seen: Seen, fault: Fault | None) -> None:
         with closing(HTTPConnection(self.server.gateway)) as gateway:
             gateway.request(self.command, seen.path, seen.body, seen.headers)
             if self.connection in select.select([self.connection, gateway.sock], [], [])[0]:
@@ -133,13 +134,15 @@ class Handler(BaseHTTPRequestHandler):
             with self.server.changed:
                 seen.status = response.status
                 self.server.changed.notify_all()
-            if is_lost:
+            if fault == "lose":
                 raise ConnectionAbortedError
 
             self._begin(response.status, {name: response.getheader(name, "") for name in ["content-type", "etag"]})
             if response.status != 204:
                 while chunk := response.read1():
                     self._write(chunk)
+                    if fault == "truncate":
+                        raise ConnectionAbortedError
                 self._end()
 
     def _begin(self, status: int, headers: dict[str, str]) -> None:

@@ -107,3 +107,18 @@ def test_a_signal_reaches_its_instance_once(client: Client, proxy: Proxy) -> Non
     assert outcome_of(client, "..") == {"trigger": "signal.remark", "payload": {"by": "anna"}}
     with pytest.raises(ProblemError, match="instance_not_found"):
         client.signal("printing", "other", "abandon")
+
+
+def test_a_repeated_command_has_the_same_reply_and_a_case_without_one_gives_none(client: Client, proxy: Proxy) -> None:
+    assert client.command("account", "a", "peek").reply is None
+    proxy.plan("/commands", "lose")
+
+    assert client.command("account", "a", "apply").reply == {"ticket": 1}
+    assert client.command("account", "a", "peek").reply == 1
+
+
+def test_a_value_that_another_aggregate_has_is_refused(client: Client) -> None:
+    client.command("account", "a", "open", {"email": "anna@example.com"})
+
+    with pytest.raises(ProblemError, match="422 email_taken"):
+        client.command("account", "b", "open", {"email": "anna@example.com"})

@@ -6,7 +6,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from app import Client
-from cloudlysis import ProblemError, literal
+from cloudlysis import ProblemError, TransportError, literal
 from conftest import TOKEN
 from proxy import BAD_GATEWAY, Proxy, Response, problem
 
@@ -101,3 +101,24 @@ def test_a_stop_ends_a_live_query_and_the_client_stays_usable(direct: Client) ->
         stop.set()
 
     assert direct.get("notes", "missing") is None
+
+
+def test_an_export_has_the_rows_of_all_pages_and_is_repeated_until_it_begins(client: Client, proxy: Proxy) -> None:
+    for id in "abc":
+        client.command("note", id, "write", {"text": f"ä,{id}"})
+    proxy.plan("/query", BAD_GATEWAY, "lose", Response(200, "<h1>Sign in</h1>"))
+
+    csv = b"".join(client.export("notes", fields=["text"], filter="text != 'ä,b'", limit=1))
+
+    assert csv.decode() == '\ufeffid,text\r\na,"ä,a"\r\nc,"ä,c"\r\n'
+    with pytest.raises(ProblemError, match="400"):
+        next(client.export("notes", filter="=="))
+
+
+def test_an_export_that_is_cut_is_an_error(client: Client, proxy: Proxy) -> None:
+    client.command("note", "a", "write", {"text": "a"})
+    proxy.plan("/query", "truncate")
+
+    with pytest.raises(TransportError):
+        list(client.export("notes"))
+    assert len(proxy.seen("/query")) == 1

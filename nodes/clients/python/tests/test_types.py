@@ -40,6 +40,27 @@ def refused(client: Client) -> None:
     client.work("render", wrong_result)  # type: ignore[call-overload]
 
 
+def replies(client: Client) -> tuple[int, int | None, str, cloudlysis.AcceptedCommand]:
+    awaited = client.command_and_wait("review", "account", "a", "apply", wait=1, id="1")
+    result = client.result("review", awaited.stream_seq).result or awaited.saga.result
+
+    awaited.reply["number"]  # type: ignore[typeddict-item]
+    client.command("account", "a", "apply").reply["number"]  # type: ignore[typeddict-item]
+    client.command("account", "a", "peek").reply + 1  # type: ignore[operator]
+    awaited.saga.result["by"]  # type: ignore[index]
+    client.result("checkout", 1)  # type: ignore[call-overload]
+    client.command_and_wait("review", "note", "n", "archive")  # type: ignore[call-overload]
+    client.command_and_wait("review", "account", "a", "open")  # type: ignore[call-overload]
+    client.export("note")  # type: ignore[call-overload]
+
+    return (
+        awaited.reply["ticket"],
+        client.command("account", "a", "peek").reply,
+        result["by"] if result else "",
+        awaited,
+    )
+
+
 def wrong_payload(job: cloudlysis.Job[str]) -> RenderResult:
     return {"pages": 1}
 
@@ -55,6 +76,8 @@ def wrong_result(job: cloudlysis.Job[object]) -> str:
         ("signal", cloudlysis.SignalOptions),
         ("get", cloudlysis.RowOptions),
         ("page", cloudlysis.PageOptions),
+        ("export", cloudlysis.ExportOptions),
+        ("result", cloudlysis.ResultOptions),
         ("live", cloudlysis.LiveOptions),
         ("work", cloudlysis.WorkOptions),
     ],

@@ -1,5 +1,6 @@
 role: tester
-commands: { note.*: {}, odd-names.*: {} }
-signals: { printing.*: {} }
+commands: { note.*: {}, odd-names.*: {}, account.*: {} }
+signals: { printing.*: {}, review.*: {} }
 views: { notes: {}, outcomes: {} }
+results: [review]
 jobs: [render, watch]

@@ -3,6 +3,7 @@
 import { hasCode } from "./errors.js";
 import { randomId, stringify } from "./json.js";
 import { LiveQuery } from "./live.js";
+import { pathOfResult, pending, SagaWait, sagaResult } from "./saga.js";
 import { submit } from "./submit.js";
 import { locate, type Reply, type Request, Transport } from "./transport.js";
 import type {
@@ -10,15 +11,20 @@ import type {
   AcceptedSignal,
   AnyApplication,
   Application,
+  AwaitedCommand,
   ClientOptions,
+  CommandAndWaitOptions,
   CommandOptions,
+  ExportOptions,
   Handler,
   LiveOptions,
   Page,
   PageOptions,
+  ResultOptions,
   Row,
   RowOptions,
   RowsOptions,
+  SagaResult,
   SignalOptions,
   VersionedRow,
   WorkOptions,
@@ -33,12 +39,29 @@ type PayloadAnd<Payload, Options> = null extends Payload
 type HandlerOf<Types> = Types extends { payload: infer Payload; result: infer Result }
   ? Handler<Payload, null extends Result ? Result | void : Result>
   : never;
+type Field<T, Key, Otherwise> = Key extends keyof T ? T[Key] : Otherwise;
+// `AnyApplication` and the files of earlier releases have neither `replies` nor `sagas`.
+type ReplyOf<App, Aggregate, Command> = App extends { replies: infer Replies }
+  ? Field<Field<Replies, Aggregate, never>, Command, null>
+  : unknown;
+type SagasOf<App> = Field<App, "sagas", Record<string, { startedBy: string; result: unknown }>>;
+type ResultOf<App, Saga> = Field<Field<SagasOf<App>, Saga, never>, "result", never>;
+type StarterOf<App, Saga> = Field<Field<SagasOf<App>, Saga, never>, "startedBy", never>;
+
+interface Message {
+  aggregate: string;
+  aggregateId: string;
+  command: string;
+  payload: unknown;
+}
 
 interface CommandBody {
   version: number;
   duplicate: boolean;
   position?: string;
   stream_seq: number;
+  reply?: unknown;
+  saga?: unknown;
 }
 
 interface PageBody<T> {
@@ -65,22 +88,45 @@ export class Client<App extends Application = AnyApplication> {
     aggregateId: string,
     command: Command,
     ...[payload, options = {}]: PayloadAnd<App["commands"][Aggregate][Command], CommandOptions>
-  ): Promise<AcceptedCommand> {
-    const { id = randomId(), ifMatch, ifNoneMatch, correlationId } = options;
-    const request = {
-      ...locate(`/v1/commands/${encodeURIComponent(aggregate)}`, aggregateId),
-      headers: {
-        "if-match": typeof ifMatch === "number" ? `"${ifMatch}"` : ifMatch,
-        "if-none-match": ifNoneMatch,
-        "x-correlation-id": correlationId,
-      },
-      body: stringify({ command, payload, command_id: id }),
-    };
-    const body = (await submit(this.#transport, request, id, options)) as CommandBody;
+  ): Promise<AcceptedCommand<ReplyOf<App, Aggregate, Command>>> {
+    const message = { aggregate, aggregateId, command, payload };
+    return (await this.#send<ReplyOf<App, Aggregate, Command>>(message, options)).accepted;
+  }
 
-    // The responses to concurrent commands arrive in any order.
-    if (body.stream_seq >= (this.#lastCommand?.stream_seq ?? 0)) this.#lastCommand = body;
-    return { id, version: body.version, duplicate: body.duplicate, position: body.position };
+  /**
+   * Sends a command, and waits for the instance of the saga that it starts. Once the command is accepted, only an abort
+   * throws. If `saga.isFinal` is false, ask again with `result`.
+   */
+  async commandAndWait<
+    Saga extends Name<SagasOf<App>>,
+    Aggregate extends Name<App["commands"]> & StarterOf<App, Saga>,
+    Command extends Name<App["commands"][Aggregate]>,
+  >(
+    saga: Saga,
+    aggregate: Aggregate,
+    aggregateId: string,
+    command: Command,
+    ...[payload, options = {}]: PayloadAnd<App["commands"][Aggregate][Command], CommandAndWaitOptions>
+  ): Promise<AwaitedCommand<ReplyOf<App, Aggregate, Command>, ResultOf<App, Saga>>> {
+    const wait = new SagaWait<ResultOf<App, Saga>>(this.#transport, options);
+    const message = { aggregate, aggregateId, command, payload };
+    // The command itself does not wait. So a connection that fails during the wait cannot hide that it is accepted.
+    const sent = await this.#send<ReplyOf<App, Aggregate, Command>>(message, options, { wait: saga, wait_ms: 0 });
+
+    const { accepted, body, status } = sent;
+    const first = body.saga ? sagaResult<ResultOf<App, Saga>>(body.saga, status) : pending<ResultOf<App, Saga>>(saga);
+    return { ...accepted, saga: await wait.follow(first, accepted.streamSeq) };
+  }
+
+  /** Waits for the instance of the saga that an earlier command has started. It throws if it learns nothing. */
+  async result<Saga extends Name<SagasOf<App>>>(
+    saga: Saga,
+    streamSeq: number,
+    options: ResultOptions = {},
+  ): Promise<SagaResult<ResultOf<App, Saga>>> {
+    const wait = new SagaWait<ResultOf<App, Saga>>(this.#transport, options);
+    const { body, status } = await this.#transport.call({ path: pathOfResult(saga, streamSeq) }, options);
+    return wait.follow(sagaResult(body, status), streamSeq);
   }
 
   /** Sends a signal to a saga instance, with the same retries as a command. */
@@ -96,7 +142,7 @@ export class Client<App extends Application = AnyApplication> {
       headers: { "x-correlation-id": correlationId },
       body: stringify({ payload, signal_id: id }),
     };
-    const body = (await submit(this.#transport, request, id, options)) as { duplicate: boolean };
+    const body = (await submit(this.#transport, request, id, options)).body as { duplicate: boolean };
 
     return { id, duplicate: body.duplicate };
   }
@@ -151,6 +197,18 @@ export class Client<App extends Application = AnyApplication> {
     } while (after !== undefined);
   }
 
+  /** Yields all rows as CSV, in parts of any size. It throws a `ConnectionError` if the export is incomplete. */
+  async *export(view: Name<App["views"]>, options: ExportOptions = {}): AsyncGenerator<Uint8Array, void> {
+    const { filter, sort, limit, waitMs } = options;
+    const body = stringify({ ...this.#rowArguments(options), filter, sort, limit });
+    try {
+      yield* this.#transport.download({ path: pathOf(view), body, waitMs }, "text/csv", options);
+    } catch (error) {
+      this.#forgetLostPosition(error);
+      throw error;
+    }
+  }
+
   /** Yields all rows that match, by id: at first, and after each change. It connects again by itself. */
   async *live<View extends Name<App["views"]>>(
     view: View,
@@ -172,6 +230,34 @@ export class Client<App extends Application = AnyApplication> {
     options: WorkOptions = {},
   ): Promise<void> {
     return new Worker(this.#transport, effect, handler, options).run();
+  }
+
+  async #send<T>(
+    { aggregate, aggregateId, command, payload }: Message,
+    options: CommandOptions,
+    wait?: Request["query"],
+  ) {
+    const { id = randomId(), ifMatch, ifNoneMatch, correlationId } = options;
+    const { path, query } = locate(`/v1/commands/${encodeURIComponent(aggregate)}`, aggregateId);
+    const request = {
+      path,
+      query: { ...query, ...wait },
+      headers: {
+        "if-match": typeof ifMatch === "number" ? `"${ifMatch}"` : ifMatch,
+        "if-none-match": ifNoneMatch,
+        "x-correlation-id": correlationId,
+      },
+      body: stringify({ command, payload, command_id: id }),
+    };
+    const response = await submit(this.#transport, request, id, options);
+    const body = response.body as CommandBody;
+
+    // The responses to concurrent commands arrive in any order.
+    if (body.stream_seq >= (this.#lastCommand?.stream_seq ?? 0)) this.#lastCommand = body;
+
+    const { version, duplicate, position, stream_seq: streamSeq, reply = null } = body;
+    const accepted: AcceptedCommand<T> = { id, version, duplicate, position, streamSeq, reply: reply as T };
+    return { accepted, body, status: response.status };
   }
 
   #rowArguments({ fields, atLeast = this.#lastCommand?.position, waitMs, stale }: RowOptions) {

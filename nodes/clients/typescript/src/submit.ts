@@ -7,14 +7,13 @@ import type { CallOptions } from "./types.js";
 /** With these statuses, the gateway judges the request itself. So they also hold for its earlier attempts. */
 const FINAL_STATUSES = [400, 404, 412, 413, 422];
 
-/** Returns the body of the response. The request must contain `id`, so that all attempts count as one. */
+/** The request must contain `id`, so that all attempts count as one. */
 export async function submit(transport: Transport, request: Request, id: string, options: CallOptions) {
   let isInDoubt = false;
   try {
-    const reply = await transport.call(request, options, (error) => {
+    return await transport.call(request, options, (error) => {
       isInDoubt ||= mayBeCarriedOut(error);
     });
-    return reply.body;
   } catch (error) {
     if (options.signal?.aborted || !isInDoubt || isFinal(error)) throw error;
     throw new OutcomeUnknownError(id, error);

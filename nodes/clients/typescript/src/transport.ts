@@ -8,6 +8,8 @@ import type { CallOptions, ClientOptions } from "./types.js";
 const TIMEOUT_MS = 30_000;
 /** How long one attempt may take, beyond the time for which the gateway is asked to wait. */
 const ATTEMPT_MS = 15_000;
+/** The gateway repeats the request for a page of an export for 20 seconds, and sends nothing meanwhile. */
+const DOWNLOAD_SILENCE_MS_MAX = 60_000;
 const TEMPORARY_STATUSES = [429, 502, 503, 504];
 const DETAIL_LENGTH_MAX = 200;
 
@@ -23,6 +25,7 @@ export interface Request {
 }
 
 export interface Reply {
+  status: number;
   /** `undefined` for the status 204. */
   body: unknown;
   headers: Headers;
@@ -45,13 +48,58 @@ export class Transport {
   }
 
   /** Repeats the request after temporary errors, until the time is used up. `observe` sees every error. */
-  async call(request: Request, options: CallOptions, observe?: (error: unknown) => void): Promise<Reply> {
-    const deadline = performance.now() + (options.timeoutMs ?? this.#timeoutMs);
+  call(request: Request, options: CallOptions, observe?: (error: unknown) => void): Promise<Reply> {
+    return this.#repeat((msMax) => this.attempt(request, options.signal, msMax), options, observe);
+  }
+
+  /** Yields the body in parts. The request is repeated only until the response begins. */
+  async *download(request: Request, type: string, options: CallOptions): AsyncGenerator<Uint8Array, void> {
+    const begin = async (msMax: number) => {
+      const scope = new Scope(options.signal);
+      try {
+        const opened = this.open({ ...request, headers: { accept: type } }, scope.signal);
+        const { headers, body } = await scope.within(attemptMs(request, msMax), opened);
+        if (!headers.get("content-type")?.startsWith(type) || body === null) {
+          throw new ConnectionError(`the response is not ${type}`);
+        }
+        return { scope, reader: body.getReader() };
+      } catch (error) {
+        scope.close();
+        throw error;
+      }
+    };
+
+    const { scope, reader } = await this.#repeat(begin, options);
+    try {
+      for (;;) {
+        const part = await scope.within(DOWNLOAD_SILENCE_MS_MAX, reader.read());
+        if (part.done) return;
+        yield part.value;
+      }
+    } catch (cause) {
+      options.signal?.throwIfAborted();
+      throw new ConnectionError("the response is incomplete", { cause });
+    } finally {
+      scope.close();
+    }
+  }
+
+  /** The end of a call that begins now, on the clock of `performance.now`. */
+  deadline(options: CallOptions): number {
+    return performance.now() + (options.timeoutMs ?? this.#timeoutMs);
+  }
+
+  async #repeat<T>(
+    attempt: (msMax: number) => Promise<T>,
+    options: CallOptions,
+    observe?: (error: unknown) => void,
+  ): Promise<T> {
+    const deadline = this.deadline(options);
     const backoff = new Backoff();
 
     for (;;) {
       try {
-        return await this.attempt(request, options.signal, deadline - performance.now());
+        return await attempt(deadline - performance.now());
       } catch (error) {
         options.signal?.throwIfAborted();
         observe?.(error);
@@ -65,10 +113,9 @@ export class Transport {
 
   /** Sends the request once, and reads the whole response. */
   async attempt(request: Request, signal: AbortSignal | undefined, msMax = Infinity): Promise<Reply> {
-    const ms = Math.min(msMax, ATTEMPT_MS + (request.waitMs ?? 0));
     const scope = new Scope(signal);
     try {
-      return await scope.within(ms, this.open(request, scope.signal).then(read));
+      return await scope.within(attemptMs(request, msMax), this.open(request, scope.signal).then(read));
     } finally {
       scope.close();
     }
@@ -132,6 +179,10 @@ export function rethrow(message: string): (cause: unknown) => never {
   };
 }
 
+function attemptMs(request: Request, msMax: number): number {
+  return Math.min(msMax, ATTEMPT_MS + (request.waitMs ?? 0));
+}
+
 function present(values: Record<string, string | number | undefined>): [string, string][] {
   const entries = Object.entries(values).filter(([, value]) => value !== undefined);
   return entries.map(([name, value]) => [name, String(value)]);
@@ -143,10 +194,11 @@ function queryString({ query = {} }: Request): string {
 }
 
 async function read(response: Response): Promise<Reply> {
-  if (response.status === 204) return { body: undefined, headers: response.headers };
+  const { status, headers } = response;
+  if (status === 204) return { status, body: undefined, headers };
 
   const body = await response.text().then(parse).catch(rethrow("the response is incomplete, or is not JSON"));
-  return { body, headers: response.headers };
+  return { status, body, headers };
 }
 
 async function readProblem(response: Response): Promise<Problem> {

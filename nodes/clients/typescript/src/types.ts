@@ -44,7 +44,14 @@ export interface CommandOptions extends SignalOptions {
   ifNoneMatch?: "*" | undefined;
 }
 
-export interface AcceptedCommand {
+export interface ResultOptions extends CallOptions {
+  /** How long to wait for the end of the saga, within `timeoutMs`. The default is all of that time. */
+  waitMs?: number | undefined;
+}
+
+export interface CommandAndWaitOptions extends CommandOptions, ResultOptions {}
+
+export interface AcceptedCommand<Reply = unknown> {
   id: string;
   /** The new version of the aggregate. */
   version: number;
@@ -52,6 +59,31 @@ export interface AcceptedCommand {
   duplicate: boolean;
   /** For `atLeast` of a query. */
   position: string | undefined;
+  /** For `result` of the client. */
+  streamSeq: number;
+  /** `null` if the command has none. */
+  reply: Reply;
+}
+
+export interface AwaitedCommand<Reply = unknown, Result = unknown> extends AcceptedCommand<Reply> {
+  saga: SagaResult<Result>;
+}
+
+export type SagaStatus =
+  "pending" | "running" | "compensating" | "completed" | "compensated" | "killed" | "not_started" | "expired";
+
+/** What is known about the saga instance that a command has started. */
+export interface SagaResult<Result = unknown> {
+  name: string;
+  /** The id of the instance, if it is known. */
+  id: string | null;
+  status: SagaStatus;
+  /** The status does not change any more. */
+  isFinal: boolean;
+  /** `null` until the instance has finished, and if no case has given one. */
+  result: Result;
+  /** The error of the last request, if the wait has ended with one. */
+  error: Error | undefined;
 }
 
 export interface AcceptedSignal {
@@ -84,6 +116,9 @@ export interface PageOptions extends RowsOptions {
   /** Count the rows of all pages, up to this number. */
   count?: number | boolean | undefined;
 }
+
+/** `timeoutMs` is the time until the export begins. */
+export type ExportOptions = Omit<RowsOptions, "after">;
 
 export interface LiveOptions extends Pick<RowsOptions, "filter" | "fields" | "atLeast"> {
   /** Ends the iteration. */

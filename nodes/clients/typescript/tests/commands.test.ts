@@ -118,3 +118,20 @@ test("a signal reaches its instance once", async (context) => {
   assert.deepEqual(await outcomeOf(client, ".."), { trigger: "signal.remark", payload: { by: "anna" } });
   await assert.rejects(client.signal("printing", "other", "abandon"), { code: "instance_not_found" });
 });
+
+test("a repeated command has the same reply, and a case without one gives null", async (context) => {
+  const { client, proxy } = await setup(context);
+  assert.equal((await client.command("account", "a", "peek")).reply, null);
+  proxy.plan("/commands", "lose");
+
+  assert.deepEqual((await client.command("account", "a", "apply")).reply, { ticket: 1 });
+  assert.equal((await client.command("account", "a", "peek")).reply, 1);
+});
+
+test("a value that another aggregate has is refused", async (context) => {
+  const { client } = await setup(context);
+  await client.command("account", "a", "open", { email: "anna@example.com" });
+
+  const refusal = { name: "ProblemError", status: 422, code: "email_taken" };
+  await assert.rejects(client.command("account", "b", "open", { email: "anna@example.com" }), refusal);
+});

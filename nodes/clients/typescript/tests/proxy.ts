@@ -5,8 +5,11 @@ import { createServer, type IncomingHttpHeaders, type IncomingMessage, request, 
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 
-/** `lose` forwards the request, and closes the connection when the response arrives. `hang` does nothing. */
-export type Fault = "lose" | "hang" | { status: number; headers?: Record<string, string>; body?: string };
+/**
+ * `lose` forwards the request, and closes the connection when the response arrives. `hang` does nothing.
+ * `truncate` closes it after the first part of the body.
+ */
+export type Fault = "lose" | "hang" | "truncate" | { status: number; headers?: Record<string, string>; body?: string };
 
 export const BAD_GATEWAY: Fault = { status: 502, body: "<h1>Bad Gateway</h1>" };
 
@@ -96,8 +99,11 @@ export class Proxy {
       seen.status = reply.statusCode;
       this.#changes.emit("change");
 
-      if (fault === "lose") response.destroy();
-      else reply.pipe(response.writeHead(reply.statusCode ?? 500, reply.headers));
+      if (fault === "lose") return void response.destroy();
+
+      response.writeHead(reply.statusCode ?? 500, reply.headers);
+      if (fault === "truncate") reply.once("data", (part) => response.write(part, () => response.socket?.end()));
+      else reply.pipe(response);
     });
   }
 }

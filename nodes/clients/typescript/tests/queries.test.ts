@@ -1,6 +1,7 @@
 // Rows, pages and live queries.
 
 import assert from "node:assert/strict";
+import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
 import { literal } from "cloudlysis";
 import { BAD_GATEWAY, problem } from "./proxy.js";
@@ -129,4 +130,24 @@ test("an abort ends a live query", async (context) => {
   controller.abort();
 
   assert.equal((await next).done, true);
+});
+
+test("an export has the rows of all pages, and is repeated until it begins", async (context) => {
+  const { client, proxy } = await setup(context);
+  for (const id of "abc") await client.command("note", id, "write", { text: `ä,${id}` });
+  proxy.plan("/query", BAD_GATEWAY, "lose", { status: 200, body: "<h1>Sign in</h1>" });
+
+  const csv = await buffer(client.export("notes", { fields: ["text"], filter: "text != 'ä,b'", limit: 1 }));
+
+  assert.equal(csv.toString(), '\ufeffid,text\r\na,"ä,a"\r\nc,"ä,c"\r\n');
+  await assert.rejects(buffer(client.export("notes", { filter: "==" })), { status: 400 });
+});
+
+test("an export that is cut is an error", async (context) => {
+  const { client, proxy } = await setup(context);
+  await client.command("note", "a", "write", { text: "a" });
+  proxy.plan("/query", "truncate");
+
+  await assert.rejects(buffer(client.export("notes")), { name: "ConnectionError" });
+  assert.equal(proxy.seen("/query").length, 1);
 });

@@ -1,6 +1,6 @@
 // What the compiler must accept and refuse. Nothing here runs.
 
-import { Client } from "cloudlysis";
+import { type AcceptedCommand, Client } from "cloudlysis";
 import type { App } from "./app.js";
 
 export async function accepted(client: Client<App>, untyped: Client): Promise<string | undefined> {
@@ -18,6 +18,37 @@ export async function accepted(client: Client<App>, untyped: Client): Promise<st
   await new Client({ url: "" }).get("any", "n");
 
   return (await client.get("notes", "n"))?.row.text;
+}
+
+export async function replies(client: Client<App>, untyped: Client): Promise<void> {
+  (await client.command("account", "a", "apply")).reply.ticket satisfies number | undefined;
+  (await client.command("account", "a", "peek")).reply satisfies number | null;
+  (await client.command("note", "n", "archive")).reply satisfies null;
+  const { reply, saga, streamSeq } = await client.commandAndWait("review", "account", "a", "apply");
+  reply.ticket satisfies number | undefined;
+  saga.result?.by satisfies string | undefined;
+  (await client.result("review", streamSeq)).result?.by satisfies string | undefined;
+  await untyped.commandAndWait("any", "thing", "n", "at", "all");
+
+  // @ts-expect-error: the field of a reply
+  void reply.number;
+  // @ts-expect-error: a reply that one case does not have
+  (await client.command("account", "a", "peek")).reply satisfies number;
+  // @ts-expect-error: a result that can be null
+  void saga.result.by;
+  // @ts-expect-error: the saga
+  await client.result("checkout", 1);
+  // @ts-expect-error: an aggregate that does not start the saga
+  await client.commandAndWait("review", "note", "n", "archive");
+  // @ts-expect-error: no payload
+  await client.commandAndWait("review", "account", "a", "open");
+  // @ts-expect-error: the view
+  client.export("note");
+}
+
+export async function withTheFileOfAnEarlierRelease(client: Client<Omit<App, "replies" | "sagas">>) {
+  (await client.command("note", "n", "archive")) satisfies AcceptedCommand;
+  await client.commandAndWait("review", "account", "a", "apply");
 }
 
 export async function refused(client: Client<App>): Promise<void> {

@@ -13,15 +13,29 @@ from ._errors import (
 )
 from ._json import literal
 from ._lease import Job
-from ._options import CommandOptions, LiveOptions, PageOptions, RowOptions, RowsOptions, SignalOptions, WorkOptions
-from ._results import AcceptedCommand, AcceptedSignal, Page, Row, VersionedRow
+from ._options import (
+    CommandAndWaitOptions,
+    CommandOptions,
+    ExportOptions,
+    LiveOptions,
+    PageOptions,
+    ResultOptions,
+    RowOptions,
+    RowsOptions,
+    SignalOptions,
+    WorkOptions,
+)
+from ._results import AcceptedCommand, AcceptedSignal, AwaitedCommand, Page, Row, SagaResult, SagaStatus, VersionedRow
 
 __all__ = [
     "AcceptedCommand",
     "AcceptedSignal",
+    "AwaitedCommand",
     "Client",
     "CloudlysisError",
+    "CommandAndWaitOptions",
     "CommandOptions",
+    "ExportOptions",
     "FieldError",
     "Job",
     "JobCancelledError",
@@ -32,9 +46,12 @@ __all__ = [
     "PageOptions",
     "PermanentError",
     "ProblemError",
+    "ResultOptions",
     "Row",
     "RowOptions",
     "RowsOptions",
+    "SagaResult",
+    "SagaStatus",
     "SignalOptions",
     "TransportError",
     "VersionedRow",

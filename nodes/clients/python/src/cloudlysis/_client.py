@@ -13,10 +13,11 @@ from ._errors import ProblemError
 from ._json import encode, without_none
 from ._lease import Job
 from ._live import LiveQuery
-from ._options import RowsOptions
-from ._results import AcceptedCommand, AcceptedSignal, Page, Row, VersionedRow
+from ._options import CommandOptions, RowsOptions
+from ._results import AcceptedCommand, AcceptedSignal, AwaitedCommand, Page, Row, SagaResult, VersionedRow
+from ._saga import SagaWait, path_of_result, pending, saga_result
 from ._submit import submit
-from ._transport import Request, Transport, locate, segment
+from ._transport import Reply, Request, Transport, locate, segment
 from ._worker import Worker
 
 if sys.version_info >= (3, 11):
@@ -71,7 +72,7 @@ class Client:
         if_none_match: Literal["*"] | None = None,
         correlation_id: str | None = None,
         timeout: float | None = None,
-    ) -> AcceptedCommand:
+    ) -> AcceptedCommand[Any]:
         """Sends a command. All its attempts have the same id, so it is carried out at most once.
 
         Args:
@@ -79,18 +80,52 @@ class Client:
             if_match: Carry it out only at this version. `*` is any version, if the aggregate has events.
             if_none_match: Carry it out only if the aggregate has no events.
         """
-        id = str(uuid.uuid4()) if id is None else id
-        path, query = locate(f"/v1/commands/{segment(aggregate)}", aggregate_id)
-        headers = {
-            "if-match": f'"{if_match}"' if isinstance(if_match, int) else if_match,
-            "if-none-match": if_none_match,
-            "x-correlation-id": correlation_id,
-        }
-        content = encode(without_none({"command": command, "payload": payload, "command_id": id}))
-        body = submit(self._transport, Request(path, query, headers, content), id, timeout)
+        accepted, _ = self._send(
+            aggregate,
+            aggregate_id,
+            {"command": command, "payload": payload},
+            query={},
+            id=id,
+            if_match=if_match,
+            if_none_match=if_none_match,
+            correlation_id=correlation_id,
+            timeout=timeout,
+        )
+        return accepted
 
-        self._last_command.remember(body["stream_seq"], body.get("position"))
-        return AcceptedCommand(id, body["version"], body["duplicate"], body.get("position"))
+    def command_and_wait(
+        self,
+        saga: str,
+        aggregate: str,
+        aggregate_id: str,
+        command: str,
+        payload: object = None,
+        *,
+        wait: float | None = None,
+        **options: Unpack[CommandOptions],
+    ) -> AwaitedCommand[Any, Any]:
+        """Sends a command, and waits for the instance of the saga that it starts.
+
+        Once the command is accepted, it raises no error. If `saga.is_final` is false, ask again with `result`.
+
+        Args:
+            wait: How long to wait for the end of the saga, within `timeout`. The default is all of that time.
+        """
+        waiting = SagaWait(self._transport, wait, options.get("timeout"))
+        message = {"command": command, "payload": payload}
+        # The command itself does not wait. So a connection that fails during the wait cannot hide that it is accepted.
+        accepted, reply = self._send(aggregate, aggregate_id, message, {"wait": saga, "wait_ms": 0}, **options)
+
+        first = saga_result(reply.body["saga"], reply.status) if "saga" in reply.body else pending(saga)
+        return AwaitedCommand(**vars(accepted), saga=waiting.follow(first, accepted.stream_seq))
+
+    def result(
+        self, saga: str, stream_seq: int, *, wait: float | None = None, timeout: float | None = None
+    ) -> SagaResult[Any]:
+        """Waits for the instance of the saga that an earlier command has started. It raises if it learns nothing."""
+        waiting = SagaWait(self._transport, wait, timeout)
+        reply = self._transport.call(Request(path_of_result(saga, stream_seq)), timeout)
+        return waiting.follow(saga_result(reply.body, reply.status), stream_seq)
 
     def signal(
         self,
@@ -108,7 +143,7 @@ class Client:
         path, query = locate(f"/v1/signal/{segment(saga)}", instance_id, f"/{segment(signal)}")
         headers = {"x-correlation-id": correlation_id}
         content = encode(without_none({"payload": payload, "signal_id": id}))
-        body = submit(self._transport, Request(path, query, headers, content), id, timeout)
+        body = submit(self._transport, Request(path, query, headers, content), id, timeout).body
 
         return AcceptedSignal(id, body["duplicate"])
 
@@ -191,6 +226,30 @@ class Client:
                 return
             options["after"] = page.next
 
+    def export(
+        self,
+        view: str,
+        *,
+        filter: str | None = None,
+        sort: str | None = None,
+        limit: int | None = None,
+        fields: Sequence[str] | None = None,
+        at_least: str | Literal[False] | None = None,
+        wait: float | None = None,
+        stale: bool = False,
+        timeout: float | None = None,
+    ) -> Generator[bytes, None, None]:
+        """Yields all rows as CSV, in parts of any size. It raises `TransportError` if the export is incomplete.
+
+        Args:
+            timeout: The time until the export begins.
+        """
+        arguments = self._row_arguments(fields, at_least, wait, stale)
+        arguments |= {"filter": filter, "sort": sort, "limit": limit}
+        request = Request(_path_of(view), body=encode(without_none(arguments)), wait=wait or 0)
+        with self._last_command.forgetting_if_lost():
+            yield from self._transport.download(request, "text/csv", timeout)
+
     def live(
         self,
         view: str,
@@ -227,6 +286,34 @@ class Client:
             name: The name of this worker, for operators.
         """
         Worker(self._transport, effect, handler, name).run(concurrency, stop or Event())
+
+    def _send(
+        self,
+        aggregate: str,
+        aggregate_id: str,
+        message: dict[str, object],
+        query: dict[str, object],
+        *,
+        id: str | None = None,
+        if_match: int | Literal["*"] | None = None,
+        if_none_match: Literal["*"] | None = None,
+        correlation_id: str | None = None,
+        timeout: float | None = None,
+    ) -> tuple[AcceptedCommand[Any], Reply]:
+        id = str(uuid.uuid4()) if id is None else id
+        path, id_query = locate(f"/v1/commands/{segment(aggregate)}", aggregate_id)
+        headers = {
+            "if-match": f'"{if_match}"' if isinstance(if_match, int) else if_match,
+            "if-none-match": if_none_match,
+            "x-correlation-id": correlation_id,
+        }
+        content = encode(without_none(message | {"command_id": id}))
+        reply = submit(self._transport, Request(path, id_query | query, headers, content), id, timeout)
+
+        body = reply.body
+        position, stream_seq = body.get("position"), body["stream_seq"]
+        self._last_command.remember(stream_seq, position)
+        return AcceptedCommand(id, body["version"], body["duplicate"], position, stream_seq, body.get("reply")), reply
 
     def _row_arguments(
         self,

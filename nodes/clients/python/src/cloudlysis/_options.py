@@ -16,6 +16,15 @@ class CommandOptions(SignalOptions, total=False):
     if_none_match: Literal["*"] | None
 
 
+class CommandAndWaitOptions(CommandOptions, total=False):
+    wait: float | None
+
+
+class ResultOptions(TypedDict, total=False):
+    wait: float | None
+    timeout: float | None
+
+
 class RowOptions(TypedDict, total=False):
     fields: Sequence[str] | None
     at_least: str | Literal[False] | None
@@ -24,10 +33,13 @@ class RowOptions(TypedDict, total=False):
     timeout: float | None
 
 
-class RowsOptions(RowOptions, total=False):
+class ExportOptions(RowOptions, total=False):
     filter: str | None
     sort: str | None
     limit: int | None
+
+
+class RowsOptions(ExportOptions, total=False):
     after: str | None
 
 

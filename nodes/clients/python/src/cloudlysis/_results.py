@@ -1,13 +1,29 @@
 """What the methods of the client return."""
 
-from dataclasses import dataclass
-from typing import Generic, TypeVar
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast
+
+from ._errors import CloudlysisError
 
 T = TypeVar("T")
 
+# The defaults allow `AcceptedCommand` without an argument. `typing` has them only from Python 3.13 on.
+if TYPE_CHECKING:
+    import typing_extensions
+
+    Reply = typing_extensions.TypeVar("Reply", covariant=True, default=Any)
+    Result = typing_extensions.TypeVar("Result", covariant=True, default=Any)
+else:
+    Reply = TypeVar("Reply", covariant=True)
+    Result = TypeVar("Result", covariant=True)
+
+SagaStatus = Literal[
+    "pending", "running", "compensating", "completed", "compensated", "killed", "not_started", "expired"
+]
+
 
 @dataclass(frozen=True)
-class AcceptedCommand:
+class AcceptedCommand(Generic[Reply]):
     id: str
     version: int
     """The new version of the aggregate."""
@@ -15,6 +31,31 @@ class AcceptedCommand:
     """The same command was accepted before, perhaps in an attempt of this call."""
     position: str | None
     """For `at_least` of a query."""
+    stream_seq: int = 0
+    """For `result` of the client."""
+    reply: Reply = field(default=cast(Any, None), hash=False)
+    """`None` if the command has none."""
+
+
+@dataclass(frozen=True)
+class SagaResult(Generic[Result]):
+    """What is known about the saga instance that a command has started."""
+
+    name: str
+    id: str | None
+    """The id of the instance, if it is known."""
+    status: SagaStatus
+    is_final: bool
+    """The status does not change any more."""
+    result: Result
+    """`None` until the instance has finished, and if no case has given one."""
+    error: CloudlysisError | None = None
+    """The error of the last request, if the wait has ended with one."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class AwaitedCommand(AcceptedCommand[Reply], Generic[Reply, Result]):
+    saga: SagaResult[Result]
 
 
 @dataclass(frozen=True)

@@ -1,19 +1,17 @@
 """Sends a command or a signal, and tells "not carried out" from "unknown"."""
 
-from typing import Any
-
 from ._errors import CloudlysisError, OutcomeUnknownError, ProblemError
-from ._transport import Request, Transport
+from ._transport import Reply, Request, Transport
 
 # With these statuses, the gateway judges the request itself. So they also hold for its earlier attempts.
 FINAL_STATUSES = (400, 404, 412, 413, 422)
 
 
-def submit(transport: Transport, request: Request, id: str, timeout: float | None) -> Any:
-    """Returns the body of the response. The request must contain `id`, so that all attempts count as one."""
+def submit(transport: Transport, request: Request, id: str, timeout: float | None) -> Reply:
+    """The request must contain `id`, so that all attempts count as one."""
     errors: list[CloudlysisError] = []
     try:
-        return transport.call(request, timeout, errors.append).body
+        return transport.call(request, timeout, errors.append)
     except CloudlysisError as error:
         if _is_final(error) or not any(map(_may_be_carried_out, errors)):
             raise

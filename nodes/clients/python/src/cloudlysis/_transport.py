@@ -5,11 +5,11 @@ import random
 import ssl
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import dataclass, field
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from dataclasses import dataclass, field, replace
 from email.utils import parsedate_to_datetime
-from http.client import HTTPConnection, HTTPException, HTTPResponse
-from typing import Any
+from http.client import HTTPConnection, HTTPException, HTTPResponse, IncompleteRead
+from typing import Any, TypeVar
 from urllib.parse import quote, urlencode, urlsplit
 
 from ._connections import Interrupt, Pool
@@ -20,11 +20,15 @@ from ._json import without_none
 ATTEMPT_TIME = 15.0
 # A socket with the timeout 0 would not block at all.
 ATTEMPT_TIME_MIN = 0.001
+# The gateway repeats the request for a page of an export for 20 seconds, and sends nothing meanwhile.
+DOWNLOAD_SILENCE_MAX = 60.0
+DOWNLOAD_PART_BYTES_MAX = 65_536
 PAUSE_FIRST = 0.1
 PAUSE_MAX = 5.0
 TEMPORARY_STATUSES = (429, 502, 503, 504)
 DETAIL_LENGTH_MAX = 200
 
+T = TypeVar("T")
 Token = str | Callable[[], str] | None
 
 
@@ -42,6 +46,7 @@ class Request:
 
 @dataclass(frozen=True)
 class Reply:
+    status: int
     body: Any
     """`None` for the status 204."""
     etag: str
@@ -80,12 +85,45 @@ class Transport:
         self, request: Request, timeout: float | None, observe: Callable[[CloudlysisError], None] | None = None
     ) -> Reply:
         """Repeats the request after temporary errors, until the time is used up. `observe` sees every error."""
-        deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
+        return self._repeat(lambda time_max: self.attempt(request, time_max), timeout, observe)
+
+    def download(self, request: Request, media_type: str, timeout: float | None) -> Iterator[bytes]:
+        """Yields the body in parts. The request is repeated only until the response begins."""
+        request = replace(request, headers={"accept": media_type})
+
+        def begin(time_max: float) -> tuple[HTTPResponse, ExitStack]:
+            with ExitStack() as stack:
+                opened = self.open(request, _attempt_time(request, time_max), silence_max=DOWNLOAD_SILENCE_MAX)
+                response = stack.enter_context(opened)
+                if not response.getheader("content-type", "").startswith(media_type):
+                    raise TransportError(f"the response is not {media_type}")
+                return response, stack.pop_all()
+
+        response, stack = self._repeat(begin, timeout)
+        with stack:
+            while part := response.read1(DOWNLOAD_PART_BYTES_MAX):
+                yield part
+
+            # `read1` notices only the early end of a chunked body.
+            if response.length:
+                raise IncompleteRead(b"", response.length)
+
+    def deadline(self, timeout: float | None) -> float:
+        """The end of a call that begins now, on the clock of `time.monotonic`."""
+        return time.monotonic() + (self._timeout if timeout is None else timeout)
+
+    def _repeat(
+        self,
+        attempt: Callable[[float], T],
+        timeout: float | None,
+        observe: Callable[[CloudlysisError], None] | None = None,
+    ) -> T:
+        deadline = self.deadline(timeout)
         backoff = Backoff()
 
         while True:
             try:
-                return self.attempt(request, time_max=deadline - time.monotonic())
+                return attempt(deadline - time.monotonic())
             except CloudlysisError as error:
                 if observe is not None:
                     observe(error)
@@ -97,32 +135,41 @@ class Transport:
 
     def attempt(self, request: Request, time_max: float = float("inf"), interrupt: Interrupt | None = None) -> Reply:
         """Sends the request once, and reads the whole response."""
-        timeout = max(ATTEMPT_TIME_MIN, min(time_max, ATTEMPT_TIME + request.wait))
-        with self.open(request, timeout, interrupt) as response:
+        with self.open(request, _attempt_time(request, time_max), interrupt) as response:
             content = response.read()
 
         if response.status == 204:
-            return Reply(None, "")
+            return Reply(response.status, None, "")
         try:
-            return Reply(json.loads(content), response.getheader("etag", ""))
+            return Reply(response.status, json.loads(content), response.getheader("etag", ""))
         except ValueError as error:
             raise TransportError("the response is incomplete, or is not JSON") from error
 
     @contextmanager
-    def open(self, request: Request, timeout: float, interrupt: Interrupt | None = None) -> Iterator[HTTPResponse]:
-        """Sends the request once. Gives a successful response, whose body is not read yet."""
+    def open(
+        self, request: Request, timeout: float, interrupt: Interrupt | None = None, silence_max: float | None = None
+    ) -> Iterator[HTTPResponse]:
+        """Sends the request once. Gives a successful response, whose body is not read yet.
+
+        Args:
+            silence_max: Replaces `timeout` for that body.
+        """
         method = "GET" if request.body is None else "POST"
         target = self._target(request)
         headers = self._headers(request)
 
         with self._connection(timeout) as connection:
-            with interrupt.watching(connection.sock) if interrupt else nullcontext():
+            # The connection forgets its socket if the response is its last one.
+            sock = connection.sock
+            with interrupt.watching(sock) if interrupt else nullcontext():
                 connection.request(method, target, request.body, headers)
                 response = connection.getresponse()
 
             with response:
                 if not 200 <= response.status < 300:
                     raise ProblemError(_read_problem(response))
+                if silence_max is not None:
+                    sock.settimeout(silence_max)
                 yield response
 
                 # The rest of an unread body would be taken for the next response.
@@ -188,6 +235,10 @@ def is_temporary(error: Exception) -> bool:
 
 def retry_after(error: Exception | None) -> float:
     return error.retry_after if isinstance(error, ProblemError) else 0
+
+
+def _attempt_time(request: Request, time_max: float) -> float:
+    return max(ATTEMPT_TIME_MIN, min(time_max, ATTEMPT_TIME + request.wait))
 
 
 def _read_problem(response: HTTPResponse) -> dict[str, Any]:
