@@ -23,16 +23,21 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
-/// The time in the form of RFC 3339, if it begins with its year and has an offset.
+/// The time in UTC and in the form of RFC 3339, if it begins with its year and has an offset.
 pub(crate) fn with_offset(text: &str) -> Option<String> {
     let instant: Timestamp = text.parse().ok()?;
+    (!has_leap_second(text)).then(|| instant.to_string())
+}
 
-    // A text that is in this form already keeps its offset.
-    let bytes = text.as_bytes();
-    let has_seconds = matches!(bytes.get(10..17), Some([b'T' | b' ', _, _, b':', _, _, b':']));
-    let has_usual_offset = matches!(bytes, [.., b'Z'] | [.., b'+' | b'-', _, _, b':', _, _]);
-    let is_usual = has_seconds && has_usual_offset && !text.contains(',');
-    Some(if is_usual { text.replacen(' ', "T", 1) } else { instant.to_string() })
+/// The parser of jiff would read it as the second before.
+fn has_leap_second(text: &str) -> bool {
+    text.contains(":60")
+}
+
+/// The character between the parts of a date.
+pub(crate) fn separator(text: &str) -> char {
+    let date = text.split_once(':').map_or(text, |(date, _)| date);
+    ['.', '/', '-', ','].into_iter().find(|separator| date.contains(*separator)).unwrap_or(' ')
 }
 
 /// The time in UTC. `None` if the clocks of the zone skip it, or show it twice.
@@ -80,6 +85,10 @@ fn time(text: &str) -> Option<Time> {
         return None;
     }
 
+    if has_leap_second(clock) {
+        return None;
+    }
+
     let hour = match (hour.parse::<u8>().ok()?, &text[clock.len()..]) {
         (hour, "") => hour,
         (hour @ 1..=12, "am") => hour % 12,
@@ -118,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_time_with_an_offset_gets_the_form_of_rfc_3339() {
-        assert_eq!(with_offset("2024-01-31 10:00:00+01:00").as_deref(), Some("2024-01-31T10:00:00+01:00"));
+        assert_eq!(with_offset("2024-01-31 10:00:00+01:00").as_deref(), Some("2024-01-31T09:00:00Z"));
         assert_eq!(with_offset("2024-01-31 10:00:00+01").as_deref(), Some("2024-01-31T09:00:00Z"));
         assert_eq!(with_offset("2024-01-31T10:00Z").as_deref(), Some("2024-01-31T10:00:00Z"));
         assert_eq!(with_offset("2024-01-31T10:00:00"), None);

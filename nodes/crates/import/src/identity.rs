@@ -12,6 +12,7 @@
 
 use crate::options::Options;
 use crate::row::Row;
+use crate::{canonical, dates, numbers};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::fs::File;
@@ -41,7 +42,7 @@ impl Identities {
     /// The command id of the next row. `row.key` is still the key that the file has for it.
     pub(crate) fn next(&mut self, row: &Row) -> io::Result<String> {
         let content = match &row.command {
-            Ok(command) => hash([command.id.as_str(), &canonical(&command.payload)]),
+            Ok(command) => hash([command.id.as_str(), &content(&command.payload)]),
             Err(_) => hash(["", "rejected"].into_iter().chain(row.cells.iter().map(String::as_str))),
         };
         let identity = hash([self.import_id.as_str(), &self.command, &row.key, &format!("{content:032x}")]);
@@ -80,19 +81,20 @@ fn hash<'p>(parts: impl IntoIterator<Item = &'p str>) -> u128 {
     u128::from_be_bytes(hash.finalize()[..16].try_into().expect("16 bytes"))
 }
 
-/// JSON with sorted fields, and without the zeros that a spreadsheet removes when it saves `012.50` as `12.5`.
-fn canonical(payload: &Value) -> String {
+/// JSON with sorted fields, and without the notation of values that look like numbers or times, whatever their type.
+///
+/// So a row whose string `007` a spreadsheet has saved as `7` has the id of its original. The aggregate refuses it, because
+/// the payload differs. It is not carried out twice.
+fn content(payload: &Value) -> String {
     let mut payload = payload.clone();
     payload.sort_all_objects();
-    remove_zeros(&mut payload);
+    remove_notation(&mut payload);
     payload.to_string()
 }
 
-fn remove_zeros(value: &mut Value) {
+fn remove_notation(value: &mut Value) {
     match value {
-        Value::String(text)
-            if text.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'.' | b'-')) =>
-        {
+        Value::String(text) if numbers::is_plain(text) => {
             let short = if text.contains('.') {
                 text.trim_end_matches('0').trim_end_matches('.')
             } else {
@@ -100,7 +102,14 @@ fn remove_zeros(value: &mut Value) {
             };
             *text = short.trim_start_matches('0').to_owned();
         }
-        Value::Object(fields) => fields.values_mut().for_each(remove_zeros),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {}
+        Value::String(text) => {
+            if let Some(time) = dates::with_offset(text) {
+                *text = time;
+            }
+        }
+        Value::Number(_) => canonical::whole_number(value),
+        Value::Array(items) => items.iter_mut().for_each(remove_notation),
+        Value::Object(fields) => fields.values_mut().for_each(remove_notation),
+        Value::Null | Value::Bool(_) => {}
     }
 }

@@ -8,13 +8,15 @@
 //!
 //! - [`Import::open`] reads the whole file once. So a fault of the file, or an ambiguous value, is an error before the first row.
 //! - A fault of one row rejects only that row.
-//! - A value is never guessed: the schema, an option or another value of its column must settle how it is read.
+//! - A value is never guessed: the schema, an option or other values of its column must settle how it is read.
 //! - Memory does not grow with the file.
 
+mod canonical;
 pub mod cells;
 mod columns;
 mod dates;
 mod error;
+mod evidence;
 mod header;
 mod identity;
 mod lines;
@@ -27,6 +29,7 @@ mod rows;
 mod schema;
 mod table;
 mod text;
+mod totals;
 mod values;
 
 pub use error::FileError;

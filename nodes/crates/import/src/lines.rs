@@ -1,7 +1,8 @@
 //! The lines of a JSON Lines file as commands. Each is an object with the id and the fields of the payload.
 //!
-//! JSON has its own types, so no value is converted.
+//! JSON has its own types, so no value changes its type. Decimals and times get their [`canonical`] form.
 
+use crate::canonical;
 use crate::error::FileError;
 use crate::options::Options;
 use crate::row::{Command, KEY_COLUMN, REASON_COLUMN, ROW_BYTES_MAX, Row};
@@ -12,6 +13,7 @@ use std::io::{Read, Seek};
 
 pub(crate) struct Lines {
     options: Options,
+    schema: Schema,
     /// Whether the id is also a field of the payload.
     keeps_id: bool,
 }
@@ -41,7 +43,7 @@ impl Lines {
         text.rewind()?;
 
         let keeps_id = schema.payload().fields().contains(options.id_column.as_str());
-        Ok((Self { options: options.clone(), keeps_id }, rows))
+        Ok((Self { options: options.clone(), schema: schema.clone(), keeps_id }, rows))
     }
 
     /// The next row, with the key that the file has for it; `None` at the end.
@@ -81,7 +83,9 @@ impl Lines {
             let is_own = name == KEY_COLUMN || name == REASON_COLUMN;
             !is_own && !ignored.contains(name) && (self.keeps_id || name != id_column)
         });
-        Ok(Command { id, payload: fields.into() })
+        let mut payload = fields.into();
+        canonical::apply(&mut payload, &self.schema.payload());
+        Ok(Command { id, payload })
     }
 }
 

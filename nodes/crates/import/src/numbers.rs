@@ -23,6 +23,11 @@ impl Number {
         let (whole, fraction) = self.plain.split_once('.').unwrap_or((&self.plain, ""));
         fraction.bytes().all(|digit| digit == b'0').then_some(whole)
     }
+
+    /// The text without zeros at the end of its fraction.
+    pub(crate) fn shortest(&self) -> &str {
+        self.integer().unwrap_or_else(|| self.plain.trim_end_matches('0'))
+    }
 }
 
 /// `None` if the text is no number with this decimal mark.
@@ -53,6 +58,11 @@ pub(crate) fn parse(text: &str, mark: DecimalMark) -> Option<Number> {
     let sign = if is_negative && digits.bytes().any(|digit| digit != b'0') { "-" } else { "" };
     let plain = format!("{sign}{}", with_point(&digits, point));
     Some(Number { plain, is_shortened: point > digits.len() as isize })
+}
+
+/// Whether a text has only the characters of [`Number::plain`].
+pub(crate) fn is_plain(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'.' | b'-'))
 }
 
 fn is_digits(text: &str) -> bool {

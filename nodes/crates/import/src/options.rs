@@ -83,7 +83,7 @@ pub struct Options {
     pub date_order: Option<DateOrder>,
     /// For times without an offset.
     pub time_zone: Option<String>,
-    /// Whether `1.23E+15`, and an id such as `1001.0`, are meant as they are written.
+    /// Whether `1.23E+15`, and an id such as `1001.0` or `Total`, are meant as they are written.
     pub is_as_written: bool,
     /// Refuses JSON with a number that the platform would not store exactly.
     pub check_numbers: fn(&str) -> Result<(), String>,

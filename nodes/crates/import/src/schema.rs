@@ -83,6 +83,12 @@ impl<'s> Part<'s> {
         self.possible.iter().filter_map(move |schema| schema.get(name))
     }
 
+    /// The schemas for the items of a list. There are none if they depend on the position.
+    pub(crate) fn items(&self) -> Self {
+        let is_uniform = self.keyword("prefixItems").next().is_none();
+        Self::of(self.root, self.keyword("items").filter(|_| is_uniform).collect())
+    }
+
     /// The names of the declared fields.
     pub(crate) fn fields(&self) -> BTreeSet<&'s str> {
         self.keyword("properties")

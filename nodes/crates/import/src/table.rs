@@ -3,36 +3,23 @@
 //! [`Table::open`] reads all rows once. It finds the notation of each column, and fails if a value stays ambiguous. Columns do
 //! not settle each other, because they can come from different sources.
 
+use crate::canonical;
 use crate::columns::{Columns, Field};
 use crate::error::FileError;
-use crate::header::{self, Header};
-use crate::options::{DateOrder, DecimalMark, Options};
+use crate::evidence::{self, Findings, Group};
+use crate::header::{self, Header, OtherHeaders};
+use crate::options::{Kind, Options};
 use crate::records::{Record, Records};
 use crate::row::{Command, Row};
 use crate::schema::Schema;
 use crate::text::Text;
+use crate::totals::Sums;
 use crate::values::{CellError, Converter, Notation};
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 
-/// The labels of rows with totals.
-const TOTALS: [&str; 14] = [
-    "total",
-    "totals",
-    "grand total",
-    "subtotal",
-    "sum",
-    "summe",
-    "gesamt",
-    "gesamtsumme",
-    "gesamtergebnis",
-    "zwischensumme",
-    "totaal",
-    "totale",
-    "итого",
-    "合计",
-];
 /// A note names this many skipped rows.
 const NOTED_LINES_MAX: usize = 10;
 
@@ -40,8 +27,11 @@ pub(crate) struct Table {
     pub(crate) header: Header,
     pub(crate) columns: Columns,
     records: Records,
-    /// For each of the fields of `columns`.
-    notations: Vec<Notation>,
+    /// The notations that values have shown, by the index of the field and the group.
+    concluded: BTreeMap<(usize, Group), Notation>,
+    /// The last row, if it is skipped because it has the sums of the others.
+    totals: Option<Record>,
+    schema: Schema,
     options: Options,
     zone: Option<TimeZone>,
 }
@@ -52,37 +42,6 @@ pub(crate) struct Survey {
     pub(crate) rows: u64,
     /// What was skipped or concluded.
     pub(crate) notes: Vec<String>,
-}
-
-/// What the values of one column show about its notation.
-#[derive(Clone, Default)]
-enum Evidence {
-    #[default]
-    None,
-    Shown {
-        notation: Notation,
-        line: u64,
-    },
-    Contradictory,
-}
-
-/// What is found in one column.
-#[derive(Clone, Default)]
-struct Findings {
-    evidence: Evidence,
-    /// The first cell that is ambiguous by itself, with its line.
-    ambiguous: Option<(u64, String)>,
-}
-
-impl Evidence {
-    fn add(&mut self, shown: Notation, line: u64) {
-        match self {
-            _ if shown == Notation::default() => {}
-            Self::None => *self = Self::Shown { notation: shown, line },
-            Self::Shown { notation, .. } if *notation != shown => *self = Self::Contradictory,
-            Self::Shown { .. } | Self::Contradictory => {}
-        }
-    }
 }
 
 impl Table {
@@ -96,10 +55,11 @@ impl Table {
         let header = header::find(text, schema, options)?;
         let columns = Columns::of(&header.record, schema, options)?;
 
-        let given = Notation { mark: options.decimal_mark, order: options.date_order };
         let mut table = Self {
             records: Records::new(header.delimiter),
-            notations: vec![given; columns.fields.len()],
+            concluded: BTreeMap::new(),
+            totals: None,
+            schema: schema.clone(),
             header,
             columns,
             options: options.clone(),
@@ -113,9 +73,10 @@ impl Table {
                 table.header.record.line
             ));
         }
-        let findings = table.read_all(text, &mut survey)?;
-        for (index, findings) in findings.into_iter().enumerate() {
-            survey.notes.extend(table.settle(index, findings)?);
+        let mut findings = Vec::from_iter(table.read_all(text, &mut survey)?);
+        findings.sort_by_key(|(_, found)| found.ambiguous.as_ref().map(|(line, _)| *line));
+        for ((index, group), findings) in findings {
+            survey.notes.extend(table.settle(index, group, &findings)?);
         }
 
         table.rewind(text)?;
@@ -134,59 +95,83 @@ impl Table {
         if is_same { Ok(()) } else { Err(FileError::Changed) }
     }
 
-    /// Counts the rows, and returns what is found in the column of each field.
+    /// Counts the rows, and returns what is found in each group of each field.
     fn read_all(
         &mut self,
         text: &mut Text<impl Read + Seek>,
         survey: &mut Survey,
-    ) -> Result<Vec<Findings>, FileError> {
-        let mut findings = vec![Findings::default(); self.columns.fields.len()];
+    ) -> Result<BTreeMap<(usize, Group), Findings>, FileError> {
+        let other_headers = OtherHeaders::new(&self.columns, &self.schema, &self.options);
+        let mut findings = BTreeMap::new();
+        let mut sums = Sums::new(&self.columns);
+        let mut totals = None;
         let mut skipped = 0;
 
         self.rewind(text)?;
         while let Some(record) = self.records.next(text)? {
-            if let Some(what) = self.other_content(&record) {
+            if self.repeats_header(&record) {
                 skipped += 1;
                 if skipped <= NOTED_LINES_MAX {
-                    survey.notes.push(format!("line {} is skipped: it {what}", record.line));
+                    survey.notes.push(format!("line {} is skipped: it repeats the header", record.line));
                 }
                 continue;
             }
+            other_headers.check(&record)?;
 
             survey.rows += 1;
+            totals = sums.are_in(&self.columns, &record.cells).then(|| record.clone());
             // The cells of a row that is rejected anyway may be in other columns, or be units.
             if self.id(&record).is_ok() {
                 self.examine(&record, &mut findings);
+                sums.add(&self.columns, &record.cells);
             }
         }
 
         if skipped > NOTED_LINES_MAX {
             survey.notes.push(format!("{} more such lines are skipped", skipped - NOTED_LINES_MAX));
         }
+        if let Some(totals) = totals {
+            self.skip_totals(totals, survey);
+        }
         Ok(findings)
     }
 
-    fn examine(&self, record: &Record, findings: &mut [Findings]) {
-        for (index, (field, found)) in self.columns.fields.iter().zip(findings).enumerate() {
+    fn skip_totals(&mut self, totals: Record, survey: &mut Survey) {
+        let line = totals.line;
+        if self.options.is_as_written {
+            survey.notes.push(format!("line {line} has the sums of its columns, but --as-written keeps it"));
+        } else {
+            survey.notes.push(format!("line {line} is skipped: it has the sums of its columns"));
+            survey.rows -= 1;
+            self.totals = Some(totals);
+        }
+    }
+
+    fn examine(&self, record: &Record, findings: &mut BTreeMap<(usize, Group), Findings>) {
+        for (index, field) in self.columns.fields.iter().enumerate() {
             let cell = &record.cells[field.position];
-            found.evidence.add(Notation::shown_by(cell, field.kind), record.line);
+            let found = findings.entry((index, evidence::group(cell, field.kind))).or_default();
+            found.add(Notation::shown_by(cell, field.kind), record.line);
             if found.ambiguous.is_none() && matches!(self.value(index, cell), Err(CellError::Ambiguous(_))) {
                 found.ambiguous = Some((record.line, cell.clone()));
             }
         }
     }
 
-    /// Gives a column with an ambiguous cell the notation that its other cells show. Returns a note about that.
-    fn settle(&mut self, index: usize, findings: Findings) -> Result<Option<String>, FileError> {
-        let Some((line, value)) = findings.ambiguous else { return Ok(None) };
+    /// Gives a group with an ambiguous cell the notation that its other cells show. Returns a note about that.
+    fn settle(
+        &mut self,
+        index: usize,
+        group: Group,
+        findings: &Findings,
+    ) -> Result<Option<String>, FileError> {
+        let Some((line, value)) = findings.ambiguous.clone() else { return Ok(None) };
         let column = self.columns.names[self.columns.fields[index].position].clone();
 
         let mut note = None;
-        if let Evidence::Shown { notation: shown, line } = findings.evidence {
-            let given = self.notations[index];
-            self.notations[index] =
-                Notation { mark: given.mark.or(shown.mark), order: given.order.or(shown.order) };
-            note = Some(format!("column `{column}` has {}, as line {line} shows", describe(shown)));
+        if let Some((notation, text)) = findings.conclusion(group) {
+            self.concluded.insert((index, group), notation);
+            note = Some(format!("column `{column}` has {text}"));
         }
 
         match self.value(index, &value) {
@@ -200,7 +185,7 @@ impl Table {
     /// The next row, with the key that the file has for it; `None` at the end.
     pub(crate) fn next(&mut self, text: &mut Text<impl Read + Seek>) -> Result<Option<Row>, FileError> {
         while let Some(record) = self.records.next(text)? {
-            if self.other_content(&record).is_none() {
+            if !self.repeats_header(&record) && self.totals.as_ref() != Some(&record) {
                 let key = self.columns.key.and_then(|at| record.cells.get(at)).cloned().unwrap_or_default();
                 return Ok(Some(Row {
                     line: record.line,
@@ -213,17 +198,8 @@ impl Table {
         Ok(None)
     }
 
-    /// What a row has, if that is no data. A row of totals has a label in place of its id, or no id, and no other words.
-    fn other_content(&self, Record { cells, .. }: &Record) -> Option<&'static str> {
-        if cells.iter().map(|cell| cell.trim_start_matches('\u{feff}')).eq(&self.columns.names) {
-            return Some("repeats the header");
-        }
-
-        let mut words = cells.iter().filter(|cell| cell.contains(char::is_alphabetic));
-        let label = words.next().filter(|_| words.next().is_none())?;
-        let has_no_id = cells.get(self.columns.id).is_none_or(|id| id.is_empty() || id == label);
-        (has_no_id && TOTALS.contains(&label.trim_end_matches(':').to_lowercase().as_str()))
-            .then_some("has totals")
+    fn repeats_header(&self, Record { cells, .. }: &Record) -> bool {
+        cells.iter().map(|cell| cell.trim_start_matches('\u{feff}')).eq(&self.columns.names)
     }
 
     /// The id of the aggregate, if the cells of the row are in their columns.
@@ -286,7 +262,19 @@ impl Table {
             return Ok(None);
         }
         let field = &self.columns.fields[index];
-        self.converter(field.position, self.notations[index]).value(cell, field.kind).map(Some)
+        let shown =
+            self.concluded.get(&(index, evidence::group(cell, field.kind))).copied().unwrap_or_default();
+        let notation = Notation {
+            mark: self.options.decimal_mark.or(shown.mark),
+            order: self.options.date_order.or(shown.order),
+        };
+
+        let mut value = self.converter(field.position, notation).value(cell, field.kind)?;
+        if field.kind == Some(Kind::Json) {
+            let schema = field.path.iter().fold(self.schema.payload(), |object, name| object.field(name));
+            canonical::apply(&mut value, &schema);
+        }
+        Ok(Some(value))
     }
 
     fn converter(&self, position: usize, notation: Notation) -> Converter<'_> {
@@ -303,15 +291,5 @@ fn reason(column: &str, cell: &str, error: CellError) -> String {
     match error {
         CellError::Invalid(text) => format!("column `{column}`: `{cell:.60}` {text}"),
         CellError::Ambiguous(question) => format!("column `{column}`: `{cell:.60}` is ambiguous: {question}"),
-    }
-}
-
-const fn describe(notation: Notation) -> &'static str {
-    match (notation.mark, notation.order) {
-        (Some(DecimalMark::Point), _) => "decimal points",
-        (Some(DecimalMark::Comma), _) => "decimal commas",
-        (None, Some(DateOrder::DayFirst)) => "the day before the month",
-        (None, Some(DateOrder::MonthFirst)) => "the month before the day",
-        (None, None) => "no notation",
     }
 }

@@ -5,12 +5,12 @@
 
 use crate::cells::unprotected;
 use crate::options::{DateOrder, DecimalMark, Kind, Options};
-use crate::{dates, numbers};
+use crate::{dates, numbers, totals};
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
-const MARKS: [DecimalMark; 2] = [DecimalMark::Point, DecimalMark::Comma];
+pub(crate) const MARKS: [DecimalMark; 2] = [DecimalMark::Point, DecimalMark::Comma];
 const ORDERS: [DateOrder; 2] = [DateOrder::DayFirst, DateOrder::MonthFirst];
 
 const TRUE: [&str; 11] = ["true", "yes", "y", "1", "wahr", "ja", "vrai", "oui", "verdadero", "vero", "waar"];
@@ -99,7 +99,7 @@ impl Converter<'_> {
             Some(Kind::String) => self.string(cell).map(Value::String),
             Some(Kind::Integer) => self.integer(cell),
             Some(Kind::Number) => self.double(cell),
-            Some(Kind::Decimal) => Ok(self.exact(cell)?.plain.into()),
+            Some(Kind::Decimal) => Ok(self.exact(cell)?.shortest().into()),
             Some(Kind::Boolean) => boolean(cell),
             Some(Kind::Date) => self.date(cell),
             Some(Kind::DateTime) => self.date_time(cell),
@@ -112,6 +112,9 @@ impl Converter<'_> {
         let id = self.string(cell)?;
         if !self.options.is_as_written && numbers::looks_formatted(&id) {
             return Err(invalid("may be a formatted number: write only its digits, or add --as-written"));
+        }
+        if !self.options.is_as_written && totals::has_label(&id) {
+            return Err(invalid("may be the label of a total: remove the row, or add --as-written"));
         }
         Ok(id)
     }
@@ -182,6 +185,14 @@ impl Converter<'_> {
     }
 
     fn local_time(&self, cell: &str) -> Result<DateTime, CellError> {
+        let is_dotted_month_first = dates::separator(cell) == '.'
+            && Notation::shown_by(cell, Some(Kind::Date)).order == Some(DateOrder::MonthFirst);
+        if is_dotted_month_first && self.notation.order.is_none() {
+            return Err(invalid(
+                "is not a date such as 31.01.2024: correct it, or add `--date-order month-first`",
+            ));
+        }
+
         match (
             read_either(self.notation.order, ORDERS, |order| dates::parse(cell, order)),
             self.notation.order,

@@ -1,0 +1,172 @@
+//! Rows that could be doubled, dropped or misread without an error.
+
+use cloudlysis_import::{Command, DateOrder, Import, Options, Row, Schema};
+use serde_json::{Value, json};
+use std::io::Cursor;
+
+fn open(file: &str, options: &Options) -> Result<Import<Cursor<String>>, String> {
+    let schema = Schema(json!({ "type": "object", "properties": {
+        "barcode": { "type": "string" },
+        "note": { "type": "string" },
+        "qty": { "type": "integer" },
+        "amount": { "type": "string", "format": "decimal" },
+        "day": { "type": "string", "format": "date" },
+        "at": { "type": "string", "format": "date-time" },
+        "parts": { "type": "array", "items": { "type": "string", "format": "decimal" } },
+    } }));
+    Import::open(Cursor::new(file.to_owned()), &schema, options).map_err(|error| error.to_string())
+}
+
+fn rows(file: &str, options: &Options) -> Vec<Row> {
+    let mut import = open(file, options).expect("a file");
+    std::iter::from_fn(|| import.next_row().expect("a row")).collect()
+}
+
+fn commands(file: &str) -> Vec<Result<Command, String>> {
+    rows(file, &Options::default()).into_iter().map(|row| row.command).collect()
+}
+
+fn first_payload(file: &str, options: &Options) -> Value {
+    rows(file, options).remove(0).command.expect("a command").payload
+}
+
+fn error(file: &str) -> String {
+    open(file, &Options::default()).err().unwrap_or_else(|| panic!("no error for {file}"))
+}
+
+fn as_written() -> Options {
+    Options { is_as_written: true, ..Options::default() }
+}
+
+fn first_key(file: &str) -> String {
+    rows(file, &Options::default()).remove(0).key
+}
+
+fn assert_one_command(files: &[&str], payload: &Value) {
+    for file in files {
+        assert_eq!(&first_payload(file, &Options::default()), payload, "{file}");
+        assert_eq!(first_key(file), first_key(files[0]), "{file}");
+    }
+}
+
+#[test]
+fn a_time_is_one_command_in_each_notation() {
+    let files = [
+        "id,at\nx,2024-01-01T08:00:00Z",
+        "id,at\nx,2024-01-01T08:00:00.000Z",
+        "id,at\nx,2024-01-01T08:00:00+00:00",
+        "id,at\nx,2024-01-01 10:00:00+02:00",
+        r#"{"id": "x", "at": "2024-01-01T10:00:00+02:00"}"#,
+    ];
+    assert_one_command(&files, &json!({ "at": "2024-01-01T08:00:00Z" }));
+    assert!(commands("id,at\nx,2016-12-31T23:59:60Z")[0].is_err(), "a leap second is not moved");
+}
+
+#[test]
+fn a_number_is_one_command_in_each_notation() {
+    let files = [
+        "id;amount;qty;parts\nx;1.5;10;[\"10\",\"0\"]",
+        "id;amount;qty;parts\nx;1,50;10,00;[\"10.00\",\"-0.0\"]",
+        r#"{"id": "x", "amount": "01.500", "qty": 10.0, "parts": ["10.0", "0"]}"#,
+    ];
+    assert_one_command(&files, &json!({ "amount": "1.5", "qty": 10, "parts": ["10", "0"] }));
+}
+
+#[test]
+fn a_string_is_sent_as_it_is_and_another_notation_is_no_new_command() {
+    for (first, second) in [("007", "7"), ("2024-01-01T10:00:00+02:00", "2024-01-01T08:00:00Z")] {
+        let [file, other] = [first, second].map(|note| format!("id,note\nx,{note}"));
+        assert_eq!(first_payload(&file, &Options::default())["note"], first);
+        assert_eq!(first_key(&file), first_key(&other));
+    }
+}
+
+#[test]
+fn another_header_stops_the_import() {
+    for second in
+        ["id,note,barcode", "id,note", "ID,other,more", "note,id,barcode", "other,id,note", "qty,note"]
+    {
+        let message = error(&format!("id,barcode,note\na,A,x\n{second}\nb,y,B\n"));
+        assert!(message.starts_with("line 3") && message.contains("header"), "{message}");
+    }
+    assert!(open("id,barcode,note\na,A,x\nid,note,barcode\n", &as_written()).is_err());
+
+    assert!(commands("id,note\na,ID\nnote,x\nid,note\nb,y").iter().all(Result::is_ok));
+    assert_eq!(first_payload("id,note\nID,Indonesia", &as_written())["note"], "Indonesia");
+}
+
+#[test]
+fn a_table_above_a_wider_one_is_no_title() {
+    for first in ["id,note\na,x", "id;note\na;x", "id\na"] {
+        let message = error(&format!("{first}\nid,barcode,note\nb,B,y\n"));
+        assert!(message.starts_with("line 3 could be the header"), "{message}");
+    }
+}
+
+#[test]
+fn a_row_that_only_looks_like_a_total_is_rejected() {
+    for (file, at) in [
+        ("id,barcode\nsum,4006381333931\ntotal,88", 0),
+        ("id,barcode\na,1\nb,2\ntotal,3", 2),
+        ("id,amount\na,5\nTotal,5", 1),
+        ("id,amount\na,0\nb,0\nTotal,0", 2),
+        ("id,amount\na,5\nb,6\nTotal,", 2),
+        ("id,amount\na,5\nb,6\nTotal,11\nc,1", 2),
+        ("id,amount\na,5\nb,6\nTotal (2 rows),12", 2),
+        ("id,amount\na,5\nSubtotal u,5\nb,6", 1),
+        ("id,amount\na,5\nBerlin Total,5\nb,6", 1),
+        ("id,amount,qty\na,5,1\nb,6,1\nTOTAL EUR,11,3", 2),
+        ("id,amount,note\na,5,\nb,6,\nTotal:,11,EUR", 2),
+    ] {
+        let read = commands(file);
+        assert_eq!(read.len(), file.lines().count() - 1, "{file}");
+        assert!(read[at].as_ref().is_err_and(|reason| reason.contains("--as-written")), "{file}");
+        assert!(rows(file, &as_written())[at].command.is_ok(), "{file}");
+    }
+    assert!(commands("id,amount\ntotal-1,1\nsummer,2\nsum_insured,3").iter().all(Result::is_ok));
+}
+
+#[test]
+fn a_last_row_with_the_sums_of_its_columns_is_skipped() {
+    let file = |last: &str| format!("id;note;amount;qty\na;x;1.000,5;1\nb;y;-0,25;\nc;z;1;2\n{last}\n");
+    for last in ["Total;;1.001,25;3", "Total (3 rows);;1001,25;", "TOTAL EUR;;;3", ";Summe;1001,25;3"] {
+        let import = open(&file(last), &Options::default()).expect("a file");
+        assert_eq!(import.notes(), ["line 5 is skipped: it has the sums of its columns"], "{last}");
+        assert_eq!(commands(&file(last)).len(), 3, "{last}");
+        assert_eq!(rows(&file(last), &as_written()).len(), 4, "{last}");
+    }
+}
+
+#[test]
+fn only_dates_with_the_same_separator_show_an_order() {
+    let message = error("id,day\na,01/02/2024\nb,02-13-2024\nc,02-14-2024\nd,03.04.2024");
+    assert!(message.starts_with("line 2, column `day`"), "{message}");
+
+    let slashes = "b,01/02/2024\nc,02/13/2024\nd,02/14/2024";
+    assert!(error(&format!("id,day\n{slashes}\na,03.04.2024")).starts_with("line 5"));
+
+    let both = commands(&format!("id,day\na,03.04.2024\n{slashes}\ne,13.04.2024\nf,14.04.2024"));
+    let day = |at: usize| both[at].clone().expect("a command").payload["day"].clone();
+    assert_eq!([day(0), day(1)], ["2024-04-03", "2024-01-02"]);
+}
+
+#[test]
+fn a_dotted_date_is_month_first_only_with_the_option() {
+    let file = "id,day\na,03.04.2024\nb,02.13.2024\nc,02.14.2024";
+    assert!(error(file).contains("--date-order"));
+    assert!(
+        commands("id,day\nb,02.13.2024")[0].as_ref().is_err_and(|reason| reason.contains("--date-order"))
+    );
+
+    let options = Options { date_order: Some(DateOrder::MonthFirst), ..Options::default() };
+    assert_eq!(first_payload(file, &options)["day"], "2024-03-04");
+}
+
+#[test]
+fn a_change_of_one_value_does_not_change_the_meaning_of_another() {
+    for others in ["b;12,5", "b;12.5", "b;12.5\nc;7,5"] {
+        assert!(error(&format!("id;amount\na;1.234\n{others}")).contains("--decimal-mark"));
+    }
+    assert!(error("id,day\na,01/02/2024\nb,13/02/2024").contains("--date-order"));
+    assert_eq!(first_payload("id;amount\na;1.234\nb;12,5\nc;7,5", &Options::default())["amount"], "1234");
+}
