@@ -69,6 +69,12 @@ async fn a_caller_waits_for_its_own_sagas_only() {
     let url = opened.headers["location"].to_str().expect("an address");
     assert_eq!(opened.body["saga"]["url"], url);
 
+    // Whoever knows the id of a command does not get its reply.
+    let repeated = json!({ "command": "open", "command_id": format!("open-{}", anna.credential) });
+    let request = ben.request("POST", "/v1/commands/ticket/t-1").header("x-tenant-id", "acme");
+    assert_eq!(send(request.json(&repeated)).await.problem(), "command_id_reused");
+    assert_eq!(command(&anna, "open", "").await.body["reply"], opened.body["reply"]);
+
     assert_eq!(get(&anna, "acme", url).await.status, 202);
     assert_eq!(get(&anna, "globex", url).await.problem(), "command_not_found");
     assert_eq!(get(&ben, "acme", url).await.problem(), "command_not_found");

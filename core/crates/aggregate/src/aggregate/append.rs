@@ -276,7 +276,7 @@ impl Aggregate {
         }
 
         // A repeated command gets the same answer from this row.
-        let Command { name, payload, .. } = &current.pending.command;
+        let Command { name, payload, caller, .. } = &current.pending.command;
         let fingerprint = Some(Fingerprint::of(name, payload));
         let reply = match answer {
             Answer::Refused(refusal) => {
@@ -285,7 +285,7 @@ impl Aggregate {
                 Reply::Refused(refusal)
             }
             Answer::Accepted { reply } => {
-                let row = CommandRow { seq, version, fingerprint, reply };
+                let row = CommandRow { seq, version, fingerprint, reply, caller: caller.clone() };
                 let command_key = keys::command(&key.tenant, &key.kind, &key.id, &command_id);
                 cx.put(Table::Command, &command_key, &row.encode());
                 Reply::Accepted { command_id, seq, version, duplicate: false, reply: row.reply }

@@ -281,10 +281,12 @@ impl Aggregate {
 
         let ignores_rows = current.appended && self.config.faults.has(faults::AGGREGATE_CONFLICT_IS_FOREIGN);
         let accepted = CommandRow::read(key, command_id, cx.txn())?;
-        if let Some(CommandRow { seq, version, fingerprint, reply }) = accepted
+        if let Some(CommandRow { seq, version, fingerprint, reply, caller }) = accepted
             && !ignores_rows
         {
-            if is_reused_id(command, fingerprint) {
+            // A reply can contain what only its caller may know.
+            let is_foreign_reply = reply.is_some() && caller != command.caller && !command.record_refusal;
+            if is_reused_id(command, fingerprint) || is_foreign_reply {
                 return Ok(Some(reused_id_reply(command_id)));
             }
             cx.mark(if is_own { marks::AGGREGATE_FOUND_OWN } else { marks::AGGREGATE_DUPLICATE });
@@ -429,7 +431,7 @@ pub(super) fn program_failed(command: &Command, program: Option<&DagProgram>, de
 
 fn reused_id_reply(command_id: &CommandId) -> Reply {
     let message =
-        format!("`{command_id}` is already the id of another command, with another name or payload");
+        format!("`{command_id}` is already the id of another command, with another name, payload or caller");
     invalid("command_id_reused", message)
 }
 

@@ -223,7 +223,13 @@ impl Aggregate {
             if let Some(event) = decoded.refusal() {
                 RecordedRefusal::stage_row(key, &command_id, &event.payload, fingerprint, cx);
             } else {
-                let row = CommandRow { seq: message.seq, version, fingerprint, reply: decoded.reply.clone() };
+                let row = CommandRow {
+                    seq: message.seq,
+                    version,
+                    fingerprint,
+                    reply: decoded.reply.clone(),
+                    caller: decoded.caller.clone(),
+                };
                 let command_key = keys::command(&key.tenant, &key.kind, &key.id, &command_id);
                 cx.put(Table::Command, &command_key, &row.encode());
             }

@@ -91,6 +91,8 @@ pub struct CommandRow {
     /// Identifies the content of the command. Events stored by release 0.1.0 have none.
     pub fingerprint: Option<Fingerprint>,
     pub reply: Option<Value>,
+    /// Who may read the reply again. It is stored only with a reply.
+    pub caller: Option<String>,
 }
 
 /// Why an event cannot be applied.
@@ -348,6 +350,7 @@ impl CommandRow {
             version: u64::from_be_bytes(*version),
             fingerprint,
             reply: None,
+            caller: None,
         })
     }
 

@@ -156,7 +156,7 @@ fn rows_and_messages_without_fingerprints_are_accepted() {
     first_node.store.rows.get_mut(&key).expect("a row").truncate(16);
     assert_eq!(
         command_row(&first_node, &command),
-        Some(CommandRow { seq: 1, version: 1, fingerprint: None, reply: None })
+        Some(CommandRow { seq: 1, version: 1, fingerprint: None, reply: None, caller: None })
     );
     assert_eq!(submit(&mut first_node, &mut log, 3, add("tea", "c-1", 4)), ["3: accepted 1 v1 again"]);
 }
