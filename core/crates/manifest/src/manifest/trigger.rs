@@ -58,6 +58,8 @@ impl ParentEvent {
 impl Trigger {
     /// The start of a child saga.
     pub const PARENT_STARTED: Self = Self::Parent { event: ParentEvent::Started };
+    /// The parent of a child saga compensates.
+    pub const PARENT_CANCELLED: Self = Self::Parent { event: ParentEvent::Cancelled };
 
     /// The name of the signal, if it is one.
     #[must_use]

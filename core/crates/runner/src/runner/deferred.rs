@@ -28,14 +28,6 @@ const EVENT: u8 = b'e';
 /// First byte of the row of any other message.
 const INCOMING: u8 = b'i';
 
-/// The message in a row of deferred messages. `None` for an event, whose instance is not known yet.
-#[must_use]
-pub fn deferred_message(row: &[u8]) -> Option<Incoming> {
-    // A row begins with the position of its message.
-    let message = row.get(size_of::<u64>()..)?.strip_prefix(&[INCOMING])?;
-    Incoming::decode(message).ok()
-}
-
 pub(super) fn flow_of(incoming: &Incoming) -> Flow {
     let (tenant, saga, _) = incoming.subject();
     Flow { tenant: tenant.clone(), name: saga.clone() }

@@ -67,7 +67,6 @@ mod waiting_timers;
 pub use cloudlysis_consumer::dead_letters::KeyBlocked;
 pub use config::Config;
 pub use correlate::HAPPENED_MAX;
-pub use deferred::deferred_message;
 pub use jobs::JobAnswered;
 pub use occurrence::OccurrenceEnded;
 pub use source::{Mode, Source};

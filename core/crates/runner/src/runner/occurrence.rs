@@ -89,7 +89,7 @@ impl Runner {
                     event,
                     trigger: Trigger::Schedule { schedule },
                     context,
-                    is_rebuilt: false,
+                    first_sent_after: None,
                 };
                 Input::SagaReceived(Incoming::Happened(Box::new(happened)))
             }

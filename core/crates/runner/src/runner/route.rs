@@ -480,7 +480,7 @@ fn event_to_saga(event: WorkflowEvent, stored_at: Option<Wall>, cx: &mut Cx<'_, 
                 starts: false,
                 event: seen,
                 context,
-                is_rebuilt: false,
+                first_sent_after: None,
             };
             cx.then(Input::SagaMessageArrived(Incoming::Happened(Box::new(happened))));
         }

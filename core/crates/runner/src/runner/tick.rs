@@ -61,6 +61,7 @@ impl Runner {
             }
         }
         self.remove_expired(now, cx)?;
+        self.sagas.expire_kept_messages(now, cx)?;
         if self.erasures.take_step(now) {
             cx.then(Input::ErasureDue);
         }

@@ -12,6 +12,8 @@
 //! A parent that compensates waits for its open children, as for all work in flight. A child that had completed is undone by the
 //! compensation of its step. A parent that completes or is killed leaves its children running.
 //!
+//! A step that is requested again replaces its finished child by a new run.
+//!
 //! - INV-SAGA-1 holds for a start too: it never goes to an instance that another step has started.
 
 use super::event::event;
@@ -47,8 +49,7 @@ pub struct Child {
 
 impl Parent {
     /// The sender of a message, if that is a parent.
-    #[must_use]
-    pub fn of(happened: &InstanceEvent) -> Option<Self> {
+    pub(super) fn of(happened: &InstanceEvent) -> Option<Self> {
         let is_from_parent = matches!(happened.trigger, Trigger::Parent { .. });
         is_from_parent.then(|| Self::deserialize(&happened.event["parent"]).ok()).flatten()
     }
@@ -106,7 +107,7 @@ impl Instance {
             stored_at: None,
             trigger: Trigger::Parent { event: what },
             starts: what == ParentEvent::Started,
-            is_rebuilt: self.remade,
+            first_sent_after: self.earliest_time_of(at),
             event: event(
                 tenant,
                 "parent",
@@ -117,6 +118,14 @@ impl Instance {
             ),
             context: self.context.caused_by(cause),
         }
+    }
+
+    /// Whether it is a finished child, and the same step of the same parent starts it again: after a failure, or a restart.
+    pub(super) fn is_replaced_by(&self, happened: &InstanceEvent) -> bool {
+        let Some((own, sender)) = self.parent.as_deref().zip(Parent::of(happened)) else { return false };
+        let is_same_step = own.saga == sender.saga && own.id == sender.id && own.work == sender.work;
+        let is_new_start = happened.trigger == Trigger::PARENT_STARTED && own.command_id != sender.command_id;
+        self.status.is_final() && is_same_step && is_new_start
     }
 
     /// How the step of its parent ends. `None` if it has no parent, or has not finished.
@@ -159,6 +168,7 @@ pub(super) fn intercept(
         Some(instance) if is_own && !instance.status.is_final() => return None,
         // A parent from a backup starts its child again, and must learn the result again.
         Some(instance) if is_own && is_start => instance.end_for_parent(&happened.tenant),
+        Some(finished) if can_start && finished.is_replaced_by(happened) => return None,
         Some(_) if is_start => Some(parent.end(
             &happened.tenant,
             WorkOutcome::Failed,

@@ -58,6 +58,6 @@ pub(crate) fn correlated(
         trigger: Trigger::Event { aggregate: aggregate.clone(), event: event_name.clone() },
         event: seen,
         context: message.context.clone(),
-        is_rebuilt: false,
+        first_sent_after: None,
     }))
 }

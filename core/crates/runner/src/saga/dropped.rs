@@ -6,6 +6,8 @@
 //! | the refusal of a compensation | counts the step as done by hand, and compensates the earlier steps |
 //! | a timer | stops waiting for it |
 //! | an event or a signal | never receives it |
+//! | the start of a child | does not exist, and the step of its parent fails |
+//! | the cancellation of a child | compensates all the same |
 //!
 //! So no instance waits for a discarded message. If the instance is cancelled later, all of its steps are compensated.
 
@@ -40,6 +42,8 @@ impl Incoming {
                 let ended = Parent::of(start)?.end(&start.tenant, WorkOutcome::Failed, payload);
                 return Some(Self::WorkEnded(Box::new(ended)));
             }
+            // The parent waits until its child has compensated.
+            Self::Happened(happened) if happened.trigger == Trigger::PARENT_CANCELLED => {}
             Self::Happened(_) => return None,
             Self::WorkEnded(ended) => ended.by_operator = dropped,
             Self::TimerFired(fired) => fired.dropped = true,

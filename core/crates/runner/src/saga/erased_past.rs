@@ -126,5 +126,5 @@ fn may_lack_events(instance: &Instance, incoming: &Incoming, txn: &dyn ReadTxn) 
     }
 
     let erased_at = txn.get(Table::Meta, &erased_at_key(tenant, saga))?.and_then(keys::parse_position);
-    Ok(erased_at.is_some_and(|ms| instance.began_at <= Some(Wall::from_ms(ms))))
+    Ok(erased_at.is_some_and(|ms| instance.started_at() <= Some(Wall::from_ms(ms))))
 }

@@ -10,7 +10,8 @@
 //! | running or compensating | the last command in the compensation of its first work item |
 //! | has a start event that waits for the next run | the first command of that run |
 //!
-//! Limits: there is no trace if the last step is an effect, or if the instance started under release 0.1.0.
+//! Limits: there is no trace if the last step is an effect, if the saga can start a child, or if the instance started
+//! under release 0.1.0.
 //! Effects that were requested together with the last command count as carried out.
 
 use super::event::event;
@@ -23,7 +24,7 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
-use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkKind, WorkOutcome};
 use cloudlysis_manifest::program::Gas;
 use cloudlysis_manifest::program::contract::{self, Target, Then};
 use serde_json::{Value, json};
@@ -44,6 +45,11 @@ pub struct FinishedBeforeLoss {
     pub released: Vec<Incoming>,
 }
 
+/// Whether a saga can start a child. The child may outlive it, and is rebuilt only if its parent reaches that step again.
+fn starts_children(definition: &SagaDef) -> bool {
+    definition.steps().any(|(_, kind)| matches!(kind, WorkKind::Saga { .. }))
+}
+
 impl Sagas {
     /// Commands that prove, if they were accepted, that this instance had finished, and how. Empty if the instance is not
     /// being rebuilt, or is not in the cache.
@@ -57,6 +63,9 @@ impl Sagas {
 
         // The ids of later commands can be predicted only if they derive from steps, by the current definition.
         if !instance.remade || instance.steps.is_none() || instance.definition != definition.hash {
+            return Vec::new();
+        }
+        if starts_children(definition) {
             return Vec::new();
         }
 
@@ -86,7 +95,7 @@ impl Sagas {
 
         // Injected fault: the next run shows nothing.
         let is_ignored = self.config.faults.has(faults::SAGA_IGNORES_NEXT_RUN);
-        if !instance.remade || !definition.has_many_runs || is_ignored {
+        if !instance.remade || !definition.has_many_runs || starts_children(definition) || is_ignored {
             return None;
         }
 

@@ -64,6 +64,9 @@ pub struct Instance {
     /// The step that has started it, if it is a child.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<Box<Parent>>,
+    /// When that step has requested it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) requested_at: Option<Wall>,
     /// The work items that it requested last, in order: those in flight, and some that have ended. It has only one item of a
     /// long list, unless the instance is from [`Instance::read`].
     pub works: Vec<Work>,
@@ -294,6 +297,10 @@ impl WorkState {
 impl Instance {
     /// A new instance.
     pub(super) fn begin(definition: &SagaDef, happened: &InstanceEvent) -> Self {
+        let parent = Parent::of(happened);
+        let requested_at =
+            parent.as_ref().and_then(|_| Wall::of_rfc3339(happened.event["timestamp"].as_str()?));
+
         Self {
             definition: definition.hash.clone(),
             began_at: happened.at,
@@ -311,7 +318,8 @@ impl Instance {
             status: Status::Running,
             state: Value::Null,
             result: None,
-            parent: Parent::of(happened).map(Box::new),
+            parent: parent.map(Box::new),
+            requested_at,
             works: Vec::new(),
             long_lists: Vec::new(),
             asked: 0,
@@ -327,6 +335,12 @@ impl Instance {
             inline_history: None,
             unrecorded: Vec::new(),
         }
+    }
+
+    /// The time of its first message, if known.
+    #[must_use]
+    pub fn started_at(&self) -> Option<Wall> {
+        self.began_at.or(self.requested_at)
     }
 
     /// The number of work items that were moved out of the row.

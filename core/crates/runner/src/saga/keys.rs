@@ -64,6 +64,21 @@ pub fn saga_waiting_input(tenant: &TenantId, saga: &Name, correlation: &EntityId
     key
 }
 
+/// The common prefix of all messages that are kept for children.
+pub(super) const KEPT_MESSAGES: &[u8] = b"kept:";
+
+/// The common prefix of the messages that are kept until this child is rebuilt.
+pub(super) fn kept_messages(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
+    let mut key = compose("kept", &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
+    key.push(b':');
+    key
+}
+
+/// One of these messages.
+pub(super) fn kept_message(tenant: &TenantId, saga: &Name, correlation: &EntityId, cause: &str) -> Vec<u8> {
+    [&kept_messages(tenant, saga, correlation), derive_hex(&[cause]).as_bytes()].concat()
+}
+
 /// The common prefix of the history of the instance that has this key.
 #[must_use]
 pub fn saga_history_prefix(instance: &[u8]) -> Vec<u8> {

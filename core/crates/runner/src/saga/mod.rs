@@ -72,6 +72,7 @@
 //! Not here: when timers fire.
 
 mod abandoned;
+mod before_child;
 mod buffer;
 mod cache;
 mod child;

@@ -33,6 +33,14 @@ pub(super) struct WorkEnd<'a> {
     pub(super) event: &'a Value,
 }
 
+/// A work item that is being requested.
+#[derive(Clone, Copy)]
+struct NewWork<'a> {
+    name: &'a Name,
+    id: &'a CommandId,
+    compensates: bool,
+}
+
 impl Sagas {
     /// Runs the program for a trigger, if there is one, and stores the new state in the instance.
     fn run(
@@ -213,56 +221,14 @@ impl Sagas {
             let id = instance.next_id(transition, Step::Work(&item.name), at, self.config.faults);
             instance.note_request(transition, &item);
 
-            let mut child = None;
-            let saga = SagaRef {
-                saga: transition.saga.clone(),
-                correlation: transition.correlation.clone(),
-                work: item.name.clone(),
-            };
-            let context = instance.context.caused_by(transition.cause);
-            let request = match item.target {
-                Target::Command(target) => {
-                    let command = command_of(transition, target, id.clone(), context);
-                    WorkRequest::ThroughOutbox(Entry::command(saga, command))
+            let WorkItem { name, target, item } = item;
+            let step = NewWork { name: &name, id: &id, compensates };
+            let request = self.request_of(now, transition, instance, step, target);
+            let child = match &request {
+                WorkRequest::Child(start) => {
+                    Some(Box::new(Child { saga: start.saga.clone(), id: start.correlation.clone() }))
                 }
-                Target::Effect { name, payload } => {
-                    let has_compensation = transition.definition.compensation.contains_key(&item.name);
-                    let command = EffectCommand {
-                        tenant: transition.tenant.clone(),
-                        effect: name,
-                        command_id: id.clone(),
-                        payload,
-                        saga: Some(saga.clone()),
-                        can_be_undone: !compensates && has_compensation,
-                        maybe_called: instance.remade,
-                        timestamp: Some(now.wall.rfc3339()),
-                        context,
-                    };
-                    self.route_effect(instance, saga, command)
-                }
-                Target::Read(ReadTarget { source, id: read_id }) => {
-                    let (aggregate, read) = match source {
-                        ReadSource::Aggregate(aggregate) => (aggregate, Read::State),
-                        ReadSource::View(view) => (view, Read::Row),
-                    };
-                    let target =
-                        CommandTarget { aggregate, id: read_id, name: read_name(), payload: Value::Null };
-                    let command =
-                        Command { read: Some(read), ..command_of(transition, target, id.clone(), context) };
-                    WorkRequest::ThroughOutbox(Entry::command(saga, command))
-                }
-                Target::Saga(SagaTarget { name, id: chosen, payload }) => {
-                    let own = || EntityId::parse(id.as_str()).expect("the id of a work item is a valid id");
-                    let child = child.insert(Box::new(Child { saga: name, id: chosen.unwrap_or_else(own) }));
-                    let start = ToChild {
-                        work: &item.name,
-                        work_id: &id,
-                        child,
-                        event: ParentEvent::Started,
-                        payload: &payload,
-                    };
-                    WorkRequest::Child(instance.tell_child(now.wall, transition, &start))
-                }
+                WorkRequest::ThroughOutbox(_) | WorkRequest::InCommit(_) | WorkRequest::Doubtful(_) => None,
             };
             let handed_over = !matches!(request, WorkRequest::ThroughOutbox(_));
 
@@ -273,21 +239,79 @@ impl Sagas {
 
             instance.works.push(Work {
                 id,
-                name: item.name,
+                name,
                 nth: instance.asked,
                 compensates,
                 undoes: None,
                 state: WorkState::InFlight,
-                item: item.item,
+                item,
                 child,
                 handed_over,
                 by_hand: None,
                 unhandled: false,
-                requested_after: instance.earliest_time_of(now),
+                requested_after: instance.earliest_time_of(now.wall),
             });
             instance.asked += 1;
         }
         Ok(requests)
+    }
+
+    /// The message that carries out a work item.
+    fn request_of(
+        &self,
+        now: Now,
+        transition: &Transition<'_>,
+        instance: &Instance,
+        step: NewWork<'_>,
+        target: Target,
+    ) -> WorkRequest {
+        let NewWork { name: work, id, compensates } = step;
+        let saga = SagaRef {
+            saga: transition.saga.clone(),
+            correlation: transition.correlation.clone(),
+            work: work.clone(),
+        };
+        let context = instance.context.caused_by(transition.cause);
+
+        match target {
+            Target::Command(target) => {
+                let command = command_of(transition, target, id.clone(), context);
+                WorkRequest::ThroughOutbox(Entry::command(saga, command))
+            }
+            Target::Effect { name, payload } => {
+                let has_compensation = transition.definition.compensation.contains_key(work);
+                let command = EffectCommand {
+                    tenant: transition.tenant.clone(),
+                    effect: name,
+                    command_id: id.clone(),
+                    payload,
+                    saga: Some(saga.clone()),
+                    can_be_undone: !compensates && has_compensation,
+                    maybe_called: instance.remade,
+                    timestamp: Some(now.wall.rfc3339()),
+                    context,
+                };
+                self.route_effect(instance, saga, command)
+            }
+            Target::Read(ReadTarget { source, id: read_id }) => {
+                let (aggregate, read) = match source {
+                    ReadSource::Aggregate(aggregate) => (aggregate, Read::State),
+                    ReadSource::View(view) => (view, Read::Row),
+                };
+                let target =
+                    CommandTarget { aggregate, id: read_id, name: read_name(), payload: Value::Null };
+                let command =
+                    Command { read: Some(read), ..command_of(transition, target, id.clone(), context) };
+                WorkRequest::ThroughOutbox(Entry::command(saga, command))
+            }
+            Target::Saga(SagaTarget { name, id: chosen, payload }) => {
+                let own = || EntityId::parse(id.as_str()).expect("the id of a work item is a valid id");
+                let child = &Child { saga: name, id: chosen.unwrap_or_else(own) };
+                let start =
+                    ToChild { work, work_id: id, child, event: ParentEvent::Started, payload: &payload };
+                WorkRequest::Child(instance.tell_child(now.wall, transition, &start))
+            }
+        }
     }
 
     /// Chooses how an effect of an instance reaches the ledger.

@@ -56,7 +56,7 @@ impl Sagas {
         if has_ids_by_cause {
             instance.steps = None;
         }
-        Instance { remade: is_old || happened.is_rebuilt, ..instance }
+        Instance { remade: is_old || happened.first_sent_after.is_some(), ..instance }
     }
 
     /// The time at which the instance reacts to an event. An event that the lost store cannot have seen may end the rebuild.
@@ -148,8 +148,8 @@ impl Instance {
     }
 
     /// While it is being rebuilt: the earliest time at which the lost runner can have made the reaction of this moment.
-    pub(super) fn earliest_time_of(&self, moment: Now) -> Option<Wall> {
-        self.remade.then(|| Wall::from_ms(moment.wall.as_ms().saturating_sub(self.rebuild_delay_ms)))
+    pub(super) fn earliest_time_of(&self, moment: Wall) -> Option<Wall> {
+        self.remade.then(|| Wall::from_ms(moment.as_ms().saturating_sub(self.rebuild_delay_ms)))
     }
 
     /// Whether a timer that is due at this time may have fired before the store was lost.

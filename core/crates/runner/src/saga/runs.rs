@@ -137,7 +137,8 @@ impl Sagas {
         happened: &InstanceEvent,
     ) -> Option<&Arc<SagaDef>> {
         let current = self.config.definitions.get(&happened.saga)?;
-        let starts = current.has_many_runs && current.is_started_by(&happened.trigger);
+        let may_run_again = current.has_many_runs || finished.is_replaced_by(happened);
+        let starts = may_run_again && current.is_started_by(&happened.trigger);
         (starts && !finished.has_received_start(&happened.cause)).then_some(current)
     }
 

@@ -68,7 +68,7 @@ pub struct IgnoredStart {
 }
 
 /// The aggregate and the version in a cause of the form `event/TYPE/ID/VERSION`.
-fn aggregate_and_version(cause: &str) -> Option<(&str, u64)> {
+pub(super) fn aggregate_and_version(cause: &str) -> Option<(&str, u64)> {
     let (aggregate, version) = cause.strip_prefix("event/")?.rsplit_once('/')?;
     Some((aggregate, version.parse().ok()?))
 }

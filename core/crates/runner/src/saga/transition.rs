@@ -2,6 +2,7 @@
 //!
 //! Each reaction changes the row of the instance and returns the work that it requests. Both are committed together.
 
+use super::before_child;
 use super::buffer::Incoming;
 use super::cache::InstanceCache;
 use super::child;
@@ -70,9 +71,9 @@ pub struct InstanceEvent {
     pub trigger: Trigger,
     /// Whether it may start an instance.
     pub starts: bool,
-    /// A parent that is being rebuilt has sent it, so the instance may have existed before.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_rebuilt: bool,
+    /// Set if a parent that is being rebuilt has sent it: the lost runner may have sent it too, but not before this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_sent_after: Option<Wall>,
     /// The input of the program.
     pub event: Value,
     pub context: Context,
@@ -253,6 +254,9 @@ impl Sagas {
             (None, Some(current)) if happened.starts => self.begin(current, happened),
             (None, _) => {
                 cx.mark(marks::SAGA_UNCORRELATED);
+                if can_be_child {
+                    self.keep_for_child(now, happened, cx);
+                }
                 return Ok(ReactionOutcome::Applied(Requests::default()));
             }
         };
@@ -301,6 +305,7 @@ impl Sagas {
 
         requests.finished = transition.finished(&instance);
         requests.ignored = ignored;
+        requests.to_relatives.extend(before_child::take_kept(happened, cx)?);
         cx.put(Table::SagaCause, &cause_key, b"");
         instance.record(moment, &key, Received::message(trigger, event), cx);
         self.write(now, &transition, prior, instance, Some(&cause_key), cx)?;

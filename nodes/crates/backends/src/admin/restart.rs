@@ -32,6 +32,10 @@ impl Sagas {
     ) -> Result<InstanceAfterCommand, AdminError> {
         let instance = self.show(key.clone())?.instance;
         let RestartRequest { reason, restarts, dry_run } = request;
+        if instance.parent.is_some() {
+            let detail = "a child saga starts only with a step of its parent: restart the parent";
+            return Err(AdminError::new(Kind::Refused, "not_restartable", detail));
+        }
         let Some(stream_seq) = instance.began_with.map(|event| event.stream_seq) else {
             // It did not start with an event, or it started under an earlier release, which did not store the sequence.
             let detail = "the first event of the instance is unknown, so it cannot be restarted";

@@ -1,6 +1,7 @@
 //! The test world of the runner: one runner, its three streams, and simulated aggregates and services.
 
 mod checks;
+mod children;
 mod compression;
 mod correlate;
 mod dead_letter;

@@ -226,7 +226,7 @@ impl Rerun<'_> {
                     starts: self.definition.is_started_by(trigger),
                     event: event.clone(),
                     context: Context::generate("history"),
-                    is_rebuilt: false,
+                    first_sent_after: None,
                 };
                 self.sagas.on_event(now, &happened, cx)
             }

@@ -220,7 +220,7 @@ impl PageReader<'_> {
                 status: instance.status.as_str().into(),
                 paused: instance.paused.is_some(),
                 stuck,
-                started_at: instance.began_at,
+                started_at: instance.started_at(),
                 ended_at: instance.ended_at,
                 run: (instance.earlier_runs() > 0).then(|| instance.run()),
             });

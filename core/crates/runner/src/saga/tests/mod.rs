@@ -356,7 +356,7 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         starts: event == "order_placed",
         event: json!({ "type": format!("order.{event}"), "aggregate_id": order, "payload": payload }),
         context: Context::generate(order),
-        is_rebuilt: false,
+        first_sent_after: None,
     }))
 }
 

@@ -69,7 +69,7 @@ fn signal(name: &str, id: &str, payload: serde_json::Value) -> Input {
         starts: false,
         event: json!({ "type": format!("signal.{name}"), "signal": name, "payload": payload }),
         context: Context::generate(id),
-        is_rebuilt: false,
+        first_sent_after: None,
     }))
 }
 

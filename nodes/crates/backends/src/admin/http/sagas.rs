@@ -55,6 +55,7 @@ pub(super) async fn show(
 
     let earlier_works = instance.earlier_works();
     let run = instance.run();
+    let started_at = instance.started_at();
     let waiting_starts = queries::waiting_starts(&instance);
     let ignored_starts = instance.ignored_starts();
     Ok(Sorted(ShownInstance {
@@ -69,7 +70,7 @@ pub(super) async fn show(
         run,
         waiting_starts,
         ignored_starts,
-        started_at: instance.began_at,
+        started_at,
         ended_at: instance.ended_at,
         definition: Definition { reacts_by: instance.definition, today },
         state: instance.state,

@@ -1,0 +1,151 @@
+//! Child sagas after a lost store, a discarded dead letter, and a second start.
+
+use super::rebuilt::replaced;
+use super::recovery::retry_all;
+use super::{Config, Dispatch, Mode, Status, World, config, shop_with};
+use crate::saga::{Incoming, Instance};
+use cloudlysis_machine::store::{Table, count_prefix};
+use cloudlysis_machine::time::Wall;
+
+const PARENT: &str = "
+saga: parent
+correlate: { order.order_placed: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+";
+
+/// The parent waits for its child.
+const WAITS: &str = "
+  pay.succeeded: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
+  ship.succeeded: { complete: true }
+";
+
+/// The parent sends its last command while the child runs.
+const LEAVES: &str = "
+  pay.succeeded:
+    work:
+      - { name: ship, saga: { name: child, id: o-1 } }
+      - { name: close, command: { aggregate: order, id: o-1, name: cancel } }
+  close.accepted: { complete: true }
+  ship.succeeded: {}
+";
+
+/// The parent starts its child again after a failure.
+const REPEATS: &str = "
+  pay.succeeded: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
+  ship.failed: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
+  ship.succeeded: { complete: true }
+";
+
+const CHILD: &str = "
+saga: child
+correlate: { order.order_confirmed: event.aggregate_id, order.order_cancelled: event.aggregate_id }
+starts_on: [parent.started]
+on_event:
+  parent.started: { state: { seen: [] } }
+  order.order_cancelled: { compensate: true }
+  order.order_confirmed: { set: { seen: \"= state.seen + ['confirmed']\" } }
+  signal.approve: { set: { seen: \"= state.seen + ['approved']\" }, complete: true }
+";
+
+fn family(programs: &str) -> Config {
+    let parent = [PARENT, programs].concat();
+    let mut sagas = shop_with(&[("sagas/parent.yaml", &parent), ("sagas/child.yaml", CHILD)]).sagas;
+    sagas.retain(|name, _| ["parent", "child"].contains(&name.as_str()));
+    Config { sagas, mode: Mode::Combined(Dispatch::Commit), ..config() }
+}
+
+impl World {
+    fn with_open_child(programs: &str) -> Self {
+        let mut world = Self::new(family(programs));
+        world.run();
+        world.store_event("o-1", 1, "order_placed");
+        world.live(2_000);
+        assert_eq!(world.member("child").status, Status::Running);
+        world
+    }
+
+    fn member(&self, saga: &str) -> Instance {
+        self.instance(saga, "acme", "o-1").unwrap_or_else(|| panic!("no instance of {saga}"))
+    }
+
+    fn kept_messages(&self) -> u64 {
+        count_prefix(&self.harness.store, Table::SagaHeld, b"", u64::MAX).expect("reads")
+    }
+}
+
+#[test]
+fn a_child_that_is_rebuilt_late_gets_its_events_and_signals() {
+    let mut first = World::with_open_child(WAITS);
+    first.store_event("o-1", 2, "order_confirmed");
+    first.live(2_000);
+    first.store_approval("child", "o-1");
+    first.live(2_000);
+    let before = first.member("child");
+    assert_eq!(before.status, Status::Completed);
+    assert!(before.started_at().is_some());
+
+    let mut world = replaced(first, family(WAITS));
+    world.live(8_000);
+    assert!(world.instance("child", "acme", "o-1").is_none());
+
+    assert_eq!(retry_all(&mut world), 1);
+    world.live(8_000);
+    assert_eq!(world.member("child").state, before.state);
+    assert_eq!(world.member("parent").status, Status::Completed);
+    assert_eq!(world.kept_messages(), 0);
+}
+
+#[test]
+fn messages_for_a_child_that_never_starts_are_removed() {
+    let mut first = World::with_open_child(WAITS);
+    first.store_event("o-2", 1, "order_confirmed");
+    first.live(2_000);
+    assert_eq!(first.kept_messages(), 0);
+
+    let mut world = replaced(first, family(WAITS));
+    world.live(8_000);
+    assert_eq!(world.kept_messages(), 1);
+
+    world.harness.now.wall = Wall::from_ms(world.harness.now.wall.as_ms() + 31 * 24 * 60 * 60 * 1_000);
+    world.live(8_000);
+    assert_eq!(world.kept_messages(), 0);
+}
+
+#[test]
+fn a_child_that_outlives_its_parent_is_rebuilt() {
+    let first = World::with_open_child(LEAVES);
+    assert_eq!(first.member("parent").status, Status::Completed);
+
+    let mut world = replaced(first, family(LEAVES));
+    world.live(8_000);
+    retry_all(&mut world);
+    world.live(8_000);
+    assert_eq!(world.member("parent").status, Status::Completed);
+    assert_eq!(world.member("child").status, Status::Running);
+}
+
+#[test]
+fn a_step_can_start_its_finished_child_again() {
+    let mut world = World::with_open_child(REPEATS);
+    world.store_event("o-1", 2, "order_cancelled");
+    world.live(2_000);
+    let child = world.member("child");
+    assert_eq!((child.run(), child.status), (2, Status::Running));
+
+    world.store_approval("child", "o-1");
+    world.live(2_000);
+    assert_eq!(world.member("parent").status, Status::Completed);
+}
+
+#[test]
+fn the_cancellation_of_a_child_cannot_be_discarded() {
+    let row = serde_json::json!({ "happened": {
+        "tenant": "acme", "saga": "child", "correlation": "o-1", "cause": "parent/cancelled/1", "starts": false, "event": {},
+        "trigger": cloudlysis_manifest::manifest::Trigger::PARENT_CANCELLED,
+        "context": World::with_open_child(WAITS).member("child").context,
+    } });
+    let cancellation: Incoming = serde_json::from_value(row).expect("a message");
+    assert_eq!(cancellation.clone().dropped("test"), Some(cancellation));
+}
