@@ -164,3 +164,21 @@ async fn a_schedule_for_all_tenants_finds_earlier_and_later_ones() {
     let listed = node.shop().get("/admin/runner/schedules").await.expect("a response").1;
     assert_eq!(listed["schedules"].as_array().map(Vec::len), Some(2), "{listed}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_waits_while_the_event_of_its_row_is_a_dead_letter() {
+    let world = World::without_broker();
+    let view = "{ projection: notes, on: { note.written: { view_id: event.aggregate_id,
+        project: { view: { text: = event.payload.text, share: = 100 / size(event.payload.text) } } } } }";
+    let app =
+        world.application_with(&[MANIFESTS[0], ("projections/notes.yaml", view), MANIFESTS[2], MANIFESTS[3]]);
+    let mut node = world.dev_of(&app, "data").await;
+    node.ready().await;
+
+    node.shop().accepted(&write("acme", "n-1", "")).await;
+    node.shop().accepted(&write("acme", "n-2", "hello")).await;
+    instance(&node, "publish", "n-2", "completed").await;
+
+    let (_, why) = node.run_for_acme(&world, "saga", &["why", "publish", "n-1"]).await;
+    assert!(why.contains("waits for work item `row`"), "{why}");
+}

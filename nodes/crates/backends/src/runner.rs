@@ -15,7 +15,9 @@ use cloudlysis_core::query::Position;
 use cloudlysis_core::runner::{Input, Output, Runner, Source};
 use cloudlysis_core::saga::Finished;
 use cloudlysis_core::wire::answer::publish_outcome;
+use cloudlysis_core::wire::envelope::{Command, Read};
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
+use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Outcome, Token};
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::clock::Clock;
@@ -30,7 +32,7 @@ use cloudlysis_process::partition::Adapter;
 use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
 use cloudlysis_process::telemetry::redeliveries::Redeliveries;
 use cloudlysis_process::telemetry::{self, attention, trace_headers, traces};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -247,6 +249,20 @@ impl RunnerAdapter {
         }
     }
 
+    /// The positions that a view must have reached before a saga reads its row. Empty for other commands.
+    fn positions_for(&self, command: &Command) -> Vec<Position> {
+        let (Some(Read::Row), Some(known)) = (command.read, &self.known_events) else { return Vec::new() };
+        let application = self.targets.application.borrow();
+        let events =
+            application.app.projections.get(&command.aggregate).into_iter().flat_map(|view| view.on.keys());
+        let types: BTreeSet<_> = events.map(|(aggregate, _)| aggregate).collect();
+
+        // A view passes dead letters, unless the position names their aggregate.
+        let of_row =
+            |kind: &Name| Position { aggregate: Some((kind.clone(), command.id.clone())), ..known.clone() };
+        types.into_iter().map(of_row).chain([known.clone()]).collect()
+    }
+
     /// Performs a request of the outbox in a task. Its outcome returns to the partition as an input with the same `token`.
     fn send_outbox_entry(&self, output: outbox::Output) {
         let broker = self.targets.broker.clone();
@@ -256,11 +272,11 @@ impl RunnerAdapter {
             outbox::Output::Submit { token, command } => {
                 let client = self.targets.commands.clone();
                 let deadline = self.targets.command_deadline;
-                let known = self.known_events.clone();
+                let positions = self.positions_for(&command);
                 let span = traces::submit(&command);
                 self.spawn_and_report(async move {
                     let outcome =
-                        submit::submit(client, command, known, deadline).instrument(span.clone()).await;
+                        submit::submit(client, command, positions, deadline).instrument(span.clone()).await;
                     telemetry::outbox_dispatch(
                         Target::Aggregates,
                         telemetry::outcome_name(&outcome),

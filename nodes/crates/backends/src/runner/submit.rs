@@ -19,16 +19,23 @@ use cloudlysis_proto::query::{GetRequest, GetResponse};
 use std::time::Duration;
 use tonic::Code;
 
-/// A view must have reached `known` before its row is read.
+/// A view must have reached all `positions` before its row is read.
 pub(super) async fn submit(
     client: Upstream,
     command: Command,
-    known: Option<Position>,
+    positions: Vec<Position>,
     deadline: Duration,
 ) -> Outcome<CommandAccepted, CommandRefused> {
     let call = Call { context: Some(&command.context), ..Call::within(deadline) };
     match command.read {
-        Some(Read::Row) => read_row(&client, &command, known, call).await,
+        Some(Read::Row) => {
+            for position in positions.iter().rev().skip(1) {
+                if matches!(read_row(&client, &command, Some(position), call).await, Outcome::Unknown) {
+                    return Outcome::Unknown;
+                }
+            }
+            read_row(&client, &command, positions.last(), call).await
+        }
         Some(Read::State) | None => send(&client, &command, call).await.outcome(InjectedFaults::NONE),
     }
 }
@@ -80,7 +87,7 @@ fn refusal(wire::Refusal { code, message, errors }: wire::Refusal) -> Refusal {
 async fn read_row(
     client: &Upstream,
     command: &Command,
-    known: Option<Position>,
+    position: Option<&Position>,
     call: Call<'_>,
 ) -> Outcome<CommandAccepted, CommandRefused> {
     let Command { tenant, aggregate: view, id, .. } = command;
@@ -88,7 +95,7 @@ async fn read_row(
         tenant_id: tenant.to_string(),
         view: view.to_string(),
         id: id.to_string(),
-        at_least: known.as_ref().map(Position::to_string).unwrap_or_default(),
+        at_least: position.map(Position::to_string).unwrap_or_default(),
         ..GetRequest::default()
     };
 
