@@ -104,6 +104,7 @@ impl Simulation {
             choose: Vec::new(),
             id: Id::Shared,
             payload,
+            caller: None,
             times: 4,
             chance: 0.9,
             after_ms: 0,

@@ -287,7 +287,14 @@ format!("no generated payload matches the schema ({error}): add `examples` to it
 })?
             }
         };
-        Ok(Message { of: client.sends.clone(), id, payload })
+
+        let caller =
+            match client.caller.as_ref().map(|template| fill("caller", template, variables)).transpose()? {
+                Some(Value::String(caller)) => Some(caller),
+                Some(other) => return Err(format!("`caller`: {other} is not a string")),
+                None => None,
+            };
+        Ok(Message { of: client.sends.clone(), id, payload, caller })
     }
 }
 

@@ -8,7 +8,7 @@ use super::scenario::{Message, MessageKind, MessageType, Request, Start};
 use super::story::{InstanceStory, Story, StoryLine, payload_text, work_text};
 use crate::sources::Sources;
 use cloudlysis_core::Wall;
-use cloudlysis_core::manifest::{App, SagaDef, SourceFile, Trigger, WorkOutcome};
+use cloudlysis_core::manifest::{App, SagaDef, SourceFile, Trigger, WorkKind, WorkOutcome};
 use cloudlysis_core::saga::history::{Decided, Difference, Entry, Received, SagaHistory};
 use cloudlysis_core::wire::id::Name;
 use serde_json::Value;
@@ -78,6 +78,7 @@ fn message_from_outside(history: &SagaHistory, entry: &Entry<'_>) -> Option<Mess
         of: MessageType { kind, owner: owner.clone(), name: name.clone() },
         id,
         payload: event["payload"].clone(),
+        caller: event["caller"].as_str().map(str::to_owned),
     };
 
     match &**trigger {
@@ -101,6 +102,8 @@ pub enum RecordedError {
     UnknownSaga(Name),
     #[error("its history does not begin with an event of an aggregate")]
     NoFirstEvent,
+    #[error("step `{0}` starts a child saga, which has a history of its own: use a simulation file")]
+    StartsChild(Name),
 }
 
 impl Simulation {
@@ -111,6 +114,9 @@ impl Simulation {
     pub fn of_history(&self, history: &SagaHistory) -> Result<Self, RecordedError> {
         let SagaHistory { tenant_id: tenant, saga, correlation, entries, .. } = history;
         let def = self.app.sagas.get(saga).ok_or_else(|| RecordedError::UnknownSaga(saga.clone()))?;
+        if let Some((step, _)) = def.steps().find(|(_, kind)| matches!(kind, WorkKind::Saga { .. })) {
+            return Err(RecordedError::StartsChild(step.clone()));
+        }
         let first = entries.first().filter(|entry| entry.received.event_message(tenant).is_some());
         let at = first.ok_or(RecordedError::NoFirstEvent)?.at;
 

@@ -225,6 +225,7 @@ fn write_requests(scenario: &Scenario, parent: Option<usize>, indent: &str, out:
             // A request that follows another one has its tenant.
             if parent.is_none() { tenant_field(tenant) } else { None },
             (*after_ms > 0).then(|| format!("after: {}", duration_text(*after_ms))),
+            message.caller.as_deref().map(|caller| format!("caller: {}", quoted(caller))),
             (!message.payload.is_null()).then(|| format!("payload: {}", whole_line(&message.payload))),
         ];
         for field in fields.into_iter().flatten() {

@@ -41,6 +41,7 @@ pub(super) struct Message {
     pub(super) of: MessageType,
     pub(super) id: EntityId,
     pub(super) payload: Value,
+    pub(super) caller: Option<String>,
 }
 
 /// What a request waits for.

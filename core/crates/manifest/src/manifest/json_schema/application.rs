@@ -172,8 +172,7 @@ pub(super) fn projection() -> Value {
 pub(super) fn saga() -> Value {
     let correlate = "the id of the instance that an event belongs to. `null`: none";
     let id = such_as(expression(), [json!("event.aggregate_id")]);
-    let starts =
-        "events that begin an instance. They must be in `correlate`. `schedule.NAME` needs no `correlate`";
+    let starts = "events that begin an instance. They must be in `correlate`. `schedule.NAME` and `parent.started` need no `correlate`";
     let undo = "a program that gives the `work` which undoes this step. A step without one is not undone";
 
     object(

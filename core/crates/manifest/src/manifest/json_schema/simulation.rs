@@ -95,6 +95,7 @@ fn request(title: &str, mut fields: Vec<Field>) -> Value {
         field("event", "", "`AGGREGATE.NAME`, for an aggregate without commands", text()),
         field("id", "", "the id of the aggregate or of the saga instance", text()),
         field("payload", "", "what comes with it, as any JSON", value()),
+        field("caller", "none", "who sends a command or an event, such as `key:anna`", text()),
     ]);
     with_one_of(object(title, fields), &["command", "signal", "event"])
 }

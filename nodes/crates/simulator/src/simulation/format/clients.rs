@@ -26,6 +26,7 @@ pub(in crate::simulation) struct Client {
     pub(crate) choose: Vec<(String, Choice)>,
     pub(crate) id: Id,
     pub(crate) payload: Payload,
+    pub(crate) caller: Option<ValueTemplate>,
     /// It sends from one request to this many.
     pub(crate) times: u64,
     /// The probability that it sends any.
@@ -122,6 +123,8 @@ fn read_client(
     let payload = fields
         .optional("payload")
         .map(|node| Payload::Written(read_template(node, &variables, Expected::Value, reader)));
+    let caller = caller_field(sends.as_ref(), &mut fields, reader)
+        .map(|node| read_template(node, &variables, Expected::Key, reader));
 
     let times = fields.optional("times").and_then(|node| reader.integer(node, 1, REQUESTS_MAX)).unwrap_or(1);
     let chance = fields.optional("chance").map_or(Some(1.0), |node| read_chance(node, reader));
@@ -137,6 +140,7 @@ fn read_client(
         sends,
         location: Some(Location::of(file, node.span)),
         choose,
+        caller,
         id: id.unwrap_or(Id::Implied),
         times,
         chance: chance?,
@@ -144,6 +148,19 @@ fn read_client(
         within_ms,
         then: then.unwrap_or_default(),
     })
+}
+
+/// The field `caller`, which must be a string. Signals have none.
+fn caller_field<'n>(
+    sends: Option<&MessageType>,
+    fields: &mut Fields<'n>,
+    reader: &mut Reader<'_>,
+) -> Option<&'n Node> {
+    let node = fields.optional("caller")?;
+    if sends.is_some_and(|sends| sends.kind == MessageKind::Signal) {
+        reader.error(node.span, "a signal has no `caller`".into(), None);
+    }
+    reader.text(node).map(|_| node)
 }
 
 /// A variable in `choose` needs a free name, and the client must read it.
@@ -247,5 +264,6 @@ pub(in crate::simulation) fn literal_message(
     let of = message_type(node, fields, app, reader);
     let id = fields.required("id", reader).and_then(|node| names::id(node, reader));
     let payload = fields.optional("payload").map_or(Some(Value::Null), |node| step::payload(node, reader));
-    Some(Message { of: of?, id: id?, payload: payload? })
+    let caller = caller_field(of.as_ref(), fields, reader).and_then(|node| reader.text(node));
+    Some(Message { of: of?, id: id?, payload: payload?, caller })
 }

@@ -63,6 +63,7 @@ impl Collection {
                 ("id", string()),
                 ("status", string()),
                 ("state", of(Subject::Instance).or_null()),
+                ("result", of(Subject::Result).or_null()),
             ]),
             Self::Effects => Type::record([
                 ("instance", string()),

@@ -23,7 +23,7 @@ fn payments() -> Simulation {
 fn command(name: &str, payload: Value, start: Start, after_ms: u64) -> Request {
     let owner = Name::parse("payment").expect("a name");
     let of = MessageType { kind: MessageKind::Command, owner, name: Name::parse(name).expect("a name") };
-    let message = Message { of, id: EntityId::parse("p-1").expect("an id"), payload };
+    let message = Message { of, id: EntityId::parse("p-1").expect("an id"), payload, caller: None };
     Request { tenant: TenantId::default_tenant(), message, start, after_ms }
 }
 

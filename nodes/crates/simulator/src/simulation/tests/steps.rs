@@ -102,10 +102,15 @@ given: [{ command: hotel.open, id: ritz, payload: { price: 90 } }]
 clients:
   - command: trip.book
     times: 6
-    choose: { code: [a, b, c], hotel: [ritz, ritz, none] }
+    choose: { code: [a, b, c], hotel: [ritz, ritz, none], guest: [anna, ben] }
+    caller: = guest
     payload: { code: = code, hotel: = hotel }
-    then: [{ command: trip.cancel, chance: 0.5 }]
-always: hotel.taken <= 2
+    then: [{ command: trip.cancel, caller: anna, chance: 0.5 }]
+always:
+  no hotel is overbooked: hotel.taken <= 2
+  only Anna cancels: trip.status != 'cancelled' || trip.owner == 'anna'
+eventually:
+  every guest gets a result: sagas.journey.all(journey, journey.result != null)
 ";
 
 const TESTS: &str = "
@@ -203,7 +208,9 @@ fn the_worlds_hold_and_reach_every_step() {
     let simulation = trips().simulation();
     let totals = passes(&simulation, 100, Profile::Contract).totals;
     assert_eq!(totals.steps.len(), 5, "{totals:?}");
-    assert!(totals.refused.values().flatten().any(|code| code == "code_taken"), "{totals:?}");
+    for refusal in ["code_taken", "not_yours"] {
+        assert!(totals.refused.values().flatten().any(|code| code == refusal), "{totals:?}");
+    }
 }
 
 #[test]

@@ -172,13 +172,15 @@ impl World<'_> {
 
     /// Sends the request at this position. If that is not possible yet, tries again after `pause_ms`, which grows by half.
     fn send_request(&mut self, at: usize, pause_ms: u64) -> CheckResult {
-        let Request { tenant, message: Message { of, id, payload }, .. } = self.scenario.requests[at].clone();
+        let Request { tenant, message: Message { of, id, payload, caller }, .. } =
+            self.scenario.requests[at].clone();
         if !self.can_send(of.kind) {
             self.after(pause_ms, Event::Command(CommandEvent::Due(at, pause_ms + pause_ms / 2)));
             return Ok(());
         }
 
-        self.tell(Some(&tenant), || format!("a client sends {of} {id}{}", payload_text(&payload)));
+        let sender = caller.as_deref().unwrap_or("a client");
+        self.tell(Some(&tenant), || format!("{sender} sends {of} {id}{}", payload_text(&payload)));
         self.commands.count += 1;
         let now = self.cluster.now().wall;
         let command_id = CommandId::derive_at(Some(now), &["client", &self.commands.count.to_string()]);
@@ -196,7 +198,7 @@ impl World<'_> {
                     context,
                     record_refusal: false,
                     precondition: None,
-                    caller: None,
+                    caller,
                     read: None,
                 };
                 self.send(Caller::Client(at), Arc::new(command));
@@ -220,7 +222,7 @@ impl World<'_> {
                     command_id: None,
                     timestamp: Some(now.rfc3339()),
                     context,
-                    caller: None,
+                    caller,
                     reply: None,
                 };
                 let subject = message.route().subject().to_string();

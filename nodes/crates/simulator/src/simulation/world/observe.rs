@@ -290,7 +290,8 @@ impl World<'_> {
         self.follow_steps(&key, &instance)?;
         self.check_ignored_starts(&key, &instance)?;
 
-        let item = json!({ "status": instance.status.as_str(), "state": instance.state });
+        let item =
+            json!({ "status": instance.status.as_str(), "state": instance.state, "result": instance.result });
         self.data.set(Collection::Sagas, &key, Some(item));
 
         self.observed.instances.insert(key, instance);
