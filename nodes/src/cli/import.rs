@@ -45,7 +45,7 @@ pub struct ImportArguments {
     /// Time zone of times without an offset, such as `UTC` or `Europe/Berlin`.
     #[arg(help_heading = IMPORT, long, value_name = "ZONE", conflicts_with = "name")]
     pub time_zone: Option<String>,
-    /// Take 1.23E+15, and an id such as 1001.0, as they are written, although a spreadsheet may have changed them.
+    /// Take 1.23E+15, and an id such as 1001.0, Total or ID, as they are written. A row of totals is then imported too.
     #[arg(help_heading = IMPORT, long, conflicts_with = "name")]
     pub as_written: bool,
     /// Maximum number of commands in flight; with 1, all rows are sent in the order of the file.

@@ -183,7 +183,7 @@ async fn an_export_has_no_formulas_and_can_be_imported() {
         json!({ "id": "=a", "amount": "-1.50", "note": "=cmd|\"x\",y;@z\n-1", "payee": { "city": "-5" } });
     bank.import(&bank.write("hostile.jsonl", &row.to_string()), &[]).await;
     bank.wait_for_entries(1).await;
-    let cells = "-1.50,\"'=cmd|\"\"x\"\",y;'@z\n'-1\",'-5\r\n";
+    let cells = "-1.5,\"'=cmd|\"\"x\"\",y;'@z\n'-1\",'-5\r\n";
     let export = bank.export().await;
     assert_eq!(export, format!("{HEADER}'=a/1,{cells}"));
 

@@ -4,6 +4,7 @@
 
 use crate::options::DecimalMark;
 
+pub(crate) const MARKS: [DecimalMark; 2] = [DecimalMark::Point, DecimalMark::Comma];
 /// Besides the other decimal mark: spaces, also no-break and thin ones, and apostrophes.
 const GROUP_SEPARATORS: [char; 6] = [' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’'];
 /// A double has no larger exponent.

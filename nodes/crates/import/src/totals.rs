@@ -1,9 +1,8 @@
 //! Recognises rows of totals. A label such as `Total` only raises a doubt, because it can be an id. The sums are the proof.
 
 use crate::columns::Columns;
-use crate::numbers;
+use crate::numbers::{self, MARKS};
 use crate::options::Kind;
-use crate::values::MARKS;
 
 const LABELS: [&str; 17] = [
     "total",

@@ -4,13 +4,13 @@
 //! known, it is ambiguous.
 
 use crate::cells::unprotected;
+use crate::numbers::MARKS;
 use crate::options::{DateOrder, DecimalMark, Kind, Options};
 use crate::{dates, numbers, totals};
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
-pub(crate) const MARKS: [DecimalMark; 2] = [DecimalMark::Point, DecimalMark::Comma];
 const ORDERS: [DateOrder; 2] = [DateOrder::DayFirst, DateOrder::MonthFirst];
 
 const TRUE: [&str; 11] = ["true", "yes", "y", "1", "wahr", "ja", "vrai", "oui", "verdadero", "vero", "waar"];

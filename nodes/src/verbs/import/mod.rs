@@ -39,7 +39,7 @@ pub enum ImportError {
     File { file: PathBuf, source: FileError },
     #[error("{}: it is not a regular file, and an import reads its file twice", .0.display())]
     NotAFile(PathBuf),
-    #[error("{}: it is the imported file, or has no rejected rows: name another file with --rejects", .0.display())]
+    #[error("{}: the file exists and would be overwritten: name another file with --rejects", .0.display())]
     RejectsExist(PathBuf),
     #[error("{}: {source}; --rejects names another file for the rejected rows", file.display())]
     Rejects { file: PathBuf, source: io::Error },
