@@ -190,7 +190,7 @@ impl Printer {
 
 fn row([seq, stored_at, tenant, aggregate, id, version, caller]: [&str; 7], event: &str) -> String {
     format!(
-        "{seq:>8}  {stored_at:<24}  {tenant:<12}  {aggregate:<16}  {id:<24}  {version:>7}  {caller:<20}  {event}"
+        "{seq:>8}  {stored_at:<24}  {tenant:<12}  {aggregate:<17}  {id:<24}  {version:>7}  {caller:<20}  {event}"
     )
 }
 
@@ -268,7 +268,7 @@ mod tests {
         let lines =
             lines_of(json!({ "kind": "events", "version": 3, "command_id": "c-1", "events": events }));
         assert_eq!(lines.len(), 2);
-        let first = "       7  2026-11-21T05:14:00.123Z  _             order             \"o 1\"                           3  placed {\"qty\":2}";
+        let first = "       7  2026-11-21T05:14:00.123Z  _             order              \"o 1\"                           3  -                     placed {\"qty\":2}";
         assert_eq!(lines[0], first);
         assert!(lines[1].contains("  4  paid \"xxx") && lines[1].ends_with("xx…"), "{}", lines[1]);
     }
@@ -278,12 +278,18 @@ mod tests {
         let refused = json!({
             "kind": "refused", "version": 2, "command_id": null, "code": "sold_out", "message": "no\ntea",
         });
-        assert!(lines_of(refused)[0].ends_with("  2  a command was refused: sold_out: no\\ntea"));
+        assert!(
+            lines_of(refused)[0]
+                .ends_with("  2  -                     a command was refused: sold_out: no\\ntea")
+        );
         let gaps = json!({
             "kind": "gaps_accepted", "version": 9, "gaps": [{ "from": 3, "to": 8 }], "reason": "lost",
         });
         assert!(lines_of(gaps)[0].ends_with("accepted that versions are missing: 3 to 8: lost"));
         let unreadable = json!({ "kind": "unreadable", "error": "not JSON" });
-        assert!(lines_of(unreadable)[0].ends_with("  ?  the message cannot be decoded: not JSON"));
+        assert!(
+            lines_of(unreadable)[0]
+                .ends_with("  ?  -                     the message cannot be decoded: not JSON")
+        );
     }
 }

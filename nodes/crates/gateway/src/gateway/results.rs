@@ -15,6 +15,7 @@
 use super::admission::{Ids, Incoming, Permit};
 use super::input::{self, bad_request};
 use super::partitions::problem_code;
+use crate::openapi::results::{WAIT_MS_DEFAULT, WAIT_MS_MAX};
 use axum::Json;
 use axum::extract::{Query, Request};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
@@ -32,9 +33,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use tonic::{Code, Status};
 
-pub(crate) const WAIT_MS_MAX: u64 = 30_000;
-/// How long a command with `wait` waits without `wait_ms`.
-pub(crate) const WAIT_MS_DEFAULT: u64 = 10_000;
 /// The time that a runner gets to respond after its wait.
 const RESPONSE_TIME: Duration = Duration::from_secs(2);
 /// The pause after a runner has not responded.

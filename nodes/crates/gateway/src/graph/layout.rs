@@ -154,6 +154,13 @@ fn place_column(boxes: &mut [Placed], links: &[(usize, usize)], own: usize, besi
         }
     }
 
+    // A child saga without neighbours there stands beside its parent.
+    for &(parent, child) in links {
+        if column(boxes[parent].part.kind) == column(boxes[child].part.kind) && sums[child].1 == 0 {
+            sums[child] = sums[parent];
+        }
+    }
+
     let mean_height = |index: usize| {
         let (sum, count) = sums[index];
         sum.checked_div(count).unwrap_or(0)

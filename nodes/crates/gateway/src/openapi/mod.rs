@@ -19,7 +19,7 @@ pub(crate) mod jobs;
 mod names;
 mod queries;
 mod responses;
-mod results;
+pub(crate) mod results;
 mod schemas;
 mod signals;
 mod types;

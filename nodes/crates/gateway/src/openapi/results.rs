@@ -4,10 +4,14 @@ use super::Document;
 use super::names::operation;
 use super::responses::{header, known_problem, parameter, problem};
 use super::types::schema_of;
-use crate::gateway::results::{WAIT_MS_DEFAULT, WAIT_MS_MAX};
 use cloudlysis_core::manifest::{App, SagaDef, Subject};
 use cloudlysis_core::wire::id::Name;
 use serde_json::{Value, json};
+
+/// The longest wait for a saga.
+pub(crate) const WAIT_MS_MAX: u64 = 30_000;
+/// How long a command with `wait` waits without `wait_ms`.
+pub(crate) const WAIT_MS_DEFAULT: u64 = 10_000;
 
 const STATUSES: [&str; 8] =
     ["pending", "running", "compensating", "completed", "compensated", "killed", "not_started", "expired"];

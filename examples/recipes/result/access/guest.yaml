@@ -1,0 +1,3 @@
+role: guest
+commands: { trip.*: {} }
+results: [journey]
