@@ -270,7 +270,11 @@ mod tests {
         assert_eq!(lines.len(), 2);
         let first = "       7  2026-11-21T05:14:00.123Z  _             order              \"o 1\"                           3  -                     placed {\"qty\":2}";
         assert_eq!(lines[0], first);
-        assert!(lines[1].contains("  4  paid \"xxx") && lines[1].ends_with("xx…"), "{}", lines[1]);
+        assert!(
+            lines[1].contains("  4  -                     paid \"xxx") && lines[1].ends_with("xx…"),
+            "{}",
+            lines[1]
+        );
     }
 
     #[test]

@@ -174,8 +174,11 @@ pub(crate) async fn events_are_listed_shown_and_followed(world: World) {
     let (out, _) = list(&["--tenant", "acme", "--aggregate", "stock", "--id", "tea"]).await;
     let lines: Vec<&str> = out.lines().collect();
     assert_eq!(lines.len(), 3, "a header and two messages: {out}");
-    assert!(lines[1].ends_with("  1  stock_added {\"qty\":1}"), "{out}");
-    assert!(lines[2].ends_with("  2  a command was refused: out_of_stock: 1 on hand"), "{out}");
+    assert!(lines[1].ends_with("  1  -                     stock_added {\"qty\":1}"), "{out}");
+    assert!(
+        lines[2].ends_with("  2  saga:checkout         a command was refused: out_of_stock: 1 on hand"),
+        "{out}"
+    );
     let (out, _) = list(&["--tenant", "acme", "--json"]).await;
     let of_acme = json_lines(&out);
     assert!(of_acme.iter().all(|event| event["tenant_id"] == "acme"), "{out}");
