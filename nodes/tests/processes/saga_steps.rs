@@ -182,3 +182,30 @@ async fn a_read_waits_while_the_event_of_its_row_is_a_dead_letter() {
     let (_, why) = node.run_for_acme(&world, "saga", &["why", "publish", "n-1"]).await;
     assert!(why.contains("waits for work item `row`"), "{why}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_does_not_wait_for_an_event_that_its_view_never_gets() {
+    let world = World::without_broker();
+    let bell = "{ aggregate: bell, initial_state: {}, commands: { ring: { events: [{ type: rung }] } }, events: { rung: {} } }";
+    let saga = "
+saga: answer
+correlate: { bell.rung: event.aggregate_id }
+starts_on: [bell.rung]
+on_event:
+  bell.rung: { work: [{ name: row, read: { view: notes, id: n-1 } }] }
+  row.succeeded: { complete: true, result: = event.payload.text }
+  row.failed: { compensate: true }
+";
+    let app = world.application_with(&[
+        MANIFESTS[0],
+        MANIFESTS[1],
+        ("aggregates/bell.yaml", bell),
+        ("sagas/answer.yaml", saga),
+    ]);
+    let mut node = world.dev_of(&app, "data").await;
+    node.ready().await;
+
+    node.shop().accepted(&write("acme", "n-1", "hello")).await;
+    node.shop().accepted(&Command::new("acme", "bell", "b-1", "ring")).await;
+    assert_eq!(instance(&node, "answer", "b-1", "completed").await["result"], "hello");
+}

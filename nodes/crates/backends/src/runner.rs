@@ -249,18 +249,15 @@ impl RunnerAdapter {
         }
     }
 
-    /// The positions that a view must have reached before a saga reads its row. Empty for other commands.
-    fn positions_for(&self, command: &Command) -> Vec<Position> {
-        let (Some(Read::Row), Some(known)) = (command.read, &self.known_events) else { return Vec::new() };
-        let application = self.targets.application.borrow();
-        let events =
-            application.app.projections.get(&command.aggregate).into_iter().flat_map(|view| view.on.keys());
-        let types: BTreeSet<_> = events.map(|(aggregate, _)| aggregate).collect();
+    /// The aggregate types of the view that a saga reads. Empty for other commands.
+    fn sources_of_view(&self, command: &Command) -> BTreeSet<Name> {
+        if command.read != Some(Read::Row) {
+            return BTreeSet::new();
+        }
 
-        // A view passes dead letters, unless the position names their aggregate.
-        let of_row =
-            |kind: &Name| Position { aggregate: Some((kind.clone(), command.id.clone())), ..known.clone() };
-        types.into_iter().map(of_row).chain([known.clone()]).collect()
+        let application = self.targets.application.borrow();
+        let view = application.app.projections.get(&command.aggregate);
+        view.into_iter().flat_map(|view| view.on.keys()).map(|(aggregate, _)| aggregate.clone()).collect()
     }
 
     /// Performs a request of the outbox in a task. Its outcome returns to the partition as an input with the same `token`.
@@ -272,11 +269,13 @@ impl RunnerAdapter {
             outbox::Output::Submit { token, command } => {
                 let client = self.targets.commands.clone();
                 let deadline = self.targets.command_deadline;
-                let positions = self.positions_for(&command);
+                let known = self.known_events.clone();
+                let sources = self.sources_of_view(&command);
                 let span = traces::submit(&command);
                 self.spawn_and_report(async move {
-                    let outcome =
-                        submit::submit(client, command, positions, deadline).instrument(span.clone()).await;
+                    let outcome = submit::submit(client, command, known, sources, deadline)
+                        .instrument(span.clone())
+                        .await;
                     telemetry::outbox_dispatch(
                         Target::Aggregates,
                         telemetry::outcome_name(&outcome),

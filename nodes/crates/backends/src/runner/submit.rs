@@ -12,29 +12,27 @@ use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::program::payload::FieldError;
 use cloudlysis_core::query::Position;
 use cloudlysis_core::wire::envelope::{Command, NOT_FOUND, Read};
+use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Outcome, json};
 use cloudlysis_proto::command::submit_response::Outcome as WireOutcome;
 use cloudlysis_proto::command::{self as wire, SubmitRequest};
 use cloudlysis_proto::query::{GetRequest, GetResponse};
+use std::collections::BTreeSet;
 use std::time::Duration;
-use tonic::Code;
+use tonic::{Code, Status};
 
-/// A view must have reached all `positions` before its row is read.
+/// A view must have reached `known` before its row is read. `sources` are its aggregate types.
 pub(super) async fn submit(
     client: Upstream,
     command: Command,
-    positions: Vec<Position>,
+    known: Option<Position>,
+    sources: BTreeSet<Name>,
     deadline: Duration,
 ) -> Outcome<CommandAccepted, CommandRefused> {
     let call = Call { context: Some(&command.context), ..Call::within(deadline) };
     match command.read {
         Some(Read::Row) => {
-            for position in positions.iter().rev().skip(1) {
-                if matches!(read_row(&client, &command, Some(position), call).await, Outcome::Unknown) {
-                    return Outcome::Unknown;
-                }
-            }
-            read_row(&client, &command, positions.last(), call).await
+            row_outcome(&command.aggregate, read_row(&client, &command, known, sources, call).await)
         }
         Some(Read::State) | None => send(&client, &command, call).await.outcome(InjectedFaults::NONE),
     }
@@ -87,21 +85,38 @@ fn refusal(wire::Refusal { code, message, errors }: wire::Refusal) -> Refusal {
 async fn read_row(
     client: &Upstream,
     command: &Command,
-    position: Option<&Position>,
+    known: Option<Position>,
+    sources: BTreeSet<Name>,
     call: Call<'_>,
-) -> Outcome<CommandAccepted, CommandRefused> {
+) -> Result<GetResponse, Status> {
     let Command { tenant, aggregate: view, id, .. } = command;
-    let request = GetRequest {
+    let request = |position: Option<Position>| GetRequest {
         tenant_id: tenant.to_string(),
         view: view.to_string(),
         id: id.to_string(),
-        at_least: position.map(Position::to_string).unwrap_or_default(),
+        at_least: position.map(|position| position.to_string()).unwrap_or_default(),
         ..GetRequest::default()
     };
+    let mut response = client.get_row(&request(known), call).await?;
 
+    // A view passes dead letters, unless the position names their aggregate. Such a position must be one that the view
+    // reaches: `known` can be that of an event which it never reads.
+    let reached: Position =
+        response.as_of.parse().map_err(|_| Status::unknown("the view gave no position"))?;
+    for kind in sources {
+        let position = Position { aggregate: Some((kind, id.clone())), ..reached.clone() };
+        response = client.get_row(&request(Some(position)), call).await?;
+    }
+    Ok(response)
+}
+
+fn row_outcome(
+    view: &Name,
+    response: Result<GetResponse, Status>,
+) -> Outcome<CommandAccepted, CommandRefused> {
     let refused =
         |code: &str, message: &str| Outcome::Refused(CommandRefused::Refusal(Refusal::new(code, message)));
-    match client.get_row(&request, call).await {
+    match response {
         Ok(GetResponse { row: Some(row), .. }) => match json::decode(&row.value) {
             Ok(value) => Outcome::Done(CommandAccepted { seq: row.seq, version: 0, reply: Some(value) }),
             Err(_) => Outcome::Unknown,
