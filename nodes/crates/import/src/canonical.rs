@@ -1,4 +1,4 @@
-//! Gives a decimal, a time and a whole number one form, however it is written.
+//! Converts decimals, times and integers to their canonical form.
 //!
 //! An aggregate recognises a repeated command only if its payload is the same. So `1.50` must be sent as `1.5`, and a time in UTC.
 

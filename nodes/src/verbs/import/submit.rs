@@ -28,7 +28,7 @@ pub(super) enum Outcome {
     /// In a dry run: the row matches the schema.
     Valid,
     Rejected(String),
-    /// An earlier import has sent the row in another notation. It may have been accepted or refused.
+    /// An earlier import has sent the row as another caller, or in another notation. It may have been accepted or refused.
     SentInOtherForm,
 }
 
