@@ -68,10 +68,12 @@ pub use cloudlysis_aggregate::aggregate;
 pub use cloudlysis_consumer::{consumer, dead_letters, fairness, placement};
 pub use cloudlysis_delivery::{effect, outbox, retention};
 pub use cloudlysis_journal as journal;
+#[doc(hidden)]
+pub use cloudlysis_machine::testkit::quick_or_full;
 pub use cloudlysis_machine::{
-    Broken, Checks, Cx, Driver, Fence, Halt, InjectedFault, InjectedFaults, Invariant, Machine, Mark,
-    MarkCounts, Mono, Now, Outcome, ReadTxn, Released, STACK_BYTES, Store, StoreError, Table, Tick, Token,
-    Tokens, Txn, Wall, Write, WriteBatch, invariant, ns_of_rfc3339,
+    Broken, Checks, CollectTree, Cx, Driver, Fence, Halt, InjectedFault, InjectedFaults, Invariant, Machine,
+    Mark, MarkCounts, Mono, Now, Outcome, ReadTxn, Released, STACK_BYTES, Store, StoreError, Table, Tick,
+    Token, Tokens, Txn, Wall, Write, WriteBatch, invariant, ns_of_rfc3339,
 };
 pub use cloudlysis_machine::{
     backoff, calendar, cx, drain, driver, faults, halt, invariants, json, marks, operator, outcome, store,

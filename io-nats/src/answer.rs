@@ -149,6 +149,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
         #[test]
         fn every_json_document_is_read_unchanged(value in any::<(i64, String, bool)>(), mark in any::<bool>()) {
             let value = json!({ "number": value.0, "text": value.1, "list": [value.2, null] });

@@ -12,6 +12,7 @@ use crate::address::Address;
 use crate::clock::Clock;
 use crate::names::Names;
 use crate::servers::Servers;
+use crate::task;
 use cloudlysis_core::Wall;
 use cloudlysis_core::backoff::full_jitter_ms;
 use std::sync::Arc;
@@ -120,7 +121,7 @@ impl Connection {
     pub async fn open(options: &Options) -> Result<Self, ConnectError> {
         let connection = Self::begin(options).await?;
         if !options.fail_fast {
-            tokio::spawn(diagnosis::explain(options.clone(), connection.changes()));
+            task::spawn(diagnosis::explain(options.clone(), connection.changes()));
         }
         Ok(connection)
     }

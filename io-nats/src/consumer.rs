@@ -13,6 +13,7 @@ use crate::client::{
     ApiAnswer, JetStreamClient, MessageSelector, REQUEST_TIMEOUT, StoredMessage, core_headers,
 };
 use crate::erasure;
+use crate::task;
 use async_nats::StatusCode;
 use bytes::Bytes;
 use cloudlysis_core::consumer::requests::{Creation, Inspect, Inspection, Next, Reply, Request};
@@ -88,7 +89,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             Output::Inspect { token, stream, consumer, look_at, tenants, losses, may_repeat } => {
                 let broker = self.broker.clone();
                 let sink = self.sink.clone();
-                self.runtime.spawn(async move {
+                task::spawn_on(&self.runtime, async move {
                     let wanted = Inspect {
                         consumer: Some(consumer),
                         tenants,
@@ -108,7 +109,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             Output::Position { token, stream, consumer } => self.position(token, stream, *consumer),
             Output::Remove { stream, consumer } => {
                 let broker = self.broker.clone();
-                self.runtime.spawn(async move {
+                task::spawn_on(&self.runtime, async move {
                     let endpoint = broker.names().consumer_endpoint("DELETE", stream, consumer.as_str());
                     let _: ApiAnswer<Value> = broker.api(&endpoint, &Value::Null).await;
                 });
@@ -131,7 +132,10 @@ impl<S: ReportSink> ConsumerAdapter<S> {
         let body = serde_json::to_vec(request).expect("a pull request serialises");
 
         let broker = self.broker.clone();
-        self.runtime.spawn(async move { broker.send_with_reply(subject, reply, body.into()).await });
+        task::spawn_on(
+            &self.runtime,
+            async move { broker.send_with_reply(subject, reply, body.into()).await },
+        );
     }
 
     fn send_ack(&self, ack: String, payload: Bytes) {
@@ -139,7 +143,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
         let mut sending = Box::pin(async move { broker.acknowledge(ack, payload).await });
         // There is room in the client's queue almost always: a task of its own for every ack would cost more than the ack.
         if sending.as_mut().now_or_never().is_none() {
-            self.runtime.spawn(sending);
+            task::spawn_on(&self.runtime, sending);
         }
     }
 
@@ -156,7 +160,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             broker.names().api(&broker.names().consumer_endpoint("MSG.NEXT", stream, consumer));
         let subject = format!("{inbox}.*");
 
-        let task = self.runtime.spawn(async move {
+        let task = task::spawn_on(&self.runtime, async move {
             let report = |outcome| Report::Input(Input::Positioned { token, outcome });
             let Ok(mut subscription) = broker.connection().client().subscribe(subject).await else {
                 sink.report(report(Outcome::Unknown)).await;

@@ -51,7 +51,7 @@ pub mod service;
 pub mod streams;
 pub mod subject_reader;
 
-pub use cloudlysis_local::{clock, pem, store, worker};
+pub use cloudlysis_local::{clock, pem, store, task, worker};
 
 /// Makes ring the TLS provider of the process. Every `main` calls this first: without an explicit choice rustls refuses to
 /// pick a provider, and the HTTP client panics. More calls change nothing.

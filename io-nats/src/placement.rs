@@ -13,7 +13,6 @@ use crate::bucket::make_bucket;
 use crate::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
 use crate::erasure::{ErasureError, purge};
 use bytes::Bytes;
-use cloudlysis_core::Outcome;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::placement::{PARTITION_MAX, Placement, PlacementError, TENANTS_MAX};
 use cloudlysis_core::wire::answer::{PublishRefused, publish_outcome};
@@ -22,6 +21,7 @@ use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::{ApiError, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::tenant_of;
+use cloudlysis_core::{CollectTree, Outcome};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,7 +91,7 @@ pub async fn messages_by_tenant(broker: &JetStreamClient) -> Result<BTreeMap<Ten
 /// # Errors
 /// If the broker does not answer, or if there are more than [`TENANTS_MAX`].
 pub async fn tenants_with_events(broker: &JetStreamClient) -> Result<BTreeSet<TenantId>, BucketError> {
-    let tenants: BTreeSet<TenantId> = messages_by_tenant(broker).await?.into_keys().collect();
+    let tenants: BTreeSet<TenantId> = messages_by_tenant(broker).await?.into_keys().collect_tree();
     if tenants.len() > TENANTS_MAX { Err(PlacementError::TooMany.into()) } else { Ok(tenants) }
 }
 
@@ -192,7 +192,7 @@ impl Bucket {
         }
 
         let new: BTreeSet<&TenantId> =
-            tenants.iter().filter(|tenant| !self.placed.contains_key(*tenant)).collect();
+            tenants.iter().filter(|tenant| !self.placed.contains_key(*tenant)).collect_tree();
         if self.placed.len() + new.len() > TENANTS_MAX { Err(PlacementError::TooMany.into()) } else { Ok(()) }
     }
 

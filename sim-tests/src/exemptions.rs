@@ -34,7 +34,7 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         invariant: invariants::PRG_1,
         reason: "A fault would need a clock, randomness or state between runs, and programs have none. \
                  Worlds are also run twice and compared.",
-        file: "core/crates/manifest/src/cel/tests/limits.rs",
+        file: "core/crates/cel/src/tests/limits.rs",
         test: "an_expression_needs_exactly_its_gas",
     },
     Exemption {

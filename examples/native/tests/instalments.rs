@@ -7,16 +7,8 @@ use serde_json::json;
 use std::path::Path;
 use std::process::Command;
 
-/// The binary and the manifests of this example, and of the same example in earlier releases.
+/// The binary and the manifests of this example.
 const NOW: [&str; 2] = [env!("CARGO_BIN_EXE_native-saga"), env!("CARGO_MANIFEST_DIR")];
-const F90D9FF: [&str; 2] = [
-    env!("CARGO_BIN_EXE_native-saga-f90d9ff"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../nodes/tests/released/f90d9ff/examples/native"),
-];
-const A1F0132: [&str; 2] = [
-    env!("CARGO_BIN_EXE_native-saga-a1f0132"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../nodes/tests/released/a1f0132/examples/native"),
-];
 
 fn dev_command([binary, manifests]: [&str; 2], dir: &Path) -> Command {
     let mut command = Command::new(binary);
@@ -37,10 +29,17 @@ async fn an_order_is_paid_in_instalments_by_native_programs() {
     an_order_is_paid_in_instalments(NOW).await;
 }
 
+#[cfg(feature = "released")]
 #[tokio::test]
 async fn native_programs_of_earlier_releases_still_run() {
-    an_order_is_paid_in_instalments(F90D9FF).await;
-    an_order_is_paid_in_instalments(A1F0132).await;
+    for (binary, release) in [
+        (env!("CARGO_BIN_EXE_native-saga-f90d9ff"), "f90d9ff"),
+        (env!("CARGO_BIN_EXE_native-saga-a1f0132"), "a1f0132"),
+        (env!("CARGO_BIN_EXE_native-saga-2fb01c52"), "2fb01c52"),
+    ] {
+        let manifests = format!("{}/../../nodes/tests/released/{release}/examples/native", NOW[1]);
+        an_order_is_paid_in_instalments([binary, &manifests]).await;
+    }
 }
 
 async fn an_order_is_paid_in_instalments(example: [&str; 2]) {

@@ -6,6 +6,7 @@ use super::connector::{Connector, Lookup, tls_config};
 use super::errors::SetupError;
 use super::exchange::Client;
 use super::pool::Pool;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::Allowed;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,7 +44,7 @@ impl Clients {
         let usual =
             Profile { reuses_connections: true, allowed: Allowed::Listed, certificate: None, ca: None };
         let client = build(&usual, lookup)?;
-        Ok(Self { lookup, by_profile: Arc::new(Mutex::new([(usual, client)].into())) })
+        Ok(Self { lookup, by_profile: Arc::new(Mutex::new([(usual, client)].collect_tree())) })
     }
 
     /// The error says why the certificates cannot be used, without their content.

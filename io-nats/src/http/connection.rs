@@ -5,6 +5,7 @@
 //! Invariant: an idle connection has nothing left to write, because nobody would write it.
 
 use super::connector::Stream;
+use crate::task;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -71,7 +72,7 @@ impl Connection {
     pub(super) fn close(self, deadline: Instant) {
         // The driver ends when it has no sender.
         if let Some(driver) = self.driver {
-            tokio::spawn(timeout_at(deadline, driver));
+            task::spawn(timeout_at(deadline, driver));
         }
     }
 

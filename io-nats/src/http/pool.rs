@@ -6,6 +6,7 @@
 //! Limit: a connection is reused within [`IDLE_MAX`].
 
 use super::connection::Connection;
+use crate::task;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -43,7 +44,7 @@ impl Pool {
 
         if !idle.has_closing_task {
             idle.has_closing_task = true;
-            tokio::spawn(self.clone().close_old_connections());
+            task::spawn(self.clone().close_old_connections());
         }
     }
 

@@ -1,6 +1,7 @@
 //! Arguments that select an application: its folder, variables and time zones.
 
 use clap::Args;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::Overrides;
 use cloudlysis_process::settings::layers::environment;
 use cloudlysis_process::time_zones::TimeZones;
@@ -31,8 +32,8 @@ impl ApplicationArguments {
             Some((name.strip_prefix("CLOUDLYSIS_VARS__")?.to_lowercase(), value))
         });
         Overrides {
-            explicit: self.vars.iter().cloned().collect(),
-            environment: from_environment.collect(),
+            explicit: self.vars.iter().cloned().collect_tree(),
+            environment: from_environment.collect_tree(),
             zones: self.time_zones.zones.clone(),
             shows_values: false,
         }

@@ -2,7 +2,6 @@
 
 use super::{VerbError, print, progress};
 use crate::cli::{CheckArguments, KeyVerb};
-use cloudlysis_core::Wall;
 use cloudlysis_core::access::grants::{Grants, Issuer, TENANT_PLACEHOLDER};
 use cloudlysis_core::access::{
     self, Action, AdminVerb, Caller, CallerGrant, Credential, GrantedTenants, JobStep, Message, NODE_ROLE,
@@ -11,6 +10,7 @@ use cloudlysis_core::access::{
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::source::suggest::proposal;
 use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::{CollectTree, Wall};
 use cloudlysis_gateway::authentication::{new_key, read_grants};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_process::application;
@@ -36,7 +36,7 @@ fn valid_keys(grants: &Grants) -> impl Iterator<Item = &Name> + Clone {
 
 /// Prints the API keys that have a grant but cannot be used now: they are missing, expired or not valid yet.
 pub(super) fn print_unusable_grants(grants: &Grants) {
-    let valid: BTreeSet<&Name> = valid_keys(grants).collect();
+    let valid: BTreeSet<&Name> = valid_keys(grants).collect_tree();
     for credential in grants.credentials() {
         if let Credential::Key(name) = credential
             && !valid.contains(name)

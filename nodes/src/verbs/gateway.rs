@@ -7,6 +7,7 @@ use cloudlysis_backends::upstream::{Bearer, Pool, PoolOptions, Upstream};
 use cloudlysis_core::manifest::App;
 use cloudlysis_gateway::gateway::{AuditStream, Gateway, Upstreams, console, routes};
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::host::Host;
 use cloudlysis_process::probes::{self, Probes};
 use cloudlysis_process::server::{self, ListenerAccess};
@@ -89,7 +90,7 @@ impl GatewayListener {
 /// Warns if callers can do more than access rules would allow. In the mode `report`, the warning is repeated.
 fn warn_if_open(settings: &Settings) {
     match (settings.file(Key::AccessFile), settings.is_on(Key::AllowUnauthenticated)) {
-        (Some(_), _) if !settings.enforces_access() => drop(tokio::spawn(async {
+        (Some(_), _) if !settings.enforces_access() => drop(task::spawn(async {
             loop {
                 tracing::warn!(
                     "access rules only report: requests that they deny are carried out (--access-mode report)"

@@ -2,6 +2,7 @@
 
 use super::installation::{Fingerprints, ManifestsInfo};
 use crate::cli::ApplicationArguments;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{self, App};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::names::Names;
@@ -29,11 +30,12 @@ pub(super) fn of(
     let application = app.name.clone();
     let folder = arguments.app_dir.clone();
     let at_start = Fingerprints { all: app.fingerprint.clone(), parts: app.part_fingerprints.clone() };
-    let nodes: BTreeMap<&str, Info> = nodes.iter().map(|node| (node.name, Arc::clone(&node.info))).collect();
+    let nodes: BTreeMap<&str, Info> =
+        nodes.iter().map(|node| (node.name, Arc::clone(&node.info))).collect_tree();
 
     Arc::new(move || {
         let manifests = ManifestsInfo { at_start: at_start.clone(), in_folder: fingerprints_in(&folder) };
-        let nodes: BTreeMap<&str, Value> = nodes.iter().map(|(name, info)| (*name, info())).collect();
+        let nodes: BTreeMap<&str, Value> = nodes.iter().map(|(name, info)| (*name, info())).collect_tree();
         json!({
             "name": "cloudlysis",
             "version": env!("CARGO_PKG_VERSION"),

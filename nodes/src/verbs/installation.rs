@@ -4,6 +4,7 @@ use super::VerbError;
 use super::request::{self, RequestError};
 use crate::cli::{BrokerAccess, NodeArguments};
 use cloudlysis_backends::upstream::addresses;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::journal::stream::{JournalName, Part};
 use cloudlysis_core::manifest::PartFingerprints;
 use cloudlysis_core::placement::Tenants;
@@ -90,7 +91,7 @@ impl NodeInfo {
     /// The fingerprints of the manifests of its runner.
     pub(super) fn runner_manifests(&self) -> BTreeSet<&str> {
         let stores = self.partitions.iter().chain(self.nodes.get("runner"));
-        stores.filter_map(|store| store.manifests.as_deref()).collect()
+        stores.filter_map(|store| store.manifests.as_deref()).collect_tree()
     }
 
     pub(super) fn has_journal_in_stream(&self) -> bool {

@@ -8,6 +8,7 @@
 
 use super::{VerbError, installation, print, progress, tenant};
 use crate::cli::NewPartition;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::placement::{Placement, Tenants};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::ConsumerInfo;
@@ -34,14 +35,14 @@ pub(super) async fn run(tenant: &TenantId, to: u32, arguments: &NewPartition) ->
     from.remove(&to);
     if !from.is_empty() {
         check_others_stay(&placement, tenant, &from)?;
-        bucket.set_views(tenant, &from | &[to].into()).await?;
+        bucket.set_views(tenant, &from | &[to].collect_tree()).await?;
         progress(&format!(
             "partition {to} reads the events of {}; its other views wait meanwhile",
             tenant.token()
         ));
 
         wait_until_built(&broker, tenant, &from, to, Duration::from_secs(arguments.wait)).await?;
-        bucket.set_views(tenant, [to].into()).await?;
+        bucket.set_views(tenant, [to].collect_tree()).await?;
     }
 
     print(&if arguments.at.json {

@@ -6,6 +6,7 @@ use super::output::cell;
 use super::request::{Response, exchange};
 use super::{VerbError, export, print, progress};
 use crate::cli::{NodeArguments, QueryArguments, QueryFormat};
+use cloudlysis_core::CollectTree;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,21 +49,21 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
         ("explain", switch(explain)),
     ];
     let parameters: BTreeMap<_, _> =
-        parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect_tree();
 
     if let Some(id) = id {
         return print_one_row(&node, &view, &id, &parameters).await;
     }
 
     if format == Some(QueryFormat::Csv) {
-        let query = parameters.into_iter().chain(after.map(|after| ("after", after))).collect();
+        let query = parameters.into_iter().chain(after.map(|after| ("after", after))).collect_tree();
         return export::run(&node, &view, &query).await;
     }
 
     // One page per round. Without `--all`, the first page that has rows is the last.
     let mut table = Table::default();
     loop {
-        let query = parameters.clone().into_iter().chain(after.map(|after| ("after", after))).collect();
+        let query = parameters.clone().into_iter().chain(after.map(|after| ("after", after))).collect_tree();
         let page = get(&node, &["v1", "query", &view], &query).await?.body;
         if let Some(plan) = page.get("explain") {
             print_plan(plan);
@@ -192,7 +193,7 @@ impl Table {
     /// The lines for a page of rows. They begin with a header if the columns are not the same as before.
     fn lines(&mut self, rows: &[Value]) -> Vec<String> {
         let rows: Vec<BTreeMap<Column, String>> = rows.iter().map(cells).collect();
-        let columns: BTreeSet<&Column> = rows.iter().flat_map(BTreeMap::keys).collect();
+        let columns: BTreeSet<&Column> = rows.iter().flat_map(BTreeMap::keys).collect_tree();
 
         let mut lines = Vec::new();
         let has_same_columns = self.columns.iter().map(|(column, _)| column).eq(columns.iter().copied());
@@ -218,7 +219,7 @@ impl Table {
 
 /// The cells of a row.
 fn cells(row: &Value) -> BTreeMap<Column, String> {
-    let mut cells = BTreeMap::from([(Column::Id, text(&row["id"]))]);
+    let mut cells: BTreeMap<_, _> = [(Column::Id, text(&row["id"]))].collect_tree();
     if let Some(version) = row.get("version") {
         cells.insert(Column::Version, text(version));
     }

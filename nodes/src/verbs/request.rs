@@ -15,6 +15,7 @@ use cloudlysis_io_nats::http::{self, SetupError};
 use cloudlysis_process::server::id_in_query;
 use cloudlysis_process::token::{Token, TokenError};
 use reqwest::{Certificate, Client, Identity, Method, RequestBuilder, Url};
+use response::{fetch, prepare};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -188,7 +189,8 @@ pub(super) async fn get<T>(
     path: &[&str],
     query: &impl Serialize,
 ) -> Result<Answer<T>, RequestError> {
-    send(node, Method::GET, path, |request| request.query(query)).await.map(Answer::new)
+    let request = prepare(node, Method::GET, path)?.query(query);
+    fetch(node, request).await.map(Answer::new)
 }
 
 /// Asks a node for an operation. `arguments` are for the parameters of its route. `input` is sent as the query of a `GET`,
@@ -199,7 +201,8 @@ pub(super) async fn call<T>(
     arguments: &[&str],
     input: &impl Serialize,
 ) -> Result<Answer<T>, RequestError> {
-    call_with(node, operation, arguments, input, |request| request).await
+    let request = prepare_call(node, operation, arguments, input)?;
+    fetch(node, request).await.map(Answer::new)
 }
 
 /// Like [`call`]. `with` can add headers and a timeout.
@@ -210,10 +213,18 @@ pub(super) async fn call_with<T>(
     input: &impl Serialize,
     with: impl FnOnce(RequestBuilder) -> RequestBuilder,
 ) -> Result<Answer<T>, RequestError> {
-    let is_get = operation.method() == Method::GET;
-    let with_input =
-        |request: RequestBuilder| with(if is_get { request.query(input) } else { request.json(input) });
-    send(node, operation.method(), &operation.path(arguments), with_input).await.map(Answer::new)
+    let request = with(prepare_call(node, operation, arguments, input)?);
+    fetch(node, request).await.map(Answer::new)
+}
+
+fn prepare_call(
+    node: &NodeArguments,
+    operation: Operation,
+    arguments: &[&str],
+    input: &impl Serialize,
+) -> Result<RequestBuilder, RequestError> {
+    let request = prepare(node, operation.method(), &operation.path(arguments))?;
+    Ok(if operation.method() == Method::GET { request.query(input) } else { request.json(input) })
 }
 
 /// Adds the header `Idempotency-Key`, if there is a key.
@@ -242,17 +253,6 @@ pub(super) async fn for_each<P: Page + DeserializeOwned, Q: Serialize>(
             None => return Ok(()),
         }
     }
-}
-
-/// Sends a request to a node, and parses the JSON of its answer. `with` can add a query, a body and headers.
-async fn send(
-    node: &NodeArguments,
-    method: Method,
-    path: &[&str],
-    with: impl FnOnce(RequestBuilder) -> RequestBuilder,
-) -> Result<Value, RequestError> {
-    let response = exchange(node, method, path, with).await?;
-    if response.status.is_success() { Ok(response.body) } else { Err(response.refusal()) }
 }
 
 /// The part of `/info` that says what a runner executes.

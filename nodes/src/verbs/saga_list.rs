@@ -10,6 +10,7 @@ use cloudlysis_backends::admin::messages::sagas::{
     Causes, CountedCause, InstancesPage, InstancesQuery, ListItem, Totals,
 };
 use cloudlysis_backends::admin::verbs::Operation;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::saga::queries::{ListedInstance, Total, WaitCause, WaitingGroup};
 use cloudlysis_core::wire::id::Name;
 use std::collections::BTreeSet;
@@ -92,7 +93,7 @@ async fn hint_at_steps(node: &NodeArguments, step: &str) -> Result<(), RequestEr
     let Totals { totals, .. } = answer.read()?;
 
     let steps: BTreeSet<&str> =
-        totals.iter().filter_map(|total| total.group.step.as_ref()).map(Name::as_str).collect();
+        totals.iter().filter_map(|total| total.group.step.as_ref()).map(Name::as_str).collect_tree();
     if !steps.is_empty() && !steps.contains(step) {
         progress(&format!(
             "no instance is at `{step}`; open instances are at: {}",

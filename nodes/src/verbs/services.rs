@@ -12,6 +12,7 @@
 use super::{VerbError, print};
 use cloudlysis_core::manifest::DevService;
 use cloudlysis_io_nats::http;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::shutdown::stopped;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::process::Stdio;
@@ -57,7 +58,7 @@ impl Services {
             }
             let url = service.ready.as_ref().map(|url| format!(" ({url})")).unwrap_or_default();
             print(&format!("  service   {} started{url}", service.name));
-            started.supervised.push(tokio::spawn(supervise(
+            started.supervised.push(task::spawn(supervise(
                 running,
                 service.clone(),
                 gateway_url.to_owned(),

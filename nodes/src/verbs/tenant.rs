@@ -4,6 +4,7 @@ use super::output::Table;
 use super::partition::split::{self, Wanted};
 use super::{VerbError, erase, move_views, print};
 use crate::cli::{PlacementBroker, Tenant};
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::placement::{Placement, read_tenant};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -63,7 +64,7 @@ async fn list(at: &PlacementBroker) -> Result<(), VerbError> {
 
     if at.json {
         let tenants: serde_json::Map<_, _> =
-            placement.iter().map(|(tenant, partition)| (tenant.token(), json!(partition))).collect();
+            placement.iter().map(|(tenant, partition)| (tenant.token(), json!(partition))).collect_tree();
         let mut listed = json!({ "tenants": tenants });
         for tenant in placement.moved() {
             listed["views"][tenant.token()] = json!(placement.views_of(tenant));

@@ -1,7 +1,6 @@
 //! `cloudlysis test`: exit codes, the JUnit file, and `--watch`.
 
-use crate::manifests::shop_with;
-use crate::world::cloudlysis;
+use crate::world::{cloudlysis, shop_with};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::process::Process;
 use tempfile::TempDir;

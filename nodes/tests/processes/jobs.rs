@@ -69,9 +69,7 @@ async fn instance_becomes(node: &Shop, tenant: &str, order: &str, status: &str) 
     .await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn each_job_goes_to_one_of_the_waiting_workers() {
-    let world = World::without_broker();
+pub(crate) async fn each_job_goes_to_one_of_the_waiting_workers(world: World) {
     let node = world.dev_of(application(&world, RENDER).as_ref(), "data").await;
     let shop = node.shop();
 
@@ -111,9 +109,7 @@ async fn each_job_goes_to_one_of_the_waiting_workers() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_job_of_a_silent_worker_goes_to_another_one() {
-    let world = World::without_broker();
+pub(crate) async fn the_job_of_a_silent_worker_goes_to_another_one(world: World) {
     let effect = "effect: render\nworker: { heartbeat: 1s }";
     let node = world.dev_of(application(&world, effect).as_ref(), "data").await;
     let shop = node.shop();
@@ -133,9 +129,7 @@ async fn the_job_of_a_silent_worker_goes_to_another_one() {
     assert_eq!((late.status, late.problem()), (409, "lease_lost"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_worker_that_has_gone_gets_no_job() {
-    let world = World::without_broker();
+pub(crate) async fn a_worker_that_has_gone_gets_no_job(world: World) {
     let node = world.dev_of(application(&world, RENDER).as_ref(), "data").await;
 
     // The gateway cannot tell a closed side from a closed connection, and the test can still see the response.

@@ -1,4 +1,5 @@
-//! End-to-end tests: real processes, real brokers, real files and real signals.
+//! End-to-end tests: real processes, real brokers, real files and real signals. Steps of CI run them:
+//! `cargo test --workspace --test processes`. Without `--test`, Cargo runs only those in `main_paths.rs`.
 //!
 //! | module | what it tests |
 //! |---|---|
@@ -28,14 +29,11 @@
 //! | [`manual_action`] | effects that need manual action |
 //! | [`nats_effects`] | effects that are not HTTP calls |
 //! | [`secrets`] | secrets of effects reach their service and nothing else |
-//! | [`manifests`], [`ids`], [`foreign_data`] | bad input: manifests, ids and payloads, streams and data directories |
+//! | [`ids`], [`foreign_data`] | bad input: ids and payloads, streams and data directories |
 //! | [`deep_expressions`] | the limit on the levels of an expression |
 //! | [`many_items`] | a saga with the longest list of steps |
-//! | [`application_tests`] | `cloudlysis test` |
-//! | [`simulate`] | `cloudlysis simulate`, also with histories from a running node |
 //! | [`preconditions`] | conditional commands and idempotency keys |
 //! | [`signals`] | signals of clients at the gateway |
-//! | [`webhooks`] | incoming webhooks |
 //! | [`jobs`] | workers at the gateway |
 //! | [`client_verbs`] | `command`, `query` and `event` on the command line |
 //! | [`import_export`] | `command --from`, and views as CSV |
@@ -62,14 +60,13 @@
 //! | [`on_broker`], [`slow`] | lists of tests that CI selects by these names |
 //! | [`world`] | starts and controls the processes |
 //!
-//! The broker is our own server, or the embedded one of `dev`. With `CLOUDLYSIS_TEST_NATS_SERVER=PATH`, the tests in
-//! [`on_broker`] use that server instead. Tests that need another program, or that are slow, run with `-- --ignored`.
+//! The broker is our own server, or the embedded one of `dev`. With `CLOUDLYSIS_TEST_NATS_SERVER=PATH`, tests with a
+//! separate broker use that server instead. Tests that need another program, or that are slow, run with `-- --ignored`.
 
 mod access;
 mod admin;
 mod aggregates;
 mod ambiguous_calls;
-mod application_tests;
 mod backup;
 mod batches;
 mod blocked_keys;
@@ -97,7 +94,6 @@ mod import_export;
 mod jobs;
 mod kill;
 mod leaf_links;
-mod manifests;
 mod manual_action;
 mod many_items;
 mod metrics;
@@ -122,7 +118,6 @@ mod secrets;
 mod separate_nodes;
 mod sharing;
 mod signals;
-mod simulate;
 mod slow;
 mod statistics;
 mod storage;
@@ -134,16 +129,9 @@ mod traces;
 mod unique;
 mod upgrade;
 mod views;
-mod webhooks;
 mod world;
 
 use world::World;
-
-/// The embedded broker runs in the process that is killed.
-#[tokio::test(flavor = "multi_thread")]
-async fn repeated_kills_with_the_embedded_broker_lose_and_repeat_nothing() {
-    kill::repeated_kills_lose_and_repeat_nothing(World::without_broker()).await;
-}
 
 #[cfg(feature = "otlp")]
 #[tokio::test(flavor = "multi_thread")]
@@ -167,16 +155,6 @@ async fn schedules_continue_after_kills_with_the_embedded_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_signal_from_a_client_is_applied_once() {
-    signals::a_signal_from_a_client_is_applied_once(World::without_broker()).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn commands_and_queries_work_on_the_command_line() {
-    client_verbs::commands_and_queries_work_on_the_command_line(World::without_broker()).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_command_without_an_answer_is_repeated_and_carried_out_once() {
     client_verbs::a_command_without_an_answer_is_repeated_and_carried_out_once(World::without_broker()).await;
 }
@@ -184,4 +162,14 @@ async fn a_command_without_an_answer_is_repeated_and_carried_out_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_file_has_the_address_of_a_person_who_was_erased_under_load_and_over_a_kill() {
     erased_aggregates::no_file_has_an_erased_address(World::without_broker()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_job_of_a_silent_worker_goes_to_another_one() {
+    jobs::the_job_of_a_silent_worker_goes_to_another_one(World::without_broker()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_has_gone_gets_no_job() {
+    jobs::a_worker_that_has_gone_gets_no_job(World::without_broker()).await;
 }

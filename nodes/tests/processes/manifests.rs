@@ -1,21 +1,10 @@
 //! `cloudlysis validate` reports errors in manifests with their file, line and field.
 
-use crate::world::{SHOP, cloudlysis, copy_folder};
+use crate::world::{SHOP, cloudlysis, shop_with};
 use cloudlysis_testkit::process::Process;
 use serde_json::Value;
 use std::path::Path;
 use tempfile::TempDir;
-
-/// A copy of the shop with one file changed.
-pub(crate) fn shop_with(file: &str, from: &str, to: &str) -> TempDir {
-    let dir = tempfile::tempdir().expect("a directory");
-    copy_folder(Path::new(SHOP), dir.path());
-    let path = dir.path().join(file);
-    let text = std::fs::read_to_string(&path).expect("a manifest");
-    assert!(text.contains(from), "{file} has no {from:?}");
-    std::fs::write(&path, text.replacen(from, to, 1)).expect("written");
-    dir
-}
 
 async fn validate(app: &TempDir, extra: &[&str]) -> (Option<i32>, Process) {
     let path = app.path().to_str().expect("a path that is text");

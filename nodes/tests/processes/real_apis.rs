@@ -1,6 +1,6 @@
 //! Effects that call APIs as real providers want them: forms, OAuth2, a key for each tenant, signatures and client certificates.
 
-use crate::world::{Node, World};
+use crate::world::{Node, World, write_secret};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
@@ -73,12 +73,6 @@ async fn respond(State(api): State<Api>, uri: Uri, headers: HeaderMap, body: Str
     }
     provider.accepted.push(Call { uri: uri.to_string(), headers, body });
     Json(json!({ "id": "charge-1" })).into_response()
-}
-
-pub(crate) fn write_secret(dir: &Path, name: &str, value: &str) {
-    let path = dir.join(name);
-    std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
-    std::fs::write(path, value).expect("written");
 }
 
 /// Starts the shop with other fields for the effect that charges a card. It may call `host`.

@@ -1,7 +1,6 @@
 //! `cloudlysis simulate`, and the histories that it gets from a running node.
 
-use crate::manifests::shop_with;
-use crate::world::{SHOP, World, cloudlysis};
+use crate::world::{SHOP, World, cloudlysis, shop_with};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use serde_json::Value;

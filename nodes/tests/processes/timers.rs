@@ -33,7 +33,11 @@ fn assert_why(name: &str, output: &str) {
             text = text.replace(word, "TIME");
         }
     }
-    insta::allow_duplicates!(insta::assert_snapshot!(name, text));
+
+    // Two test programs have this module, so the name of the file does not contain that of the program.
+    insta::with_settings!({ prepend_module_to_snapshot => false }, {
+        insta::allow_duplicates!(insta::assert_snapshot!(name, text));
+    });
 }
 
 async fn alarm(world: &World, node: &Node) -> Result<Value, String> {

@@ -1,20 +1,17 @@
 //! The procedure of docs/operations/upgrade.md: a running system goes from the last release to this one node by node, and back,
 //! with orders in flight all the time.
 
-use crate::backup::run;
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Node, World};
 use cloudlysis_testkit::audit::FinalState;
 use cloudlysis_testkit::workload::Workload;
-use cloudlysis_testkit::{eventually, needs, seeded_rng};
+use cloudlysis_testkit::{needs, seeded_rng};
 use tokio::sync::watch;
 
 const ORDERS: usize = 270;
 const CUSTOMERS: usize = 4;
-/// The nodes in the order of an upgrade.
-const KINDS: [&str; 4] = ["projection", "runner", "aggregate", "gateway"];
 const CURRENT: &str = env!("CARGO_BIN_EXE_cloudlysis");
-const OLD_SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/f90d9ff/examples/shop");
+const OLD_SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/2fb01c52/examples/shop");
 
 async fn start(world: &World, program: &str, kind: &str, extra: &[&str]) -> Node {
     let mut arguments = [&["serve", kind, OLD_SHOP, "--listen", "127.0.0.1:0"], extra].concat();
@@ -31,21 +28,10 @@ async fn start(world: &World, program: &str, kind: &str, extra: &[&str]) -> Node
     node
 }
 
-async fn replace(world: &World, kind: &str, node: &mut Node, program: &str) {
-    // Earlier releases do not process deferred messages.
-    eventually("no message is deferred", async || {
-        match node.shop().metric("cloudlysis_deferred_messages").await {
-            Ok(count) if count > 0.0 => Err(count.to_string()),
-            Ok(_) | Err(_) => Ok(()),
-        }
-    })
-    .await;
+async fn replace(node: &mut Node, program: &str) {
     node.terminate();
     assert!(node.exit().await.success(), "{}", node.log());
-    if kind == "runner" && program != CURRENT {
-        let store = world.data("data").join(kind).display().to_string();
-        assert_eq!(run(world, &["store", "downgrade", "--data", &store]).await.0, 0);
-    }
+
     node.use_program(program);
     node.restart().await;
     node.ready().await;
@@ -66,6 +52,7 @@ async fn a_running_system_is_upgraded_from_the_last_release_and_goes_back() {
     let (shop, views, sagas) = (gateway.shop(), projection.shop(), runner.shop());
     workload.add_stock_for_all(&shop).await;
 
+    // In the order of an upgrade.
     let mut nodes = [projection, runner, aggregate, gateway];
     let steps =
         [0, 1, 2, 3].map(|at| (at, CURRENT)).into_iter().chain([3, 2, 1, 0].map(|at| (at, old.as_str())));
@@ -75,15 +62,12 @@ async fn a_running_system_is_upgraded_from_the_last_release_and_goes_back() {
         let half = *count.borrow() + orders.len() / 2;
         let step = async {
             count.wait_for(|placed| *placed >= half).await.expect("orders are placed");
-            replace(&world, KINDS[at], &mut nodes[at], program).await;
+            replace(&mut nodes[at], program).await;
         };
         tokio::join!(Workload::place_some(orders, &shop, CUSTOMERS, &placed), step);
     }
     Workload::place_some(batches.next().expect("a last batch"), &shop, CUSTOMERS, &placed).await;
-    // The last release cannot list its effects as the audit needs it.
-    for (kind, node) in KINDS.into_iter().zip(&mut nodes) {
-        replace(&world, kind, node, CURRENT).await;
-    }
+
     let nodes = [("projection", &views), ("runner", &sagas)];
     FinalState::read(world.services.client(), &world.broker().await, &shop, &nodes)
         .await

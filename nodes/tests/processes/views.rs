@@ -8,8 +8,7 @@ pub(crate) use live::a_live_query_follows_its_filter_and_resumes;
 pub(crate) use replicas::a_replica_that_cannot_apply_events_reports_its_lag_and_is_left_out;
 pub(crate) use versions::queries_go_on_while_versions_change_and_replicas_are_killed;
 
-use crate::manifests::shop_with;
-use crate::world::{Node, World};
+use crate::world::{Node, World, shop_with};
 use cloudlysis_core::wire::jetstream::ConsumerInfo;
 use cloudlysis_io_nats::client::ApiAnswer;
 use cloudlysis_testkit::eventually;

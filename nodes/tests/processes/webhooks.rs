@@ -1,8 +1,7 @@
 //! Incoming webhooks: signatures instead of credentials, keys of tenants, and deliveries that are repeated, early or refused.
 
-use crate::real_apis::write_secret;
 use crate::timers::ALARM;
-use crate::world::World;
+use crate::world::{World, write_secret};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Answer, Command, Shop};
 use ring::hmac;

@@ -5,10 +5,12 @@
 //! |---|---|
 //! | `check.py`, `data-*.tar.xz`, `app/` | data directories of the release open without loss, and their work continues |
 //! | `backup.tar.xz`, from `a1f0132` on | a backup of the release is restored |
+//! | `members/`, from `2fb01c52` on | children, jobs, unique values, webhooks, batches and journals in streams open without loss |
 //! | `surface.py`, `surface.json` | verbs, flags, settings, metrics and gRPC fields of the release still exist |
 //! | `examples/` | the example applications of the release are valid; `examples/native` builds and runs the native one |
 //!
-//! The files of a release are never changed, because users have the same files.
+//! The files of a release are never changed, because users have the same files. Stored data ages, so `then.py` sets the
+//! clock of the program to the day on which the data was written.
 
 use cloudlysis_testkit::needs;
 use std::path::{Path, PathBuf};
@@ -25,15 +27,19 @@ fn releases() -> Vec<PathBuf> {
     releases
 }
 
-/// Runs a script of every release with this build's binary.
-fn run_in_every_release(script: &str, arguments: &[&str]) {
-    for program in ["python3", "tar", "xz"] {
+/// Runs a script with this build's binary, in every release that has it.
+fn run_in_releases(script: &str, arguments: &[&str], releases_min: usize) {
+    for program in ["python3", "tar", "xz", "cc"] {
         needs::program(program);
     }
 
-    for release in releases() {
+    let scripts = releases().into_iter().map(|release| release.join(script));
+    let scripts: Vec<PathBuf> = scripts.filter(|script| script.exists()).collect();
+    assert!(scripts.len() >= releases_min, "only these releases have {script}: {scripts:?}");
+
+    for script in scripts {
         let output = Command::new("python3")
-            .arg(release.join(script))
+            .arg(&script)
             .args(arguments)
             .env("CLOUDLYSIS", env!("CARGO_BIN_EXE_cloudlysis"))
             .env("PYTHONDONTWRITEBYTECODE", "1")
@@ -42,18 +48,24 @@ fn run_in_every_release(script: &str, arguments: &[&str]) {
 
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{}/{script}:\n{stdout}{stderr}", release.display());
+        assert!(output.status.success(), "{}:\n{stdout}{stderr}", script.display());
     }
 }
 
 #[test]
 #[ignore = "needs Python, tar and xz"]
 fn data_of_earlier_releases_still_works() {
-    run_in_every_release("check.py", &[]);
+    run_in_releases("check.py", &[], releases().len());
+}
+
+#[test]
+#[ignore = "needs Python, tar and xz"]
+fn installations_of_earlier_releases_still_work() {
+    run_in_releases("members/check.py", &[], 1);
 }
 
 #[test]
 #[ignore = "needs Python, tar and xz"]
 fn interfaces_of_earlier_releases_still_exist() {
-    run_in_every_release("surface.py", &[PROJECT]);
+    run_in_releases("surface.py", &[PROJECT], releases().len());
 }

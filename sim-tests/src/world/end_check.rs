@@ -17,7 +17,7 @@ use cloudlysis_core::saga::{Instance, Status, keys};
 use cloudlysis_core::store::count_prefix;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
-use cloudlysis_core::{Invariant, ReadTxn, Table};
+use cloudlysis_core::{InjectedFaults, Invariant, ReadTxn, Table, quick_or_full};
 use cloudlysis_io_sim::node::{NodeMachine, SimNode};
 use std::ops::ControlFlow;
 
@@ -27,6 +27,12 @@ const CHECK_NS: u64 = 500 * MS;
 const LIVENESS_NS: u64 = 1_800_000 * MS;
 
 impl World {
+    /// A world that an injected fault has blocked needs long to reach the real limit. So a quick test gives up sooner.
+    fn liveness_ns(&self) -> u64 {
+        let has_fault = self.plan.injected != InjectedFaults::NONE;
+        if has_fault { quick_or_full(LIVENESS_NS / 10, LIVENESS_NS) } else { LIVENESS_NS }
+    }
+
     /// Ends the run if everything has finished. Otherwise checks again later, until [`LIVENESS_NS`] is over.
     pub(super) fn on_end_checked(&mut self) -> Result<(), Violation> {
         if self.had_disaster() {
@@ -34,7 +40,7 @@ impl World {
         }
 
         let faults_ended_at = self.faults_ended_at.unwrap_or(self.now_ns);
-        let is_overdue = self.now_ns > faults_ended_at + LIVENESS_NS;
+        let is_overdue = self.now_ns > faults_ended_at + self.liveness_ns();
         let unfinished = match self.unfinished() {
             Some(what) => Some((invariants::LIVE_1, what)),
             None => self.nodes.runners().find_map(|node| unfinished_saga(node, is_overdue)),
@@ -42,7 +48,7 @@ impl World {
         let Some((invariant, what)) = unfinished else { return self.end() };
 
         if is_overdue {
-            let detail = format!("{} s after the faults ended: {what}", LIVENESS_NS / MS / 1_000);
+            let detail = format!("{} s after the faults ended: {what}", self.liveness_ns() / MS / 1_000);
             return Err(Violation::new(invariant, detail));
         }
         self.after(CHECK_NS, Event::EndChecked);

@@ -1,5 +1,6 @@
 //! Tests that a run is deterministic: two runs of one seed have the same trace, byte by byte.
 
+use cloudlysis_core::quick_or_full;
 use sim_tests::app::Application;
 use sim_tests::plan::Scenario;
 use sim_tests::report;
@@ -9,15 +10,21 @@ use std::io;
 
 #[test]
 fn one_seed_always_gives_the_same_run() {
-    let differing = report::meta(&mut io::stdout(), &jobs(Application::Shop, 1, 48, &Scenario::ALL, None))
-        .expect("standard output");
+    let differing = report::meta(
+        &mut io::stdout(),
+        &jobs(Application::Shop, 1, quick_or_full(3, 48), &Scenario::ALL, None),
+    )
+    .expect("standard output");
     assert_eq!(differing, []);
 }
 
 #[test]
 fn one_seed_always_gives_the_same_club() {
-    let differing = report::meta(&mut io::stdout(), &jobs(Application::Club, 1, 10, &Scenario::ALL, None))
-        .expect("standard output");
+    let differing = report::meta(
+        &mut io::stdout(),
+        &jobs(Application::Club, 1, quick_or_full(2, 10), &Scenario::ALL, None),
+    )
+    .expect("standard output");
     assert_eq!(differing, []);
 }
 
@@ -33,6 +40,7 @@ fn different_seeds_give_different_runs() {
 }
 
 #[test]
+#[ignore = "slow: a recorded world is checked after every turn"]
 fn recording_a_trace_does_not_change_the_run() {
     let job = Job { application: Application::Shop, seed: 7, scenario: Scenario::Everything, fault: None };
     let (recorded, unrecorded) = (job.run(Keep::Lines).0, job.run(Keep::Nothing).0);

@@ -248,6 +248,7 @@ fn answers(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<Stri
 }
 
 #[test]
+#[ignore = "slow: it asks at many moments of 30 worlds"]
 fn a_second_tenant_learns_nothing_about_the_others() {
     let mut tried = BTreeSet::new();
     for seed in 0..30 {

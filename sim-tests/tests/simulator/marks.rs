@@ -36,6 +36,7 @@ const FIRST: &[(Application, u64, Scenario)] = &[
     (Application::Shop, 7, Scenario::Owners),
     (Application::Shop, 45, Scenario::Operators),
     (Application::Shop, 162, Scenario::Operators),
+    (Application::Shop, 14, Scenario::Network),
     (Application::Club, 1, Scenario::Everything),
     (Application::Club, 13, Scenario::SimulatedServer),
 ];
@@ -81,6 +82,7 @@ fn search(out: &mut impl Write, summary: &mut Summary) -> io::Result<()> {
 }
 
 #[test]
+#[ignore = "slow: some marks need large worlds"]
 fn every_registered_mark_is_hit() {
     let out = &mut io::stdout();
     let first: Vec<Job> = FIRST

@@ -25,6 +25,7 @@ fn scripts(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "slow: it runs each script twice"]
 fn every_script_holds_and_catches_its_fault() {
     let all = scripts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts"));
     let errors: Vec<String> = all

@@ -1,26 +1,27 @@
 //! Tests that all invariants hold in many random worlds.
 //!
-//! The first seed comes from the commit id, so every commit tests new worlds. A failure prints its seed. `SIM_SEEDS=20000
-//! cargo test -p sim-tests --profile sim seeds::` tests more worlds.
+//! The first seed comes from `CLOUDLYSIS_SEED`, and a failure prints its own. `SIM_SEEDS=20000 cargo test -p sim-tests --profile
+//! sim seeds::` tests more worlds.
 
+use cloudlysis_core::quick_or_full;
 use sim_tests::app::Application;
 use sim_tests::plan::Scenario;
 use sim_tests::report;
 use sim_tests::run::{Job, jobs};
-use std::process::Command;
 use std::{env, io};
 
-const SEEDS_DEFAULT: u64 = 140;
-
-fn seeds() -> u64 {
-    env::var("SIM_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(SEEDS_DEFAULT)
+fn number_in(variable: &str) -> Option<u64> {
+    let text = env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a number, not {text:?}")))
 }
 
-/// The first 48 bits of the commit id. Without a Git history, the seed is always 1.
+fn seeds() -> u64 {
+    number_in("SIM_SEEDS").unwrap_or(quick_or_full(14, 140))
+}
+
+/// Different values of the variable have no world in common.
 fn first_seed() -> u64 {
-    let commit = Command::new("git").args(["rev-parse", "HEAD"]).output().map(|output| output.stdout);
-    let commit = String::from_utf8(commit.unwrap_or_default()).unwrap_or_default();
-    commit.get(..12).and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(1)
+    number_in("CLOUDLYSIS_SEED").unwrap_or(1).wrapping_mul(1_000_000)
 }
 
 #[test]

@@ -22,6 +22,7 @@ pub use hashed::HashRange;
 pub use share::Share;
 
 use crate::erasure::Erased;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::{Fence, Halt};
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::{IdError, TenantId};
@@ -125,7 +126,7 @@ impl Tenants {
 
 impl FromIterator<TenantId> for Tenants {
     fn from_iter<I: IntoIterator<Item = TenantId>>(tenants: I) -> Self {
-        Self::Of(Arc::new(tenants.into_iter().collect()))
+        Self::Of(Arc::new(tenants.into_iter().collect_tree()))
     }
 }
 
@@ -219,7 +220,7 @@ impl Placement {
     /// The number of partitions that have tenants.
     #[must_use]
     pub fn partitions(&self) -> usize {
-        BTreeSet::from_iter(self.partitions.values()).len()
+        self.partitions.values().collect_tree::<BTreeSet<_>>().len()
     }
 
     /// The tenants whose views were moved.
@@ -233,7 +234,7 @@ impl Placement {
         self.moved
             .get(tenant)
             .cloned()
-            .unwrap_or_else(|| self.partitions.get(tenant).copied().into_iter().collect())
+            .unwrap_or_else(|| self.partitions.get(tenant).copied().into_iter().collect_tree())
     }
 
     /// The tenants whose views a partition has.

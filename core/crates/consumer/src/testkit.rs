@@ -10,6 +10,7 @@ use crate::consumer::{
 use crate::erasure::losses::Losses;
 use crate::erasure::{Erased, ErasureId};
 use bytes::Bytes;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::headers::{self, Headers};
@@ -138,7 +139,10 @@ impl Upstream {
         let metadata = owner.map(|owner| (OWNER_METADATA.to_owned(), owner.to_owned()));
         self.consumer = Some(Consumer {
             generation: Token { incarnation: 0, seq: 0 },
-            config: ConsumerConfig { metadata: metadata.into_iter().collect(), ..ConsumerConfig::default() },
+            config: ConsumerConfig {
+                metadata: metadata.into_iter().collect_tree(),
+                ..ConsumerConfig::default()
+            },
             next_seq: ack_floor + 1,
             delivered: 0,
             pulls: Vec::new(),
@@ -192,7 +196,7 @@ impl Upstream {
             Output::Inspect { token, look_at, losses, .. } => {
                 let outcome = if self.exists {
                     let stored = |seq: &u64| Some((*seq, self.messages.get(seq)?.subject.clone()));
-                    let subjects = look_at.iter().filter_map(stored).collect();
+                    let subjects = look_at.iter().filter_map(stored).collect_tree();
                     let found = look_at.into_iter().map(|seq| self.observed(seq)).collect();
                     let losses_on_record = if losses { self.losses.clone() } else { Losses::default() };
                     Outcome::Done(StreamFacts { found, subjects, losses: losses_on_record, ..self.facts() })

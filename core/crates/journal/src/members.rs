@@ -10,7 +10,7 @@
 
 use crate::message::ProcessId;
 use crate::peers::{PRESENCE_MS, Role, SILENCE_MS};
-use cloudlysis_machine::Mono;
+use cloudlysis_machine::{CollectTree, Mono};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,14 +138,16 @@ impl Members {
         }
 
         let is_spare = |partition: &u32| spare_standby(&present, &moves, *partition) == Some(self.own);
-        plan.remove = own.roles.keys().copied().filter(is_spare).collect();
+        plan.remove = own.roles.keys().copied().filter(is_spare).collect_tree();
         Some(plan)
     }
 
     /// The partitions that this runner follows because they have too few copies.
     fn missing_copies(&self, now: Mono, present: &[&Member], partitions: &BTreeSet<u32>) -> BTreeSet<u32> {
-        let mut stores =
-            BTreeMap::from_iter(present.iter().map(|member| (member.process, member.roles.len())));
+        let mut stores = present
+            .iter()
+            .map(|member| (member.process, member.roles.len()))
+            .collect_tree::<BTreeMap<_, _>>();
         let away = Vec::from_iter(self.heard.values().filter(|(at, _)| now.ms_since(*at) >= SILENCE_MS));
         let mut follow = BTreeSet::new();
 

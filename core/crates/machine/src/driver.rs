@@ -34,6 +34,8 @@ const INCARNATION: &[u8] = b"incarnation";
 
 /// The most inputs that a node handles in one turn.
 pub const TURN_INPUTS_MAX: usize = 512;
+/// An injected fault can cause follow-ups without end. Its tests have short cascades, and need not wait for millions of steps.
+const CASCADE_STEPS_WITH_FAULT_MAX: usize = 10_000;
 /// The pause before a node recovers its machine after an error of the store, in milliseconds.
 pub const RECOVER_PAUSE_MS: u64 = 1_000;
 
@@ -314,6 +316,14 @@ impl<M: Machine> Driver<M> {
         Released { turn: self.turn, outputs }
     }
 
+    fn cascade_steps_max(&self) -> usize {
+        if self.faults == InjectedFaults::NONE {
+            M::CASCADE_STEPS_MAX
+        } else {
+            M::CASCADE_STEPS_MAX.min(CASCADE_STEPS_WITH_FAULT_MAX)
+        }
+    }
+
     /// Handles the input in `steps` and all follow-ups that it causes. Returns whether they wrote anything.
     fn step_with_follow_ups<T: Txn>(
         &mut self,
@@ -327,7 +337,7 @@ impl<M: Machine> Driver<M> {
         let mut started = self.stopwatch.map(|read| read());
         while let Some(input) = steps.pop_front() {
             handled += 1;
-            let max = M::CASCADE_STEPS_MAX;
+            let max = self.cascade_steps_max();
             invariant!(handled <= max, invariants::DRV_3, "one input caused more than {max} follow-ups");
 
             self.writes.clear();

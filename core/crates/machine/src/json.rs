@@ -1,5 +1,7 @@
 //! JSON in the hot paths of the machines, with few allocations; and the limits of its depth.
 //!
+//! serde compiles a type once for each kind of input: bytes, a string, a value. So the machines read their types only from bytes.
+//!
 //! Whatever was accepted can be read again. A row contains its input some levels deeper, so the limits of messages and
 //! rows leave room for it:
 //!
@@ -11,6 +13,7 @@
 //! | 160 | the body of a dead letter, which can be a row | [`depth`] |
 //! | 256 | a row | [`decode`] |
 
+use crate::CollectTree;
 use crate::halt::Halt;
 use crate::store::{ReadTxn, Table};
 use serde::de::DeserializeOwned;
@@ -49,8 +52,8 @@ pub fn encode(row: &impl Serialize) -> Vec<u8> {
 /// # Errors
 /// When the row is not a `T`.
 pub fn decode<'r, T: Deserialize<'r>>(row: &'r [u8]) -> serde_json::Result<T> {
-    // Nearly all rows are shallow, and need not be measured. One check of UTF-8 is faster than one for each string.
-    let error = match str::from_utf8(row).map_or_else(|_| serde_json::from_slice(row), serde_json::from_str) {
+    // Nearly all rows are shallow, and need not be measured.
+    let error = match serde_json::from_slice(row) {
         Ok(value) => return Ok(value),
         Err(error) => error,
     };
@@ -64,6 +67,15 @@ pub fn decode<'r, T: Deserialize<'r>>(row: &'r [u8]) -> serde_json::Result<T> {
     let value = T::deserialize(&mut parser)?;
     parser.end()?;
     Ok(value)
+}
+
+/// Reads a value as a `T`, by way of its text. It is slower than `serde_json::from_value`, but a large type that is also
+/// read from rows needs no second parser.
+///
+/// # Errors
+/// When the value is not a `T`.
+pub fn decode_value<T: DeserializeOwned>(value: &Value) -> serde_json::Result<T> {
+    decode(&encode(value))
 }
 
 /// The levels of lists and objects in a JSON text: 0 for `1`, and 2 for `[{}]`. The text need not be valid.
@@ -158,7 +170,7 @@ fn size_bound(value: &Value) -> usize {
 
 /// An object. It is built fastest if the names are sorted.
 pub fn object<const N: usize>(fields: [(&str, Value); N]) -> Value {
-    Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect_tree())
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@
 //! | [`drain`], [`operator`] | how a node stops; the reasons and refusals of operators |
 //! | [`wire`] | ids, subjects, headers, envelopes |
 //! | [`invariants`], [`marks`], [`faults`], [`register!`] | the types of the lists that each machine registers |
+//! | [`CollectTree`] | a `collect` for B-trees that is quick to compile |
 //! | [`testkit`] | runs one machine in a test |
 
 #![forbid(unsafe_code)]
@@ -34,6 +35,7 @@ pub mod store;
 pub mod table;
 pub mod testkit;
 pub mod time;
+mod tree;
 pub mod wire;
 
 pub use cx::{Cx, Machine, Tick};
@@ -45,6 +47,7 @@ pub use marks::{Mark, MarkCounts};
 pub use outcome::{Outcome, Token, Tokens};
 pub use store::{ReadTxn, Store, Table, Txn, Write, WriteBatch};
 pub use time::{Mono, Now, Wall, ns_of_rfc3339};
+pub use tree::{CollectTree, Tree};
 
 /// The size of the stack of each thread that runs a machine or reads manifests. Expressions are evaluated by recursion, and
 /// the deepest one needs more than the usual 2 MiB. Only the part that is used takes memory.

@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`source`] | files, YAML, and diagnostics with their positions |
-//! | [`cel`] | the language of expressions: its parser, its evaluator and its types |
+//! | [`cel`] | the language of expressions, which is the crate `cloudlysis-cel` |
 //! | [`program`] | templates and programs, which contain expressions |
 //! | [`query`] | the syntax of filters, sort orders and indexes |
 //! | [`access`] | roles and grants: who may do what, for which tenant |
@@ -14,12 +14,13 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
-pub mod cel;
 pub mod manifest;
 pub mod program;
 pub mod query;
 pub mod source;
 mod testkit;
+
+pub use cloudlysis_cel as cel;
 
 #[cfg(test)]
 shop_fixture!();

@@ -21,8 +21,14 @@ macro_rules! shop_fixture {
         );
     };
     ($($path:literal,)+) => {
+        #[allow(clippy::disallowed_types, reason = "only tests share the lock")]
         mod shop {
+            use std::collections::BTreeMap;
+            use std::sync::{Mutex, PoisonError};
             use $crate::manifest::{App, SourceFile};
+
+            /// The applications that were loaded, by their changed files. Loading takes longer than most tests.
+            static LOADED: Mutex<BTreeMap<String, App>> = Mutex::new(BTreeMap::new());
 
             /// The files of the example application.
             pub(crate) fn shop_files() -> Vec<SourceFile> {
@@ -34,12 +40,24 @@ macro_rules! shop_fixture {
 
             /// The example application with more files, or with other versions of its files.
             pub(crate) fn shop_with(files: &[(&str, &str)]) -> App {
+                let key = format!("{files:?}");
+                let loaded = || LOADED.lock().unwrap_or_else(PoisonError::into_inner);
+                if let Some(app) = loaded().get(&key) {
+                    return app.clone();
+                }
+
+                let app = load_shop_with(files);
+                loaded().insert(key, app.clone());
+                app
+            }
+
+            fn load_shop_with(files: &[(&str, &str)]) -> App {
                 let mut all = shop_files();
                 for (path, text) in files {
                     all.retain(|file| file.path != *path);
                     all.push(SourceFile { path: (*path).to_owned(), text: (*text).to_owned() });
                 }
-                App::load(&all, &std::collections::BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"))
+                App::load(&all, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"))
             }
         }
     };

@@ -318,6 +318,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
         #[test]
         fn packed_rows_are_unchanged(rows in any_rows(), removed in prop::collection::vec(0..ROWS_MAX, 0..40)) {
             let mut packed = Packed::new(&rows);

@@ -266,6 +266,8 @@ mod tests {
 
     #[test]
     fn a_million_rows_take_a_few_bytes_each() {
+        let rows: usize = cloudlysis_machine::testkit::quick_or_full(100_000, 1_000_000);
+
         // Realistic positions: the offset also jumps at each new record and segment.
         let place = |number: u64, noise: u64| LogPosition {
             segment: (number / 200_000) as u32,
@@ -275,16 +277,16 @@ mod tests {
         for (spread, bytes_per_row_max) in [(2, 2), (4000, 4)] {
             let mut bulk = Bulk::default();
             let noise = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32 & (spread - 1);
-            for number in 1..=1_000_000 {
+            for number in 1..=rows as u64 {
                 assert_eq!(bulk.put(&key(b"orders:", number), place(number, noise(number))), None);
             }
-            // A tree of 2,000 chunks can be half empty.
-            assert!(bulk.bytes() <= bytes_per_row_max * 1_000_000, "{}", bulk.bytes());
-            for number in (1..=1_000_000).filter(|number| number % 10 != 0) {
+            // The tree of chunks can be half empty.
+            assert!(bulk.bytes() <= bytes_per_row_max * rows, "{}", bulk.bytes());
+            for number in (1..=rows as u64).filter(|number| number % 10 != 0) {
                 assert_eq!(bulk.remove(&key(b"orders:", number)), Some(place(number, noise(number))));
             }
-            assert!(bulk.bytes() <= 4 * bytes_per_row_max * 100_000, "{}", bulk.bytes());
-            for number in (1..=1_000_000).filter(|number| number % 10 == 0) {
+            assert!(bulk.bytes() <= 4 * bytes_per_row_max * rows / 10, "{}", bulk.bytes());
+            for number in (1..=rows as u64).filter(|number| number % 10 == 0) {
                 bulk.remove(&key(b"orders:", number));
             }
             assert_eq!(bulk.bytes(), 0);
@@ -292,6 +294,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
         #[test]
         fn it_behaves_like_a_sorted_map(
             steps in prop::collection::vec((any_key(), 0..4_u8), 1..400),

@@ -32,7 +32,7 @@ use super::pieces;
 use super::reader::{RecordReader, Step};
 use super::segments::Segments;
 use super::set_aside;
-use cloudlysis_machine::Table;
+use cloudlysis_machine::{CollectTree, Table};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -128,7 +128,7 @@ fn read_headers(directory: &Directory, present: &[u32]) -> Result<Headers, OpenE
             }
         }
     };
-    present.iter().map(|segment| read(*segment)).collect()
+    present.iter().map(|segment| read(*segment)).try_collect_tree()
 }
 
 /// Handles a log without any valid segment header. The first header of a store is on disk before anything else is

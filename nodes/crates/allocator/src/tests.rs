@@ -61,6 +61,8 @@ fn cached_bytes(class: SizeClass) -> usize {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     #[test]
     fn blocks_are_aligned_and_keep_their_content(
         steps in vec((0..5, prop_oneof![1..50_usize, 1_000..1_050_usize, 1..5_000_usize], 0..7_u32, 1..=255_u8), 0..300),

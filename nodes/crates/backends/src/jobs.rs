@@ -9,6 +9,7 @@
 //!
 //! Limit: the log has the last [`LOGGED_MAX`] entries. A gateway that is further behind looks in all queues.
 
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::effect::job::{JobAnswer, JobRefusal, JobRequest, JobsQueued, Report, TakenJob};
 use cloudlysis_core::erasure::{Erased, TENANT_ERASED};
 use cloudlysis_core::placement::Tenants;
@@ -54,7 +55,7 @@ impl QueueLog {
             queues: Vec::new(),
             anywhere: missed.is_none(),
         };
-        for queued in BTreeSet::from_iter(self.entries.iter().rev().take(missed.unwrap_or(0))) {
+        for queued in self.entries.iter().rev().take(missed.unwrap_or(0)).collect_tree::<BTreeSet<_>>() {
             match queued {
                 JobsQueued::Anywhere => response.anywhere = true,
                 JobsQueued::In { effect, tenant } => response.queues.push(watch_response::Queue {

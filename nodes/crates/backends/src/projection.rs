@@ -31,7 +31,7 @@ use cloudlysis_core::projection::{
 use cloudlysis_core::runner::operate::{Answered, Operation, OperationResult};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, PlatformStream};
-use cloudlysis_core::{Halt, ReadTxn, Wall, consumer};
+use cloudlysis_core::{CollectTree, Halt, ReadTxn, Wall, consumer};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::consumer::{ConsumerAdapter, Report as ConsumerReport, ReportSink};
@@ -250,7 +250,7 @@ impl Adapter<Projection> for ProjectionAdapter {
         let changes_status =
             |output: &Output| matches!(output, Output::Progressed { .. } | Output::ViewAnswered(_));
         if outputs.iter().any(changes_status) {
-            self.shared.statuses.send_replace(machine.statuses().collect());
+            self.shared.statuses.send_replace(machine.statuses().collect_tree());
             self.shared.changes.wake_all();
         }
 
@@ -332,7 +332,7 @@ impl Adapter<Projection> for ProjectionAdapter {
         telemetry::deferred("projection", machine.fairness());
         machine.views().for_each(|(view, answers)| telemetry::views::complete(view, answers));
 
-        self.shared.statuses.send_replace(machine.statuses().collect());
+        self.shared.statuses.send_replace(machine.statuses().collect_tree());
         self.shared.changes.remove_unused();
     }
 

@@ -22,7 +22,7 @@ use cloudlysis_core::wire::answer::publish_outcome;
 use cloudlysis_core::wire::envelope::{Command, Read};
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::{Outcome, Token};
+use cloudlysis_core::{CollectTree, Outcome, Token};
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_io_nats::consumer::{ConsumerAdapter, Report as ConsumerReport, ReportSink};
@@ -30,6 +30,7 @@ use cloudlysis_io_nats::http::{Attempt, CallResult, HttpProvider, SetupError};
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::service::ServiceProvider;
 use cloudlysis_io_nats::store::Usage;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::operator::{OperatorClient, PendingRequests};
 use cloudlysis_process::partition::{Adapter, spawn_and_report};
 use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
@@ -263,7 +264,10 @@ impl RunnerAdapter {
         }
 
         let view = self.application.app.projections.get(&command.aggregate);
-        view.into_iter().flat_map(|view| view.on.keys()).map(|(aggregate, _)| aggregate.clone()).collect()
+        view.into_iter()
+            .flat_map(|view| view.on.keys())
+            .map(|(aggregate, _)| aggregate.clone())
+            .collect_tree()
     }
 
     /// Performs a request of the outbox in a task. Its outcome returns to the partition as an input with the same `token`.
@@ -439,7 +443,7 @@ impl Adapter<Runner> for RunnerAdapter {
             self.listing = None;
         } else if self.listing.is_none() {
             let listing = tenants::report_all(self.targets.broker.clone(), self.inputs.clone());
-            self.listing = Some(self.runtime.spawn(listing));
+            self.listing = Some(task::spawn_on(&self.runtime, listing));
         }
         outputs.into_iter().for_each(|output| self.perform(output));
     }

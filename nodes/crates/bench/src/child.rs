@@ -1,6 +1,7 @@
 //! Starts a server for a benchmark: a separate process with its own directory, on a free port.
 
 use crate::error::BenchError;
+use cloudlysis_io_nats::task;
 use cloudlysis_nats_server::server::options::SyncPolicy;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -134,7 +135,7 @@ async fn address(child: &mut Child) -> Option<String> {
     };
 
     // A full pipe would block the server.
-    tokio::spawn(async move {
+    task::spawn(async move {
         loop {
             tokio::select! {
                 Ok(Some(_)) = out.next_line() => {}

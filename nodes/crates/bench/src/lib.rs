@@ -11,6 +11,7 @@ pub mod cost;
 mod error;
 pub mod gateway;
 pub mod http;
+mod jetstream;
 mod rows;
 pub mod saga;
 mod table;

@@ -1,12 +1,12 @@
 //! The operations that are measured. They use the public client `async-nats`.
 
 use crate::error::BenchError;
-use async_nats::Client;
-use async_nats::jetstream::consumer::{AckPolicy, pull};
-use async_nats::jetstream::stream;
+use crate::jetstream;
+use async_nats::{Client, HeaderMap};
 use bytes::Bytes;
-use futures_util::stream::FuturesUnordered;
+use cloudlysis_io_nats::task;
 use futures_util::{StreamExt, TryStreamExt};
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// The size of each message, in bytes.
@@ -31,14 +31,12 @@ pub(super) async fn connect(url: &str) -> Result<Client, BenchError> {
 
 /// Creates an empty stream.
 pub(super) async fn stream(client: &Client) -> Result<(), BenchError> {
-    let js = async_nats::jetstream::new(client.clone());
-
     // An error means that there is no such stream yet.
-    js.delete_stream(STREAM).await.ok();
-    let config =
-        stream::Config { name: STREAM.into(), subjects: vec!["bench.>".into()], ..stream::Config::default() };
-    attempt!("creating a stream", js.create_stream(config));
-    Ok(())
+    jetstream::call(client, &format!("STREAM.DELETE.{STREAM}"), None).await.ok();
+
+    let config = json!({ "name": STREAM, "subjects": ["bench.>"] });
+    let created = jetstream::call(client, &format!("STREAM.CREATE.{STREAM}"), Some(config)).await;
+    created.map_err(failed("creating a stream"))
 }
 
 fn payload() -> Bytes {
@@ -54,61 +52,24 @@ pub(super) async fn publish(
     messages_max: usize,
     subjects: usize,
 ) -> Result<f64, BenchError> {
-    let js = async_nats::jetstream::new(client.clone());
     let payload = payload();
+    let message = |nth| (format!("bench.{}", nth % subjects), HeaderMap::new(), payload.clone());
 
     let started = Instant::now();
-    let mut acks = FuturesUnordered::new();
-    let mut sent = 0;
-    let mut acknowledged = 0;
-    loop {
-        while acks.len() < in_flight && sent < messages_max && started.elapsed() < time {
-            let subject = format!("bench.{}", sent % subjects);
-            let ack = attempt!("publishing", js.publish(subject, payload.clone()));
-            acks.push(ack.into_future());
-            sent += 1;
-        }
-        match acks.try_next().await {
-            Ok(Some(_)) => acknowledged += 1,
-            Ok(None) => break,
-            Err(error) => return Err(failed("an ack")(error.into())),
-        }
-    }
-    Ok(per_second(acknowledged, started))
+    let messages = (0..messages_max).take_while(|_| started.elapsed() < time).map(message);
+    let acknowledged = jetstream::publish(client, in_flight, messages).await.map_err(failed("publishing"))?;
+    Ok(per_second(acknowledged, started.elapsed()))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the result is only printed")]
-fn per_second(count: usize, since: Instant) -> f64 {
-    count as f64 / since.elapsed().as_secs_f64()
+fn per_second(count: usize, took: Duration) -> f64 {
+    count as f64 / took.as_secs_f64()
 }
 
 /// Consumes messages from the stream, and acknowledges each of them. Returns messages per second.
 pub(super) async fn consume(client: &Client, messages: usize) -> Result<f64, BenchError> {
-    let js = async_nats::jetstream::new(client.clone());
-    let stream = attempt!("a stream", js.get_stream(STREAM));
-    let name = format!("c{}", uuid::Uuid::now_v7().simple());
-    let config = pull::Config {
-        durable_name: Some(name.clone()),
-        ack_policy: AckPolicy::Explicit,
-        max_ack_pending: 10_000,
-        ..pull::Config::default()
-    };
-    let consumer = attempt!("creating a consumer", stream.create_consumer(config));
-
-    let started = Instant::now();
-    let batches = consumer.stream().max_messages_per_batch(500);
-    let mut incoming = attempt!("pulling", batches.messages()).take(messages);
-    let mut count = 0;
-    while let Some(message) = incoming.next().await {
-        let message = message.map_err(|error| failed("a message")(error.into()))?;
-        message.ack().await.map_err(failed("an ack"))?;
-        count += 1;
-    }
-    attempt!("flushing", client.flush());
-    let rate = per_second(count, started);
-
-    attempt!("deleting a consumer", stream.delete_consumer(&name));
-    Ok(rate)
+    let took = jetstream::pull_and_ack(client, STREAM, messages as u64, 500).await;
+    Ok(per_second(messages, took.map_err(failed("consuming"))?))
 }
 
 /// Sends requests that another connection answers, with at most `in_flight` at a time. Returns replies per second.
@@ -117,7 +78,7 @@ pub(super) async fn request(url: &str, in_flight: usize, time: Duration) -> Resu
     let responder = connect(url).await?;
     let mut requests = attempt!("subscribing", responder.subscribe("bench-service"));
     attempt!("flushing", responder.flush());
-    let service = tokio::spawn(async move {
+    let service = task::spawn(async move {
         while let Some(request) = requests.next().await {
             if let Some(reply) = request.reply {
                 responder.publish(reply, request.payload).await.ok();
@@ -134,7 +95,7 @@ pub(super) async fn request(url: &str, in_flight: usize, time: Duration) -> Resu
     let replies: Result<Vec<_>, _> = replies.try_collect().await;
     let count = replies.map_err(|error| failed("a request")(error.into()))?.len();
 
-    let rate = per_second(count, started);
+    let rate = per_second(count, started.elapsed());
     service.abort();
     Ok(rate)
 }

@@ -229,6 +229,8 @@ fn money(cents: i64, mark: char, separator: &str) -> String {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     #[test]
     fn a_table_is_read_as_it_was_written(
         table in prop::collection::vec(("[ab]", "[aü=\"'@][a=;,|\t\r\n\" ]{0,6}[a😀\"]", -99_999_999..99_999_999_i64), 0..6),

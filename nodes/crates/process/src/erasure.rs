@@ -15,6 +15,7 @@ use cloudlysis_core::{Halt, InjectedFaults, ReadTxn};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::{Bucket, ErasureError, ErasureRequests, Report};
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
+use cloudlysis_io_nats::task;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -53,7 +54,7 @@ pub fn follow_bucket(broker: &JetStreamClient) -> watch::Receiver<Option<Erased>
     let mut bucket = Bucket::new(broker.clone());
     let (sender, receiver) = watch::channel(None);
 
-    tokio::spawn(async move {
+    task::spawn(async move {
         while !sender.is_closed() {
             if let Ok(ErasureRequests { erased, .. }) = bucket.read().await {
                 sender.send_replace(Some(erased));
@@ -114,7 +115,7 @@ impl Erasures {
             reported_as_removed: BTreeSet::new(),
             failures: Failures::default(),
         };
-        tokio::spawn(task.run());
+        task::spawn(task.run());
     }
 }
 
@@ -234,7 +235,7 @@ impl ErasureTask {
         read: impl FnOnce(&dyn ReadTxn) -> Result<T, Halt> + Send + 'static,
     ) -> Option<T> {
         let snapshots = self.erasures.snapshots.clone();
-        let snapshot_result = tokio::task::spawn_blocking(move || snapshots.read(read)).await.ok()?;
+        let snapshot_result = task::blocking(move || snapshots.read(read)).await.ok()?;
         let read_result = snapshot_result.ok()?;
         read_result.ok()
     }

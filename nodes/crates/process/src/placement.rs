@@ -10,11 +10,13 @@
 
 use crate::partition::Reload;
 use crate::settings::{PlacementFrom, Settings};
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::erasure::ErasureId;
 use cloudlysis_core::placement::{Placement, Tenants};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::placement::{Bucket, BucketError, tenants_with_events};
+use cloudlysis_io_nats::task;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -150,7 +152,7 @@ impl PartitionTenants {
     pub fn follow(&self, reloads: mpsc::Sender<Reload>, within: Duration) {
         if let Some(bucket) = self.bucket.clone() {
             let task = PlacementTask { placed: self.clone(), bucket, reloads, within, refused: None };
-            tokio::spawn(task.run());
+            task::spawn(task.run());
         }
     }
 }
@@ -158,7 +160,7 @@ impl PartitionTenants {
 /// The tenants of a node, and all tenants whose views were moved if it has views.
 fn read(placement: &Placement, partition: u32, has_views: bool) -> (Tenants, BTreeSet<TenantId>) {
     if has_views {
-        (placement.views_in(partition), placement.moved().cloned().collect())
+        (placement.views_in(partition), placement.moved().cloned().collect_tree())
     } else {
         (placement.tenants_of(partition), BTreeSet::new())
     }

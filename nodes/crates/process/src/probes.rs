@@ -30,6 +30,7 @@ use axum::{Json, Router};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::connect::Connection;
+use cloudlysis_io_nats::task;
 use futures_util::future::select;
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde_json::{Value, json};
@@ -163,7 +164,7 @@ impl Probes {
         };
 
         let mut draining = self.draining();
-        tokio::spawn(async move {
+        task::spawn(async move {
             select(pin!(sample), pin!(stopped(&mut draining))).await;
         });
         Self { name: Arc::new(name), ..self }

@@ -14,6 +14,7 @@ use crate::tls::ServerTls;
 use crate::token::Guard;
 use axum::Router;
 use axum::serve::Listener;
+use cloudlysis_io_nats::task;
 use rustix::process::{Resource, getrlimit};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -125,7 +126,7 @@ fn serve_with_limit(
     mut stop: watch::Receiver<bool>,
     connections_max: usize,
 ) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    task::spawn(async move {
         // This prepares the routes once, and not for each request.
         let router: Router = router.with_state(());
         let permits = Arc::new(Semaphore::new(connections_max));
@@ -144,7 +145,7 @@ fn serve_with_limit(
                 );
                 // With TLS it is only closed: an answer would cost a handshake.
                 if tls.is_none() {
-                    tokio::spawn(connection::refuse(stream));
+                    task::spawn(connection::refuse(stream));
                 }
                 continue;
             };
@@ -152,7 +153,7 @@ fn serve_with_limit(
             let tls = tls.clone();
             let router = router.clone();
             let stop = stop.clone();
-            tokio::spawn(async move {
+            task::spawn(async move {
                 connection::serve(stream, tls, router, stop).await;
                 drop(permit);
             });

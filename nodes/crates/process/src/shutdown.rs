@@ -8,6 +8,7 @@
 
 use crate::status::Status;
 use cloudlysis_core::drain::Report;
+use cloudlysis_io_nats::task;
 use std::io::{IsTerminal, stdin};
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -79,7 +80,7 @@ impl Signals {
 fn exit_at_next_interrupt() {
     match signal(SignalKind::interrupt()) {
         Ok(mut second_interrupt) => {
-            tokio::spawn(async move {
+            task::spawn(async move {
                 second_interrupt.recv().await;
                 tracing::warn!("second SIGINT: stopping without waiting for the drain");
                 std::process::exit(INTERRUPTED);

@@ -19,6 +19,7 @@ use crate::{growth, telemetry};
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamConfig, StreamInfo};
 use cloudlysis_core::wire::stream::{ConsumerRole, PlatformStream};
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::task;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,7 +46,7 @@ pub fn follow(
     partitions: Vec<watch::Receiver<Status>>,
 ) -> watch::Receiver<StreamUsage> {
     let (sender, receiver) = watch::channel(StreamUsage::default());
-    tokio::spawn(async move {
+    task::spawn(async move {
         let mut found = BTreeSet::new();
         loop {
             let usage = read_usage(&broker, &mut found).await;

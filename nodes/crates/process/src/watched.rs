@@ -3,6 +3,7 @@
 //! Contents are compared, because Kubernetes replaces links and keeps times. A change is used when two reads in a row agree,
 //! so that a half-written file is not. If the new files are invalid, the previous value stays in use.
 
+use cloudlysis_io_nats::task;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -100,12 +101,12 @@ impl<T: Send + Sync + 'static> Watched<T> {
             !state.is_closed()
         };
 
-        tokio::spawn(async move {
+        task::spawn(async move {
             loop {
                 tokio::time::sleep(READ_EVERY).await;
 
                 // Reading files blocks, so `check` moves to another thread. It comes back only if the value still has a user.
-                match tokio::task::spawn_blocking(move || check().then_some(check)).await {
+                match task::blocking(move || check().then_some(check)).await {
                     Ok(Some(again)) => check = again,
                     Ok(None) | Err(_) => return,
                 }

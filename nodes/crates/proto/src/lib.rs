@@ -1,7 +1,7 @@
 //! The gRPC interfaces of the nodes.
 //!
 //! The folder `generated` is made from the files in `proto`, and is committed, so that a build needs no code generator.
-//! After a change of a `.proto` file, `cargo test -p cloudlysis-proto` writes it again, and fails once.
+//! After a change of a `.proto` file, `cargo test --workspace --test generated` writes it again, and fails once.
 
 /// Commands for aggregates.
 pub mod command {

@@ -33,6 +33,7 @@ use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::names::Names;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::{Commits, HeedStore};
+use cloudlysis_io_nats::task;
 use cloudlysis_process::application::time_limit;
 use cloudlysis_process::erasure::{ErasureParts, Erasures};
 use cloudlysis_process::partition::{self, INPUTS_MAX, Journal, Partition, Parts, Reload};
@@ -196,7 +197,7 @@ fn follow_connection<I: Send + 'static>(
 ) {
     let mut changes = broker.connection().changes();
     let inputs = inputs.downgrade();
-    tokio::spawn(async move {
+    task::spawn(async move {
         while changes.changed().await.is_ok() {
             let connected = *changes.borrow_and_update();
             let Some(inputs) = inputs.upgrade() else { return };
@@ -284,8 +285,8 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
     follow_connection(&common.broker, &sender, |connected| aggregate::Input::ConnectionChanged { connected });
 
     let (current, app) = watch::channel(Arc::clone(&common.app));
-    tokio::spawn(unknown::follow(common.broker.clone(), app.clone(), store.snapshots()));
-    tokio::spawn(erasure::follow(common.broker.clone(), store.snapshots(), sender.downgrade()));
+    task::spawn(unknown::follow(common.broker.clone(), app.clone(), store.snapshots()));
+    task::spawn(erasure::follow(common.broker.clone(), store.snapshots(), sender.downgrade()));
     let info: Info = Arc::new({
         let app = app.clone();
         let store_id = store.store_id().to_owned();
@@ -362,7 +363,7 @@ fn observed_projection(
     // A turn of this node can take `INPUTS_MAX` inputs, so the channel has room for two turns.
     let (sender, receiver) = mpsc::channel(2 * INPUTS_MAX);
     let shared = Shared::new(store.snapshots(), common.settings.number(Key::ReadyLagMsMax));
-    tokio::spawn(lag::follow(Arc::downgrade(&shared), common.broker.clone(), store.store_id().to_owned()));
+    task::spawn(lag::follow(Arc::downgrade(&shared), common.broker.clone(), store.store_id().to_owned()));
     let adapter = ProjectionAdapter::new(
         common.broker.clone(),
         &sender,

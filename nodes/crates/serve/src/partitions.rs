@@ -3,10 +3,12 @@
 //! The process is ready when it owns each of its partitions, or could take it over.
 
 use axum::Router;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::journal::peers::Role;
 use cloudlysis_core::partitions::Layout;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::probes::{Findings, Info};
 use cloudlysis_process::replica::Replica;
 use cloudlysis_process::settings::Settings;
@@ -143,7 +145,7 @@ impl Partitions {
         self.change(|state| drop(state.stored.insert(replica.journal().name().partition, stored)));
 
         let partitions = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             while status.changed().await.is_ok() {
                 partitions.change(|_| {});
             }
@@ -156,7 +158,7 @@ impl Partitions {
 
     #[must_use]
     pub fn replicas(&self) -> BTreeMap<u32, Replica> {
-        self.state().stored.iter().map(|(number, stored)| (*number, stored.replica.clone())).collect()
+        self.state().stored.iter().map(|(number, stored)| (*number, stored.replica.clone())).collect_tree()
     }
 
     /// All partitions that this runner knows of.
@@ -170,7 +172,7 @@ impl Partitions {
             .chain(state.stored.keys())
             .copied()
             .chain([self.0.settings.partition()])
-            .collect()
+            .collect_tree()
     }
 
     pub(crate) fn first_owned(&self) -> Option<u32> {

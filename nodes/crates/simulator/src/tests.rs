@@ -255,6 +255,7 @@ fn an_event_that_its_aggregate_cannot_apply_fails_a_test() {
 }
 
 #[test]
+#[ignore = "slow: it runs until the limit of steps"]
 fn an_endless_step_ends_with_an_explanation() {
     let found =
         outcome("- { test: t, command: parcel.echo, id: p }\n- { test: t, tenant: busy, wait: 2400h }");

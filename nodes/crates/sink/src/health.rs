@@ -1,6 +1,7 @@
 //! What the writers tell operators: `/ready`, logs, metrics, and the erasures that have reached all tables.
 
 use crate::changes::AllChanges;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_process::probes::Findings;
@@ -43,7 +44,7 @@ pub(crate) struct Health {
 impl Health {
     pub(crate) fn new(changes: Arc<AllChanges>, lag_max: Option<Duration>) -> Self {
         let starting = || TableHealth { state: State::Waiting("starting"), erased: Erased::default() };
-        let tables = changes.0.keys().map(|view| (view.clone(), starting())).collect();
+        let tables = changes.0.keys().map(|view| (view.clone(), starting())).collect_tree();
         Self { tables: Mutex::new(tables), changes, lag_max, erased_everywhere: watch::Sender::default() }
     }
 

@@ -38,6 +38,7 @@ pub use snapshot::Source;
 
 use changes::{AllChanges, Changes};
 use cloudlysis_backends::projection::RowObserver;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_process::probes::Findings;
 use health::Health;
@@ -58,7 +59,7 @@ impl Sink {
     #[must_use]
     pub fn new(options: Options) -> Self {
         let views = options.targets.iter().map(|target| (target.view.clone(), Arc::new(Changes::new())));
-        let changes = Arc::new(AllChanges(views.collect()));
+        let changes = Arc::new(AllChanges(views.collect_tree()));
         let health = Arc::new(Health::new(Arc::clone(&changes), options.lag_max));
         Self { options, changes, health }
     }

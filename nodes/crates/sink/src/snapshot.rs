@@ -15,6 +15,7 @@ use cloudlysis_core::projection::{Catalog, Role, VersionRecord};
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::wire::keys::tenant_token;
 use cloudlysis_core::{Halt, ReadTxn, Table};
+use cloudlysis_io_nats::task;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::ops::ControlFlow;
@@ -219,5 +220,5 @@ impl SpooledRows {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, WriteError> + Send + 'static,
 ) -> Result<T, WriteError> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    task::blocking(work).await.map_err(io::Error::other)?
 }

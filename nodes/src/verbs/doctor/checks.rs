@@ -3,13 +3,13 @@
 use super::Severity::{Error, Warning};
 use super::facts::{BrokerProblem, ClockOffset, Facts, Node, Stream, StreamState};
 use super::{Finding, Severity};
-use cloudlysis_core::Wall;
 use cloudlysis_core::placement::Placement;
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::{
     APPLICATION_METADATA, OWNER_METADATA, PlatformStream, RESTORING_METADATA, StreamCapacity, validate,
     validate_mirror,
 };
+use cloudlysis_core::{CollectTree, Wall};
 use cloudlysis_io_nats::links::Receivers;
 use cloudlysis_process::host::{Disk, Expiry};
 use cloudlysis_process::telemetry::exposition;
@@ -423,17 +423,17 @@ fn placement(facts: &Facts, out: &mut Findings) {
 /// The partitions that have tenants. `setting` is the value of `placement`. Empty if the placement cannot be read.
 fn partitions_with_tenants(facts: &Facts, setting: Option<&str>) -> BTreeSet<u32> {
     let placement = match setting {
-        None | Some("all") => return [0].into(),
+        None | Some("all") => return [0].collect_tree(),
         Some("bucket") => facts.broker.as_ref().ok().and_then(|broker| broker.placement.clone()),
         Some(list) => Placement::parse(list).ok(),
     };
-    placement.iter().flat_map(Placement::iter).map(|(_, partition)| partition).collect()
+    placement.iter().flat_map(Placement::iter).map(|(_, partition)| partition).collect_tree()
 }
 
 /// Finds consumers that are paused, that no node reads, or that are far behind.
 fn consumers(facts: &Facts, out: &mut Findings) {
     let stores: BTreeSet<&String> =
-        facts.nodes.iter().flat_map(|node| node.info.stores()).map(|(_, store)| &store.store).collect();
+        facts.nodes.iter().flat_map(|node| node.info.stores()).map(|(_, store)| &store.store).collect_tree();
     for consumer in facts.broker.iter().flat_map(|broker| &broker.consumers) {
         let subject = format!("consumer {}", consumer.name);
         let pending = consumer.num_pending;

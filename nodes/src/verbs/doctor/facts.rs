@@ -6,10 +6,10 @@ use crate::verbs::partition::Listed;
 use crate::verbs::partition::gaps::Gap;
 use crate::verbs::request::{self, RequestError};
 use crate::verbs::{VerbError, exit};
-use cloudlysis_core::Wall;
 use cloudlysis_core::placement::Placement;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
+use cloudlysis_core::{CollectTree, Wall};
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_io_nats::clock::Clock;
@@ -285,7 +285,7 @@ fn addresses_behind_gateways(nodes: &[Node]) -> BTreeSet<&str> {
     let gateways = nodes.iter().filter(|node| node.info.settings["node"] == "gateway");
     let lists =
         gateways.flat_map(|node| ["aggregate", "projection", "runner"].map(|kind| node.info.setting(kind)));
-    lists.filter_map(Value::as_str).flat_map(|list| list.split(',')).map(str::trim).collect()
+    lists.filter_map(Value::as_str).flat_map(|list| list.split(',')).map(str::trim).collect_tree()
 }
 
 /// The address of the broker in the settings of a node with a store. One with a hidden password cannot be used.

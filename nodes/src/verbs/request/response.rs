@@ -4,6 +4,7 @@ use super::{DEADLINE, RequestError, client, token, url};
 use crate::cli::NodeArguments;
 use cloudlysis_core::json;
 use cloudlysis_process::loopback::is_loopback_host;
+use futures_util::future::BoxFuture;
 use reqwest::header::{CONTENT_TYPE, ETAG};
 use reqwest::{Method, RequestBuilder, StatusCode};
 use serde::Deserialize;
@@ -84,8 +85,33 @@ pub(in crate::verbs) async fn exchange(
     path: &[&str],
     with: impl FnOnce(RequestBuilder) -> RequestBuilder,
 ) -> Result<Response, RequestError> {
-    let request = with(request(node, method, path)?.timeout(DEADLINE));
+    send(node, with(prepare(node, method, path)?)).await
+}
+
+/// Prepares a request whose whole response must arrive within the deadline.
+pub(super) fn prepare(
+    node: &NodeArguments,
+    method: Method,
+    path: &[&str],
+) -> Result<RequestBuilder, RequestError> {
+    Ok(request(node, method, path)?.timeout(DEADLINE))
+}
+
+async fn send(node: &NodeArguments, request: RequestBuilder) -> Result<Response, RequestError> {
     read(node, request.send().await.map_err(no_answer(node))?).await
+}
+
+/// Sends a request, and returns the JSON of its response. A refusal is an error.
+///
+/// The future is boxed, because nearly every verb contains it several times.
+pub(super) fn fetch(
+    node: &NodeArguments,
+    request: RequestBuilder,
+) -> BoxFuture<'_, Result<Value, RequestError>> {
+    Box::pin(async move {
+        let response = send(node, request).await?;
+        if response.status.is_success() { Ok(response.body) } else { Err(response.refusal()) }
+    })
 }
 
 /// A body that is not JSON, and can be large.

@@ -18,7 +18,7 @@ use cloudlysis_core::partitions::Origin;
 use cloudlysis_core::placement::{PARTITION_MAX, Share, Tenants};
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::{ConsumerRole, OWNER_METADATA};
-use cloudlysis_core::{Store, Txn, WriteBatch};
+use cloudlysis_core::{CollectTree, Store, Txn, WriteBatch};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::journal::{Journal, JournalError, id_of};
@@ -60,7 +60,10 @@ pub(super) fn open_stores(settings: &Settings, app: &App) -> Result<BTreeMap<u32
     } else {
         vec![settings.partition()]
     };
-    numbers.into_iter().map(|number| Ok((number, open_store(&settings.in_partition(number), app)?))).collect()
+    numbers
+        .into_iter()
+        .map(|number| Ok((number, open_store(&settings.in_partition(number), app)?)))
+        .try_collect_tree()
 }
 
 /// Opens the store of a replica. That is the store of a local journal until it is attached.

@@ -7,6 +7,7 @@ use super::secrets;
 use crate::cli::NodeFlags;
 use crate::verbs::VerbError;
 use cloudlysis_core::manifest::{self, App, SourceFile};
+use cloudlysis_io_nats::task;
 use cloudlysis_process::application::{self, ApplicationError};
 use cloudlysis_process::settings::Settings;
 use cloudlysis_serve::node;
@@ -51,7 +52,7 @@ impl<'f> Manifests<'f> {
     /// Reads the folder, and returns its last valid manifests.
     pub(super) async fn read(&self) -> Arc<App> {
         let path = self.flags.application.app_dir.clone();
-        let Ok(files) = tokio::task::spawn_blocking(move || application::read_manifests(&path)).await else {
+        let Ok(files) = task::blocking(move || application::read_manifests(&path)).await else {
             return self.last_valid();
         };
 

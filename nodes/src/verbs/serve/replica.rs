@@ -22,6 +22,7 @@ use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::journal::Limits;
 use cloudlysis_io_nats::journal::Journal;
 use cloudlysis_io_nats::store::HeedStore;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::partition;
 use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::replica::{Claimed, Handback, Replica, Start};
@@ -204,10 +205,8 @@ impl Drop for Partition<'_> {
 
 async fn remove_store(directory: PathBuf) -> Result<Ended, VerbError> {
     tracing::info!(directory = %directory.display(), "enough other runners have this partition: removing its store");
-    let removed = tokio::task::spawn_blocking(|| std::fs::remove_dir_all(directory))
-        .await
-        .map_err(std::io::Error::other)
-        .flatten();
+    let removed =
+        task::blocking(|| std::fs::remove_dir_all(directory)).await.map_err(std::io::Error::other).flatten();
     removed.map_err(|source| VerbError::System { what: "removing the store of a standby", source })?;
     Ok(Ended::default())
 }

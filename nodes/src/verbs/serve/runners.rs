@@ -15,7 +15,6 @@ use crate::verbs::{VerbError, info, installation};
 use cloudlysis_backends::admin::drain::{self, Drainable};
 use cloudlysis_backends::admin::reload::Reloaders;
 use cloudlysis_backends::upstream::Upstream;
-use cloudlysis_core::Mono;
 use cloudlysis_core::drain::{Remaining, Report};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::journal::members::{Member, Members, Plan};
@@ -24,6 +23,7 @@ use cloudlysis_core::journal::peers::PRESENCE_MS;
 use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
+use cloudlysis_core::{CollectTree, Mono};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::journal::{Journal, partition_of};
 use cloudlysis_io_nats::store::HeedStore;
@@ -269,7 +269,7 @@ impl<'f> Runner<'f> {
 
         let consumers = installation::consumers(broker).await?;
         let of_runners = consumers.iter().filter(|consumer| !ConsumerRole::Projection.is_of(&consumer.name));
-        Ok(of_runners.filter_map(|consumer| Some(ConsumerName::node_of(&consumer.name)?.0)).collect())
+        Ok(of_runners.filter_map(|consumer| Some(ConsumerName::node_of(&consumer.name)?.0)).collect_tree())
     }
 
     /// Keeps the layout and the members current.
@@ -321,7 +321,7 @@ impl<'f> Runner<'f> {
         let replicas = self.partitions.replicas().into_iter();
         Member {
             process: self.id,
-            roles: replicas.map(|(number, replica)| (number, replica.progress().0.role)).collect(),
+            roles: replicas.map(|(number, replica)| (number, replica.progress().0.role)).collect_tree(),
         }
     }
 

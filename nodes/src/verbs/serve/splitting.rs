@@ -12,6 +12,7 @@ use cloudlysis_core::journal::split::Split;
 use cloudlysis_core::partitions::{Child, Layout, divide};
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
+use cloudlysis_io_nats::task;
 use cloudlysis_process::replica::Replica;
 use cloudlysis_process::settings::Key;
 use std::time::{Duration, Instant};
@@ -92,8 +93,7 @@ impl<'r> Splitting<'r> {
         };
         let snapshots = self.snapshots.clone();
         let tried = child.clone();
-        let divided =
-            tokio::task::spawn_blocking(move || snapshots.read(|txn| divide(parent, &tried, txn))).await;
+        let divided = task::blocking(move || snapshots.read(|txn| divide(parent, &tried, txn))).await;
 
         let is_possible = matches!(divided, Ok(Ok(Ok(Some(_)))));
         if is_possible {

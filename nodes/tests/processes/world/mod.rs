@@ -311,5 +311,22 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
     }
 }
 
+/// A copy of the shop with one file changed.
+pub(crate) fn shop_with(file: &str, from: &str, to: &str) -> TempDir {
+    let dir = tempfile::tempdir().expect("a directory");
+    copy_folder(Path::new(SHOP), dir.path());
+    let path = dir.path().join(file);
+    let text = std::fs::read_to_string(&path).expect("a manifest");
+    assert!(text.contains(from), "{file} has no {from:?}");
+    std::fs::write(&path, text.replacen(from, to, 1)).expect("written");
+    dir
+}
+
+pub(crate) fn write_secret(dir: &Path, name: &str, value: &str) {
+    let path = dir.join(name);
+    std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
+    std::fs::write(path, value).expect("written");
+}
+
 /// The manifests of the example shop.
 pub(crate) const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/shop");

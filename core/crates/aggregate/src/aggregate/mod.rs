@@ -90,6 +90,7 @@ use bind::Binding;
 use bytes::Bytes;
 use cloudlysis_consumer::consumer::{Checkpoint, MessageFingerprint, NoStream, StreamFacts};
 use cloudlysis_consumer::fairness::MESSAGES_PER_TURN;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::attempts::Attempts;
 use cloudlysis_machine::cx::{Cx, Machine, Tick};
 use cloudlysis_machine::drain::{Drain, Remaining, Report};
@@ -507,7 +508,7 @@ impl Machine for Aggregate {
             commands: 0,
             claims: Claims::default(),
             scheduler,
-            event_types: known_events(txn)?.into_keys().collect(),
+            event_types: known_events(txn)?.into_keys().collect_tree(),
             eviction: None,
             drain: Drain::Running,
         })

@@ -5,6 +5,7 @@ use super::audit::sequences_of;
 use super::checkpoint::{self, Checkpoint, ObservedMessage};
 use super::registry::{faults, marks};
 use super::{CheckpointedConsumer, EXPIRY_MS, NoStream, Output, Phase, PositionRefused, Rival, StreamFacts};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::backoff::full_jitter_ms;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::{Fence, Halt};
@@ -387,7 +388,7 @@ impl CheckpointedConsumer {
                 (LAST_DELIVERED_METADATA.to_owned(), self.seen_so_far().to_string()),
                 (EARLIER_RELEASE_METADATA.to_owned(), self.by_cause().to_string()),
             ]
-            .into(),
+            .collect_tree(),
             ..ConsumerConfig::default()
         }
     }

@@ -27,6 +27,7 @@ use super::registry::{faults, marks};
 use super::{Admission, Checkpoint, CheckpointedConsumer, Delivery, Output, Phase, StreamFacts, keys};
 use crate::consumer::bind::Unbound;
 use crate::placement::Tenants;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::{Fence, Halt};
 use cloudlysis_machine::store::{ReadTxn, Table};
@@ -99,7 +100,7 @@ impl Members {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let joined = self.catch_up.iter().flat_map(|catch_up| &catch_up.from);
-        let joined = joined.map(|(tenant, seq)| (tenant.token(), *seq)).collect();
+        let joined = joined.map(|(tenant, seq)| (tenant.token(), *seq)).collect_tree();
         serde_json::to_vec(&Row { tenants: self.tenants.encode(), joined }).expect("a row serialises")
     }
 
@@ -119,7 +120,7 @@ impl Members {
     /// Adds the tenants that are missing; `None` when there are none to add. `up_to` is the sequence of the checkpoint.
     fn joined_by(&self, tenants: &Tenants, up_to: u64) -> Option<Self> {
         let joining: BTreeSet<&TenantId> = match (&self.tenants, tenants) {
-            (Tenants::Of(current), Tenants::Of(wanted)) => wanted.difference(current).collect(),
+            (Tenants::Of(current), Tenants::Of(wanted)) => wanted.difference(current).collect_tree(),
             (Tenants::All | Tenants::Hashed(_), _) | (_, Tenants::All | Tenants::Hashed(_)) => {
                 BTreeSet::new()
             }
@@ -130,7 +131,7 @@ impl Members {
 
         // The catch-up starts again at zero. Tenants that were already catching up keep their progress in `from`.
         let mut from = self.catch_up.as_ref().map_or_else(BTreeMap::new, |catch_up| {
-            catch_up.from.iter().map(|(tenant, seq)| (tenant.clone(), catch_up.seq.max(*seq))).collect()
+            catch_up.from.iter().map(|(tenant, seq)| (tenant.clone(), catch_up.seq.max(*seq))).collect_tree()
         });
         from.extend(joining.into_iter().map(|tenant| (tenant.clone(), 0)));
 
@@ -265,7 +266,7 @@ impl CheckpointedConsumer {
 
     /// Lets a tenant catch up from the first message, as if it had just joined. No other tenant may be catching up.
     pub fn read_again<I>(&mut self, tenant: TenantId, cx: &mut Cx<'_, I, Output>) {
-        self.members.catch_up = Some(CatchUp { seq: 0, from: [(tenant, 0)].into() });
+        self.members.catch_up = Some(CatchUp { seq: 0, from: [(tenant, 0)].collect_tree() });
         self.stage_members(cx);
 
         match self.phase {

@@ -6,6 +6,7 @@ use super::registry::invariants;
 use super::rows::{GroupRow, KeyRow};
 use super::selection::SelectionId;
 use super::{DeadLetterKey, DeadLetters};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
@@ -87,7 +88,7 @@ impl DeadLetters {
             .iter()
             .filter(|(_, selection)| selection.left > 0)
             .map(|(id, selection)| (*id, selection.left))
-            .collect();
+            .collect_tree();
         invariant!(*selected == waiting, invariants::DEAD_4, "selected: {selected:?}; waiting: {waiting:?}");
 
         for (id, selection) in &self.selections {

@@ -29,6 +29,7 @@
 pub mod losses;
 pub mod registry;
 
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::{TenantId, derive_hex};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -101,6 +102,6 @@ impl Erased {
 
 impl FromIterator<ErasureId> for Erased {
     fn from_iter<I: IntoIterator<Item = ErasureId>>(erasures: I) -> Self {
-        Self(Arc::new(erasures.into_iter().collect()))
+        Self(Arc::new(erasures.into_iter().collect_tree()))
     }
 }

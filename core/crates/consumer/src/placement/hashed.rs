@@ -9,6 +9,7 @@
 //! A partition always keeps the beginning of its range. The hash is part of the stored format, and never changes.
 
 use super::{Tenants, tenant_list};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::TenantId;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
@@ -41,7 +42,7 @@ impl HashRange {
     /// The part of it between two hashes.
     fn part(&self, first: u32, last: u32) -> Self {
         let mut part = Self { first, last, moved: BTreeSet::new() };
-        part.moved = self.moved.iter().filter(|tenant| part.covers(tenant)).cloned().collect();
+        part.moved = self.moved.iter().filter(|tenant| part.covers(tenant)).cloned().collect_tree();
         part
     }
 

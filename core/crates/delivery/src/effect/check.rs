@@ -5,6 +5,7 @@
 
 use super::registry::invariants;
 use super::{Effects, LedgerRow, Phase, State, job, keys};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
@@ -87,12 +88,15 @@ impl Effects {
 
     /// The positions of the effects that were opened or closed, and of those in memory whose ledger row changed.
     fn changed_positions(&self, changed: &ChangedRows) -> BTreeSet<u64> {
-        let commands: BTreeSet<_> =
-            changed.keys(Table::Effect).filter_map(keys::parse_effect).map(|(_, command)| command).collect();
+        let commands: BTreeSet<_> = changed
+            .keys(Table::Effect)
+            .filter_map(keys::parse_effect)
+            .map(|(_, command)| command)
+            .collect_tree();
         let in_memory = self.tracked.iter().filter(|(_, tracked)| commands.contains(&tracked.command_id));
 
         let opened_or_closed = changed.keys(Table::EffectOpen).filter_map(keys::parse_position);
-        opened_or_closed.chain(in_memory.map(|(position, _)| *position)).collect()
+        opened_or_closed.chain(in_memory.map(|(position, _)| *position)).collect_tree()
     }
 
     /// Checks an entry of the index of open effects against its ledger row and its state in memory.

@@ -25,6 +25,7 @@ use super::delays::OpenCircuit;
 use super::open_effects::Entry;
 use super::registry::{faults, invariants, marks};
 use super::{Effects, Output, State};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
@@ -148,9 +149,11 @@ impl Upstreams {
         let by_effect: BTreeMap<Name, Arc<str>> = definitions
             .iter()
             .filter_map(|(name, definition)| Some((name.clone(), Arc::<str>::from(definition.upstream()?))))
-            .collect();
-        let by_name: BTreeMap<UpstreamId, Upstream> =
-            by_effect.values().map(|id| (UpstreamId::Service(Arc::clone(id)), Upstream::new(None))).collect();
+            .collect_tree();
+        let by_name: BTreeMap<UpstreamId, Upstream> = by_effect
+            .values()
+            .map(|id| (UpstreamId::Service(Arc::clone(id)), Upstream::new(None)))
+            .collect_tree();
         Self { capacity: by_name.len() + COMPUTED_MAX, by_name, by_effect, waiting: 0 }
     }
 
@@ -214,7 +217,7 @@ impl Effects {
     /// The circuit breakers that are not closed.
     pub(super) fn open_circuits(&self, now: Now) -> BTreeMap<&UpstreamId, OpenCircuit> {
         let all = self.upstreams.by_name.iter();
-        all.filter_map(|(id, upstream)| Some((id, upstream.as_open_circuit(id, now)?))).collect()
+        all.filter_map(|(id, upstream)| Some((id, upstream.as_open_circuit(id, now)?))).collect_tree()
     }
 
     /// Remembers for operators how a call has failed.

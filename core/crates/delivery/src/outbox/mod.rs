@@ -65,6 +65,7 @@ pub use entry::{Body, Destination, Entry, Origin, Row, Target, WorkRef, instance
 pub use given_up::{COMMAND_FAILED, GivenUp};
 
 use cloudlysis_consumer::consumer::MessageFingerprint;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::attempts::Attempts;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
@@ -293,7 +294,7 @@ impl Outbox {
     /// When a row cannot be read.
     pub fn recover(config: Config, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let mut fair_queue = FairQueue::new(config.limits, config.faults);
-        let mut loads = BTreeMap::from(Target::ALL.map(|target| (target, Load::default())));
+        let mut loads: BTreeMap<_, _> = Target::ALL.map(|target| (target, Load::default())).collect_tree();
         let mut last = None;
         // All rows are counted, once per start: a scan that stops early would miss rows, and all of them must be sent
         // anyway.

@@ -16,6 +16,7 @@
 
 pub mod cron;
 
+use crate::CollectTree;
 use crate::time::Wall;
 use cron::Cron;
 use jiff::Timestamp;
@@ -38,7 +39,7 @@ const CHANGES_MAX: usize = 64;
 pub fn zone(name: &str) -> Option<TimeZone> {
     // The database parses a zone each time that it is asked for it, which takes longer than a hundred operations.
     static PARSED: LazyLock<BTreeMap<String, OnceLock<Option<TimeZone>>>> =
-        LazyLock::new(|| zone_names().into_iter().map(|name| (name, OnceLock::new())).collect());
+        LazyLock::new(|| zone_names().into_iter().map(|name| (name, OnceLock::new())).collect_tree());
 
     PARSED.get(name)?.get_or_init(|| TimeZoneDatabase::bundled().get(name).ok()).clone()
 }

@@ -290,11 +290,13 @@ fn turns_are_numbered_from_one() {
 
 #[test]
 fn with_checks_on_a_mismatch_of_memory_and_table_prevents_the_commit() {
-    let mut harness = harness();
-    let halt = harness.try_turn([Write("a"), Miscount]).expect_err("the check fails");
+    let mut store = MemoryStore::default();
+    let mut driver = Driver::<TestMachine>::recover((), &mut store, Checks::EveryTurn, injected_faults())
+        .expect("recovers");
+    let halt = driver.turn(&mut store, Now::default(), [Write("a"), Miscount]).expect_err("the check fails");
     assert_eq!(broken_invariant(&halt), Some(invariants::DRV_2));
     assert!(!halt.is_recoverable());
-    assert_eq!(harness.store.table(Table::View).count(), 0);
+    assert_eq!(store.table(Table::View).count(), 0);
 
     let mut store = MemoryStore::default();
     let mut driver =

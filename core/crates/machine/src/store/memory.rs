@@ -3,6 +3,7 @@
 use super::{ReadTxn, Store, Table, Txn, Visit, Write, WriteBatch};
 use crate::halt::StoreError;
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::ControlFlow;
 
 /// Rows by table and key.
@@ -34,7 +35,14 @@ pub enum Committed {
 #[derive(Debug)]
 pub struct MemoryTxn<'s> {
     store: &'s mut MemoryStore,
-    rows: Rows,
+    /// A copy of the committed rows with the writes. It is made at the first write.
+    changed: Option<Rows>,
+}
+
+impl MemoryTxn<'_> {
+    fn rows(&self) -> &Rows {
+        self.changed.as_ref().unwrap_or(&self.store.rows)
+    }
 }
 
 impl MemoryStore {
@@ -43,6 +51,20 @@ impl MemoryStore {
         let rows =
             self.rows.range((table, Vec::new())..).take_while(move |((row_table, _), _)| *row_table == table);
         rows.map(|((_, key), value)| (key.as_slice(), value.as_slice()))
+    }
+
+    /// Whether the committed rows are exactly these.
+    #[must_use]
+    pub fn has_rows(&self, rows: &Rows) -> bool {
+        self.rows == *rows
+    }
+
+    /// A hash of the committed rows.
+    #[must_use]
+    pub fn hash_of_rows(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.rows.hash(&mut hasher);
+        hasher.finish()
     }
 
     /// The committed row under this key.
@@ -76,11 +98,11 @@ impl ReadTxn for MemoryStore {
 
 impl ReadTxn for MemoryTxn<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
-        Ok(self.rows.get(&(table, key.to_vec())).map(Vec::as_slice))
+        Ok(self.rows().get(&(table, key.to_vec())).map(Vec::as_slice))
     }
 
     fn scan(&self, table: Table, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        scan(&self.rows, table, from, visit);
+        scan(self.rows(), table, from, visit);
         Ok(())
     }
 }
@@ -90,13 +112,15 @@ impl Txn for MemoryTxn<'_> {
         if let Some(error) = self.store.fail_apply {
             return Err(error);
         }
+
+        let rows = self.changed.get_or_insert_with(|| self.store.rows.clone());
         for write in batch.iter() {
             match write {
                 Write::Put { table, key, value } => {
-                    self.rows.insert((table, key.to_vec()), value.to_vec());
+                    rows.insert((table, key.to_vec()), value.to_vec());
                 }
                 Write::Delete { table, key } => {
-                    self.rows.remove(&(table, key.to_vec()));
+                    rows.remove(&(table, key.to_vec()));
                 }
             }
         }
@@ -105,16 +129,12 @@ impl Txn for MemoryTxn<'_> {
 
     fn commit(self) -> Result<(), StoreError> {
         self.store.commits += 1;
-        // Unless a test has requested a failure, the commit succeeds.
-        let Some(committed) = self.store.fail_commit.take() else {
-            self.store.rows = self.rows;
-            return Ok(());
-        };
+        let failure = self.store.fail_commit.take();
 
-        if committed == Committed::Yes {
-            self.store.rows = self.rows;
+        if let Some(rows) = self.changed.filter(|_| failure != Some(Committed::No)) {
+            self.store.rows = rows;
         }
-        Err(StoreError::CommitUnknown)
+        if failure.is_some() { Err(StoreError::CommitUnknown) } else { Ok(()) }
     }
 }
 
@@ -125,8 +145,7 @@ impl Store for MemoryStore {
         if let Some(error) = self.fail_begin {
             return Err(error);
         }
-        let rows = self.rows.clone();
-        Ok(MemoryTxn { store: self, rows })
+        Ok(MemoryTxn { store: self, changed: None })
     }
 }
 

@@ -1,27 +1,33 @@
 //! Test tools for machines.
 //!
-//! - [`Harness`] runs one machine with a store that can fail and a clock that only the test moves. After every turn it
+//! - [`Harness`] runs one machine with a store that can fail and a clock that only the test moves. After a turn it
 //!   recovers a second machine from the store, which must have the same state (INV-DRV-2).
 //! - [`explore()`] visits every state that a few actions can reach.
 //! - [`test_mutations`] injects the faults of a machine one by one; the mutation test of each must fail.
+//! - [`quick_or_full`] chooses the size of a long test.
 
 pub mod explore;
 mod mutation_tests;
+mod size;
 
 pub use crate::store::memory::{Committed, MemoryStore, rows};
 pub use explore::explore;
 pub use mutation_tests::{MutationTests, injected_faults, test_mutations};
+pub use size::quick_or_full;
 
 use crate::cx::Machine;
 use crate::driver::{Checks, Driver};
 use crate::halt::{Halt, StoreError};
 use crate::marks::{Mark, MarkCounts};
 use crate::store::Store;
+use crate::store::memory::Rows;
 use crate::time::{Mono, Now, Wall};
 use std::fmt::{self, Debug};
+use std::rc::Rc;
 
 /// Most wake-ups without any time passing. After that the machine is considered to ask for them in an endless loop.
 const WAKES_MAX: usize = 64;
+const SMALL_STORE_ROWS_MAX: usize = 64;
 
 /// One machine, its store and its clock.
 #[derive(Clone)]
@@ -32,6 +38,13 @@ pub struct Harness<M: Machine> {
     config: M::Config,
     /// The marks that were hit before the last restart.
     marks: MarkCounts,
+    last_recovery: Option<Rc<Recovery<M>>>,
+}
+
+/// The state of a machine that was recovered from these rows. Most turns change no row, and so need no new recovery.
+struct Recovery<M: Machine> {
+    rows: Rows,
+    durable: M::Durable,
 }
 
 impl<M: Machine<Config: Clone>> Harness<M> {
@@ -43,7 +56,7 @@ impl<M: Machine<Config: Clone>> Harness<M> {
     pub fn with(mut store: MemoryStore, config: M::Config) -> Self {
         let driver = boot(&mut store, config.clone());
         let now = Now { mono: Mono::ZERO, wall: Wall::from_ms(1_795_231_870_000) };
-        Self { store, now, driver, config, marks: MarkCounts::default() }
+        Self { store, now, driver, config, marks: MarkCounts::default(), last_recovery: None }
     }
 
     pub const fn machine(&self) -> &M {
@@ -63,13 +76,28 @@ impl<M: Machine<Config: Clone>> Harness<M> {
         self.marks.count(mark) + self.driver.marks().count(mark)
     }
 
-    /// Runs one turn, then checks that a machine recovered from the store has the same state.
+    /// Runs one turn. Then it checks the machine against its store, and that one recovered from the store has the same state.
     pub fn try_turn(&mut self, inputs: impl IntoIterator<Item = M::Input>) -> Result<Vec<M::Output>, Halt> {
         let released = self.driver.turn(&mut self.store, self.now, inputs)?;
-        let recovered = M::recover(self.config.clone(), 0, &self.store).expect("recovery succeeds");
-        assert_eq!(recovered.durable(), self.machine().durable(), "INV-DRV-2: a recovered machine differs");
-        recovered.check(&self.store).expect("the recovered machine holds its invariants");
+
+        self.last_recovery.take_if(|last| !self.store.has_rows(&last.rows));
+        if self.last_recovery.is_none() && is_full_check_due(&self.store, released.turn()) {
+            if driver_checks() != Checks::EveryTurn {
+                self.machine().check(&self.store)?;
+            }
+            self.last_recovery = Some(Rc::new(self.recover_and_check()));
+        }
+        if let Some(recovery) = &self.last_recovery {
+            assert_eq!(recovery.durable, self.machine().durable(), "INV-DRV-2: a recovered machine differs");
+        }
+
         Ok(released.into_outputs())
+    }
+
+    fn recover_and_check(&self) -> Recovery<M> {
+        let recovered = M::recover(self.config.clone(), 0, &self.store).expect("recovery succeeds");
+        recovered.check(&self.store).expect("the recovered machine holds its invariants");
+        Recovery { rows: self.store.rows.clone(), durable: recovered.durable() }
     }
 
     pub fn turn(&mut self, inputs: impl IntoIterator<Item = M::Input>) -> Vec<M::Output> {
@@ -151,13 +179,27 @@ impl<M: Machine<Config: Clone>> Harness<M> {
 impl<M: Machine + Debug> Debug for Harness<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Harness")
-            .field("rows", &self.store.rows)
+            .field("rows", &self.store.hash_of_rows())
             .field("now", &self.now)
             .field("machine", self.driver.machine())
             .finish()
     }
 }
 
+/// A quick test leaves the full check to the harness, which makes it only if rows have changed.
+fn driver_checks() -> Checks {
+    quick_or_full(Checks::ChangedRows, Checks::EveryTurn)
+}
+
+/// Whether all rows are checked after this turn. A quick test does that less often for a large store, because filling the
+/// store would otherwise take quadratic time.
+#[must_use]
+pub fn is_full_check_due(store: &MemoryStore, turn: u64) -> bool {
+    store.rows.len() <= SMALL_STORE_ROWS_MAX || turn.is_multiple_of(quick_or_full(16, 1))
+}
+
 fn boot<M: Machine>(store: &mut MemoryStore, config: M::Config) -> Driver<M> {
-    Driver::recover(config, store, Checks::EveryTurn, injected_faults()).expect("recovers")
+    let driver = Driver::<M>::recover(config, store, driver_checks(), injected_faults()).expect("recovers");
+    driver.machine().check(store).expect("the recovered machine holds its invariants");
+    driver
 }

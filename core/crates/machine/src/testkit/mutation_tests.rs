@@ -16,13 +16,12 @@ pub fn injected_faults() -> InjectedFaults {
     PLANTED.get()
 }
 
-/// Runs every test without its fault, then with it.
+/// Runs every test with its fault. Each is also a `#[test]`, and so runs without its fault.
 ///
 /// # Panics
-/// When a test fails without its fault, or passes with it.
+/// When a test passes with its fault.
 pub fn test_mutations(mutation_tests: MutationTests) {
     for (fault, test) in mutation_tests {
-        test();
         PLANTED.set(InjectedFaults::planted(*fault));
         let noticed = catch_unwind(test).is_err();
         PLANTED.set(InjectedFaults::NONE);

@@ -7,6 +7,7 @@
 //! The order of fields in an object does not matter. Numbers are compared as they are written: `1` is not `1.0`.
 
 use super::id::{Name, hash_of_parts};
+use crate::CollectTree;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -71,7 +72,7 @@ fn write_canonical(value: &Value, out: &mut Vec<u8>) {
         }
         Value::Object(fields) => {
             out.push(b'{');
-            for (name, value) in fields.iter().collect::<BTreeMap<_, _>>() {
+            for (name, value) in fields.iter().collect_tree::<BTreeMap<_, _>>() {
                 serde_json::to_writer(&mut *out, name).expect("writing to memory");
                 out.push(b':');
                 write_canonical(value, out);

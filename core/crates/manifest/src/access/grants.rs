@@ -31,6 +31,7 @@ use crate::program::dag::Expression;
 use crate::program::reader::{Fields, Reader};
 use crate::source::yaml::{self, Key, Node, Yaml};
 use crate::source::{Diagnostic, SourceFile};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use serde_json::Value;
@@ -153,7 +154,7 @@ impl Grants {
             .filter(|role| !known.contains_key(*role))
             .map(Name::as_str)
             .filter(|role| *role != NODE_ROLE)
-            .collect()
+            .collect_tree()
     }
 
     /// The credentials that have grants.
@@ -215,7 +216,7 @@ impl Grant {
 /// The valid tenant ids in the value of an expression. If it has only other items, the error explains the first one.
 fn tenants_in(value: &Value) -> Result<BTreeSet<TenantId>, String> {
     let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-    let tenants: BTreeSet<TenantId> = items.iter().filter_map(tenant).collect();
+    let tenants: BTreeSet<TenantId> = items.iter().filter_map(tenant).collect_tree();
 
     let why = match items.first().filter(|_| tenants.is_empty()) {
         None => return Ok(tenants),

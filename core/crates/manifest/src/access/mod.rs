@@ -31,6 +31,7 @@ pub use verb::{AdminVerb, Scope};
 use crate::cel::{Kind, Type, Variables};
 use crate::program::dag::Expression;
 use crate::program::{Gas, ProgramError};
+use cloudlysis_machine::CollectTree;
 use serde_json::Value;
 
 /// The gas limit of one condition.
@@ -45,5 +46,5 @@ fn variables<const N: usize>(further: [(&str, Type); N]) -> Variables {
     let string = || Type::from(Kind::String);
     let caller = Type::record(["id", "name", "kind"].map(|name| (name, string())));
     let common = [("caller", caller), ("claims", Type::dynamic()), ("tenant", string()), ("id", string())];
-    common.into_iter().chain(further).map(|(name, of)| (name.to_owned(), of)).collect()
+    common.into_iter().chain(further).map(|(name, of)| (name.to_owned(), of)).collect_tree()
 }

@@ -29,6 +29,7 @@ use crate::program::dag::{DagProgram, Expression};
 use crate::program::reader::{Fields, Reader};
 use crate::program::shared_definitions::{self, UsedDefinitions};
 use crate::source::yaml::{Node, Span, Yaml};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::envelope::{COMMAND_REFUSED, ERASED};
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use serde_json::{Value, json};
@@ -175,7 +176,7 @@ fn read_events(section: Option<&Node>, manifest: &Node, reader: &mut Reader<'_>)
         definitions.extend(shared_definitions::take_used(manifest, reader));
     }
 
-    let renamed = renamed::check(&former, &programs.keys().map(Name::as_str).collect(), reader);
+    let renamed = renamed::check(&former, &programs.keys().map(Name::as_str).collect_tree(), reader);
     Events { programs, renamed, upcasts, definitions }
 }
 

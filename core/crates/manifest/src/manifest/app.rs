@@ -33,6 +33,7 @@ use crate::program::shared_definitions::{self, SharedDefinitions};
 use crate::source::diagnostic::Diagnostic;
 use crate::source::yaml::{self, Node, Span, first_of};
 use crate::source::{SourceFile, SourceLines};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -89,7 +90,7 @@ pub struct App {
 /// A short hash of the files of an application, by which operators compare nodes. Their order and line endings do not count.
 #[must_use]
 pub fn fingerprint<'f>(files: impl IntoIterator<Item = &'f SourceFile>) -> String {
-    let by_path = BTreeMap::from_iter(files.into_iter().map(|file| (&file.path, &file.text)));
+    let by_path: BTreeMap<_, _> = files.into_iter().map(|file| (&file.path, &file.text)).collect_tree();
 
     let mut hasher = Sha256::new();
     for (path, text) in by_path {
@@ -110,7 +111,7 @@ pub fn part_fingerprints(files: &[SourceFile]) -> PartFingerprints {
         let part = file.path.split(['/', '.']).next().unwrap_or_default();
         parts.entry(part).or_default().push(file);
     }
-    parts.into_iter().map(|(part, files)| (part.to_owned(), fingerprint(files))).collect()
+    parts.into_iter().map(|(part, files)| (part.to_owned(), fingerprint(files))).collect_tree()
 }
 
 impl App {

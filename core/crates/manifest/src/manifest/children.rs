@@ -6,6 +6,7 @@ use super::parts::Kind;
 use super::{SagaDef, Trigger, WorkKind};
 use crate::program::reader::Reader;
 use crate::source::yaml::Span;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::BTreeSet;
 
@@ -30,7 +31,7 @@ pub(super) fn check_step(
 
 /// A saga, and all that it starts directly or through others.
 fn descendants<'s>(sagas: &'s Kind<SagaDef>, first: &'s Name) -> BTreeSet<&'s Name> {
-    let mut found = BTreeSet::from([first]);
+    let mut found: BTreeSet<_> = [first].collect_tree();
     let mut unvisited = vec![first];
     while let Some(name) = unvisited.pop() {
         for (_, kind) in sagas.get(name).into_iter().flat_map(SagaDef::steps) {

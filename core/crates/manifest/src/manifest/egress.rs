@@ -14,6 +14,7 @@
 use super::public_address::is_public;
 use crate::program::reader::Reader;
 use crate::source::yaml::{Node, Span};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::subject::Filter;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -49,7 +50,7 @@ pub struct Egress {
 impl Egress {
     /// Allows these HTTP targets (`host:port`), and no subjects.
     pub fn to(targets: impl IntoIterator<Item = String>) -> Self {
-        Self { targets: targets.into_iter().collect(), ..Self::default() }
+        Self { targets: targets.into_iter().collect_tree(), ..Self::default() }
     }
 
     /// Also allows all public addresses, with `http` or `https`.

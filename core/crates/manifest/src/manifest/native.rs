@@ -21,6 +21,7 @@ use crate::program::reader::{Fields, Reader};
 use crate::program::{Gas, Inputs, Program, ProgramError};
 use crate::source::suggest::closest;
 use crate::source::yaml::{Node, Span, Yaml};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +89,7 @@ impl Native {
             works.extend(read_work(item, Item::Declared, reader));
         }
         let names = sets.map(|node| reader.items(node)).unwrap_or_default();
-        let sets = names.iter().filter_map(|item| reader.name(item)).collect();
+        let sets = names.iter().filter_map(|item| reader.name(item)).collect_tree();
 
         let Some(program) = reader.natives().get(&name) else {
             let help = match closest(&name, reader.natives().names()) {

@@ -7,6 +7,7 @@ use super::work_item::collect_works;
 use super::{SagaDef, Trigger, native, timer};
 use crate::program::reader::Reader;
 use crate::source::yaml::{Node, Yaml};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::BTreeMap;
 
@@ -50,7 +51,7 @@ fn programs<'k, K: Clone + Ord + ToString + 'k>(
     keys: impl Iterator<Item = &'k K>,
 ) -> BTreeMap<K, ProgramOutline> {
     let outline = |key: &K| Some((key.clone(), ProgramOutline::of(section?.field(&key.to_string())?)));
-    keys.filter_map(outline).collect()
+    keys.filter_map(outline).collect_tree()
 }
 
 impl SagaDef {

@@ -24,6 +24,7 @@ use crate::source::SourceFile;
 use crate::source::diagnostic::Diagnostic;
 use crate::source::suggest::proposal;
 use crate::source::yaml::{Node, Span, Yaml, first_of};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,7 +104,7 @@ impl<D> Kind<D> {
     }
 
     pub(super) fn into_defs(self) -> BTreeMap<Name, Arc<D>> {
-        self.defs.into_iter().map(|(name, (_, _, def))| (name, Arc::new(def))).collect()
+        self.defs.into_iter().map(|(name, (_, _, def))| (name, Arc::new(def))).collect_tree()
     }
 }
 
@@ -186,8 +187,11 @@ impl Parts {
             def.set_event_names(&names);
         }
 
-        let responses =
-            self.effects.defs().filter_map(|def| Some((def.name.clone(), def.response.clone()?))).collect();
+        let responses = self
+            .effects
+            .defs()
+            .filter_map(|def| Some((def.name.clone(), def.response.clone()?)))
+            .collect_tree();
         for (_, _, def) in self.sagas.entries_mut() {
             def.set_types(&responses, schema_files);
             def.names = names.clone();

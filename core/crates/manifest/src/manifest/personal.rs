@@ -20,6 +20,7 @@ use crate::program::dag::{Copied, DagProgram, Expression};
 use crate::program::reader::Reader;
 use crate::source::Diagnostic;
 use crate::source::yaml::{Node, Span};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::envelope::ERASED;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::BTreeSet;
@@ -65,7 +66,7 @@ fn with_copies(aggregate: &AggregateDef) -> BTreeSet<&str> {
     let into_events: Vec<_> = aggregate.commands.values().flat_map(DagProgram::unchanged_copies).collect();
     let into_state: Vec<_> = aggregate.events.values().flat_map(DagProgram::unchanged_copies).collect();
 
-    let mut in_events: BTreeSet<&str> = aggregate.personal.iter().map(String::as_str).collect();
+    let mut in_events: BTreeSet<&str> = aggregate.personal.iter().map(String::as_str).collect_tree();
     let mut in_state = in_events.clone();
     loop {
         let is_personal = |path: &[&str]| match path {
@@ -236,7 +237,7 @@ impl PersonalField<'_> {
                 .iter()
                 .filter(|copied| is_state(copied))
                 .map(|copied| std::iter::once("state").chain(copied.part).collect())
-                .collect();
+                .collect_tree();
             let before = found.len();
             found.extend(others.extract_if(.., |copied| state_paths.iter().any(|path| copied.reads(path))));
             if found.len() == before {

@@ -24,6 +24,7 @@ use crate::program::reader::Reader;
 use crate::program::shared_definitions::{self, UsedDefinitions};
 use crate::program::{Gas, ProgramError, Reads};
 use crate::source::yaml::{Key, Node, Span, Yaml};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::envelope::COMMAND_REFUSED;
 use cloudlysis_machine::wire::id::Name;
@@ -213,7 +214,7 @@ impl EventNames {
             upcasts.insert(key.clone(), Upcast::of_stored(source, zones)?);
         }
         Some(Self {
-            current: Arc::new(stored.current.iter().cloned().collect()),
+            current: Arc::new(stored.current.iter().cloned().collect_tree()),
             upcasts: Arc::new(upcasts),
             hides_values: false,
         })
@@ -264,8 +265,8 @@ impl EventNames {
         let current = self.current.iter().filter(|((kind, _), current)| uses(kind, current));
         let upcasts = self.upcasts.iter().filter(|((kind, event), _)| uses(kind, event));
         Self {
-            current: Arc::new(current.map(|(key, name)| (key.clone(), name.clone())).collect()),
-            upcasts: Arc::new(upcasts.map(|(key, upcast)| (key.clone(), upcast.clone())).collect()),
+            current: Arc::new(current.map(|(key, name)| (key.clone(), name.clone())).collect_tree()),
+            upcasts: Arc::new(upcasts.map(|(key, upcast)| (key.clone(), upcast.clone())).collect_tree()),
             hides_values: self.hides_values,
         }
     }

@@ -3,6 +3,7 @@
 use super::{App, ScheduleTarget, Subject, Trigger, WorkKind};
 use crate::access::role::{Messages, Targets};
 use crate::cel::Type;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ pub(super) fn targets(app: &App) -> Targets<'_> {
     Targets {
         commands: commands(app),
         signals: signals(app),
-        views: views.collect(),
+        views: views.collect_tree(),
         jobs: app.jobs().map(|effect| effect.name.as_str()).collect(),
     }
 }
@@ -23,12 +24,12 @@ fn commands(app: &App) -> Messages<'_> {
     let aggregates = app.aggregates.iter();
     aggregates
         .map(|(name, def)| (name.as_str(), payloads(app, Subject::Command, name, def.commands.keys())))
-        .collect()
+        .collect_tree()
 }
 
 fn signals(app: &App) -> Messages<'_> {
     let sagas = app.sagas.iter().map(|(name, def)| (name, def.on_event.keys().filter_map(Trigger::signal)));
-    sagas.map(|(name, signals)| (name.as_str(), payloads(app, Subject::Signal, name, signals))).collect()
+    sagas.map(|(name, signals)| (name.as_str(), payloads(app, Subject::Signal, name, signals))).collect_tree()
 }
 
 /// The types of the payloads of some commands or signals of one receiver.
@@ -38,7 +39,7 @@ fn payloads<'a>(
     receiver: &Name,
     names: impl Iterator<Item = &'a Name>,
 ) -> BTreeMap<&'a str, Type> {
-    names.map(|name| (name.as_str(), app.types.of(&subject(receiver.clone(), name.clone())))).collect()
+    names.map(|name| (name.as_str(), app.types.of(&subject(receiver.clone(), name.clone())))).collect_tree()
 }
 
 impl App {

@@ -38,6 +38,7 @@ use crate::program::dag::Expression;
 use crate::program::reader::{Fields, Reader};
 use crate::program::{Expected, shared_definitions};
 use crate::source::yaml::{Key, Node, Span};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -141,7 +142,7 @@ impl SagaDef {
 
         let canonical = canonical_form(node);
         let hash = derive_hex(&["saga", &canonical]);
-        let starts_on_schedules = starts_on_schedules.into_keys().collect();
+        let starts_on_schedules = starts_on_schedules.into_keys().collect_tree();
         let name = name?;
         Some(Self {
             name,
@@ -219,7 +220,7 @@ impl SagaDef {
                 WorkKind::Effect { effect } => Some(effect.clone()),
                 WorkKind::Command { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. } => None,
             })
-            .collect()
+            .collect_tree()
     }
 }
 

@@ -20,6 +20,7 @@ use crate::program::payload::keywords::inner_schemas;
 use crate::program::reader::{Fields, Reader};
 use crate::source::suggest::closest;
 use crate::source::yaml::{Node, Yaml};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,7 +103,7 @@ impl PayloadSchemas {
 
 fn read_all(node: Option<&Node>, reader: &mut Reader<'_>) -> BTreeMap<Name, PayloadSchema> {
     let entries = node.map(|node| reader.entries(node)).unwrap_or_default();
-    entries.iter().filter_map(|(key, value)| reader.key_name(key).zip(read_one(value, reader))).collect()
+    entries.iter().filter_map(|(key, value)| reader.key_name(key).zip(read_one(value, reader))).collect_tree()
 }
 
 /// Reads a schema, or the path of a file that has one.
@@ -130,7 +131,7 @@ fn read_one(node: &Node, reader: &mut Reader<'_>) -> Option<PayloadSchema> {
 /// Makes the references between files absolute. A file can name another one from its own folder (`seat.json`) or from the
 /// application (`schemas/seat.json`). Otherwise the meaning would depend on whether a manifest or a file refers to it.
 pub(super) fn resolve_references(files: &mut BTreeMap<String, Value>) {
-    let paths: BTreeSet<String> = files.keys().cloned().collect();
+    let paths: BTreeSet<String> = files.keys().cloned().collect_tree();
     for (path, root) in files {
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
         let mut open = vec![root];

@@ -9,6 +9,7 @@ use crate::program::payload::PayloadSchema;
 use crate::program::reader::Reader;
 use crate::program::{Natives, Reads, shared_definitions};
 use crate::source::yaml::Node;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -60,7 +61,7 @@ impl SagaDef {
         let effects = self.effects();
         let used = responses.iter().filter(|(effect, _)| effects.contains(effect));
         types.responses =
-            used.clone().map(|(effect, schema)| (effect.clone(), schema.source.clone())).collect();
+            used.clone().map(|(effect, schema)| (effect.clone(), schema.source.clone())).collect_tree();
         for schema in self
             .schemas
             .state

@@ -5,6 +5,7 @@
 
 use crate::source::suggest::closest;
 use crate::source::yaml::{Node, Yaml};
+use cloudlysis_machine::CollectTree;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ impl KnownFields {
     /// An object with these fields, about whose content nothing is known.
     #[must_use]
     pub fn named(names: &[&str]) -> Self {
-        Self::Only(names.iter().map(|name| ((*name).to_owned(), Self::Any)).collect())
+        Self::Only(names.iter().map(|name| ((*name).to_owned(), Self::Any)).collect_tree())
     }
 
     /// The fields of a value that is sometimes this one and sometimes another one.
@@ -47,7 +48,7 @@ impl KnownFields {
     pub fn of_template(node: &Node) -> Self {
         match &node.value {
             Yaml::Map(entries) => {
-                Self::Only(entries.iter().map(|(key, _)| (key.text.clone(), Self::Any)).collect())
+                Self::Only(entries.iter().map(|(key, _)| (key.text.clone(), Self::Any)).collect_tree())
             }
             Yaml::Null => Self::Only(BTreeMap::new()),
             Yaml::Text(_) | Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) | Yaml::List(_) => Self::Any,
@@ -61,7 +62,7 @@ impl KnownFields {
                 entries
                     .iter()
                     .map(|(key, value)| (key.text.clone(), Self::of_nested_template(value)))
-                    .collect(),
+                    .collect_tree(),
             ),
             Yaml::List(items) => items.iter().map(Self::of_nested_template).fold(Self::named(&[]), Self::or),
             Yaml::Text(text) if text.starts_with('=') => Self::Any,

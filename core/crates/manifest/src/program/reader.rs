@@ -2,9 +2,9 @@
 
 use crate::cel::Finding;
 use crate::program::{Definitions, ExprError, Natives};
-use crate::source::diagnostic::{Certainty, Diagnostic};
 use crate::source::suggest::{closest, proposal};
 use crate::source::yaml::{Key, Node, Span, Yaml};
+use crate::source::{Certainty, Diagnostic};
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;

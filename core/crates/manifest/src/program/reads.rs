@@ -6,6 +6,7 @@
 use super::expr::Expr;
 use super::payload::FieldError;
 use crate::cel::{Form, Literal, Node, Operator, Shape, Shapes, Variables};
+use cloudlysis_machine::CollectTree;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -207,7 +208,7 @@ impl Reads {
     pub(super) fn payload_errors(&self, payload: &Value) -> Vec<FieldError> {
         let mut absent = Vec::new();
         let mut present = Vec::new();
-        for path in self.in_payload().collect::<BTreeSet<_>>() {
+        for path in self.in_payload().collect_tree::<BTreeSet<_>>() {
             let field = format!("payload.{}", path.join("."));
             let (errors, message) = match path.iter().try_fold(payload, |value, name| value.get(name)) {
                 None => (&mut absent, "it is missing"),

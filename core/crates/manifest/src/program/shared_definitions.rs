@@ -14,6 +14,7 @@ use super::reader::{Fields, Reader};
 use crate::cel::{Checker, Definitions, Evaluator, Meter, Shapes, Variables};
 use crate::source::diagnostic::Diagnostic;
 use crate::source::yaml::{Key, Node, Span, Yaml};
+use cloudlysis_machine::CollectTree;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,7 +90,7 @@ impl SharedDefinitions {
             let (name, _) = signature(&key.text);
             (name.to_owned(), (key.clone(), value.clone()))
         });
-        Self(by_name.collect())
+        Self(by_name.collect_tree())
     }
 
     /// Adds the definitions that a manifest uses to the manifest, and to the reader of its expressions.
@@ -101,7 +102,7 @@ impl SharedDefinitions {
         let at = fields.iter().position(|(key, _)| key.text == DEFINE);
         let own = at.map(|at| fields[at].1.clone());
         let own = own.as_ref().map(|node| reader.entries(node)).unwrap_or_default();
-        let own_names: BTreeSet<&str> = own.iter().map(|(key, _)| signature(&key.text).0).collect();
+        let own_names: BTreeSet<&str> = own.iter().map(|(key, _)| signature(&key.text).0).collect_tree();
 
         let entries = self.needed_for(used, &own_names);
         if entries.is_empty() && own.is_empty() {
@@ -165,7 +166,7 @@ pub(crate) fn take_used(manifest: &Node, reader: &mut Reader<'_>) -> UsedDefinit
     };
 
     let used = entries.iter().filter(|(key, _)| names.contains(signature(&key.text).0));
-    used.map(|(key, value)| (key.text.clone(), value.to_json())).collect()
+    used.map(|(key, value)| (key.text.clone(), value.to_json())).collect_tree()
 }
 
 /// Accepts the field with the definitions of a manifest. They were read before.
@@ -200,7 +201,7 @@ fn compile(entries: &[(Key, Node)], reader: &mut Reader<'_>) -> Definitions {
     // Each round compiles the definitions that use no pending one. If there is none, the rest contains a cycle.
     while !pending.is_empty() {
         let names: BTreeSet<String> =
-            pending.iter().map(|((key, _), _)| signature(&key.text).0.to_owned()).collect();
+            pending.iter().map(|((key, _), _)| signature(&key.text).0.to_owned()).collect_tree();
         let (ready, waiting): (Vec<_>, Vec<_>) =
             pending.into_iter().partition(|(_, uses)| uses.is_disjoint(&names));
         if ready.is_empty() {

@@ -1,6 +1,7 @@
 //! Diagnostics: errors and warnings about a manifest, with their position and a proposal.
 
 use super::yaml::Span;
+use cloudlysis_cel::Certainty;
 use std::fmt;
 
 /// An error or a warning in one file.
@@ -16,14 +17,6 @@ pub struct Diagnostic {
     pub is_warning: bool,
     /// If it is a warning of the type checker: how sure that is.
     pub finding: Option<Certainty>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Certainty {
-    /// It is a mistake if the values have the types that the manifests show.
-    Probable,
-    /// It can never work. `validate` treats it as an error, but a node does not, because earlier releases accepted it.
-    Certain,
 }
 
 impl Diagnostic {

@@ -1,6 +1,7 @@
 //! The lines of the files of an application, so that a failure at run time can be shown in its line.
 
 use super::SourceFile;
+use cloudlysis_machine::CollectTree;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ impl SourceLines {
     #[must_use]
     pub fn of(files: &[SourceFile]) -> Self {
         let lines = |file: &SourceFile| (file.path.clone(), file.text.lines().map(str::to_owned).collect());
-        Self(Arc::new(files.iter().map(lines).collect()))
+        Self(Arc::new(files.iter().map(lines).collect_tree()))
     }
 
     /// The text of a line. The first one has the number 1.

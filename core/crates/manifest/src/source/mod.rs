@@ -3,10 +3,10 @@
 pub mod diagnostic;
 pub mod exact;
 mod lines;
-pub mod suggest;
 pub mod yaml;
 
-pub use diagnostic::{Certainty, Diagnostic};
+pub use cloudlysis_cel::{Certainty, suggest};
+pub use diagnostic::Diagnostic;
 pub use lines::SourceLines;
 
 /// A file of the application's folder.

@@ -6,6 +6,7 @@
 
 use super::diagnostic::Diagnostic;
 use super::exact;
+use cloudlysis_machine::CollectTree;
 use granit_parser::{Event, Parser, ScalarStyle, Span as Mark};
 use serde_json::{Map, Value};
 
@@ -99,7 +100,10 @@ impl Node {
             Yaml::Text(text) => Value::String(text.clone()),
             Yaml::List(items) => Value::Array(items.iter().map(Self::to_json).collect()),
             Yaml::Map(entries) => Value::Object(
-                entries.iter().map(|(key, value)| (key.text.clone(), value.to_json())).collect::<Map<_, _>>(),
+                entries
+                    .iter()
+                    .map(|(key, value)| (key.text.clone(), value.to_json()))
+                    .collect_tree::<Map<_, _>>(),
             ),
         }
     }

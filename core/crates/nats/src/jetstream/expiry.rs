@@ -15,6 +15,7 @@ use super::record::MessageRow;
 use super::stream::Stream;
 use super::{Input, JetStream, Output, Timer, duration, keep};
 use bytes::Bytes;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
@@ -148,7 +149,7 @@ impl Stream {
             let is_old = |stored_at: Wall| now.as_ms().saturating_sub(stored_at.as_ms()) >= age_ms;
             let can_expire = self.log.iter().filter(|(seq, _)| !self.expiries.never_expires(*seq));
             let old = can_expire.take_while(|(_, meta)| is_old(meta.stored_at));
-            expired = old.map(|(seq, _)| seq).take(max).collect();
+            expired = old.map(|(seq, _)| seq).take(max).collect_tree();
         }
         if self.config.allow_msg_ttl {
             expired.extend(self.expiries.ended(now).take(max));

@@ -11,6 +11,7 @@ use super::consumer::Consumer;
 use super::error::{store_failed, unavailable};
 use super::stream::Stream;
 use super::{Answer, JetStream, Publish};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::StoreError;
 use cloudlysis_machine::wire::headers::NATS_MSG_ID;
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,7 +97,8 @@ impl JetStream {
         let mut remains =
             OutageState { captures: self.captures.clone(), in_memory, inboxes: BTreeSet::new() };
 
-        let push_subjects: BTreeSet<&str> = self.deliver_subjects().map(|(subject, _)| subject).collect();
+        let push_subjects: BTreeSet<&str> =
+            self.deliver_subjects().map(|(subject, _)| subject).collect_tree();
         let pull_inboxes =
             unanswered.iter().map(String::as_str).filter(|inbox| !push_subjects.contains(inbox));
         for inbox in self.inboxes().chain(pull_inboxes) {

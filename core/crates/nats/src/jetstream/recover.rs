@@ -20,6 +20,7 @@ use super::schedules::{ScheduleEntry, Schedules};
 use super::stream::Stream;
 use super::upstream::{self, Position, record_position};
 use super::{Account, ConsumerKey, JetStream, Limits, alarm};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
@@ -131,17 +132,17 @@ impl JetStream {
                 created_ns: stream.created_ns,
                 last_seq: stream.log.last_seq(),
                 last_at: stream.log.last_at(),
-                messages: stream.log.iter().collect(),
-                recent: stream.log.recent().map(|(seq, subject)| (seq, subject.clone())).collect(),
+                messages: stream.log.iter().collect_tree(),
+                recent: stream.log.recent().map(|(seq, subject)| (seq, subject.clone())).collect_tree(),
                 subject_count: stream.log.subject_count(),
-                expiries: stream.expiries.iter().collect(),
-                schedules: schedules.collect(),
+                expiries: stream.expiries.iter().collect_tree(),
+                schedules: schedules.collect_tree(),
                 positions: stream.positions(),
-                consumers: consumers.collect(),
+                consumers: consumers.collect_tree(),
             };
             (name.clone(), durable_stream)
         });
-        DurableState { streams: streams.collect() }
+        DurableState { streams: streams.collect_tree() }
     }
 }
 

@@ -14,6 +14,7 @@ use super::rules::Rules;
 use super::schedules::Schedules;
 use super::stream::Stream;
 use super::{Answer, Input, JetStream, Output, stream_config, upstream};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::Now;
@@ -218,7 +219,7 @@ impl JetStream {
             if page.paging.total > 0 {
                 paging = Paging { offset, ..page.paging };
             }
-            info.state.subjects = page.items.into_iter().collect();
+            info.state.subjects = page.items.into_iter().collect_tree();
         }
 
         if deleted && info.state.num_deleted > 0 {

@@ -28,6 +28,7 @@ use super::publish::{Arrival, Publish};
 use super::stream::Stream;
 use super::transform::Transform;
 use super::{Input, JetStream, Output, StoredMessage, keep, nuid, record};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
@@ -227,7 +228,7 @@ impl Stream {
     /// The positions of all sources from which something was copied.
     pub(super) fn positions(&self) -> BTreeMap<String, Position> {
         let started = self.upstreams.iter().filter(|upstream| upstream.position.seq > 0);
-        started.map(|upstream| (upstream.key.clone(), upstream.position.clone())).collect()
+        started.map(|upstream| (upstream.key.clone(), upstream.position.clone())).collect_tree()
     }
 
     /// Moves the positions back after the end of the log was lost. The lost copies are made again.

@@ -17,6 +17,7 @@ use super::accounts::Accounts;
 use super::certificate::Certificate;
 use super::nkey::PublicKey;
 use super::permissions::Permissions;
+use cloudlysis_machine::CollectTree;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -214,7 +215,7 @@ impl Auth {
     #[must_use]
     pub fn user(user: &str, password: &str) -> Self {
         let password = Secret::new(password.to_owned());
-        let by_name = [(user.to_owned(), (password, Arc::default()))].into();
+        let by_name = [(user.to_owned(), (password, Arc::default()))].collect_tree();
         Self::Users(Users { by_name, ..Users::default() })
     }
 
@@ -231,7 +232,7 @@ impl Auth {
             Self::Open | Self::Token(_) => BTreeSet::new(),
             Self::Users(users) => {
                 let password_grants = users.by_name.values().map(|(_, grant)| grant);
-                password_grants.chain(users.by_key.values()).map(|grant| grant.account.clone()).collect()
+                password_grants.chain(users.by_key.values()).map(|grant| grant.account.clone()).collect_tree()
             }
         }
     }

@@ -8,6 +8,7 @@ use super::call::{Api, Call};
 use crate::jetstream::api::{ApiError, MessageGet, StreamConfig, err_code};
 use crate::jetstream::{self, MessageBy, Request};
 use crate::nats::Publish;
+use cloudlysis_machine::CollectTree;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -82,7 +83,7 @@ fn without_nulls(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
             let present = fields.into_iter().filter(|(_, value)| !value.is_null());
-            Value::Object(present.map(|(name, value)| (name, without_nulls(value))).collect())
+            Value::Object(present.map(|(name, value)| (name, without_nulls(value))).collect_tree())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(without_nulls).collect()),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value,

@@ -9,6 +9,7 @@ use crate::jetstream::{API_LEVEL, Answer, DirectStatus, StoredMessage};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::headers::Headers;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -283,7 +284,7 @@ fn paged<T: Serialize>(api: Api, name: &str, page: &Page<T>) -> (Bytes, Bytes) {
     }
     // The original server returns `null` instead of an empty list here.
     let is_null = api == Api::StreamNames && page.items.is_empty();
-    let items = BTreeMap::from([(name, (!is_null).then_some(page.items.as_slice()))]);
+    let items: BTreeMap<_, _> = [(name, (!is_null).then_some(page.items.as_slice()))].collect_tree();
     envelope(api, Paged { paging: page.paging, items })
 }
 

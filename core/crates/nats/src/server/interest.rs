@@ -7,6 +7,7 @@ use super::{AccountId, Input, NatsServer, Output};
 use crate::jetstream::{self, JetStream};
 use crate::nats::routes::InterestChange;
 use crate::nats::subject;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use std::collections::BTreeSet;
 
@@ -62,7 +63,7 @@ impl NatsServer {
 
         if change.gained {
             let inboxes: BTreeSet<&str> =
-                engine.inboxes_without_interest().filter(|inbox| is_affected(inbox)).collect();
+                engine.inboxes_without_interest().filter(|inbox| is_affected(inbox)).collect_tree();
             for inbox in inboxes {
                 inputs.push(jetstream::Input::InboxInterestGained { inbox: inbox.to_owned() });
             }

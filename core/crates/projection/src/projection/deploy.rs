@@ -27,6 +27,7 @@ use super::{Projection, ProjectionCx, ViewState};
 use crate::projection::keys::ViewMeta;
 use cloudlysis_consumer::consumer::{self, CheckpointedConsumer, keys};
 use cloudlysis_consumer::placement::Tenants;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
@@ -64,7 +65,7 @@ impl Projection {
         // Stored versions that were not started are removed.
         // The complete rows of an earlier release stay until a version serves.
         let stored = [stored_names(txn, ViewMeta::State)?, stored_names(txn, ViewMeta::Manifest)?].concat();
-        for name in BTreeSet::from_iter(stored) {
+        for name in stored.collect_tree::<BTreeSet<_>>() {
             let has_no_serving_version =
                 self.catalogs.get(&name).is_some_and(|catalog| catalog.find(Role::is_serving).is_none());
             let is_kept = has_no_serving_version
@@ -341,7 +342,7 @@ impl Projection {
     pub(super) fn save_all(&self, cx: &mut ProjectionCx<'_>) -> Result<(), Halt> {
         let stored = stored_names(cx.txn(), ViewMeta::Catalog)?;
         let views: BTreeSet<&Name> =
-            stored.iter().chain(self.catalogs.keys()).chain(self.removals.keys()).collect();
+            stored.iter().chain(self.catalogs.keys()).chain(self.removals.keys()).collect_tree();
         views.into_iter().for_each(|view| self.save(view, cx));
         Ok(())
     }

@@ -6,6 +6,7 @@ use super::catalog::VersionRecord;
 use super::walk::Walk;
 use super::{ViewRow, keys};
 use crate::projection::keys::id_of;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
@@ -168,8 +169,11 @@ impl Diff {
             }
             (Some(from), Some(to)) => {
                 self.changed += 1;
-                let names: BTreeSet<&String> =
-                    [from, to].into_iter().filter_map(Value::as_object).flat_map(|row| row.keys()).collect();
+                let names: BTreeSet<&String> = [from, to]
+                    .into_iter()
+                    .filter_map(Value::as_object)
+                    .flat_map(|row| row.keys())
+                    .collect_tree();
                 for name in names.into_iter().filter(|name| from.get(name) != to.get(name)) {
                     if self.fields.len() < FIELDS_MAX || self.fields.contains_key(name) {
                         *self.fields.entry(name.clone()).or_default() += 1;

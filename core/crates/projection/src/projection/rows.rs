@@ -44,9 +44,7 @@ impl ViewRow {
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
         let (seq, json) = Self::split(row)?;
 
-        // Text is parsed without further checks of UTF-8. Other bytes are parsed only to get the error.
-        let value = std::str::from_utf8(json)
-            .map_or_else(|_| serde_json::from_slice(json), serde_json::from_str)
+        let value = serde_json::from_slice(json)
             .map_err(|error| Halt::Corrupt { table: Table::View, detail: error.to_string() })?;
         Ok(Self { seq, value })
     }

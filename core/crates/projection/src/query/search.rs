@@ -5,6 +5,7 @@
 
 use super::{QueryError, Row, View};
 use crate::projection::{Catalog, ViewRow, indexes};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::Wall;
@@ -252,7 +253,7 @@ fn select(value: Value, paths: &[&[String]]) -> Option<Value> {
                     paths.iter().filter(|path| path[0] == name).map(|path| &path[1..]).collect();
                 if rests.is_empty() { None } else { Some((name, select(inner, &rests)?)) }
             });
-            Some(selected.collect::<Map<_, _>>().into())
+            Some(selected.collect_tree::<Map<_, _>>().into())
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => None,
     }

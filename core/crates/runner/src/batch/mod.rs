@@ -33,6 +33,7 @@ pub use row::{
 };
 
 use cloudlysis_consumer::placement::Tenants;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
@@ -160,7 +161,7 @@ impl Batches {
             .map(|row| (row.batch.key(), Active::new(row, Mono::ZERO)));
 
         Ok(Self {
-            active: active.collect(),
+            active: active.collect_tree(),
             retention: Retention::recover(txn)?,
             had_last_tick: false,
             faults,
@@ -223,7 +224,7 @@ impl Batches {
         let first_event = needed_event.and_then(|sequence| active.events.get(&sequence).cloned());
         if needed_event.is_some() && first_event.is_none() {
             let items = queries::items_from(txn, key, nth, active.items_per_turn() as usize)?;
-            let sequences = items.iter().filter_map(Item::first_event).collect();
+            let sequences = items.iter().filter_map(Item::first_event).collect_tree();
             active.awaited_event = needed_event;
             active.due_at = now.mono.plus_ms(EVENTS_WAIT_MS);
             return Ok(Some(Next::Read(ReadEvents { batch: key.clone(), sequences })));

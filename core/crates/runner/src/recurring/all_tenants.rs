@@ -10,6 +10,7 @@
 //! Durable: the names of the schedules that have got the list, in `meta`.
 
 use super::{Config, Recurring, RowKey};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
@@ -62,7 +63,7 @@ impl Recurring {
         for tenant in tenants {
             self.add_tenant(now, tenant, cx);
         }
-        self.listed = self.config.for_all_tenants().cloned().collect();
+        self.listed = self.config.for_all_tenants().cloned().collect_tree();
         cx.put(Table::Meta, LISTED, &json::encode(&self.listed));
     }
 

@@ -65,6 +65,7 @@ pub use row::{ASKED_MAX, Backfill, Counts, Fired, OperatorRequest, Paused, Reque
 use crate::schedule::Limits;
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::{ChangedRows, Cx};
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
@@ -158,10 +159,11 @@ impl Recurring {
             let hash = config.definitions.get(&key.schedule)?.hash.as_str();
             Some((key, hash))
         };
-        let defined: BTreeMap<RowKey, &str> = named.chain(allowed).filter_map(with_hash).collect();
+        let defined: BTreeMap<RowKey, &str> = named.chain(allowed).filter_map(with_hash).collect_tree();
         let differs =
             |key: &&RowKey| rows.get(*key).map(|row| row.times.as_str()) != defined.get(*key).copied();
-        let outdated: BTreeSet<RowKey> = rows.keys().chain(defined.keys()).filter(differs).cloned().collect();
+        let outdated: BTreeSet<RowKey> =
+            rows.keys().chain(defined.keys()).filter(differs).cloned().collect_tree();
 
         let listed = all_tenants::read_listed(txn)?;
         let next_check =
@@ -410,7 +412,7 @@ impl Recurring {
     /// The state that a recovered machine must have too.
     #[must_use]
     pub fn durable(&self) -> BTreeMap<RowKey, Row> {
-        self.rows().map(|(key, row)| (key.clone(), row.clone())).collect()
+        self.rows().map(|(key, row)| (key.clone(), row.clone())).collect_tree()
     }
 
     /// Checks the invariants.

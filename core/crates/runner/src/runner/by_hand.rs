@@ -9,6 +9,7 @@ use cloudlysis_consumer::dead_letters::selection::StepDoneByHand;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_delivery::outbox::{Entry, Origin, WorkRef};
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
 
 impl Runner {
@@ -21,7 +22,7 @@ impl Runner {
 
         // The dead letter is a compensation step itself, or it names a work item that was not carried out.
         let (tenant_id, step, work_id) = match key.subject() {
-            Some(Subject::Instance { .. }) => match serde_json::from_value(message.payload) {
+            Some(Subject::Instance { .. }) => match json::decode_value(&message.payload) {
                 Ok(Incoming::Undoing(undoing)) => {
                     let CompensationStep { tenant: tenant_id, saga, correlation, work, .. } = *undoing;
                     return Ok(work.map(|work| StepDoneByHand { tenant_id, saga, correlation, work }));
@@ -33,7 +34,7 @@ impl Runner {
                     return Ok(None);
                 }
             },
-            Some(Subject::Lane { .. }) => match serde_json::from_value(message.payload) {
+            Some(Subject::Lane { .. }) => match json::decode_value(&message.payload) {
                 Ok(Entry {
                     origin:
                         Origin::Command(WorkRef { tenant, saga, work_id })

@@ -36,7 +36,7 @@ impl Runner {
                 stream: source.stream(),
                 filters,
                 tenants: config.tenants.clone(),
-                moved: [].into(),
+                moved: Default::default(),
                 expires: false,
                 erased: config.erased.clone(),
                 had_no_other_tenants: config.narrows,

@@ -25,6 +25,7 @@ use cloudlysis_delivery::outbox::{Body, Entry, Origin, WorkRef};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
+use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::context::Context;
@@ -45,7 +46,7 @@ struct RequestedEffect {
 
 /// The saga that an effect message names, if any. The rest of the message may be impossible to decode.
 fn saga_of(payload: &Value) -> Option<SagaRef> {
-    serde_json::from_value(payload["metadata"]["saga"].clone()).ok()
+    json::decode_value(&payload["metadata"]["saga"]).ok()
 }
 
 /// Whether a message is for the instance of this key.
@@ -78,7 +79,7 @@ impl Runner {
         };
 
         if is_instance {
-            let reports_failure = match serde_json::from_value::<Incoming>(payload) {
+            let reports_failure = match json::decode_value::<Incoming>(&payload) {
                 Ok(Incoming::Undoing(_)) => true,
                 Ok(Incoming::WorkEnded(ended)) => !ended.outcome.is_done(),
                 Ok(Incoming::Happened(_) | Incoming::TimerFired(_)) | Err(_) => false,
@@ -90,7 +91,7 @@ impl Runner {
             return Ok(if is_unseen { Some(cause.unwrap_or_else(unseen)) } else { None });
         }
 
-        let entry = serde_json::from_value::<Entry>(payload).ok();
+        let entry = json::decode_value::<Entry>(&payload).ok();
         let is_result = entry.is_some_and(|entry| matches!(entry.origin, Origin::EffectResult { .. }));
         let detail = "it contains the result of an effect, and a saga or schedule waits for it: replay it";
         Ok(is_result.then(|| Cause { kind: "undroppable".into(), detail: detail.to_owned() }))
@@ -112,7 +113,7 @@ impl Runner {
 
         match key.subject() {
             Some(Subject::Instance { .. }) => {
-                let incoming = serde_json::from_value::<Incoming>(message.payload).ok();
+                let incoming = json::decode_value::<Incoming>(&message.payload).ok();
                 match incoming.and_then(|incoming| incoming.dropped(reason)) {
                     // The parent of a discarded start has its own order of messages.
                     Some(dropped) if !is_for(key, &dropped) => {
@@ -124,7 +125,7 @@ impl Runner {
                 }
             }
             Some(Subject::Lane { .. }) => {
-                let entry: Entry = serde_json::from_value(message.payload).map_err(|error| {
+                let entry: Entry = json::decode_value(&message.payload).map_err(|error| {
                     let detail = format!("{}: {error}", key.display());
                     Halt::Corrupt { table: Table::DeadLetter, detail }
                 })?;
@@ -205,7 +206,7 @@ impl Runner {
                 Origin::EffectResult { .. } | Origin::Reminder { .. } | Origin::Signal { .. },
                 Body::Message { subject, payload, .. },
             ) => {
-                let payload = cloudlysis_machine::json::decode(payload.as_bytes()).unwrap_or_default();
+                let payload = json::decode(payload.as_bytes()).unwrap_or_default();
                 self.discard_result(&subject, &payload, reason, cx)?;
             }
             // These entries are always messages, never commands.

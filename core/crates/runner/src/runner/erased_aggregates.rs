@@ -23,6 +23,7 @@ use crate::saga::erase::{self, Source};
 use crate::saga::{Instance, Sagas, compressed, keys};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Subject};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, count_prefix};
@@ -353,8 +354,8 @@ impl Runner {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let sagas: BTreeSet<Name> = match key.subject() {
-            Some(Subject::Events { saga, .. }) => [saga].into(),
-            Some(Subject::Source { .. }) => self.sagas.in_use().map(|saga| saga.name.clone()).collect(),
+            Some(Subject::Events { saga, .. }) => [saga].collect_tree(),
+            Some(Subject::Source { .. }) => self.sagas.in_use().map(|saga| saga.name.clone()).collect_tree(),
             Some(Subject::Instance { .. } | Subject::Lane { .. }) | None => return Ok(()),
         };
         let Some(first) = DeadLetters::first(cx.txn(), key)? else { return Ok(()) };

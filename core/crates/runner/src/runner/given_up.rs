@@ -18,6 +18,7 @@ use cloudlysis_delivery::outbox::{Body, COMMAND_FAILED, Entry};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
+use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::headers::Headers;
@@ -84,9 +85,7 @@ impl Runner {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let messages = self.dead_letters.release_all(now, next, cx)?;
-        let read = |payload: &[u8]| {
-            cloudlysis_machine::json::decode(payload).map_err(|error| corrupt(&next.key, &error))
-        };
+        let read = |payload: &[u8]| json::decode(payload).map_err(|error| corrupt(&next.key, &error));
         let entries = messages.iter().map(|message| Ok((message.stream_seq, read(&message.payload)?)));
         let entries = entries.collect::<Result<Vec<_>, Halt>>()?;
         cx.mark(marks::OUTBOX_LET_GO);
@@ -129,7 +128,7 @@ pub(super) fn corrects_failed_command(
     // A replay reads the body as an entry, and a discard as any JSON.
     let is_json = serde_json::from_slice::<Value>(body).is_ok();
     let edited = serde_json::from_slice(body).ok().and_then(without_command_payload);
-    let original = serde_json::from_value(stored.payload).ok().and_then(without_command_payload);
+    let original = json::decode_value(&stored.payload).ok().and_then(without_command_payload);
     Ok(has_failed && is_json && edited.is_some() && edited == original)
 }
 

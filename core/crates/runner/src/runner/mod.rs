@@ -90,6 +90,7 @@ use cloudlysis_consumer::placement;
 use cloudlysis_delivery::effect::job::{JobRequest, JobsQueued};
 use cloudlysis_delivery::effect::{self, Arrival, Effects};
 use cloudlysis_delivery::outbox::{self, Entry, Outbox};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::{ChangedRows, Cx, Machine, Tick};
 use cloudlysis_machine::drain::{Drain, Report};
 use cloudlysis_machine::halt::Halt;
@@ -467,7 +468,7 @@ impl Machine for Runner {
                 .consumers
                 .iter()
                 .map(|(source, consumer)| (*source, consumer.checkpoint().clone()))
-                .collect(),
+                .collect_tree(),
             outbox: self.outbox.durable(),
             effects: self.effects.durable(),
             timers: self.schedule.durable(),

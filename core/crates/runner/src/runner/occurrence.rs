@@ -11,6 +11,7 @@ use crate::recurring::{self, Occurrence};
 use crate::saga::registry::marks;
 use crate::saga::{self, Dispatch, Incoming, InstanceEvent};
 use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::context::Context;
@@ -41,7 +42,7 @@ pub(super) fn config(config: &Config) -> recurring::Config {
     recurring::Config {
         definitions: definitions
             .filter_map(|(name, def)| Some((name.clone(), with_own_tenants(def)?)))
-            .collect(),
+            .collect_tree(),
         tenants: config.tenants.clone(),
         erased: config.erased.clone(),
         limits: config.schedule_limits,

@@ -26,6 +26,7 @@ use crate::saga::{self, Ending, FinishedBeforeLoss, Incoming, InstanceKey, WorkE
 use cloudlysis_consumer::consumer::{CheckpointedConsumer, PreviousOwner};
 use cloudlysis_delivery::effect::{Arrival, LedgerAnswer, keys};
 use cloudlysis_delivery::outbox::{CommandAccepted, Entry, Origin, WorkRef};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, scan_prefix};
@@ -363,7 +364,7 @@ impl Runner {
         let next_run = self.sagas.trace_of_next_run(instance).map(|id| Trace::NextRun.key(tenant, &id));
 
         // A set, because two timers can send the same command.
-        for key in ends.chain(timers).chain(next_run).collect::<BTreeSet<_>>() {
+        for key in ends.chain(timers).chain(next_run).collect_tree::<BTreeSet<_>>() {
             self.add_trace(&key, &saga::keys::saga(tenant, saga, correlation), cx)?;
         }
 

@@ -17,6 +17,7 @@ use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, NewDe
 use cloudlysis_delivery::effect::registry::marks;
 use cloudlysis_delivery::effect::{Arrival, Ended};
 use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
@@ -46,7 +47,7 @@ pub(super) fn filters(
     let parse = |raw: &str| Filter::parse(raw).expect("a filter of ours");
     match source {
         Source::Events => {
-            let mut kinds: BTreeSet<Name> = sagas.in_use().flat_map(|saga| saga.aggregates()).collect();
+            let mut kinds: BTreeSet<Name> = sagas.in_use().flat_map(|saga| saga.aggregates()).collect_tree();
             // Injected fault: a runner without sagas gets no filter, and so reads no events.
             if kinds.is_empty() && !faults.has(faults::SAGA_FIRST_READS_OLD_EVENTS) {
                 return vec![all_events()];

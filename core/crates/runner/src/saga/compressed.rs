@@ -18,6 +18,7 @@ use super::keys;
 use super::long_lists::with_long_lists;
 use super::transition::Sagas;
 use crate::saga::registry::faults;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{COMPRESSED, ReadTxn, Table, VALUE_BYTES_MAX, WriteBatch, scan_prefix};
@@ -53,7 +54,9 @@ impl InlineHistory {
     /// The rows of the entries by their positions.
     pub(super) fn rows(&self) -> Result<BTreeMap<u16, &[u8]>, Halt> {
         let lines = self.0.split(|byte| *byte == b'\n').skip(1);
-        lines.map(|line| parse_line(line).ok_or_else(|| corrupt("an entry has no position"))).collect()
+        lines
+            .map(|line| parse_line(line).ok_or_else(|| corrupt("an entry has no position")))
+            .try_collect_tree()
     }
 
     /// The compressed row with this history. `instance` is its uncompressed row.

@@ -15,6 +15,7 @@ use super::instance::Instance;
 use super::keys;
 use super::registry::{faults, invariants, marks};
 use super::transition::Sagas;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::{ChangedRows, Cx};
 use cloudlysis_machine::halt::{Fence, Halt};
 use cloudlysis_machine::invariant;
@@ -39,7 +40,7 @@ pub(super) fn recover(
     txn: &dyn ReadTxn,
 ) -> Result<ByHash, Halt> {
     let mut by_hash: ByHash =
-        current.values().map(|definition| (definition.hash.clone(), Arc::clone(definition))).collect();
+        current.values().map(|definition| (definition.hash.clone(), Arc::clone(definition))).collect_tree();
 
     // An older definition reads events under the current names, which all current definitions share.
     let names = current.values().next().map(|definition| definition.names.clone()).unwrap_or_default();

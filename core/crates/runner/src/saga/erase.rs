@@ -13,6 +13,7 @@ use super::registry::faults;
 use super::transition::{InstanceEvent, Sagas};
 use super::{Incoming, keys};
 use cloudlysis_delivery::effect::{self, LedgerRow};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix};
@@ -66,7 +67,7 @@ pub(crate) fn sources(
     txn: &dyn ReadTxn,
 ) -> Result<BTreeSet<Source>, Halt> {
     let (tenant, saga, correlation) = key;
-    let mut sources: BTreeSet<Source> = instance.unapplied().filter_map(InstanceEvent::source).collect();
+    let mut sources: BTreeSet<Source> = instance.unapplied().filter_map(InstanceEvent::source).collect_tree();
 
     let history = history::read(txn, key, instance)?;
     for entry in history.entries.iter().chain(&history.newest) {
@@ -165,7 +166,7 @@ fn work_ids(key: Key<'_>, instance: &Instance, txn: &dyn ReadTxn) -> Result<BTre
         let Received::Message { event, .. } = &entry.received else { return None };
         CommandId::parse(event["command_id"].as_str()?).ok()
     });
-    Ok(ended.chain(instance.works.iter().map(|work| work.id.clone())).collect())
+    Ok(ended.chain(instance.works.iter().map(|work| work.id.clone())).collect_tree())
 }
 
 /// The ledger row of a step without its responses, if it is a settled effect that has some.

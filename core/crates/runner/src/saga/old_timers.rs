@@ -24,6 +24,7 @@ use super::steps::Step;
 use super::timers::timer_event;
 use super::transition::{Sagas, Transition};
 use super::{Incoming, keys};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
@@ -61,7 +62,8 @@ impl Sagas {
             Some(OldTimer::Unconfirmed(_)) | None => self.try_timer(transition, instance, timer),
         };
         let old = instance.timers.iter().filter(|timer| timer.due <= before.at);
-        instance.old_timers = old.filter_map(|timer| Some((timer.id.clone(), classify(timer)?))).collect();
+        instance.old_timers =
+            old.filter_map(|timer| Some((timer.id.clone(), classify(timer)?))).collect_tree();
     }
 
     /// What the program of a timer would do now. `None` if it neither sends a command nor ends the instance.

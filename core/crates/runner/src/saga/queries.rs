@@ -31,6 +31,7 @@ use cloudlysis_delivery::effect::queries::Stage;
 use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
 use cloudlysis_delivery::outbox::{COMMAND_FAILED, lane_of_instance};
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
@@ -302,7 +303,7 @@ fn dead_letters(
         let Some(blocked) = DeadLetters::find(txn, &key)? else { continue };
         let Some(first) = DeadLetters::messages(txn, &key, 0, 1)?.pop() else { continue };
 
-        let incoming = serde_json::from_value::<Incoming>(first.payload).ok();
+        let incoming = json::decode_value::<Incoming>(&first.payload).ok();
         let (replayed, skipped) = remedies(incoming.as_ref(), &blocked.cause, instance);
         // A program that failed fails again, until the instance gets the corrected definition.
         let needs_new_program =

@@ -25,6 +25,7 @@ use super::old_timers::OldTimer;
 use super::registry::faults;
 use super::transition::{InstanceEvent, Sagas, WorkEnded};
 use cloudlysis_consumer::consumer::PreviousOwner;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::{Now, Wall};
@@ -132,7 +133,8 @@ impl Instance {
     /// Its row in a store that is restored from a backup. It may have requested more work since.
     pub(crate) fn restored(mut self) -> Vec<u8> {
         self.remade |= !self.status.is_final();
-        self.old_timers = self.timers.iter().map(|timer| (timer.id.clone(), OldTimer::InOrder)).collect();
+        self.old_timers =
+            self.timers.iter().map(|timer| (timer.id.clone(), OldTimer::InOrder)).collect_tree();
         self.encode()
     }
 

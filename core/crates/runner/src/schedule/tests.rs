@@ -238,6 +238,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     /// Whatever happens to clock and process, every timer that is set and not cancelled fires once, and never early.
     #[test]
     fn every_timer_fires_once_or_is_cancelled(steps in prop::collection::vec(step(), 1..60)) {

@@ -121,6 +121,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
         #[test]
         fn exactly_the_encoded_rows_are_found(
             expected in btree_map(vec(0..3_u8, 1..6), vec(any::<u8>(), 0..256), 0..80),

@@ -62,13 +62,22 @@ impl Snapshots {
     /// # Errors
     /// As [`Self::read`].
     pub fn read_last_checkpoint<R>(&self, read: impl FnOnce(&dyn ReadTxn) -> R) -> Result<R, StoreError> {
+        let mut read = Some(read);
+        let mut result = None;
+        self.with_snapshot(&mut |txn| result = read.take().map(|read| read(txn)))?;
+        Ok(result.expect("`read` was called"))
+    }
+
+    /// It is not generic, so that it is compiled once.
+    fn with_snapshot(&self, read: &mut dyn FnMut(&dyn ReadTxn)) -> Result<(), StoreError> {
         // There is no environment while the store is reopened.
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner).clone();
         let shared = current.ok_or(StoreError::Io)?;
         let guard = shared.growing.read().unwrap_or_else(PoisonError::into_inner);
         let txn = shared.env.read_txn().map_err(|error| store_error(&error))?;
         let snapshot = Snapshot { txn, tables: &shared.tables, _shared: guard };
-        Ok(read(&snapshot))
+        read(&snapshot);
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 use super::*;
 use crate::checkpoint;
 use crate::directory::Directory;
+use cloudlysis_machine::testkit::quick_or_full;
 use std::os::unix::fs::FileExt;
 
 const OFTEN: Limits = Limits { checkpoint_bytes: 1, ..SMALL };
@@ -45,6 +46,10 @@ fn a_killed_store_is_the_same_with_and_without_its_checkpoint() {
         changes.push((Table::JsConsumer, vec![step as u8 % 5], (step % 7 != 0).then(|| vec![step as u8])));
         commit_and_settle(&mut store, &changes);
         apply_changes(&mut model, &changes);
+        if !step.is_multiple_of(quick_or_full(7, 1)) {
+            continue;
+        }
+
         let (with, without) = (tempdir(), tempdir());
         [&with, &without].iter().for_each(|copy| copy_files(dir.path(), copy.path()));
         checkpoint::remove(without.path()).expect("removed");
@@ -57,7 +62,7 @@ fn a_killed_store_is_the_same_with_and_without_its_checkpoint() {
         assert_eq!((rows(&mut with), rows(&mut without)), (model.clone(), model.clone()), "step {step}");
     }
     assert!(
-        used > 200 && store.segments.first() > 10,
+        used > quick_or_full(200 / 7, 200) && store.segments.first() > 10,
         "{used} used, first segment {}",
         store.segments.first()
     );

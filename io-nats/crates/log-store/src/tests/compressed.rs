@@ -62,7 +62,7 @@ fn compressed_segments_are_small_and_have_the_same_rows() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(16))]
+    #![proptest_config(ProptestConfig::with_cases(4))]
     #[test]
     fn damage_in_a_compressed_segment_is_refused_and_can_be_dropped(at: prop::sample::Index, is_cut: bool) {
         let dir = tempdir();

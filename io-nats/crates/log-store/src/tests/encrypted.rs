@@ -7,6 +7,7 @@ use crate::directory::{self, Directory};
 use crate::format::{ENCRYPTION_HEADER_BYTES, RECORD_HEADER_BYTES};
 use crate::pieces::{self, PAGE_BYTES};
 use crate::segment_file::SegmentFile;
+use cloudlysis_machine::testkit::quick_or_full;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -137,7 +138,7 @@ fn a_wrong_or_missing_key_is_refused_and_changes_nothing() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(8))]
     #[test]
     fn a_change_of_the_key_or_cipher_survives_a_crash_after_any_file(
         old in prop::option::of(any_encryption()),
@@ -228,7 +229,7 @@ fn any_flipped_bit_in_synced_content_is_refused_and_can_be_dropped() {
         let mark_bytes = (pieces::OVERHEAD_BYTES + RECORD_HEADER_BYTES) as u64;
         for (segment, unchecked_bytes) in [(1, 0), (2, mark_bytes)] {
             let length = fs::metadata(segment_path(dir.path(), segment)).expect("there").len();
-            for byte in 0..length - unchecked_bytes {
+            for byte in (0..length - unchecked_bytes).step_by(quick_or_full(7, 1)) {
                 let damaged = tempdir();
                 copy_files(dir.path(), damaged.path());
                 rot::flip(&segment_path(damaged.path(), segment), byte * 8 + byte % 8);

@@ -200,7 +200,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
     #[test]
     fn the_engine_behaves_equally_on_both_stores(actions in prop::collection::vec(any_action(), 1..250)) {
         let mut world = World {

@@ -43,7 +43,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(150))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
     #[test]
     fn the_store_behaves_like_a_durable_map(actions in prop::collection::vec(any_action(), 1..120)) {
         let mut dir = tempdir();

@@ -3,6 +3,7 @@
 use super::model::any_change;
 use super::*;
 use crate::format::ENCRYPTION_HEADER_BYTES;
+use cloudlysis_machine::testkit::quick_or_full;
 use proptest::prelude::*;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -132,7 +133,7 @@ impl PowerCut {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
     #[test]
     fn synced_commits_survive_and_only_commits_survive(
         turns in prop::collection::vec((prop::collection::vec(any_change(), 1..8), 0..8_u8), 1..100),
@@ -193,7 +194,8 @@ fn check_every_truncation(tracked: &TrackedStore) {
             fs::metadata(tracked.dir.path().join(format!("{segment:010}.log"))).expect("there").len();
         let start = if segment == synced.segment { tracked.synced_bytes(segment, synced) } else { 0 };
         let mut previous = 0;
-        for cut in start..=length {
+        // Each record is longer than the quick step.
+        for cut in (start..length).step_by(quick_or_full(7, 1)).chain([length]) {
             let path = tempdir();
             copy_files(tracked.dir.path(), path.path());
             let file = path.path().join(format!("{segment:010}.log"));

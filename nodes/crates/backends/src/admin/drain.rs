@@ -5,6 +5,7 @@
 
 use super::fields;
 use cloudlysis_core::drain::Report;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::partition::Stop;
 use cloudlysis_process::shutdown;
@@ -84,7 +85,7 @@ impl Process {
         tracing::info!(deadline_ms = within.as_millis(), "draining: requested by an operator");
 
         // A task of its own: all partitions are drained, even if the caller disconnects.
-        let drained = tokio::spawn(async move { drain_all(&partitions, deadline).await });
+        let drained = task::spawn(async move { drain_all(&partitions, deadline).await });
         drained.await.unwrap_or_else(|_| Err("the process".to_owned())).map_err(|name| {
             let detail = format!("{name} did not report the end of its drain; see its log");
             AdminError::new(Kind::Failed, "drain_without_report", detail)

@@ -2,8 +2,10 @@
 
 use super::rows;
 use super::sagas::{Key, Sagas};
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::saga::history::{self, Comparison, SagaHistory};
 use cloudlysis_core::saga::{self, queries};
+use cloudlysis_io_nats::task;
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -63,8 +65,7 @@ impl Sagas {
         let entries = recorded.entries.len();
         let natives = self.application.borrow().app.natives.clone();
         // The comparison runs up to a thousand programs, so it gets a thread of its own.
-        let comparison =
-            tokio::task::spawn_blocking(move || history::compare(&recorded, &current, &natives)).await;
+        let comparison = task::blocking(move || history::compare(&recorded, &current, &natives)).await;
         let not_comparable = |detail: String| AdminError::new(Kind::Refused, "not_comparable", detail);
         let comparison = comparison
             .map_err(|error| not_comparable(error.to_string()))?
@@ -90,7 +91,7 @@ fn different_fields(stored: &Value, expected: &Value) -> Vec<String> {
     let (Value::Object(stored), Value::Object(expected)) = (stored, expected) else {
         return if stored == expected { Vec::new() } else { vec!["state".to_owned()] };
     };
-    let names: BTreeSet<&String> = stored.keys().chain(expected.keys()).collect();
+    let names: BTreeSet<&String> = stored.keys().chain(expected.keys()).collect_tree();
     names
         .into_iter()
         .filter(|name| stored.get(*name) != expected.get(*name))

@@ -25,10 +25,11 @@ use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::DEFINITIONS_MAX;
 use cloudlysis_core::saga::queries::{self, InstanceFilter};
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::{Fence, Halt, ReadTxn, Table};
+use cloudlysis_core::{CollectTree, Fence, Halt, ReadTxn, Table};
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::application::ApplicationError;
 use cloudlysis_process::partition::Reload;
@@ -160,7 +161,7 @@ fn differences<D: PartialEq>(
     old: &BTreeMap<Name, Arc<D>>,
     new: &BTreeMap<Name, Arc<D>>,
 ) -> Vec<Change> {
-    let names: BTreeSet<&Name> = old.keys().chain(new.keys()).collect();
+    let names: BTreeSet<&Name> = old.keys().chain(new.keys()).collect_tree();
     let compare = |name: &Name| match (old.get(name), new.get(name)) {
         (None, None) => None,
         (None, Some(_)) => Some(Difference::Added),
@@ -325,7 +326,7 @@ impl Reloader {
     ) -> Result<ReloadReport, ReloadError> {
         let reloads = self.reloads.clone();
         // A task of its own: the reload finishes, even if the caller disconnects.
-        let done = tokio::spawn(async move {
+        let done = task::spawn(async move {
             let done = reloads.run(timeout, removable).await;
             drop(guard);
             done
@@ -370,7 +371,7 @@ impl ReloadContext {
     /// Checks the new manifests, and gives them to the nodes of this process if they differ.
     async fn run(self, timeout: Duration, removable: Removable) -> Result<ReloadReport, ReloadError> {
         let context = self.clone();
-        let plan = tokio::task::spawn_blocking(move || context.plan(removable)).await;
+        let plan = task::blocking(move || context.plan(removable)).await;
         let plan = plan.map_err(|_| AdminError::unreadable("the manifests could not be compared"))?;
         let Plan { next, changed, elsewhere } = plan?;
         if changed.is_empty() {

@@ -2,6 +2,7 @@
 
 use cloudlysis_core::{Halt, ReadTxn, StoreError};
 use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::admin_error::AdminError;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +51,7 @@ pub(super) async fn read_in_thread<R: Send + 'static>(
     rows: impl FnOnce(&dyn ReadTxn) -> Result<R, Halt> + Send + 'static,
 ) -> Result<R, AdminError> {
     let snapshots = snapshots.clone();
-    tokio::task::spawn_blocking(move || read(&snapshots, rows)).await.map_err(AdminError::unreadable)?
+    task::blocking(move || read(&snapshots, rows)).await.map_err(AdminError::unreadable)?
 }
 
 /// Reads from a new snapshot. It makes no difference to the caller whether the snapshot fails or `read` does.

@@ -11,7 +11,7 @@ use cloudlysis_core::effect::queries::Stage;
 use cloudlysis_core::manifest::searchable::search_text;
 use cloudlysis_core::saga::queries::{self, InstanceFilter, ListedInstance, Order, Totals, WaitsFor};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_core::{Halt, ReadTxn};
+use cloudlysis_core::{CollectTree, Halt, ReadTxn};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -59,7 +59,10 @@ fn parse_fields(json: &str) -> Result<BTreeMap<String, String>, AdminError> {
         )
     };
     let values: BTreeMap<String, Value> = serde_json::from_str(json).map_err(|_| invalid())?;
-    values.into_iter().map(|(path, value)| Ok((path, search_text(&value).ok_or_else(invalid)?))).collect()
+    values
+        .into_iter()
+        .map(|(path, value)| Ok((path, search_text(&value).ok_or_else(invalid)?)))
+        .try_collect_tree()
 }
 
 /// Refuses conditions that cannot be met, or that the list would ignore.
@@ -122,7 +125,8 @@ impl Sagas {
             .sagas
             .values()
             .filter(|saga| filter.saga.as_ref().is_none_or(|name| *name == saga.name));
-        let declared: BTreeSet<&str> = sagas.flat_map(|saga| &saga.searchable).map(String::as_str).collect();
+        let declared: BTreeSet<&str> =
+            sagas.flat_map(|saga| &saga.searchable).map(String::as_str).collect_tree();
 
         let Some(unknown) = filter.fields.keys().find(|path| !declared.contains(path.as_str())) else {
             return Ok(());

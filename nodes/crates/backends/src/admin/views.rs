@@ -8,7 +8,8 @@ use cloudlysis_core::projection::diff::Diff;
 use cloudlysis_core::projection::operate::ViewVerb;
 use cloudlysis_core::projection::{Catalog, Input, Role, VersionRecord, ViewState};
 use cloudlysis_core::wire::id::{Name, TenantId};
-use cloudlysis_core::{Halt, ReadTxn};
+use cloudlysis_core::{CollectTree, Halt, ReadTxn};
+use cloudlysis_io_nats::task;
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::operator;
 use tokio::sync::Semaphore;
@@ -62,7 +63,7 @@ impl ViewsHandle {
             percent,
             remaining_ms: if percent.is_some() { lag.and_then(|lag| lag.remaining_ms) } else { None },
             blocked: version.blocked(txn, u64::MAX)?,
-            indexes: version.indexes(txn)?.into_iter().map(|index| (index.name, index.stage)).collect(),
+            indexes: version.indexes(txn)?.into_iter().map(|index| (index.name, index.stage)).collect_tree(),
             note: status.note,
         })
     }
@@ -100,7 +101,7 @@ impl ViewsHandle {
             Diff::of(txn, pair.into(), tenant.as_ref(), sample, now).map(Ok)
         };
 
-        tokio::task::spawn_blocking(move || rows::read(&self.shared.snapshots, compare)?)
+        task::blocking(move || rows::read(&self.shared.snapshots, compare)?)
             .await
             .map_err(AdminError::unreadable)?
     }

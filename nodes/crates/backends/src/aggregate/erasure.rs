@@ -9,6 +9,7 @@ use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, ErasedAggregate};
 use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::erasure::Failures;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -89,7 +90,7 @@ impl Follower {
     /// an input can be lost.
     async fn clear_cache(&self, last_revision: u64) -> Result<bool, ErasureError> {
         let snapshots = self.snapshots.clone();
-        let applied = tokio::task::spawn_blocking(move || snapshots.read(erasures_applied)).await;
+        let applied = task::blocking(move || snapshots.read(erasures_applied)).await;
         let Ok(Ok(Ok(applied))) = applied else { return Ok(true) };
 
         // A bucket that was replaced counts its revisions from the beginning.

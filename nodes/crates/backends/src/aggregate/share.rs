@@ -15,9 +15,10 @@ use cloudlysis_core::aggregate::keys;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{ReadTxn, StoreError, Table};
+use cloudlysis_core::{CollectTree, ReadTxn, StoreError, Table};
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_io_nats::task;
 use sample::Sample;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +40,7 @@ pub fn follow(broker: JetStreamClient, snapshots: Snapshots, share_percent: u64)
     let (sender, receiver) = watch::channel(BTreeSet::new());
     if share_percent < 100 {
         let shares = Shares { broker, snapshots, share_percent, sample: Sample::default() };
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 () = shares.check_periodically(&sender) => {}
                 () = sender.closed() => {}
@@ -96,7 +97,7 @@ impl Shares {
 /// `None` if the store cannot be read.
 async fn stores_another_tenant(snapshots: Snapshots, tenant: TenantId) -> Option<bool> {
     let read = move || snapshots.read(|txn| has_another_tenant(txn, &tenant));
-    tokio::task::spawn_blocking(read).await.ok()?.ok()?.ok()
+    task::blocking(read).await.ok()?.ok()?.ok()
 }
 
 /// Whether there is an aggregate before or after those of this tenant. It reads two rows.
@@ -139,7 +140,7 @@ fn tenants_over_share(counts: BTreeMap<TenantId, u64>, share_percent: u64) -> BT
     let total: u64 = counts.values().sum();
     let exceeds_share = |messages: u64| messages.saturating_mul(100) > total.saturating_mul(share_percent);
     let exceeding = counts.into_iter().filter(|(_, messages)| exceeds_share(*messages));
-    exceeding.map(|(tenant, _)| tenant).collect()
+    exceeding.map(|(tenant, _)| tenant).collect_tree()
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use cloudlysis_core::query::{
 };
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::context::log_call;
 use cloudlysis_process::limits::Limits;
 use cloudlysis_process::settings::Tenancy;
@@ -297,7 +298,7 @@ impl Queries {
     ) -> Result<T, Status> {
         let service = Arc::clone(&self.0);
         let permit = Arc::clone(threads).acquire_owned().await;
-        let task = tokio::task::spawn_blocking(move || {
+        let task = task::blocking(move || {
             let _permit = permit;
             read(&service)
         });

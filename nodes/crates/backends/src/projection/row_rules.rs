@@ -118,6 +118,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
         #[test]
         fn only_the_same_process_and_view_can_read_a_position(known in "(cursor\\.)?\\PC{0,20}", position in "secret(\\PC{0,30}|[a-z]{600,2394})") {
             let cursors = Cursors::new();

@@ -1,5 +1,6 @@
 //! Reads the events with which saga instances have started, for their restart.
 
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::batch::{EventsRead, ReadEvents};
 use cloudlysis_core::runner::Input;
 use cloudlysis_core::wire::envelope::EventMessage;
@@ -12,7 +13,7 @@ const EVENTS: PlatformStream = PlatformStream::AggregateEvents;
 /// Reads the messages for a batch. One that the broker does not return is left out, so the batch requests it again.
 pub(super) async fn read(broker: JetStreamClient, ReadEvents { batch, sequences }: ReadEvents) -> Input {
     let reads = sequences.into_iter().map(|stream_seq| read_one(&broker, stream_seq));
-    let events = join_all(reads).await.into_iter().flatten().collect();
+    let events = join_all(reads).await.into_iter().flatten().collect_tree();
     Input::EventsRead(Box::new(EventsRead { batch, events }))
 }
 

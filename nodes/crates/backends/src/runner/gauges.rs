@@ -8,6 +8,7 @@ use cloudlysis_core::saga::StatusKind;
 use cloudlysis_core::saga::queries::{self, Census, Delays, Totals, WaitCause};
 use cloudlysis_core::{Halt, ReadTxn};
 use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::telemetry::gauges::SagaGauges;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +49,7 @@ pub async fn follow(sources: Sources) {
         let delays = Arc::clone(&sources.delays.borrow());
         // A store that cannot be read is reported by its partition. The last counts stay.
         if let Ok(Some((totals, census))) =
-            tokio::task::spawn_blocking(move || count(&snapshots, &delays, must_be_fresh)).await
+            task::blocking(move || count(&snapshots, &delays, must_be_fresh)).await
         {
             let app = Arc::clone(&sources.application.borrow().app);
             publish(&mut gauges, &app, &totals, &census);

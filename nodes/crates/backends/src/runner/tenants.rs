@@ -1,5 +1,6 @@
 //! Lists the tenants for a runner that has a new schedule with `tenants: all`.
 
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::runner::Input;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::placement::messages_by_tenant;
@@ -16,7 +17,7 @@ pub(super) async fn report_all(broker: JetStreamClient, inputs: mpsc::WeakSender
             Ok(messages) => {
                 if let Some(inputs) = inputs.upgrade() {
                     // An error means that the partition has stopped.
-                    drop(inputs.send(Input::TenantsListed(messages.into_keys().collect())).await);
+                    drop(inputs.send(Input::TenantsListed(messages.into_keys().collect_tree())).await);
                 }
                 return;
             }

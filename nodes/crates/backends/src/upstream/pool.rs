@@ -5,6 +5,7 @@
 
 use axum::http::HeaderValue;
 use bytes::Bytes;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::tls::ClientTls;
 use cloudlysis_process::token::Token;
 use cloudlysis_process::watched::Watched;
@@ -126,7 +127,7 @@ impl Pool {
             .boxed()
             .shared();
         slots.insert(target.clone(), Slot { id, connection: connection.clone(), used_at });
-        tokio::spawn(Arc::clone(self).run(target.clone(), id, opened));
+        task::spawn(Arc::clone(self).run(target.clone(), id, opened));
         (id, connection)
     }
 

@@ -10,8 +10,10 @@ use super::{Call, Retry, denied, not_processed, standby_of, stores_of, timed_out
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderValue, Uri, header};
 use bytes::Bytes;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::backoff::full_jitter_ms;
 use cloudlysis_io_nats::address::Address;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::telemetry::gateway as metrics;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -105,7 +107,7 @@ impl Remote {
             last_logged: Mutex::default(),
         });
         if address.is_none() {
-            tokio::spawn(resolve(Arc::downgrade(&remote), target));
+            task::spawn(resolve(Arc::downgrade(&remote), target));
         }
         Ok(remote)
     }
@@ -289,12 +291,12 @@ fn is_for_other_partition(status: &Status) -> bool {
 #[must_use]
 pub fn addresses(resolved: &[SocketAddr]) -> BTreeSet<Option<SocketAddr>> {
     let of_family = |is_v4| -> BTreeSet<_> {
-        resolved.iter().filter(|address| address.is_ipv4() == is_v4).copied().map(Some).collect()
+        resolved.iter().filter(|address| address.is_ipv4() == is_v4).copied().map(Some).collect_tree()
     };
     [of_family(true), of_family(false)]
         .into_iter()
         .find(|family| family.len() > 1)
-        .unwrap_or_else(|| [None].into())
+        .unwrap_or_else(|| [None].collect_tree())
 }
 
 /// Updates the endpoints until the upstream is dropped. If the name cannot be resolved, the known ones are kept.

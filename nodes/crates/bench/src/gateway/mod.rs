@@ -8,6 +8,7 @@ mod setup;
 use super::http::Client;
 use crate::error::BenchError;
 use clap::Args;
+use cloudlysis_io_nats::task;
 use futures_util::future::try_join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
@@ -208,7 +209,7 @@ async fn measure(server: &Running, load: Load, time: Duration) -> Result<Row, Be
     let first_order = ORDERS.load(Ordering::Relaxed);
     let tasks = clients
         .into_iter()
-        .map(|client| tokio::spawn(send_requests(client, load, started, time, first_order)));
+        .map(|client| task::spawn(send_requests(client, load, started, time, first_order)));
     let answers =
         try_join_all(tasks.map(async |task| task.await?)).await.map_err(BenchError::system("a request"))?;
     let seconds = started.elapsed().as_secs_f64();

@@ -11,6 +11,7 @@ use super::child::{Program, Server};
 use super::rows::connect;
 use super::table::median;
 use crate::error::BenchError;
+use crate::jetstream;
 use clap::Args;
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_nats_server::server::options::SyncPolicy;
@@ -150,8 +151,11 @@ pub async fn run(arguments: &BenchViewArguments) -> Result<Vec<Row>, BenchError>
 
     let mut times = Vec::new();
     for _ in 0..rounds {
-        let pull =
-            async |batch| events::pull_and_ack(&client, events, batch).await.map_err(failed("pulling"));
+        let pull = async |batch| {
+            jetstream::pull_and_ack(&client, "AGGREGATE_EVENTS", events, batch)
+                .await
+                .map_err(failed("pulling"))
+        };
         let small = pull(256).await?;
         let large = pull(4_096).await?;
 

@@ -14,6 +14,7 @@
 use super::AuthenticationError;
 use cloudlysis_core::access::grants::names_issuer;
 use cloudlysis_core::wire::id::Name;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::probes::Findings;
 use cloudlysis_process::token::digest;
 use futures_util::future::BoxFuture;
@@ -174,7 +175,7 @@ impl KeySet {
         });
 
         let weak = Arc::downgrade(&set);
-        tokio::spawn(async move {
+        task::spawn(async move {
             while let Some(set) = weak.upgrade() {
                 // Only the requests that wait now get their answer from this load. Later ones wait for the next.
                 let asked = {

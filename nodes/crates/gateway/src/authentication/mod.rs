@@ -26,6 +26,7 @@ mod token_kind;
 use axum::http::{HeaderMap, header};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::access::grants::Grants;
 use cloudlysis_core::access::{Caller, Credential, Rights, Roles};
 use cloudlysis_core::manifest::{Diagnostic, SourceFile};
@@ -132,7 +133,7 @@ impl Policy {
         let fixed = grants
             .credentials()
             .map(|credential| (credential.clone(), without_claims(&grants, credential)))
-            .collect();
+            .collect_tree();
         let provider = Provider::of(&grants, path).map(Arc::new);
         Ok(Self { grants, fixed, key_sets, verified: jwt::VerifiedTokens::default(), provider })
     }

@@ -5,6 +5,7 @@
 use super::key_set::{KeySet, Keys, Loaded};
 use super::{Authenticator, Policy, jwt, key_source, signature};
 use axum::http::{HeaderMap, HeaderValue, header};
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::access::Rights;
 use cloudlysis_core::access::grants::{Grants, Issuer};
 use cloudlysis_process::watched::Watched;
@@ -40,7 +41,7 @@ fn policy(grants: &Grants, key_set: &Value) -> Policy {
     Policy {
         grants: grants.clone(),
         fixed: BTreeMap::new(),
-        key_sets: key_sets.collect(),
+        key_sets: key_sets.collect_tree(),
         verified: jwt::VerifiedTokens::default(),
         provider: None,
     }

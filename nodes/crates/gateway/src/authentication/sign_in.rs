@@ -15,6 +15,7 @@ use super::key_source::AGE_MAX;
 use super::{AuthenticationError, Policy, beside};
 use cloudlysis_core::access::grants::{ConsoleClient, Grants, Issuer};
 use cloudlysis_io_nats::http;
+use cloudlysis_io_nats::task;
 use jsonwebtoken::get_current_timestamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
@@ -145,7 +146,7 @@ impl Provider {
     async fn endpoints(self: &Arc<Self>) -> Result<Endpoints, SignInError> {
         let provider = Arc::clone(self);
         // A task records the result even if the caller hangs up. Otherwise each such request would reach the provider.
-        let task = tokio::spawn(async move { provider.remembered_endpoints().await });
+        let task = task::spawn(async move { provider.remembered_endpoints().await });
         task.await.unwrap_or(Err(SignInError::Unavailable))
     }
 

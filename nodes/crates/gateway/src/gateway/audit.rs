@@ -10,6 +10,7 @@ use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_STREAM, NATS_MSG_ID}
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
 use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::context::{RequestContext, new_id};
 use cloudlysis_process::telemetry::gateway as metrics;
 use futures_util::future::join_all;
@@ -134,7 +135,7 @@ impl AuditStream {
         });
         let (queue, queued) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(QUEUED_MAX as usize));
-        tokio::spawn(publish(broker, config, queued, Arc::clone(&room)));
+        task::spawn(publish(broker, config, queued, Arc::clone(&room)));
         Self { queue, room }
     }
 

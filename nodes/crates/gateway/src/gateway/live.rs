@@ -18,6 +18,7 @@ use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::projection::{POLL_TIME, wait_time};
 use cloudlysis_backends::upstream::Retry;
 use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::problem::Problem;
 use cloudlysis_process::shutdown::stopped;
 use cloudlysis_proto::query::{ListRequest, WatchRequest, WatchResponse};
@@ -96,7 +97,7 @@ pub(super) async fn serve(
     // A timeout of the caller would end the stream, because every round is measured from the start of the request.
     incoming.request.timeout = None;
 
-    tokio::spawn(async move {
+    task::spawn(async move {
         let run = async {
             if let Err(problem) = follow(&incoming, &request, tenant, query, &sender).await {
                 drop(sender.send_timeout(Err(problem), SEND_WITHIN).await);

@@ -6,6 +6,7 @@
 use super::Upstreams;
 use axum::http::HeaderMap;
 use cloudlysis_backends::upstream::Call;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::context::RequestContext;
 use cloudlysis_process::probes::Findings;
 use cloudlysis_process::telemetry::gateway as metrics;
@@ -23,7 +24,7 @@ pub(super) fn follow(upstreams: Upstreams) -> watch::Receiver<Findings> {
     let starting =
         Findings { not_ready: vec!["the nodes have not been probed yet".to_owned()], warnings: Vec::new() };
     let (findings, receiver) = watch::channel(starting);
-    tokio::spawn(async move {
+    task::spawn(async move {
         while findings.send(probe(upstreams.clone()).await).is_ok() {
             tokio::time::sleep(PAUSE).await;
         }

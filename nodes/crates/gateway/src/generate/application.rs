@@ -1,6 +1,7 @@
 //! Finds the commands, signals, sagas, views and jobs among the paths of an OpenAPI document.
 
 use super::schema::{Definitions, Reader, Type, items};
+use cloudlysis_core::CollectTree;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -90,7 +91,7 @@ fn commands<'a>(reader: &mut Reader<'a>, operation: &'a Value) -> BTreeMap<Strin
 fn replies<'a>(reader: &mut Reader<'a>, operation: &'a Value) -> BTreeMap<String, Type> {
     let parts = items(&response(operation)["allOf"]);
     let schemas = parts.filter_map(|part| part["properties"]["reply"]["x-replies"].as_object()).flatten();
-    schemas.map(|(command, schema)| (command.clone(), reader.read(schema))).collect()
+    schemas.map(|(command, schema)| (command.clone(), reader.read(schema))).collect_tree()
 }
 
 /// The aggregate types whose commands have this saga among the values of `wait`.

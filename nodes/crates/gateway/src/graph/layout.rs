@@ -9,6 +9,7 @@
 
 use super::outline::Outline;
 use super::{Graph, Kind, Part};
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::wire::id::Name;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -102,7 +103,7 @@ impl Diagram {
             Placed { part: part.clone(), x, y: 0, width: widths[column], height }
         };
         let mut boxes: Vec<Placed> = graph.parts.iter().map(place).collect();
-        let positions: BTreeMap<&Part, usize> = graph.parts.iter().zip(0..).collect();
+        let positions: BTreeMap<&Part, usize> = graph.parts.iter().zip(0..).collect_tree();
         let links: Vec<_> = graph.edges.iter().map(|(from, to)| (positions[from], positions[to])).collect();
 
         // Each other column follows a neighbour that is placed already.

@@ -1,10 +1,11 @@
 //! Writes a graph as a Mermaid flowchart. Its ids are numbers, because a name such as `end` is a keyword there.
 
 use super::{Graph, Kind, Part};
+use cloudlysis_core::CollectTree;
 use std::collections::BTreeMap;
 
 pub fn write(graph: &Graph) -> String {
-    let ids: BTreeMap<&Part, usize> = graph.parts.iter().zip(0..).collect();
+    let ids: BTreeMap<&Part, usize> = graph.parts.iter().zip(0..).collect_tree();
     let mut lines = vec!["flowchart LR".to_owned()];
     for (at, Part { kind, aggregate, name }) in graph.parts.iter().enumerate() {
         let label = format!("\"{} {name}\"", kind.as_str());

@@ -14,6 +14,7 @@ mod tests;
 
 pub use layout::Diagram;
 
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{App, MessageKind, ScheduleTarget, WorkKind};
 use cloudlysis_core::wire::id::Name;
 use serde::Serialize;
@@ -139,7 +140,7 @@ impl Graph {
 
         // A manifest can name the events that the platform writes, such as `command_refused`. They have no part, so their
         // edges are removed.
-        let known: BTreeSet<&Part> = parts.iter().collect();
+        let known: BTreeSet<&Part> = parts.iter().collect_tree();
         edges.retain(|(from, to)| known.contains(from) && known.contains(to));
         Self { name: app.name.clone(), parts, edges, sagas: outline::of_sagas(app) }
     }

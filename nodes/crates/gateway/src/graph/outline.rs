@@ -1,5 +1,6 @@
 //! The outlines of the sagas as JSON. The console draws an instance's position on them.
 
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{App, ProgramOutline, SagaDef, Trigger, WorkKind};
 use cloudlysis_core::program::contract::ReadSource;
 use cloudlysis_core::wire::id::Name;
@@ -28,7 +29,7 @@ struct Reaction {
 }
 
 pub(super) fn of_sagas(app: &App) -> BTreeMap<Name, Outline> {
-    app.sagas.iter().map(|(name, saga)| (name.clone(), Outline::of(saga))).collect()
+    app.sagas.iter().map(|(name, saga)| (name.clone(), Outline::of(saga))).collect_tree()
 }
 
 fn target(work: &WorkKind) -> String {
@@ -54,9 +55,9 @@ impl Outline {
         let outline = saga.outline();
         let compensations = outline.compensation.into_iter().map(|(step, program)| (step, program.steps));
         Self {
-            steps: saga.steps().map(|(name, work)| (name.clone(), target(work))).collect(),
+            steps: saga.steps().map(|(name, work)| (name.clone(), target(work))).collect_tree(),
             reactions: outline.on_event.into_iter().map(reaction).collect(),
-            compensations: compensations.collect(),
+            compensations: compensations.collect_tree(),
         }
     }
 }

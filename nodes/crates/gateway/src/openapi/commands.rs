@@ -5,6 +5,7 @@ use super::responses::{header, known_problem, parameter, problem, schema};
 use super::results::{Waiting, location};
 use super::types::schema_of;
 use super::{Document, schemas::Components};
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::cel::{Kind, Type};
 use cloudlysis_core::manifest::{AggregateDef, App, Subject, taken_code};
 use cloudlysis_core::wire::id::Name;
@@ -173,5 +174,5 @@ fn accepted(description: &str, schema: &Value) -> Value {
 /// The codes with which the commands can be refused, as far as the manifest names them.
 fn refusals(aggregate: &AggregateDef) -> BTreeSet<&str> {
     let codes = aggregate.commands.values().flat_map(|program| program.written(&["refusal"], "code"));
-    codes.flatten().filter_map(Value::as_str).chain(REFUSED).collect()
+    codes.flatten().filter_map(Value::as_str).chain(REFUSED).collect_tree()
 }

@@ -6,6 +6,7 @@ use super::Document;
 use super::names::{component, operation};
 use super::responses::{header, known_problem, parameter, parameters, problem, schema};
 use super::types::schema_of;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{App, ProjectionDef, Subject};
 use serde_json::{Map, Value, json};
 
@@ -109,7 +110,7 @@ fn arguments() -> Value {
         field["description"] = one["description"].clone();
         Some((one["name"].as_str()?.to_owned(), field))
     });
-    json!({ "type": "object", "additionalProperties": false, "properties": fields.collect::<Map<_, _>>() })
+    json!({ "type": "object", "additionalProperties": false, "properties": fields.collect_tree::<Map<_, _>>() })
 }
 
 /// The responses of a query for a page. `page` names its schema.

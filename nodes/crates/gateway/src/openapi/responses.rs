@@ -1,6 +1,7 @@
 //! The parameters, answers and errors that several operations share.
 
 use super::names::component;
+use cloudlysis_core::CollectTree;
 use cloudlysis_process::context::TENANT_HEADER;
 use serde_json::{Map, Value, json};
 
@@ -217,7 +218,7 @@ pub(super) fn schemas() -> Map<String, Value> {
         ("Problem", problem),
         ("StoredSignal", signal),
     ];
-    schemas.into_iter().map(|(name, schema)| (name.to_owned(), schema)).collect()
+    schemas.into_iter().map(|(name, schema)| (name.to_owned(), schema)).collect_tree()
 }
 
 /// Adds credentials, and the errors of access rules, to all operations.

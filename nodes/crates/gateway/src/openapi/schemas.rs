@@ -13,6 +13,7 @@
 
 use super::names::{Names, component};
 use super::responses::schema as reference_to;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::program::payload::PayloadSchema;
 use reqwest::Url;
 use serde_json::{Map, Value, json};
@@ -135,7 +136,7 @@ impl<'a> Components<'a> {
             let name = if name.is_empty() { "Schema".to_owned() } else { name };
             Some((address.to_string(), Source { id: path.clone(), address, root, name }))
         });
-        Self { schemas, names, files: files.collect(), known: BTreeMap::new(), waiting: Vec::new() }
+        Self { schemas, names, files: files.collect_tree(), known: BTreeMap::new(), waiting: Vec::new() }
     }
 
     /// Adds a schema, and returns its name.
@@ -269,7 +270,7 @@ impl<'a> Components<'a> {
             (_, Value::Object(schemas)) if NAMED.contains(&keyword) => {
                 let convert =
                     |(name, schema): (&String, _)| Ok((name.clone(), self.convert(source, schema)?));
-                (keyword, Value::Object(schemas.iter().map(convert).collect::<Result<_, _>>()?))
+                (keyword, Value::Object(schemas.iter().map(convert).try_collect_tree()?))
             }
             _ if ONE.contains(&keyword) => (keyword, self.convert(source, value)?),
             _ if DATA.contains(&keyword) => (keyword, value.clone()),
@@ -278,7 +279,7 @@ impl<'a> Components<'a> {
     }
 
     fn convert_all(&mut self, source: &Source<'a>, schemas: &'a [Value]) -> Result<Value, Unsupported> {
-        schemas.iter().map(|schema| self.convert(source, schema)).collect()
+        schemas.iter().map(|schema| self.convert(source, schema)).collect::<Result<_, _>>()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The JSON Schema of an inferred type. A value of unknown type has the empty schema.
 
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::cel::{Kind, Object, Type};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -59,7 +60,7 @@ fn format_of(of: &Type) -> Option<&'static str> {
 /// `whole` is the type that has this object.
 fn add_fields(object: &Object, whole: &Type, schema: &mut Value) {
     let fields: Map<String, Value> =
-        object.fields.keys().map(|name| (name.clone(), schema_of(&whole.field(name)))).collect();
+        object.fields.keys().map(|name| (name.clone(), schema_of(&whole.field(name)))).collect_tree();
     if !fields.is_empty() || !object.is_open {
         schema["properties"] = fields.into();
     }

@@ -9,6 +9,7 @@ use super::signals::{SignalAction, Signals};
 use super::{digest, reload, system};
 use crate::server::options::{JetStream, Listen, Options, Store};
 use crate::server::{self, Handle, PROTOCOL_VERSION, Running, StartError};
+use cloudlysis_local::task;
 use cloudlysis_log_store::Cipher;
 use cloudlysis_nats_core::nats::Auth;
 use std::net::SocketAddr;
@@ -148,7 +149,7 @@ async fn start_monitor(
     tracing::info!("Starting http monitor on {local}");
     let monitor =
         Monitor::of(running.handle(), options.clone(), server_id.to_owned(), running.address.port());
-    tokio::spawn(axum::serve(listener, monitor.router()).into_future());
+    task::spawn(axum::serve(listener, monitor.router()).into_future());
     Ok(local)
 }
 

@@ -10,6 +10,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::handler::Handler;
 use axum::routing::any_service;
+use cloudlysis_local::task;
 use cloudlysis_nats_core::nats::system::{Page, Request, Response};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -68,7 +69,7 @@ pub(super) async fn start(options: &Options, server_id: &str, running: &Running)
         server_name: options.server_name.as_deref().unwrap_or(server_id).to_owned(),
     };
     let requests = handle.system_requests().await;
-    tokio::spawn(responder.run(requests, handle));
+    task::spawn(responder.run(requests, handle));
 }
 
 impl Responder {

@@ -12,6 +12,7 @@
 
 use super::folder::{ACCESS, Extension, FOLDERS, IN_JSON, SCHEMAS};
 use cloudlysis_core::source::suggest::closest;
+use cloudlysis_io_nats::task;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -58,7 +59,7 @@ impl Watch {
             tokio::time::sleep(POLL_EVERY).await;
             let folder = self.folder.clone();
             // A network folder can be slow. An error means that the runtime shuts down.
-            let Ok(current) = tokio::task::spawn_blocking(move || list(&folder)).await else { continue };
+            let Ok(current) = task::blocking(move || list(&folder)).await else { continue };
             let current = current?;
             let is_stable = current == previous;
             if is_stable && current != self.reported {

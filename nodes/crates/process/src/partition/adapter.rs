@@ -3,6 +3,7 @@
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::{Machine, Now};
 use cloudlysis_io_nats::store::Usage;
+use cloudlysis_io_nats::task;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::WeakSender;
 
@@ -63,7 +64,7 @@ pub fn spawn_and_report<I: Send + 'static>(
     // Otherwise the task has room for the future twice, and is copied several times.
     let work = Box::pin(work);
 
-    runtime.spawn(async move {
+    task::spawn_on(runtime, async move {
         let input = work.await;
         if let Some(inputs) = inputs.upgrade() {
             // An error means that the partition has stopped.

@@ -28,6 +28,7 @@ use cloudlysis_core::partitions::Child;
 use cloudlysis_core::{InjectedFaults, Mono};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::journal::Journal;
+use cloudlysis_io_nats::task;
 use futures_util::StreamExt;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -106,8 +107,8 @@ impl Replica {
             clock: Clock::default(),
             state: state.into(),
         });
-        tokio::spawn(exchange_presence(journal.clone(), Arc::downgrade(&shared)));
-        tokio::spawn(follow_usage(journal, Arc::downgrade(&shared)));
+        task::spawn(exchange_presence(journal.clone(), Arc::downgrade(&shared)));
+        task::spawn(follow_usage(journal, Arc::downgrade(&shared)));
         Self(shared)
     }
 

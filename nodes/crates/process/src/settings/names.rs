@@ -1,6 +1,7 @@
 //! The settings for names on the NATS server, and for the single-tenant mode.
 
 use super::{Diagnostic, Key, Settings};
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -53,7 +54,8 @@ impl Settings {
         if !Key::ConsumerPrefix.is_of(self.node) {
             return Names { api_prefix, ..Names::default() };
         }
-        let streams = STREAMS.into_iter().map(|(stream, key)| (stream, self.text(key).to_owned())).collect();
+        let streams =
+            STREAMS.into_iter().map(|(stream, key)| (stream, self.text(key).to_owned())).collect_tree();
         Names { api_prefix, streams, consumer_prefix: self.text(Key::ConsumerPrefix).to_owned() }
     }
 

@@ -1,6 +1,7 @@
 //! Gauges with a label whose values a reload can remove.
 
 use super::partitions;
+use cloudlysis_core::CollectTree;
 use metrics::{Label, gauge};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +50,7 @@ impl BySaga {
     /// Values with the same labels are added. A series that was set last time, and is missing now, becomes zero.
     fn set_all<'v>(&mut self, values: impl Iterator<Item = (&'v str, &'static str, u64)>) {
         let mut sums: BTreeMap<_, u64> =
-            std::mem::take(&mut self.last).into_iter().map(|labels| (labels, 0)).collect();
+            std::mem::take(&mut self.last).into_iter().map(|labels| (labels, 0)).collect_tree();
         for (saga, value, count) in values {
             *sums.entry((saga.to_owned(), value)).or_default() += count;
         }
@@ -59,7 +60,7 @@ impl BySaga {
             let labels: Vec<Label> = own.into_iter().chain(partitions::label(self.partition)).collect();
             gauge!(self.metric, labels).set(*sum as f64);
         }
-        self.last = sums.into_keys().collect();
+        self.last = sums.into_keys().collect_tree();
     }
 }
 

@@ -36,6 +36,7 @@ use cloudlysis_core::outbox::{Load, Target};
 use cloudlysis_core::recurring::{Counts, Recurring};
 use cloudlysis_core::schedule::Timers;
 use cloudlysis_core::{MarkCounts, Outcome, registry};
+use cloudlysis_io_nats::task;
 use metrics::{counter, gauge};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 use std::collections::BTreeMap;
@@ -134,7 +135,7 @@ pub fn metrics(commit: &'static str) -> Result<PrometheusHandle, BuildError> {
     let upkeep = recorder.handle();
     // Histograms keep every sample until this call or the next scrape. Only the network simulation has no runtime here.
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-        runtime.spawn(async move {
+        task::spawn_on(&runtime, async move {
             loop {
                 tokio::time::sleep(Duration::from_secs(5)).await;
                 upkeep.run_upkeep();

@@ -21,6 +21,7 @@ use cloudlysis_core::runner::{Config, Mode};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
+use cloudlysis_io_nats::task;
 use cloudlysis_process::partition::Reload;
 use cloudlysis_process::probes::Info;
 use cloudlysis_process::settings::Key;
@@ -206,7 +207,7 @@ pub(super) fn follow_partitions(
     let mut partitions = common.placed.count();
     let within = common.settings.time(Key::DrainDeadlineMs);
 
-    tokio::spawn(async move {
+    task::spawn(async move {
         loop {
             tokio::select! {
                 () = reloads.closed() => return,
@@ -236,7 +237,7 @@ pub(super) fn count_sagas(common: &Common, sagas: Option<&Sagas>, reloads: mpsc:
         delays: sagas.delays.clone(),
     };
 
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::select! {
             () = reloads.closed() => {}
             () = gauges::follow(sources) => {}

@@ -10,7 +10,8 @@ use cloudlysis_core::runner::{self, Mode};
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{
-    InjectedFaults, aggregate, consumer, defaults, effect, fairness, outbox, projection, schedule,
+    CollectTree, InjectedFaults, aggregate, consumer, defaults, effect, fairness, outbox, projection,
+    schedule,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,7 +56,7 @@ pub(super) fn projection(app: &App, faults: InjectedFaults) -> projection::Confi
         tenants: Tenants::All,
         erased: Erased::default(),
         narrows: false,
-        moved: [].into(),
+        moved: Default::default(),
         consumers_expire: false,
         store_id: "projection".to_owned(),
         adopt: false,
@@ -78,7 +79,7 @@ fn schedules(app: &App, tenants: &[TenantId]) -> BTreeMap<Name, Arc<ScheduleDef>
             Arc::new(ScheduleDef { tenants, is_for_all_tenants: false, ..ScheduleDef::clone(def) }),
         )
     });
-    narrowed.filter(|(_, def)| !def.tenants.is_empty()).collect()
+    narrowed.filter(|(_, def)| !def.tenants.is_empty()).collect_tree()
 }
 
 pub(super) fn runner(app: &App, tenants: &[TenantId], faults: InjectedFaults) -> runner::Config {

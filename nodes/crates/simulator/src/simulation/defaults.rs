@@ -9,11 +9,11 @@ use super::scenario::{MessageKind, MessageType, RequestFault};
 use crate::format::BEGINS_AT;
 use crate::named::Named as _;
 use crate::sources::Sources;
-use cloudlysis_core::InjectedFaults;
 use cloudlysis_core::manifest::{App, Delivery, EffectDef, ScheduleTarget, Trigger, WorkKind};
 use cloudlysis_core::program::contract::after_ms;
 use cloudlysis_core::program::payload::PayloadSchema;
 use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::{CollectTree, InjectedFaults};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,14 +24,14 @@ const DEADLINE_OUTAGE_MS: u64 = 8 * 24 * 3_600_000;
 impl Simulation {
     pub(crate) fn generated(app: &Arc<App>, sources: &Arc<Sources>) -> Self {
         let mut tenants: BTreeSet<_> =
-            app.schedules.values().filter_map(|def| def.tenants.first()).cloned().collect();
+            app.schedules.values().filter_map(|def| def.tenants.first()).cloned().collect_tree();
         if tenants.is_empty() {
             tenants.insert(TenantId::default_tenant());
         }
 
         // Every quoted text in a saga that reads as a duration is taken for a timer.
         let texts = app.sagas.values().flat_map(|def| def.canonical.split(['"', '\'']));
-        let timers_ms: BTreeSet<u64> = texts.filter_map(|text| after_ms(text).ok()).collect();
+        let timers_ms: BTreeSet<u64> = texts.filter_map(|text| after_ms(text).ok()).collect_tree();
 
         let mut simulation = Self {
             name: "generated".to_owned(),
@@ -48,7 +48,7 @@ impl Simulation {
                 .effects
                 .iter()
                 .map(|(name, def)| (name.clone(), service(def, app, sources)))
-                .collect(),
+                .collect_tree(),
             rules: Vec::new(),
             allowed: Allowed::default(),
             limits: Limits {
@@ -125,7 +125,7 @@ fn public_messages(app: &App) -> Vec<MessageType> {
         ScheduleTarget::Command { aggregate, command, .. } => Some((aggregate, command)),
         ScheduleTarget::Effect { .. } | ScheduleTarget::Saga { .. } => None,
     });
-    let internal: BTreeSet<_> = of_sagas.chain(of_schedules).collect();
+    let internal: BTreeSet<_> = of_sagas.chain(of_schedules).collect_tree();
 
     let mut all = Vec::new();
     let mut add = |kind, owner: &Name, name: &Name| {

@@ -8,6 +8,7 @@ use super::world::World;
 use super::{Simulation, saved, shrink};
 use crate::coverage::Coverage;
 use crate::threads;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{App, ScheduleTarget, WorkKind};
 use cloudlysis_core::saga::history::SagaHistory;
 use cloudlysis_core::wire::id::Name;
@@ -202,7 +203,7 @@ impl Simulation {
     /// The simulation without schedules whose aggregates no request and no saga uses. They only make a story longer.
     fn without_unrelated_schedules(&self, scenario: &Scenario) -> Option<Self> {
         let mut used: BTreeSet<Name> =
-            scenario.requests.iter().map(|request| request.message.of.owner.clone()).collect();
+            scenario.requests.iter().map(|request| request.message.of.owner.clone()).collect_tree();
         for def in self.app.sagas.values() {
             used.extend(def.aggregates());
             used.extend(def.steps().filter_map(|(_, kind)| match kind {

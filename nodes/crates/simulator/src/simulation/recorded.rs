@@ -7,10 +7,10 @@ use super::Simulation;
 use super::scenario::{Message, MessageKind, MessageType, Request, Start};
 use super::story::{InstanceStory, Story, StoryLine, payload_text, work_text};
 use crate::sources::Sources;
-use cloudlysis_core::Wall;
 use cloudlysis_core::manifest::{App, SagaDef, SourceFile, Trigger, WorkKind, WorkOutcome};
 use cloudlysis_core::saga::history::{Decided, Difference, Entry, Received, SagaHistory};
 use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::{CollectTree, Wall};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -124,7 +124,7 @@ impl Simulation {
             aggregates: BTreeMap::new(),
             projections: BTreeMap::new(),
             schedules: BTreeMap::new(),
-            sagas: [(saga.clone(), Arc::clone(def))].into(),
+            sagas: [(saga.clone(), Arc::clone(def))].collect_tree(),
             ..App::clone(&self.app)
         };
         let mut allowed = self.allowed.clone();

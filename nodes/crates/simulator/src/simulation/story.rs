@@ -7,7 +7,7 @@ use cloudlysis_core::program::contract::{self, CommandTarget, ReadTarget, SagaTa
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::saga::history::{self, Entry, Received, RequestedWork};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_core::{Halt, Wall};
+use cloudlysis_core::{CollectTree, Halt, Wall};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -69,7 +69,7 @@ impl Story {
     /// Writes a table of times, locations and texts.
     fn write_lines(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let has_tenants =
-            self.lines.iter().filter_map(|line| line.tenant.as_ref()).collect::<BTreeSet<_>>().len() > 1;
+            self.lines.iter().filter_map(|line| line.tenant.as_ref()).collect_tree::<BTreeSet<_>>().len() > 1;
         let place = |line: &StoryLine| line.location.as_ref().map(Location::to_string).unwrap_or_default();
         let place_width = self.lines.iter().map(|line| place(line).chars().count()).max().unwrap_or(0);
         let time_width = self.lines.iter().map(|line| duration_text(line.at_ms).len()).max().unwrap_or(0);

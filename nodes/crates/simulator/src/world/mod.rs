@@ -29,7 +29,7 @@ use cloudlysis_core::manifest::App;
 use cloudlysis_core::runner::operate::Answered;
 use cloudlysis_core::wire::envelope::{Command, Read};
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
-use cloudlysis_core::{Halt, InjectedFaults, Now, Token, Wall};
+use cloudlysis_core::{CollectTree, Halt, InjectedFaults, Now, Token, Wall};
 use cloudlysis_io_sim::store::Change;
 use observe::Baseline;
 use std::collections::{BTreeMap, BTreeSet};
@@ -235,6 +235,6 @@ impl World {
 
     /// The effects whose calls have no answer in the test.
     pub(crate) fn unanswered_effects(&self) -> BTreeSet<&Name> {
-        self.calls.in_flight.values().collect()
+        self.calls.in_flight.values().collect_tree()
     }
 }

@@ -20,7 +20,7 @@ use cloudlysis_core::wire::envelope::{Command, EffectCommand, EventMessage, Saga
 use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Halt, query};
+use cloudlysis_core::{CollectTree, Halt, query};
 use cloudlysis_io_sim::store::Change;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -386,7 +386,7 @@ fn request(SentRequest { effect, request, attempts, .. }: &SentRequest) -> Value
     let headers: Map<String, Value> = plain
         .chain(secret_headers.iter().map(|header| (header.name.clone(), with_names(header))))
         .map(|(name, value)| (name, Value::String(value)))
-        .collect();
+        .collect_tree();
     if !headers.is_empty() {
         out["headers"] = Value::Object(headers);
     }

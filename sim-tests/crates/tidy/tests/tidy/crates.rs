@@ -1,7 +1,6 @@
 //! The dependencies of the crates, and their graph in the documentation.
 
 use crate::packages::{self, Package, library_name};
-use crate::tokens::tokens;
 use crate::{assert_none, cycles, tree};
 use std::collections::BTreeSet;
 
@@ -54,8 +53,9 @@ fn there_is_one_provider_of_cryptography() {
 /// The first words of all paths and imports in the sources of a package.
 fn path_roots(package: &Package) -> BTreeSet<&'static str> {
     let mut roots = BTreeSet::new();
-    for file in package.sources() {
-        for window in tokens(&file.text).windows(3) {
+    let tested = packages::members().into_iter().filter(|other| package.runs_tests_of(other));
+    for file in package.sources().into_iter().chain(tested.flat_map(|other| other.sources())) {
+        for window in file.tokens().windows(3) {
             match *window {
                 [_, "use", root] => roots.insert(root),
                 [before, root, "::"] if before != "::" => roots.insert(root),

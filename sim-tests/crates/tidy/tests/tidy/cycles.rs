@@ -2,7 +2,7 @@
 
 use crate::assert_none;
 use crate::packages::{self, module_path};
-use crate::tokens::{item_length, production_tokens};
+use crate::tokens::{item_length, production_tokens, tokens};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) type Graph<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
@@ -57,7 +57,7 @@ fn names_in_root<'a>(code: &[&'a str], depth: usize) -> Vec<&'a str> {
 
 /// For each name that the root of a crate imports, such as `B` in `pub use a::B`, the module that it comes from.
 fn origins(root: &str) -> BTreeMap<&str, &str> {
-    let code = production_tokens(root);
+    let code = production_tokens(&tokens(root));
     let mut origins = BTreeMap::new();
     for import in code.split(|token| *token == "use").skip(1) {
         let import = &import[..item_length(import)];
@@ -77,7 +77,7 @@ fn cycles<'a>(files: &[(&'a str, &'a str)]) -> BTreeSet<Vec<&'a str>> {
     let mut graph = Graph::new();
     for (path, text) in files {
         let modules = module_path(path);
-        let names = names_in_root(&production_tokens(text), modules.len());
+        let names = names_in_root(&production_tokens(&tokens(text)), modules.len());
         let imported = names.into_iter().map(|name| origins.get(name).copied().unwrap_or(name));
         graph.entry(modules[0]).or_default().extend(imported.filter(|name| *name != modules[0]));
     }

@@ -1,7 +1,6 @@
 //! The size, header and name of each file, and what no file may contain.
 
 use crate::assert_none;
-use crate::tokens::tokens;
 use crate::tree::{self, File};
 
 /// Blank lines and comments do not count.
@@ -10,7 +9,7 @@ const CODE_LINES_MAX: usize = 500;
 #[test]
 fn source_files_are_short_and_have_a_header() {
     let mut problems = Vec::new();
-    for File { path, text } in tree::sources().filter(|file| !file.is_generated_or_released()) {
+    for File { path, text, .. } in tree::sources().filter(|file| !file.is_generated_or_released()) {
         let lines =
             text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")).count();
         if lines > CODE_LINES_MAX {
@@ -40,7 +39,7 @@ fn no_open_tasks_or_absolute_paths() {
 
     let mut problems = Vec::new();
     for word in unwanted.map(|halves| halves.concat()) {
-        for File { path, text } in tree::files() {
+        for File { path, text, .. } in tree::files() {
             if let Some(at) = text.find(&word) {
                 problems.push(format!("{path}:{}: {word}", text[..at].split('\n').count()));
             }
@@ -65,9 +64,9 @@ fn objection(code: &[&str]) -> Option<&'static str> {
 #[test]
 fn tests_are_ignored_with_a_reason_share_no_files_and_call_no_cargo() {
     let mut problems = Vec::new();
-    for File { path, text } in tree::sources() {
-        for objection in tokens(text).windows(5).filter_map(objection) {
-            problems.push(format!("{path}: {objection}"));
+    for file in tree::sources() {
+        for objection in file.tokens().windows(5).filter_map(objection) {
+            problems.push(format!("{}: {objection}", file.path));
         }
     }
     assert_none(&problems);

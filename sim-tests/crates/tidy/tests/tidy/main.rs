@@ -9,6 +9,7 @@ mod manual;
 mod packages;
 mod parity;
 mod registries;
+mod test_programs;
 mod tokens;
 mod tree;
 

@@ -41,6 +41,24 @@ impl Package {
         names
     }
 
+    /// Whether the table `[lib]` has this line.
+    pub(crate) fn library_has(&self, setting: &str) -> bool {
+        section(self.manifest, "[lib]").any(|line| line == setting)
+    }
+
+    /// The names of its test programs that Cargo builds only on request.
+    pub(crate) fn tests_on_request(&self) -> Vec<&'static str> {
+        let tables = self.manifest.split("\n\n").filter(|table| table.contains("[[test]]"));
+        let on_request = tables.filter(|table| table.contains("\ntest = false"));
+        on_request.filter_map(|table| table.split_once("name = \"")?.1.split('"').next()).collect()
+    }
+
+    /// Whether it compiles the library of a package beside it as a test program.
+    pub(crate) fn runs_tests_of(&self, other: &Self) -> bool {
+        let folder = other.folder.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        self.manifest.contains(&format!("path = \"../{folder}/src/lib.rs\""))
+    }
+
     /// Its Rust files, without those of the packages inside its folder.
     pub(crate) fn sources(&self) -> Vec<&'static File> {
         let mut inner = all();

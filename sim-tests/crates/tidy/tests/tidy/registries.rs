@@ -2,7 +2,7 @@
 
 use crate::assert_none;
 use crate::packages::{self, library_name, module_path};
-use crate::tokens::{item_length, production_tokens, tokens};
+use crate::tokens::{item_length, production_tokens, test_names, tokens};
 use crate::tree::{self, File};
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ fn entries() -> Vec<Entry> {
     let mut entries = Vec::new();
     for file in tree::sources().filter(|file| is_registry(file)) {
         let mut list = "";
-        for window in tokens(&file.text).windows(4) {
+        for window in file.tokens().windows(4) {
             match *window {
                 [name, ":", "Invariant" | "Mark" | "InjectedFault", "{"] => list = name,
                 [constant, "=", id, ","] if id.starts_with('"') => {
@@ -59,7 +59,7 @@ fn paths(code: &[&'static str]) -> Vec<(&'static str, &'static str)> {
 #[test]
 fn registries_are_where_these_tests_look() {
     for file in tree::sources().filter(|file| !is_registry(file)) {
-        let registers = production_tokens(&file.text).windows(2).any(|pair| pair == ["register", "!"]);
+        let registers = production_tokens(file.tokens()).windows(2).any(|pair| pair == ["register", "!"]);
         assert!(!registers || file.is_test(), "{} must be named registry.rs", file.path);
     }
 }
@@ -82,7 +82,7 @@ fn ids_and_constants_are_unique() {
 fn mentioned_invariants_exist() {
     let registered: BTreeSet<&str> = entries_of("invariants").map(|entry| entry.id).collect();
     let mut problems = Vec::new();
-    for File { path, text } in
+    for File { path, text, .. } in
         tree::files().iter().filter(|file| file.path.ends_with(".rs") || file.path.ends_with(".md"))
     {
         for id in mentioned_ids(text).filter(|id| !registered.contains(id)) {
@@ -97,7 +97,7 @@ fn every_invariant_is_used() {
     let mut used = BTreeSet::new();
     for file in tree::sources().filter(|file| !is_registry(file)) {
         used.extend(mentioned_ids(&file.text));
-        used.extend(tokens(&file.text));
+        used.extend(file.tokens());
     }
 
     let unused =
@@ -115,7 +115,7 @@ fn every_mark_and_injected_fault_has_a_site_in_production_code() {
     };
     let sites: BTreeSet<_> = tree::sources()
         .filter(is_production)
-        .flat_map(|file| paths(&production_tokens(&file.text)))
+        .flat_map(|file| paths(&production_tokens(file.tokens())))
         .collect();
 
     let mut problems = Vec::new();
@@ -158,15 +158,15 @@ fn every_list_is_collected() {
 fn every_injected_fault_has_exactly_one_mutation_test() {
     let mut problems = Vec::new();
     let mut rows = Vec::new();
-    for File { path, text } in tree::sources() {
-        let code = tokens(text);
+    for file in tree::sources() {
+        let code = file.tokens();
         let Some(start) = code.windows(2).position(|pair| pair == ["const", "MUTATION_TESTS"]) else {
             continue;
         };
         rows.extend_from_slice(&code[start..start + item_length(&code[start..])]);
 
         if !code.windows(4).any(|call| call == ["test_mutations", "(", "MUTATION_TESTS", ")"]) {
-            problems.push(format!("{path} does not pass its table to test_mutations"));
+            problems.push(format!("{} does not pass its table to test_mutations", file.path));
         }
     }
 
@@ -174,6 +174,17 @@ fn every_injected_fault_has_exactly_one_mutation_test() {
         let count = rows.iter().filter(|token| **token == constant).count();
         if count != 1 {
             problems.push(format!("{constant} has {count} mutation tests"));
+        }
+    }
+
+    // A function that always fails would notice every fault.
+    let tests: BTreeSet<&str> = tree::sources().flat_map(|file| test_names(file.tokens())).collect();
+    for row in rows.windows(3) {
+        if let [function, ",", ")"] | [_, function, ")"] = row
+            && function.starts_with(char::is_lowercase)
+            && !tests.contains(function)
+        {
+            problems.push(format!("the mutation test {function} needs #[test], to run without its fault"));
         }
     }
     assert_none(&problems);

@@ -15,10 +15,9 @@ pub(crate) fn tokens(text: &str) -> Vec<&str> {
 }
 
 /// The tokens without the items that have `#[cfg(test)]`.
-pub(crate) fn production_tokens(text: &str) -> Vec<&str> {
-    let all = tokens(text);
+pub(crate) fn production_tokens<'t>(all: &[&'t str]) -> Vec<&'t str> {
     let mut kept = Vec::new();
-    let mut rest = all.as_slice();
+    let mut rest = all;
     while let [first, after @ ..] = rest {
         if let Some(item) = rest.strip_prefix(&["#", "[", "cfg", "(", "test", ")", "]"]) {
             rest = &item[item_length(item)..];
@@ -28,6 +27,23 @@ pub(crate) fn production_tokens(text: &str) -> Vec<&str> {
         }
     }
     kept
+}
+
+/// The names of the functions with `#[test]` or `#[tokio::test]`.
+pub(crate) fn test_names<'t>(tokens: &[&'t str]) -> Vec<&'t str> {
+    let mut names = Vec::new();
+    let mut is_test = false;
+    for window in tokens.windows(3) {
+        match *window {
+            ["[", "test", "]"] | ["tokio", "::", "test"] => is_test = true,
+            ["fn", name, _] if is_test => {
+                names.push(name);
+                is_test = false;
+            }
+            _ => {}
+        }
+    }
+    names
 }
 
 /// The number of tokens of the item, statement or field at the start.
@@ -97,5 +113,5 @@ fn quoted_length(text: &str) -> Option<usize> {
 fn literals_comments_and_test_code_are_not_taken_for_code() {
     let text = r##"a::<'b>('"', r#"}""#) // c
         #[cfg(test)] fn d<E, F>() { "\"}" } g"##;
-    assert_eq!(production_tokens(text).join(" "), r##"a :: < ' b > ( '"' , r#"}""# ) g"##);
+    assert_eq!(production_tokens(&tokens(text)).join(" "), r##"a :: < ' b > ( '"' , r#"}""# ) g"##);
 }

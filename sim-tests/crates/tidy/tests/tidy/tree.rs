@@ -1,8 +1,9 @@
 //! The text files of the repository.
 
+use crate::tokens::tokens;
 use std::fs;
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 /// What tools create. In a worktree, `.git` is a file that contains an absolute path.
 const SKIPPED: [&str; 7] =
@@ -12,9 +13,15 @@ pub(crate) struct File {
     /// Relative to the workspace, with forward slashes.
     pub(crate) path: String,
     pub(crate) text: String,
+    tokens: OnceLock<Vec<&'static str>>,
 }
 
 impl File {
+    /// Most tests need them, so they are split only once.
+    pub(crate) fn tokens(&'static self) -> &'static [&'static str] {
+        self.tokens.get_or_init(|| tokens(&self.text))
+    }
+
     /// Whether the whole file is test code.
     pub(crate) fn is_test(&self) -> bool {
         self.path.split('/').any(|part| matches!(part, "tests" | "tests.rs" | "benches"))
@@ -65,7 +72,7 @@ fn collect(folder: &Path, files: &mut Vec<File>) {
             collect(&path, files);
         } else if let Ok(text) = fs::read_to_string(&path) {
             let path = path.strip_prefix(root()).expect("inside").to_string_lossy().replace('\\', "/");
-            files.push(File { path, text });
+            files.push(File { path, text, tokens: OnceLock::new() });
         }
     }
 }

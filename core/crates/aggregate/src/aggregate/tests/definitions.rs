@@ -177,6 +177,8 @@ static EDITIONS: LazyLock<[(Config, u64); 3]> = LazyLock::new(|| {
 });
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     #[test]
     fn the_state_equals_a_fresh_fold_after_any_deployments(editions in prop::collection::vec(0..3_usize, 1..6)) {
         let mut log = EventLog::new(Style::Single);

@@ -2,7 +2,7 @@
 
 use super::properties::World;
 use super::{Committed, LIMITS, Style, add, reserve};
-use cloudlysis_machine::testkit::explore;
+use cloudlysis_machine::testkit::{explore, quick_or_full};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Move {
@@ -81,7 +81,7 @@ fn no_order_of_events_gives_a_command_two_outcomes() {
         // Enough stock for one of the two commands.
         world.log.rival(&add("tea", "rival", 1), &[("stock_added", serde_json::json!({ "qty": 1 }))]);
         submit(&mut world);
-        let worlds = explore(world, depth, possible, step);
-        assert!(worlds > 1_000, "{worlds}");
+        let worlds = explore(world, quick_or_full(4, depth), possible, step);
+        assert!(worlds > quick_or_full(100, 1_000), "{worlds}");
     }
 }

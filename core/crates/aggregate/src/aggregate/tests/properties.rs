@@ -439,6 +439,8 @@ impl World {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
     #[test]
     fn every_command_has_one_outcome_that_is_reported_correctly(
         style in prop::sample::select(vec![Style::Single, Style::Cluster, Style::Forgetful]),

@@ -234,6 +234,8 @@ fn assert_unique(log: &EventLog) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(8))]
+
     #[test]
     fn no_two_aggregates_ever_have_the_same_value(ops in prop::collection::vec(op(), 100..400)) {
         let log = &mut EventLog::new(Style::Cluster);

@@ -2,7 +2,7 @@
 
 use super::properties::World;
 use super::{Committed, Input, LIMITS, Sent, stream};
-use cloudlysis_machine::testkit::explore;
+use cloudlysis_machine::testkit::{explore, quick_or_full};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Move {
@@ -86,6 +86,8 @@ fn step(world: &mut World, action: &Move) {
 fn no_order_of_events_applies_a_message_twice_or_out_of_order() {
     let mut world = World::new(stream(3));
     step(&mut world, &Move::Bind);
-    let worlds = explore(world, 8, possible, step);
-    assert!(worlds > 15_000, "{worlds}");
+
+    let (moves, worlds_min) = quick_or_full((6, 1_000), (8, 15_000));
+    let worlds = explore(world, moves, possible, step);
+    assert!(worlds > worlds_min, "{worlds}");
 }

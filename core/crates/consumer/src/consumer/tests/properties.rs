@@ -248,6 +248,8 @@ impl World {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
     #[test]
     fn the_applied_messages_are_the_stream_up_to_the_checkpoint(ops in prop::collection::vec(op(), 1..120)) {
         let mut world = World::new(Upstream::new());

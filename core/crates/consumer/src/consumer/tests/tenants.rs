@@ -208,6 +208,8 @@ fn commands() -> Vec<&'static str> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     #[test]
     fn tenants_join_at_any_time_without_loss_or_repetition(
         ops in prop::collection::vec(joining(events()), 1..150),

@@ -3,7 +3,7 @@
 use super::ops::{Kind, Reply};
 use super::properties::World;
 use super::{Committed, LIMITS};
-use cloudlysis_machine::testkit::explore;
+use cloudlysis_machine::testkit::{explore, quick_or_full};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Move {
@@ -73,6 +73,8 @@ fn step(world: &mut World, action: &Move) {
 fn no_order_of_events_ends_a_command_twice_or_repeats_an_at_most_once_effect() {
     let mut world = World::new(LIMITS);
     world.receive_commands(&[(Kind::Charge, 1), (Kind::Receipt, 1)]);
-    let worlds = explore(world, 6, possible, step);
-    assert!(worlds > 3_000, "{worlds}");
+
+    let (moves, worlds_min) = quick_or_full((4, 200), (6, 3_000));
+    let worlds = explore(world, moves, possible, step);
+    assert!(worlds > worlds_min, "{worlds}");
 }

@@ -311,6 +311,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
     #[test]
     fn only_the_last_lease_counts_and_each_job_ends_once(steps in prop::collection::vec(step(), 0..60)) {
         let mut runner = with_jobs(&IDS);

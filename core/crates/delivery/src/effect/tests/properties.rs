@@ -379,6 +379,8 @@ fn limits() -> impl Strategy<Value = Limits> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
     #[test]
     fn every_command_ends_once_and_reports_the_true_outcome(
         limits in limits(),

@@ -2,6 +2,7 @@
 
 use super::LIMITS;
 use super::properties::{Kind, World};
+use cloudlysis_machine::testkit::quick_or_full;
 use cloudlysis_machine::testkit::{Committed, explore};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,6 +61,8 @@ fn step(world: &mut World, action: &Move) {
 fn no_order_of_events_loses_an_entry_or_ends_it_twice() {
     let mut world = World::new(LIMITS);
     world.enqueue(&[(Kind::Message, 1), (Kind::Message, 1), (Kind::Command, 2)]);
-    let worlds = explore(world, 6, possible, step);
-    assert!(worlds > 15_000, "{worlds}");
+
+    let (moves, worlds_min) = quick_or_full((4, 500), (6, 15_000));
+    let worlds = explore(world, moves, possible, step);
+    assert!(worlds > worlds_min, "{worlds}");
 }

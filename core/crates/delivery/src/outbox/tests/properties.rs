@@ -341,6 +341,8 @@ fn limits() -> impl Strategy<Value = Limits> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     #[test]
     fn every_entry_ends_once_and_correctly_and_lanes_keep_their_order(
         limits in limits(),

@@ -108,6 +108,8 @@ fn the_oldest_entry_and_the_load_by_target_are_reported() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     /// INV-OUT-7 is checked after every turn. This test observes it from outside: while a tenant has entries but none
     /// in flight, no other tenant sends two.
     #[test]

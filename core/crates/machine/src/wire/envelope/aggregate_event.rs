@@ -220,9 +220,7 @@ impl EventMessage {
             return Err(DecodeError::Subject { envelope: "aggregate event", subject: subject.to_owned() });
         };
 
-        // One check of the whole body for UTF-8 is faster than one for each text. If it fails, the parser reads the bytes.
-        let wire: Wire<'_> = std::str::from_utf8(body)
-            .map_or_else(|_| serde_json::from_slice(body), serde_json::from_str)
+        let wire: Wire<'_> = serde_json::from_slice(body)
             .map_err(|error| DecodeError::malformed("aggregate event", &error))?;
         agree("tenant_id", wire.tenant_id.as_ref().map(|text| &*text.0), tenant.as_str())?;
         agree("aggregate_type", wire.aggregate_type.as_ref().map(|text| &*text.0), kind.as_str())?;

@@ -14,6 +14,7 @@ mod simulation;
 mod test_file;
 mod webhook;
 
+use cloudlysis_machine::CollectTree;
 use parts::reference;
 use serde_json::{Map, Value, json};
 
@@ -125,7 +126,7 @@ pub fn schema() -> Value {
     let beginnings = KINDS.map(|(kind, _, text)| (kind.as_str().to_owned(), json!({ "description": text })));
     let mut other = FileKind::Definitions.schema();
     other["title"] = json!("manifest");
-    other["properties"] = Value::Object(beginnings.into_iter().collect());
+    other["properties"] = Value::Object(beginnings.into_iter().collect_tree());
 
     // Build a chain of `if` and `else` from its end, so that the first kind is tested first.
     for (kind, signs, _) in KINDS.into_iter().rev() {
@@ -135,13 +136,13 @@ pub fn schema() -> Value {
     }
 
     let root = json!({ "if": { "type": "array" }, "then": reference("test_file"), "else": other });
-    document(root, definitions.collect())
+    document(root, definitions.collect_tree())
 }
 
 /// Adds the definitions that a schema refers to.
 fn document(mut root: Value, mut definitions: Map<String, Value>) -> Value {
     let available: Map<String, Value> =
-        programs::definitions().into_iter().chain(simulation::definitions()).collect();
+        programs::definitions().into_iter().chain(simulation::definitions()).collect_tree();
     let mut names = references(&root);
     names.extend(definitions.values().flat_map(references));
     while let Some(name) = names.pop() {

@@ -2,6 +2,7 @@
 //!
 //! `${var:NAME}` can stand in every text of a manifest, so types with a fixed set of texts also accept it.
 
+use cloudlysis_machine::CollectTree;
 use serde_json::{Map, Value, json};
 
 /// The text of a variable, which is replaced before a manifest is read.
@@ -54,7 +55,7 @@ pub(super) fn object(title: &str, fields: Vec<Field>) -> Value {
     let required: Vec<&str> =
         fields.iter().filter(|field| field.is_required).map(|field| field.name).collect();
     let properties: Map<String, Value> =
-        fields.into_iter().map(|field| (field.name.to_owned(), field.schema)).collect();
+        fields.into_iter().map(|field| (field.name.to_owned(), field.schema)).collect_tree();
     let mut object =
         json!({ "type": "object", "title": title, "properties": properties, "additionalProperties": false });
     if !required.is_empty() {

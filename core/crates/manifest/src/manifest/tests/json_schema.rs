@@ -8,6 +8,7 @@ use crate::manifest::{App, Diagnostic, SourceFile};
 use crate::program::payload::PayloadSchema;
 use crate::shop::shop_files;
 use crate::source::yaml;
+use cloudlysis_machine::testkit::quick_or_full;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -243,6 +244,11 @@ fn the_schema_knows_the_same_fields_as_the_readers() {
         for variant in variants(&json_of(source)) {
             let mut files = files.clone();
             files[at].text = variant.to_string();
+            // Without the other manifests, a quick test also gets errors about the names that they define.
+            if quick_or_full(!source.path.starts_with("access/"), false) {
+                files.retain(|file| file.path == source.path || file.path == "app.yaml");
+            }
+
             let is_valid = schema.errors(&variant).is_empty();
             let errors = match App::load(&files, &BTreeMap::new()) {
                 Ok(app) => app.warnings,

@@ -1,6 +1,7 @@
 //! The types of the values that the platform gives to programs.
 
 use crate::cel::{Kind, Object, Type, Variables};
+use cloudlysis_machine::CollectTree;
 
 fn string() -> Type {
     Kind::String.into()
@@ -11,7 +12,7 @@ fn time() -> Type {
 }
 
 pub(in crate::manifest) fn variables<const N: usize>(types: [(&str, Type); N]) -> Variables {
-    types.into_iter().map(|(name, of)| (name.to_owned(), of)).collect()
+    types.into_iter().map(|(name, of)| (name.to_owned(), of)).collect_tree()
 }
 
 /// An object with these strings, and with further fields.

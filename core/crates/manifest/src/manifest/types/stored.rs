@@ -7,6 +7,7 @@ use crate::cel::Shapes;
 use crate::program::Reads;
 use crate::program::payload::PayloadSchema;
 use crate::source::yaml::Node;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -32,7 +33,7 @@ pub(in crate::manifest) struct StoredTypes {
 impl StoredTypes {
     pub(in crate::manifest) fn of_programs(programs: Vec<(String, &mut Reads)>) -> Self {
         let inputs = programs.into_iter().filter_map(|(name, reads)| Some((name, reads.shapes()?.clone())));
-        Self { inputs: inputs.collect(), ..Self::default() }
+        Self { inputs: inputs.collect_tree(), ..Self::default() }
     }
 
     /// The same for the programs of a view or a state.

@@ -8,6 +8,7 @@ use crate::program::expr::{Expr, evaluate};
 use crate::program::reader::Reader;
 use crate::program::{Expected, Gas, ProgramError, Reads};
 use crate::source::yaml::Node;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::calendar::Zones;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -65,7 +66,7 @@ impl Condition {
     pub fn inputs(&self) -> BTreeSet<&str> {
         let expressions = self.needs.iter().map(|at| &self.steps[*at].expr).chain([&self.expr]);
         let variables = expressions.flat_map(Expr::variables);
-        variables.filter(|name| self.steps.iter().all(|step| step.name != *name)).collect()
+        variables.filter(|name| self.steps.iter().all(|step| step.name != *name)).collect_tree()
     }
 
     /// # Errors

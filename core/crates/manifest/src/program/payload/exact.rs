@@ -10,6 +10,7 @@
 use super::keywords::{for_each_schema, takes_type_from_others};
 use crate::cel::{self, Decimal};
 use boon::{Compiler, Format};
+use cloudlysis_machine::CollectTree;
 use serde_json::{Map, Number, Value, json};
 use std::cell::RefCell;
 use std::cmp::Ordering;
@@ -174,7 +175,7 @@ impl Rule {
         };
         let keywords = object.iter().filter(|(keyword, value)| is_valid(keyword, value));
         let keywords: Map<String, Value> =
-            keywords.map(|(keyword, value)| (keyword.clone(), value.clone())).collect();
+            keywords.map(|(keyword, value)| (keyword.clone(), value.clone())).collect_tree();
 
         let reads_strings = is_decimal(object) || (has_decimals && takes_type_from_others(object));
         let is_large = |value: &Value| value.as_f64().is_some_and(|number| number.abs() >= EXACT_MAX);

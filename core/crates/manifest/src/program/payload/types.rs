@@ -5,6 +5,7 @@
 
 use super::keywords::file_of;
 use crate::cel::{Kind, Meter, Object, Pattern, Type};
+use cloudlysis_machine::CollectTree;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -104,7 +105,7 @@ impl<'s> Walk<'s> {
         let properties = object.get("properties").and_then(Value::as_object);
         let fields =
             properties.into_iter().flatten().map(|(name, field)| (name.clone(), self.schema(field, root)));
-        let mut fields: BTreeMap<String, Type> = fields.collect();
+        let mut fields: BTreeMap<String, Type> = fields.collect_tree();
 
         let has_further = WITH_FURTHER_FIELDS
             .iter()
@@ -117,7 +118,7 @@ impl<'s> Walk<'s> {
         };
 
         let required =
-            listed(object, "required").iter().filter_map(Value::as_str).map(str::to_owned).collect();
+            listed(object, "required").iter().filter_map(Value::as_str).map(str::to_owned).collect_tree();
         for name in &required {
             fields.entry(String::clone(name)).or_insert_with(|| others.clone());
         }
@@ -154,7 +155,8 @@ fn is_pattern_of_amounts(pattern: &str) -> bool {
 fn both(left: &Type, right: &Type) -> Type {
     if let (Some(one), Some(other)) = (left.as_object(), right.as_object()) {
         let names = one.fields.keys().chain(other.fields.keys());
-        let fields = names.map(|name| (name.clone(), both(one.field(name), other.field(name)))).collect();
+        let fields =
+            names.map(|name| (name.clone(), both(one.field(name), other.field(name)))).collect_tree();
 
         // An object without any fields of its own only repeats `type: object`.
         let expects_others = |object: &Object| object.is_open && !object.fields.is_empty();

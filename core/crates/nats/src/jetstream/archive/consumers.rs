@@ -10,6 +10,7 @@
 
 use crate::jetstream::api::{ConsumerConfig, SequencePair};
 use crate::jetstream::record::{ConsumerState, PendingState};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::time::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +63,7 @@ pub(in crate::jetstream) fn write(
         .map(|(seq, delivery)| (*seq, delivery.deliveries - 1));
     let deliveries_max = u64::try_from(config.max_deliver).unwrap_or(1);
     let given_up = exhausted.into_iter().filter(|seq| *seq <= last_seq).map(|seq| (seq, deliveries_max));
-    let redelivered = redeliveries.chain(given_up).collect();
+    let redelivered = redeliveries.chain(given_up).collect_tree();
 
     // The format has the time of the delivery, not the end of its ack wait.
     let pending = pending().map(|(seq, delivery)| {
@@ -71,7 +72,7 @@ pub(in crate::jetstream) fn write(
         let timestamp = i64::try_from(delivered_ns).unwrap_or(i64::MAX);
         (*seq, Pending { sequence: delivery.consumer_seq, timestamp })
     });
-    let pending = pending.collect();
+    let pending = pending.collect_tree();
 
     let state = State { delivered, ack_floor, pending, redelivered, last_per_subject };
     serde_json::to_vec(&ArchivedConsumer { config: Some(config), state: Some(state) })
@@ -111,7 +112,7 @@ pub(in crate::jetstream) fn read(
 
     // A message that is redelivered but not pending has reached `max_deliver`.
     let given_up = redelivered.keys().filter(|seq| unsettled.contains(seq) && !pending.contains_key(seq));
-    let exhausted = given_up.copied().collect();
+    let exhausted = given_up.copied().collect_tree();
     let pending = pending.into_iter().map(|(seq, Pending { sequence, timestamp })| {
         let deliveries = redelivered.get(&seq).map_or(1, |redeliveries| redeliveries.saturating_add(1));
         let delivered_ns = u64::try_from(timestamp).unwrap_or(0);
@@ -119,7 +120,7 @@ pub(in crate::jetstream) fn read(
             Wall::from_ms(delivered_ns.saturating_add(config.ack_wait_of_ns(deliveries)).div_ceil(MS_NS));
         (seq, PendingState { consumer_seq: sequence, deliveries, due })
     });
-    let pending = pending.collect();
+    let pending = pending.collect_tree();
 
     Ok((config, ConsumerState { delivered, ack_floor, pending, exhausted, last_per_subject }))
 }

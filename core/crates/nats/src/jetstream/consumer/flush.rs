@@ -2,6 +2,7 @@
 
 use super::{Consumer, Pending, Wait};
 use crate::jetstream::record::{ConsumerState, PendingState};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::time::{Now, Wall};
 
 impl Consumer {
@@ -29,7 +30,7 @@ impl Consumer {
         ConsumerState {
             delivered: self.delivered(),
             ack_floor: self.floor,
-            pending: pending.collect(),
+            pending: pending.collect_tree(),
             exhausted: self.exhausted.clone(),
             last_per_subject: self.last_per_subject.clone().map(|chosen| (chosen.seqs, chosen.chosen_from)),
         }

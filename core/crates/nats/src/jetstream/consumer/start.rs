@@ -6,6 +6,7 @@ use crate::jetstream::error::error;
 use crate::jetstream::log::{Filters, Log};
 use crate::jetstream::stream::Stream;
 use crate::jetstream::timestamp;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::Wall;
 use std::collections::BTreeSet;
@@ -32,7 +33,7 @@ pub(super) fn start(
         DeliverPolicy::LastPerSubject if stream.config.max_msgs_per_subject == 1 => from(first),
         DeliverPolicy::LastPerSubject => {
             let last_of_each = log.by_subject(txn, filters, |last: &mut u64, seq| *last = seq);
-            let seqs: BTreeSet<u64> = last_of_each.into_values().collect();
+            let seqs: BTreeSet<u64> = last_of_each.into_values().collect_tree();
             match seqs.first() {
                 Some(seq) => (*seq, Some(LastPerSubject { chosen_from: last, seqs })),
                 // As on the original server, the position points to the last message, although it does not match.

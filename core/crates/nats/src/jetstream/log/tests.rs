@@ -7,6 +7,7 @@ use cloudlysis_machine::driver::{Checks, Driver};
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::store::memory::MemoryStore;
 use cloudlysis_machine::store::{Store, Table};
+use cloudlysis_machine::testkit::quick_or_full;
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::subject::Filter;
 use std::collections::BTreeMap;
@@ -124,7 +125,7 @@ fn assert_same(log: &Log, store: &mut MemoryStore, model: &Model, froms: &[u64])
 #[test]
 fn the_index_has_the_same_content_as_simple_maps() {
     let mut random = Random(7);
-    for round in 0..36 {
+    for round in 0..quick_or_full(6, 36) {
         let (subjects, run_messages) = ([1, 2, 5, 300][round % 4], [usize::MAX, 20, 300][round % 3]);
         let (mut store, mut model, mut last_seq) = (MemoryStore::default(), Model::new(), 0);
         let mut driver = recover(&mut store);

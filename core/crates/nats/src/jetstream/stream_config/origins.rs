@@ -4,6 +4,7 @@ use super::super::api::{ApiError, External, Retention, StreamConfig, StreamSourc
 use super::super::error::{error, not_pedantic, stream_config as refused};
 use super::super::transform::Transform;
 use super::{KnownStreams, is_token};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::subject::{Filter, Subject};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -213,7 +214,7 @@ pub(in crate::jetstream) fn check_own_consumers<'a>(
         origins.filter(|origin| origin.consumer.is_some()).map(|origin| identity(origin).0)
     }
 
-    let own: BTreeSet<_> = consumers(config).collect();
+    let own: BTreeSet<_> = consumers(config).collect_tree();
     if own.is_empty() {
         return Ok(());
     }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::jetstream::archive::Writer;
 use crate::jetstream::{SnapshotEnd, SnapshotRequest};
+use cloudlysis_machine::testkit::quick_or_full;
 
 mod damaged;
 
@@ -334,11 +335,13 @@ fn a_snapshot_has_no_messages_that_were_published_later() {
 
 #[test]
 fn a_highly_compressed_archive_is_restored_in_small_steps() {
-    // 64 messages of 1 MiB, all with the same byte, compress to very little.
+    let count = quick_or_full(5, 64);
+
+    // Messages of 1 MiB, all with the same byte, compress to very little.
     let mut writer = Writer::new();
     let state = r#"{"messages":900,"bytes":0,"first_seq":1,"last_seq":900,"consumer_count":0}"#;
     writer.add("state.json", 1, 0, &[], state.as_bytes());
-    for seq in 1..=64 {
+    for seq in 1..=count {
         writer.add("s.a", 1, seq, &[], &[0; 1 << 20]);
     }
     writer.end();
@@ -357,7 +360,7 @@ fn a_highly_compressed_archive_is_restored_in_small_steps() {
         outputs = harness.turn(Vec::new());
     }
     assert!(matches!(harness.send(&restore, b""), Some(Answer::Restored(Ok(_)))));
-    assert_eq!(harness.state("S").messages, 64);
+    assert_eq!(harness.state("S").messages, count);
 }
 
 #[test]

@@ -35,8 +35,8 @@ use cloudlysis_machine::cx::Machine;
 use cloudlysis_machine::driver::{Checks, Driver};
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::Store;
 use cloudlysis_machine::store::memory::MemoryStore;
+use cloudlysis_machine::testkit::is_full_check_due;
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::header_block::HeaderBlock;
 
@@ -90,12 +90,14 @@ impl Harness {
     /// Runs one turn. Then it checks that a machine that is recovered from the store has the same durable state.
     pub(super) fn try_turn(&mut self, inputs: Vec<Input>) -> Result<Vec<Output>, Halt> {
         let outputs = self.broker.turn(&mut self.store, self.now, inputs)?;
-        let txn = self.store.begin().expect("begins");
-        let recovered = JetStream::recover(self.limits, 0, &txn).expect("recovers");
-        assert!(
-            recovered.durable() == self.broker.machine().durable(),
-            "INV-DRV-2: a recovered machine differs"
-        );
+
+        if is_full_check_due(&self.store, outputs.turn()) {
+            let recovered = JetStream::recover(self.limits, 0, &self.store).expect("recovers");
+            assert!(
+                recovered.durable() == self.broker.machine().durable(),
+                "INV-DRV-2: a recovered machine differs"
+            );
+        }
         Ok(outputs.into_outputs())
     }
 

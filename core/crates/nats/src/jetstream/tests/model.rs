@@ -407,6 +407,8 @@ impl Model {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
     #[test]
     fn random_operations_agree_with_the_model(
         ops in prop::collection::vec(op(), 1..80),

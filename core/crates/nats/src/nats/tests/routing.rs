@@ -189,6 +189,8 @@ fn check_receivers(
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     #[test]
     fn routes_agree_with_the_model(ops in prop::collection::vec(op(), 0..60)) {
         let mut routes = Routes::new(&LIMITS);

@@ -194,6 +194,8 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     /// `Harness` checks that nothing is sent after the end of a connection, and that no deadline is missed.
     #[test]
     fn disconnected_clients_leave_nothing_behind(ops in prop::collection::vec(op(), 0..80), requires_token: bool) {

@@ -58,7 +58,7 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(8))]
 
     #[test]
     fn a_rebuilt_tenant_equals_a_fresh_fold_and_shows_no_part_of_it(

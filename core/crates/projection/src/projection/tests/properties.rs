@@ -255,6 +255,8 @@ impl World {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
     #[test]
     fn a_view_is_the_fold_of_the_stream_up_to_its_checkpoint(ops in prop::collection::vec(op(), 1..100)) {
         let mut world = World::new();

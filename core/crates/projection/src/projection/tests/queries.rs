@@ -345,6 +345,8 @@ fn filters() -> impl Strategy<Value = Filter> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
     #[test]
     fn pages_together_equal_the_fold_of_the_stream(
         events in prop::collection::vec((0..20_usize, "[ab:_]{1,3}", prop::array::uniform2(prop::option::weighted(0.9, 0..VALUES.len()))), 0..60),

@@ -124,6 +124,8 @@ const VERBS: [ViewVerb; 3] = [
 ];
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     #[test]
     fn a_serving_view_equals_a_fresh_fold_after_any_deployments_rollbacks_and_crashes(
         steps in prop::collection::vec((0..8, 0..12_usize), 0..30),

@@ -213,6 +213,8 @@ static EDITIONS: LazyLock<[Config; 3]> =
     LazyLock::new(|| [edition(1, ""), edition(2, MANUAL), edition(3, "")]);
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     #[test]
     fn queries_never_fail_or_go_back_and_read_their_writes(steps in prop::collection::vec((0..16, 0..12_usize), 0..90)) {
         let (mut node, mut seen, mut last) = (Node::new(EDITIONS[0].clone()), 0, 0);

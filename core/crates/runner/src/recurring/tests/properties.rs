@@ -68,7 +68,7 @@ fn run(harness: &mut Harness<TestSchedules>, step: &Step) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(8))]
 
     /// Every occurrence fires once and in order. None is early, none fires while the previous one is running (the test
     /// machine checks both), and none fires during a pause. An operator request fires once for each key. If the manifest

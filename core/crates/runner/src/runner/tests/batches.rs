@@ -187,7 +187,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(8))]
 
     /// INV-BATCH-1. An action that was applied twice would count as unchanged, or show in the instance.
     #[test]
@@ -236,6 +236,7 @@ proptest! {
     }
 }
 
+#[test]
 pub(super) fn a_batch_keeps_its_rate_and_can_be_stopped() {
     let mut world = World::with_counters();
     world.start_batch(

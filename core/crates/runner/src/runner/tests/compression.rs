@@ -100,6 +100,7 @@ fn a_start_event_that_a_compressed_instance_ignores_is_added_to_its_history() {
 }
 
 #[test]
+#[ignore = "slow: it needs 2,100 events"]
 fn a_long_history_keeps_its_first_and_its_newest_entries() {
     let mut world = started_with("{ order.order_placed: {}, order.order_confirmed: {} }");
     for version in 2..=2_100 {

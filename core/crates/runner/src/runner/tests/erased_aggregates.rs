@@ -7,6 +7,7 @@ use crate::runner::compression::expand_row;
 use crate::runner::erased_aggregates::remains;
 use cloudlysis_delivery::effect::LedgerRow;
 use cloudlysis_machine::store::{Table, WriteBatch};
+use cloudlysis_machine::testkit::quick_or_full;
 use cloudlysis_machine::wire::envelope::{Event, EventMessage};
 use serde_json::json;
 use std::sync::Arc;
@@ -115,7 +116,7 @@ impl World {
 #[test]
 pub(super) fn nothing_is_left_after_a_crash_at_any_step_and_other_instances_keep_their_data() {
     for qty in [CANNOT_BE_CORRELATED, CANNOT_START, SHORT] {
-        for steps in 0..12 {
+        for steps in (0..12).step_by(quick_or_full(4, 1)) {
             let mut world = World::with_personal_saga();
             world.place_with("o-1", SECRET, qty);
             world.place_with("o-2", "ben@example.com", SHORT);

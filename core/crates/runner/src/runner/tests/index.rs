@@ -254,6 +254,8 @@ fn matches(which: &InstanceFilter, listed: &ListedInstance) -> bool {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(8))]
+
     /// The harness checks INV-SAGA-19 after each turn.
     #[test]
     fn a_list_has_the_matching_instances_of_a_scan_in_its_order(

@@ -84,7 +84,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (RETENTION_FORGETS_EFFECT, retention::finished_instances_and_effects_are_removed_after_their_retention),
     (faults::RUNNER_TICK_FOLLOWS_TICK, replay::a_replayed_event_starts_an_instance_once),
     (SAGA_STATE_ONLY_CACHED, script::an_effect_is_dispatched_in_the_commit_of_its_saga),
-    (faults::RESTORE_TRUSTS_BACKUP, restore::no_call_is_repeated_without_an_operator),
+    (faults::RESTORE_TRUSTS_BACKUP, restore::a_restored_runner_repeats_no_call_without_an_operator),
     (SAGA_SIGNAL_ID_SHARED, signals::the_id_of_a_signal_belongs_to_one_instance),
     (SAGA_FIRST_READS_OLD_EVENTS, replay::the_first_saga_of_an_application_ignores_old_events),
     (SAGA_OLD_OUTCOME_IS_NEW, rebuilt::no_effect_behind_a_timer_is_called_again),

@@ -362,6 +362,8 @@ fn an_unreadable_event_stops_only_the_timers_of_its_own_instance() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(8))]
+
     /// The times are whole seconds after the start, so nothing is within the grace period of something else.
     #[test]
     fn an_outage_does_not_change_the_order(paid_s in 1..16_u64, approved_s in 1..16_u64, down_s in 0..16_u64) {

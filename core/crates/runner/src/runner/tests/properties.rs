@@ -170,6 +170,8 @@ fn done(world: &World, order: &str) -> Vec<String> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(8))]
+
     #[test]
     fn faults_do_not_change_what_is_done(
         ops in prop::collection::vec(op(), 1..250),

@@ -3,6 +3,7 @@
 use super::rebuilt::{config_with, replaced, status};
 use super::recovery::retry_all;
 use super::{Config, Dispatch, Mode, Status, World};
+use cloudlysis_machine::testkit::quick_or_full;
 
 /// The deadline starts with the result of a call. An order that is not paid then is cancelled.
 const CHARGE: &str = "
@@ -101,7 +102,7 @@ fn decisions(mut world: World) -> (Vec<String>, serde_json::Value) {
 
 #[test]
 pub(super) fn a_recovery_decides_as_a_runner_that_was_only_stopped() {
-    for payment in payments() {
+    for payment in payments().into_iter().take(quick_or_full(1, usize::MAX)) {
         for story in Story::all() {
             let mut stopped = story.until_outage_ends(&payment);
             stopped.restart();

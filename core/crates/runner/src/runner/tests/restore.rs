@@ -27,7 +27,8 @@ fn calls_of_services(world: &World) -> usize {
     world.services.requested.len()
 }
 
-pub(super) fn no_call_is_repeated_without_an_operator() {
+#[test]
+pub(super) fn a_restored_runner_repeats_no_call_without_an_operator() {
     // What holds the first order up while the backup is made.
     let obstacles: [fn(&mut World, bool); 5] = [
         |_, _| {},
@@ -78,11 +79,6 @@ pub(super) fn no_call_is_repeated_without_an_operator() {
             }
         }
     }
-}
-
-#[test]
-fn a_restored_runner_repeats_no_call_without_an_operator() {
-    no_call_is_repeated_without_an_operator();
 }
 
 #[test]

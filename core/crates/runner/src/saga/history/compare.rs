@@ -14,7 +14,6 @@ use crate::saga::{
     ByOperator, CompensationStep, Dispatch, Instance, InstanceEvent, Operation, ReactionOutcome, SagaConfig,
     Sagas, Status, TimerFired, Verb, WorkEnded, WorkState, keys, queries,
 };
-use cloudlysis_machine::Halt;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::marks::MarkCounts;
@@ -25,6 +24,7 @@ use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_machine::{CollectTree, Halt};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Natives};
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ pub fn compare(
     natives: &Natives,
 ) -> Result<Comparison, Halt> {
     let config = SagaConfig {
-        definitions: [(history.saga.clone(), Arc::clone(definition))].into(),
+        definitions: [(history.saga.clone(), Arc::clone(definition))].collect_tree(),
         natives: natives.clone(),
         dispatch: Dispatch::Commit,
         gas_max: GAS_MAX_DEFAULT,

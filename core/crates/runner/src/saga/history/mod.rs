@@ -20,6 +20,7 @@ use super::operate::Verb;
 use super::transition::Transition;
 use crate::saga::keys;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
@@ -225,7 +226,7 @@ impl Instance {
         let work = std::mem::take(&mut self.unrecorded);
         let Some(extent) = self.history.as_mut() else { return };
 
-        let timers = self.timers.iter().map(|timer| (timer.name.clone(), timer.due)).collect();
+        let timers = self.timers.iter().map(|timer| (timer.name.clone(), timer.due)).collect_tree();
         let decided = Decided { work, timers, status: self.status.as_str().into() };
         let row = Entry { at: now.wall, received, decided }.encode();
 

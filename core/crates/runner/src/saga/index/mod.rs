@@ -28,6 +28,7 @@ use super::instance::{Instance, Status, WorkState};
 use super::registry::faults;
 use super::stuck;
 use super::transition::Sagas;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
@@ -147,7 +148,7 @@ impl Listing {
         Self {
             group: Group::of(instance, stuck_at),
             started_at: instance.started_at().unwrap_or_default(),
-            terms: terms.collect(),
+            terms: terms.collect_tree(),
         }
     }
 

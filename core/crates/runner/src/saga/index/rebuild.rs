@@ -15,6 +15,7 @@ use super::keys::InstanceKey;
 use super::{Searchable, TABLE};
 use crate::saga::instance::Instance;
 use crate::saga::transition::Sagas;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
@@ -124,7 +125,7 @@ impl Sagas {
     /// Turns the index on. It continues where the last incarnation has stopped, or is built again.
     pub(crate) fn recover_index(&mut self, incarnation: u64, txn: &dyn ReadTxn) -> Result<(), Halt> {
         let with_fields = self.config.definitions.values().filter(|saga| !saga.searchable.is_empty());
-        let searchable = with_fields.map(|saga| (saga.name.clone(), saga.searchable.clone())).collect();
+        let searchable = with_fields.map(|saga| (saga.name.clone(), saga.searchable.clone())).collect_tree();
 
         let stored = Stamp::read(txn)?;
         let has_no_gap = stored.incarnation > 0 && stored.incarnation + 1 >= incarnation;

@@ -12,6 +12,7 @@ use crate::saga::instance::Instance;
 use crate::saga::{definition_of, keys, stuck};
 use cloudlysis_consumer::of_tenant::OfTenant;
 use cloudlysis_delivery::retention::{self, FinishedKind};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
 use cloudlysis_machine::time::Wall;
@@ -137,7 +138,7 @@ fn shown_fields(instance: &Instance, paths: Vec<String>) -> BTreeMap<String, Str
         }
         Some((path, text))
     };
-    paths.into_iter().filter_map(with_value).collect()
+    paths.into_iter().filter_map(with_value).collect_tree()
 }
 
 /// Collects a page. The methods that read a table return the cursor of the next page.
@@ -433,6 +434,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
         #[test]
         fn the_pages_have_every_matching_instance_once(
             instances in prop::collection::btree_map(("(|a|a-1|b)", "s|s1", "[1:.]{1,2}"), prop::option::of(1..4_u64), 0..30),

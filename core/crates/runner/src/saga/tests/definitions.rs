@@ -9,6 +9,7 @@ use cloudlysis_machine::halt::{Fence, Halt};
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::injected_faults;
+use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::Natives;
 
 /// A saga whose state contains the edition of the manifest that reacted last.
@@ -146,10 +147,11 @@ fn unreadable_or_too_many_definitions_prevent_the_start() {
         matches!(&halt, Halt::Fenced(Fence::DefinitionUnreadable { hash: fenced, .. }) if *fenced == hash),
         "{halt}"
     );
+    let first = config(&["one"]).definitions.into_values().next().expect("a definition");
     let mut many = harness.store.clone();
     for nth in 0..DEFINITIONS_MAX {
-        let definition =
-            config(&[&format!("e{nth}")]).definitions.into_values().next().expect("a definition");
+        let canonical = first.canonical.replace("one", &format!("e{nth}"));
+        let definition = SagaDef::of_canonical(&canonical, None, &Natives::default()).expect("a definition");
         many.rows.insert(
             (Table::SagaDefinition, definition.hash.clone().into_bytes()),
             definition.canonical.clone().into_bytes(),
@@ -161,12 +163,8 @@ fn unreadable_or_too_many_definitions_prevent_the_start() {
 #[test]
 fn every_stored_definition_can_be_read_back() {
     for saga in shop_with(&[]).sagas.values() {
-        let back = cloudlysis_manifest::manifest::SagaDef::of_canonical(
-            &saga.canonical,
-            saga.types.as_deref(),
-            &Natives::default(),
-        )
-        .expect("reads");
+        let back = SagaDef::of_canonical(&saga.canonical, saga.types.as_deref(), &Natives::default())
+            .expect("reads");
         assert_eq!(back.hash, saga.hash);
         assert_eq!(back.canonical, saga.canonical);
     }

@@ -222,6 +222,8 @@ fn refund(entry: &Entry) -> (String, Value) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(8))]
+
     #[test]
     fn nothing_is_requested_twice_and_steps_are_compensated_in_order(
         ops in prop::collection::vec(op(), 1..60),

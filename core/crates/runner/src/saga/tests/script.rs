@@ -8,6 +8,7 @@ use crate::saga::registry::marks;
 use crate::saga::{Dispatch, WORKS_MAX, keys};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
+use cloudlysis_machine::testkit::quick_or_full;
 use serde_json::{Value, json};
 
 const NOTHING: [&str; 0] = [];
@@ -268,13 +269,14 @@ fn an_unreadable_instance_halts_the_machine() {
 /// An instance can compensate all the work that it may request.
 #[test]
 fn an_instance_can_compensate_the_maximum_of_work_in_flight() {
+    let works = quick_or_full(64, WORKS_MAX);
     let mut harness = harness();
     harness.turn([happened("much", "o-1", "order_placed", "c-0")]);
-    for nth in 1..WORKS_MAX / 16 {
+    for nth in 1..works / 16 {
         harness.turn([happened("much", "o-1", "order_confirmed", &format!("c-{nth}"))]);
     }
     let all = instance(&harness, "much", "o-1").expect("an instance").works;
-    assert_eq!(all.len(), WORKS_MAX);
+    assert_eq!(all.len(), works);
     for work in &all {
         harness.turn([ended("much", "o-1", work, true)]);
     }
@@ -284,10 +286,10 @@ fn an_instance_can_compensate_the_maximum_of_work_in_flight() {
         let Some(open) = row.works.iter().find(|work| work.state == WorkState::InFlight) else { break };
         output.extend(harness.turn([ended("much", "o-1", open, true)]));
     }
-    let all: Vec<Reported> = (0..WORKS_MAX).rev().map(|nth| format!("asks u{}", nth % 16)).collect();
+    let all: Vec<Reported> = (0..works).rev().map(|nth| format!("asks u{}", nth % 16)).collect();
     assert_eq!(output, all, "INV-SAGA-3");
     let row = instance(&harness, "much", "o-1").expect("an instance");
-    assert_eq!((row.status, row.asked), (Status::Compensated, 2 * WORKS_MAX as u64));
+    assert_eq!((row.status, row.asked), (Status::Compensated, 2 * works as u64));
 }
 
 #[test]

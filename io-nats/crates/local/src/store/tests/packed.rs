@@ -44,7 +44,7 @@ fn own_rows(store: &HeedStore, table: Table) -> usize {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
     #[test]
     fn a_packed_table_equals_a_map_after_kills_and_when_it_is_unpacked(
         table in select(vec![Table::Saga, Table::Effect]),

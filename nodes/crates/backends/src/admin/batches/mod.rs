@@ -23,6 +23,7 @@ use cloudlysis_core::dead_letters::Page;
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::admin_error::{AdminError, Kind, tenant_hint};
 use cloudlysis_process::operator::{self, OperatorClient};
 use tracing::Instrument;
@@ -72,9 +73,7 @@ impl Batches {
 
         // The task goes on if the caller disconnects, so that the batch gets all its items.
         let stored = operator::as_caller(operator::caller(), self.clone().store(key, new, rest));
-        tokio::spawn(stored.in_current_span())
-            .await
-            .map_err(|error| AdminError::unknown(error.to_string()))?
+        task::spawn(stored.in_current_span()).await.map_err(|error| AdminError::unknown(error.to_string()))?
     }
 
     async fn select(&self, tenant: &TenantId, selection: Selection) -> Result<Vec<Target>, AdminError> {
@@ -90,7 +89,7 @@ impl Batches {
         let snapshots = self.snapshots.clone();
         let owner = tenant.clone();
         let read = move || rows::read(&snapshots, |txn| selection.targets(txn, &owner));
-        let targets = tokio::task::spawn_blocking(read).await.map_err(AdminError::unreadable)??;
+        let targets = task::blocking(read).await.map_err(AdminError::unreadable)??;
 
         if targets.is_empty() {
             let detail = format!("{nothing} {}", tenant_hint(tenant));

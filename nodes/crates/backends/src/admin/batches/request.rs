@@ -9,6 +9,7 @@ use crate::admin::messages::PageRequest;
 use crate::admin::messages::batches::{EffectsFilter, InstanceId, StartBody, StartForEffects, StartForSagas};
 use crate::admin::messages::sagas::InstancesQuery;
 use crate::admin::sagas::Sagas;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::batch::select::Selection;
 use cloudlysis_core::batch::{
     Action, ActionName, BatchId, BatchKey, PAYLOAD_BYTES_MAX, PER_SECOND_DEFAULT, PER_SECOND_MAX,
@@ -158,7 +159,7 @@ fn parse_ids<I, T: Ord>(
     if !(1..=IDS_MAX).contains(&ids.len()) {
         return Err(AdminError::invalid("ids", format!("expected 1 to {IDS_MAX} ids")));
     }
-    ids.iter().map(parse).collect()
+    ids.iter().map(parse).try_collect_tree()
 }
 
 impl<F: Serialize, I: Serialize> StartBody<F, I> {

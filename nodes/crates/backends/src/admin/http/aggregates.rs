@@ -1,40 +1,33 @@
 //! The HTTP routes for operations on aggregates.
 
-use super::{Sorted, parse_body, path, query, tenant_or_default};
+use super::Sorted;
+use super::request::Request;
 use crate::admin::aggregates::Aggregates;
 use crate::admin::fields;
 use crate::admin::messages::aggregates::{
     Claimed, ErasureProgress, ErasureRemains, GapAccepted, ReasonBody, ShowQuery, ShownAggregate,
 };
 use crate::admin::sagas::Sagas;
-use axum::body::Bytes;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
-use axum::http::HeaderMap;
 use cloudlysis_core::Wall;
 use cloudlysis_core::aggregate::{AggregateKey, Until};
 use cloudlysis_core::wire::id::EntityId;
 use cloudlysis_process::admin_error::AdminError;
 
-type Params = Result<Path<(String, String)>, PathRejection>;
-
-fn key(params: Params, headers: &HeaderMap) -> Result<AggregateKey, AdminError> {
-    let (kind, id) = path(params)?;
+fn key(request: &Request) -> Result<AggregateKey, AdminError> {
+    let [kind, id] = request.path()?;
     Ok(AggregateKey {
-        tenant: tenant_or_default(headers)?,
-        kind: fields::name("aggregate_type", &kind)?,
-        id: fields::parsed("aggregate_id", EntityId::parse(&id))?,
+        tenant: request.tenant_or_default()?,
+        kind: fields::name("aggregate_type", kind)?,
+        id: fields::parsed("aggregate_id", EntityId::parse(id))?,
     })
 }
 
 pub(super) async fn show(
-    State(aggregates): State<Aggregates>,
-    params: Params,
-    arguments: Result<Query<ShowQuery>, QueryRejection>,
-    headers: HeaderMap,
+    aggregates: Aggregates,
+    request: Request,
 ) -> Result<Sorted<ShownAggregate>, AdminError> {
-    let until = query(arguments)?.at.as_deref().map(parse_until).transpose()?;
-    Ok(Sorted(aggregates.show(key(params, &headers)?, until).await?))
+    let until = request.query::<ShowQuery>()?.at.as_deref().map(parse_until).transpose()?;
+    Ok(Sorted(aggregates.show(key(&request)?, until).await?))
 }
 
 fn parse_until(text: &str) -> Result<Until, AdminError> {
@@ -47,41 +40,29 @@ fn parse_until(text: &str) -> Result<Until, AdminError> {
     })
 }
 
-pub(super) async fn claim(
-    State(aggregates): State<Aggregates>,
-    params: Params,
-    headers: HeaderMap,
-) -> Result<Sorted<Claimed>, AdminError> {
-    Ok(Sorted(aggregates.claim(key(params, &headers)?).await?))
+pub(super) async fn claim(aggregates: Aggregates, request: Request) -> Result<Sorted<Claimed>, AdminError> {
+    Ok(Sorted(aggregates.claim(key(&request)?).await?))
 }
 
 pub(super) async fn accept_gap(
-    State(aggregates): State<Aggregates>,
-    params: Params,
-    headers: HeaderMap,
-    body: Bytes,
+    aggregates: Aggregates,
+    request: Request,
 ) -> Result<Sorted<GapAccepted>, AdminError> {
-    let key = key(params, &headers)?;
-    let ReasonBody { reason } = parse_body(&body)?;
+    let key = key(&request)?;
+    let ReasonBody { reason } = request.body()?;
     let changed = aggregates.accept_gap(key, fields::reason(&reason)?).await?;
     Ok(Sorted(GapAccepted { changed }))
 }
 
 pub(super) async fn erase(
-    State(aggregates): State<Aggregates>,
-    params: Params,
-    headers: HeaderMap,
-    body: Bytes,
+    aggregates: Aggregates,
+    request: Request,
 ) -> Result<Sorted<ErasureProgress>, AdminError> {
-    let key = key(params, &headers)?;
-    let ReasonBody { reason } = parse_body(&body)?;
+    let key = key(&request)?;
+    let ReasonBody { reason } = request.body()?;
     Ok(Sorted(aggregates.erase(key, fields::reason(&reason)?).await?))
 }
 
-pub(super) async fn remains(
-    State(sagas): State<Sagas>,
-    params: Params,
-    headers: HeaderMap,
-) -> Result<Sorted<ErasureRemains>, AdminError> {
-    Ok(Sorted(sagas.remains_of(key(params, &headers)?)?))
+pub(super) async fn remains(sagas: Sagas, request: Request) -> Result<Sorted<ErasureRemains>, AdminError> {
+    Ok(Sorted(sagas.remains_of(key(&request)?)?))
 }

@@ -4,12 +4,13 @@
 //! Limits: one copy at a time, and it needs as much free space as the rows.
 
 use super::Handlers;
+use super::request::Request;
 use axum::Router;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use cloudlysis_io_nats::store::{CopyError, Snapshots};
+use cloudlysis_io_nats::task;
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use futures_util::stream;
 use std::fs::File;
@@ -17,7 +18,6 @@ use std::io::{self, Read, Seek};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 
 const CHUNK_BYTES: u64 = 1 << 20;
 
@@ -50,7 +50,7 @@ impl Source {
 }
 
 /// Copies the store to a temporary file, and streams that file as the response.
-pub(super) async fn send(State(source): State<Source>) -> Result<Response, AdminError> {
+pub(super) async fn send(source: Source, _: Request) -> Result<Response, AdminError> {
     let failed = |error: String| {
         AdminError::new(Kind::Failed, "copy_failed", format!("the store cannot be copied: {error}"))
     };
@@ -65,11 +65,11 @@ pub(super) async fn send(State(source): State<Source>) -> Result<Response, Admin
 
     // The permit moves with the file. So it is held until the file is gone, even if the client disconnects.
     let (copied, permit) =
-        spawn_blocking(move || (source.copy(), permit)).await.map_err(|error| failed(error.to_string()))?;
+        task::blocking(move || (source.copy(), permit)).await.map_err(|error| failed(error.to_string()))?;
     let (file, bytes) = copied.map_err(|error| failed(error.to_string()))?;
 
     let chunks = stream::try_unfold((file, permit), async |(file, permit)| {
-        let read = spawn_blocking(move || {
+        let read = task::blocking(move || {
             let mut chunk = Vec::new();
             let bytes = (&file).take(CHUNK_BYTES).read_to_end(&mut chunk)?;
             io::Result::Ok((bytes > 0).then_some((chunk, (file, permit))))

@@ -5,19 +5,18 @@
 //!
 //! Limits: a page has 1,000 rows.
 
-use super::{Handlers, query};
+use super::Handlers;
+use super::request::Request;
 use crate::admin::messages::process::{CheckPage, CheckQuery, DamagedRow};
 use crate::admin::rows;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
 use axum::{Json, Router};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cloudlysis_core::runner::store_check::{self, CheckRow, Cursor};
 use cloudlysis_core::{Table, projection};
 use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::admin_error::AdminError;
-use tokio::task::spawn_blocking;
 
 const ROWS_MAX: usize = 1_000;
 /// The reason for a damaged row can contain the whole row, so it is shortened.
@@ -33,17 +32,14 @@ pub fn router(node: &str, snapshots: Snapshots) -> Router {
 }
 
 /// Checks the next rows of the store, and lists the damaged ones. An empty `after` begins with the first row.
-pub(super) async fn page(
-    State(snapshots): State<Snapshots>,
-    request: Result<Query<CheckQuery>, QueryRejection>,
-) -> Result<Json<CheckPage>, AdminError> {
-    let CheckQuery { after } = query(request)?;
+pub(super) async fn page(snapshots: Snapshots, request: Request) -> Result<Json<CheckPage>, AdminError> {
+    let CheckQuery { after } = request.query()?;
     let from = URL_SAFE_NO_PAD.decode(after).ok().and_then(|bytes| Cursor::decode(&bytes, &VIEWS));
     let from = from.ok_or_else(|| AdminError::invalid("after", "it is not the `next` of a page"))?;
 
     // Most of these rows are not in the cache of the system, so the check waits for the disk.
     let check = move || rows::read(&snapshots, |txn| store_check::page(txn, &VIEWS, &from, ROWS_MAX));
-    let checked = spawn_blocking(check).await.map_err(AdminError::unreadable)??;
+    let checked = task::blocking(check).await.map_err(AdminError::unreadable)??;
 
     Ok(Json(CheckPage {
         rows: checked.rows,

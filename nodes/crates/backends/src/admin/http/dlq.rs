@@ -1,38 +1,34 @@
 //! The HTTP routes that show dead letters.
 
-use super::{Sorted, query, tenant};
+use super::Sorted;
+use super::request::Request;
 use crate::admin::dlq::DeadLetterReader;
 use crate::admin::messages::PageRequest;
 use crate::admin::messages::dead_letters::{GroupsPage, KeysPage, KeysQuery, Messages, MessagesQuery};
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
-use axum::http::HeaderMap;
 use cloudlysis_process::admin_error::AdminError;
 
 pub(super) async fn list(
-    State(dead_letters): State<DeadLetterReader>,
-    page: Result<Query<KeysQuery>, QueryRejection>,
-    headers: HeaderMap,
+    dead_letters: DeadLetterReader,
+    request: Request,
 ) -> Result<Sorted<KeysPage>, AdminError> {
-    let KeysQuery { group, after, limit } = query(page)?;
-    let page = dead_letters.list(tenant(&headers)?, group, &PageRequest { after, limit })?;
+    let KeysQuery { group, after, limit } = request.query()?;
+    let page = dead_letters.list(request.tenant()?, group, &PageRequest { after, limit })?;
     Ok(Sorted(KeysPage { keys: page.items, next: page.next }))
 }
 
 pub(super) async fn groups(
-    State(dead_letters): State<DeadLetterReader>,
-    page: Result<Query<PageRequest>, QueryRejection>,
+    dead_letters: DeadLetterReader,
+    request: Request,
 ) -> Result<Sorted<GroupsPage>, AdminError> {
-    let page = dead_letters.groups(&query(page)?)?;
+    let page = dead_letters.groups(&request.query()?)?;
     Ok(Sorted(GroupsPage { groups: page.items, next: page.next }))
 }
 
 pub(super) async fn messages(
-    State(dead_letters): State<DeadLetterReader>,
-    page: Result<Query<MessagesQuery>, QueryRejection>,
-    headers: HeaderMap,
+    dead_letters: DeadLetterReader,
+    request: Request,
 ) -> Result<Json<Messages>, AdminError> {
-    let MessagesQuery { key, from, limit } = query(page)?;
-    Ok(Json(dead_letters.messages(tenant(&headers)?.as_ref(), &key, from, limit)?))
+    let MessagesQuery { key, from, limit } = request.query()?;
+    Ok(Json(dead_letters.messages(request.tenant()?.as_ref(), &key, from, limit)?))
 }

@@ -1,6 +1,7 @@
 //! The HTTP routes for operations on effects. Times are in RFC 3339 format.
 
-use super::{Sorted, parse_body, path, query, tenant, tenant_or_default, unknown_verb};
+use super::request::Request;
+use super::{Sorted, unknown_verb};
 use crate::admin::effects::{Effects, Key, ListItem};
 use crate::admin::fields;
 use crate::admin::messages::effects::{
@@ -10,10 +11,6 @@ use crate::admin::messages::effects::{
 use crate::admin::messages::{PageRequest, Rfc3339};
 use crate::admin::verbs::{Object, Operation};
 use axum::Json;
-use axum::body::Bytes;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
-use axum::http::HeaderMap;
 use cloudlysis_core::effect::operate::{EffectAfterCommand, Verb};
 use cloudlysis_core::effect::queries::{self, EffectFilter, Stage};
 use cloudlysis_core::effect::{self, Phase};
@@ -23,30 +20,19 @@ use serde_json::json;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-pub(super) async fn audit(
-    State(effects): State<Effects>,
-    page: Result<Query<AuditQuery>, QueryRejection>,
-    headers: HeaderMap,
-) -> Result<Json<AuditPage>, AdminError> {
-    let AuditQuery { after } = query(page)?;
-    Ok(Json(effects.audit_ledger(tenant(&headers)?.as_ref(), &after)?))
+pub(super) async fn audit(effects: Effects, request: Request) -> Result<Json<AuditPage>, AdminError> {
+    let AuditQuery { after } = request.query()?;
+    Ok(Json(effects.audit_ledger(request.tenant()?.as_ref(), &after)?))
 }
 
-pub(super) async fn unknown(
-    State(effects): State<Effects>,
-    headers: HeaderMap,
-) -> Result<Json<UnknownCommands>, AdminError> {
-    Ok(Json(effects.find_unknown_commands(tenant(&headers)?.as_ref()).await?))
+pub(super) async fn unknown(effects: Effects, request: Request) -> Result<Json<UnknownCommands>, AdminError> {
+    Ok(Json(effects.find_unknown_commands(request.tenant()?.as_ref()).await?))
 }
 
-pub(super) async fn list(
-    State(effects): State<Effects>,
-    page: Result<Query<EffectsQuery>, QueryRejection>,
-    headers: HeaderMap,
-) -> Result<Sorted<EffectsPage>, AdminError> {
-    let EffectsQuery { effect, stage, newest_first, after, limit } = query(page)?;
+pub(super) async fn list(effects: Effects, request: Request) -> Result<Sorted<EffectsPage>, AdminError> {
+    let EffectsQuery { effect, stage, newest_first, after, limit } = request.query()?;
     let effect = effect.map(|name| fields::name("effect", &name)).transpose()?;
-    let filter = EffectFilter { tenant: tenant(&headers)?, effect, stage };
+    let filter = EffectFilter { tenant: request.tenant()?, effect, stage };
     let page = effects.list(&filter, newest_first, &PageRequest { after, limit })?;
 
     let app = Arc::clone(&effects.application.borrow().app);
@@ -110,20 +96,16 @@ fn shown_effect(queries::ListedEffect { tenant, command_id, row }: queries::List
     ShownEffect { effect, call }
 }
 
-pub(super) async fn show(
-    State(effects): State<Effects>,
-    id: Result<Path<String>, PathRejection>,
-    headers: HeaderMap,
-) -> Result<Sorted<EffectDetails>, AdminError> {
-    let key = Key::parse(tenant_or_default(&headers)?, &path(id)?)?;
+pub(super) async fn show(effects: Effects, request: Request) -> Result<Sorted<EffectDetails>, AdminError> {
+    let key = Key::parse(request.tenant_or_default()?, request.id()?)?;
     let effect = effects.show(key)?;
     let exchange = effects.exchange(effect.clone()).await?;
     Ok(Sorted(EffectDetails { shown: shown_effect(effect), exchange }))
 }
 
 /// The operation that `name`, the last segment of the path, asks for. Its arguments are in the body.
-fn verb(name: &str, body: &Bytes) -> Result<Verb, AdminError> {
-    let OperationBody { reason, may_repeat, outcome, payload } = parse_body(body)?;
+fn verb(name: &str, request: &Request) -> Result<Verb, AdminError> {
+    let OperationBody { reason, may_repeat, outcome, payload } = request.body()?;
     let reason = || fields::reason(&reason);
 
     match Object::Effect.operation(name) {
@@ -137,15 +119,13 @@ fn verb(name: &str, body: &Bytes) -> Result<Verb, AdminError> {
 }
 
 pub(super) async fn post_verb(
-    State(effects): State<Effects>,
-    params: Result<Path<(String, String)>, PathRejection>,
-    headers: HeaderMap,
-    body: Bytes,
+    effects: Effects,
+    request: Request,
 ) -> Result<Sorted<ChangedEffect>, AdminError> {
-    let (id, name) = path(params)?;
-    let key = Key::parse(tenant_or_default(&headers)?, &id)?;
+    let [id, name] = request.path()?;
+    let key = Key::parse(request.tenant_or_default()?, id)?;
     let EffectAfterCommand { effect, outcome, changed, warning } =
-        effects.change_effect(key, verb(&name, &body)?).await?;
+        effects.change_effect(key, verb(name, &request)?).await?;
 
     // Only a settled effect has an outcome. After a retry the effect is open again.
     let stage = if outcome.is_some() { Stage::Settled } else { Stage::Open };

@@ -1,14 +1,11 @@
 //! The HTTP routes that show events.
 
-use super::{path, query, tenant};
+use super::request::Request;
 use crate::admin::events::{EventFilter, Events, EventsPage, RecordDetails, Start, WAIT_MAX};
 use crate::admin::fields;
 use axum::Json;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
-use axum::http::HeaderMap;
 use cloudlysis_core::wire::id::EntityId;
-use cloudlysis_process::admin_error::AdminError;
+use cloudlysis_process::admin_error::{AdminError, Kind};
 use serde::Deserialize;
 use std::time::Duration;
 
@@ -26,12 +23,8 @@ pub(super) struct EventsQuery {
     wait_ms: Option<u64>,
 }
 
-pub(super) async fn list(
-    State(events): State<Events>,
-    page: Result<Query<EventsQuery>, QueryRejection>,
-    headers: HeaderMap,
-) -> Result<Json<EventsPage>, AdminError> {
-    let EventsQuery { aggregate, id, newest_first, after, since_ms, limit, wait_ms } = query(page)?;
+pub(super) async fn list(events: Events, request: Request) -> Result<Json<EventsPage>, AdminError> {
+    let EventsQuery { aggregate, id, newest_first, after, since_ms, limit, wait_ms } = request.query()?;
     let id = id.map(|id| fields::parsed("id", EntityId::parse(&id))).transpose()?;
     let aggregate = match (aggregate, id) {
         (None, None) => None,
@@ -41,7 +34,7 @@ pub(super) async fn list(
         (Some(kind), id) => Some((fields::name("aggregate", &kind)?, id)),
     };
 
-    let filter = EventFilter { tenant: tenant(&headers)?, aggregate };
+    let filter = EventFilter { tenant: request.tenant()?, aggregate };
 
     if newest_first {
         if since_ms.is_some() || wait_ms.is_some() {
@@ -68,10 +61,14 @@ pub(super) async fn list(
     Ok(Json(events.list(&filter, start, limit, Duration::from_millis(wait_ms)).await?))
 }
 
-pub(super) async fn show(
-    State(events): State<Events>,
-    params: Result<Path<u64>, PathRejection>,
-    headers: HeaderMap,
-) -> Result<Json<RecordDetails>, AdminError> {
-    Ok(Json(events.show(tenant(&headers)?.as_ref(), path(params)?).await?))
+pub(super) async fn show(events: Events, request: Request) -> Result<Json<RecordDetails>, AdminError> {
+    let sequence = request.id()?;
+    let sequence = sequence.parse().map_err(|_| {
+        AdminError::new(
+            Kind::Invalid,
+            "invalid_path",
+            format!("`{sequence}` is not a sequence of the stream"),
+        )
+    })?;
+    Ok(Json(events.show(request.tenant()?.as_ref(), sequence).await?))
 }

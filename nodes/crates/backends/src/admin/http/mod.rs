@@ -95,6 +95,7 @@ mod events;
 mod nodes;
 mod redrive;
 mod reload;
+mod request;
 mod routes;
 mod sagas;
 mod schedules;
@@ -103,33 +104,21 @@ mod views;
 pub use backup::router as backup;
 pub use check::router as store_check;
 
+use super::Runner;
 use super::aggregates::Aggregates;
 use super::dlq::DeadLetterReader;
 use super::drain::Process;
 use super::events::Events;
 use super::redrive::Redrive;
-use super::{Runner, fields};
 use crate::projection::ViewsHandle;
-use axum::body::Bytes;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{DefaultBodyLimit, Path, Query};
-use axum::http::HeaderMap;
+use axum::extract::DefaultBodyLimit;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use cloudlysis_core::dead_letters::operate::EDITED_BYTES_MAX;
-use cloudlysis_core::source::exact;
-use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_process::admin_error::{AdminError, Kind};
-use cloudlysis_process::body;
-use cloudlysis_process::context::{self, TENANT_HEADER};
 use cloudlysis_process::probes::Probes;
 use routes::Handlers;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
-use std::borrow::Cow;
-
-/// The header with the idempotency key of a request.
-const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// The largest body of a request, which is an edited dead letter. Escapes in JSON can make it twice as long as the payload.
 pub const BODY_BYTES_MAX: usize = 2 * EDITED_BYTES_MAX + 4_096;
@@ -184,47 +173,6 @@ impl<T: Serialize> IntoResponse for Sorted<T> {
     }
 }
 
-/// Parses the body of a request. An empty body means an empty object.
-fn parse_body<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {
-    let text: &[u8] = if body.is_empty() { b"{}" } else { body };
-
-    // Refuse numbers that parsing would change. A body that is not UTF-8 fails below.
-    if let Ok(text) = std::str::from_utf8(text) {
-        exact::check_json("", text)
-            .map_err(|error| AdminError::new(Kind::Invalid, "invalid_body", error.to_string()))?;
-    }
-    body::object(text, "").map_err(|error| AdminError::new(Kind::Invalid, "invalid_body", error))
-}
-
-fn path<T>(path: Result<Path<T>, PathRejection>) -> Result<T, AdminError> {
-    let Path(path) =
-        path.map_err(|error| AdminError::new(Kind::Invalid, "invalid_path", error.body_text()))?;
-    Ok(path)
-}
-
-fn query<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, AdminError> {
-    let Query(query) =
-        query.map_err(|error| AdminError::new(Kind::Invalid, "invalid_query", error.body_text()))?;
-    Ok(query)
-}
-
 fn unknown_verb(name: &str, known: &str) -> AdminError {
     AdminError::new(Kind::NotFound, "unknown_verb", format!("unknown operation `{name}`: {known}"))
-}
-
-fn header<'h>(headers: &'h HeaderMap, name: &str, field: &str) -> Result<Option<&'h str>, AdminError> {
-    let text = headers.get(name).map(|value| value.to_str());
-    fields::parsed(field, text.transpose())
-}
-
-fn tenant(headers: &HeaderMap) -> Result<Option<TenantId>, AdminError> {
-    header(headers, TENANT_HEADER, "tenant_id")?.map(fields::tenant).transpose()
-}
-
-fn tenant_or_default(headers: &HeaderMap) -> Result<TenantId, AdminError> {
-    Ok(tenant(headers)?.unwrap_or_else(TenantId::default_tenant))
-}
-
-fn idempotency_key(headers: &HeaderMap) -> Result<Option<Cow<'_, str>>, AdminError> {
-    Ok(header(headers, IDEMPOTENCY_KEY, "idempotency_key")?.map(context::idempotency_key))
 }

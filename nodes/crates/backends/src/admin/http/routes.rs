@@ -3,6 +3,7 @@
 //! The matches have no wildcard, so a row without a handler does not compile. A process has only the routes whose state
 //! it has; the others answer with 404.
 
+use super::request::Request;
 use super::{
     aggregates, backup, batches, check, dlq, drain, effects, events, nodes, redrive, reload, sagas,
     schedules, views,
@@ -19,12 +20,15 @@ use crate::admin::schedules::Schedules;
 use crate::admin::verbs::{NODE_PARAMETER, Object, Operation};
 use crate::projection::ViewsHandle;
 use axum::Router;
-use axum::handler::Handler;
 use axum::http::Method;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use cloudlysis_core::batch::ActionName;
 use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_process::admin_error::AdminError;
 use cloudlysis_process::probes::Probes;
+use futures_util::future::BoxFuture;
+use std::sync::Arc;
 
 /// The state of the handlers.
 #[derive(Default)]
@@ -185,13 +189,25 @@ impl Handlers<'_> {
     }
 }
 
+/// A handler with its state. Its type is erased, so that axum's code is compiled once for all routes.
+type Handler = Arc<dyn Fn(Request) -> BoxFuture<'static, Result<Response, AdminError>> + Send + Sync>;
+
 /// `None` if this process does not have the state of the handler.
-fn serve<T, S>(method: Method, handler: impl Handler<T, S>, state: &Option<S>) -> Option<MethodRouter>
+fn serve<S, F, R>(method: Method, handler: fn(S, Request) -> F, state: &Option<S>) -> Option<MethodRouter>
 where
-    T: 'static,
     S: Clone + Send + Sync + 'static,
+    F: Future<Output = Result<R, AdminError>> + Send + 'static,
+    R: IntoResponse,
 {
     let state = state.clone()?;
+    let erased: Handler = Arc::new(move |request| {
+        let response = handler(state.clone(), request);
+        Box::pin(async { Ok(response.await?.into_response()) })
+    });
+    Some(route(method, erased))
+}
+
+fn route(method: Method, handler: Handler) -> MethodRouter {
     let method = MethodFilter::try_from(method).expect("the table has only GET and POST");
-    Some(on(method, handler).with_state(state))
+    on(method, move |parameters, uri, headers, body| handler(Request::new(parameters, uri, headers, body)))
 }

@@ -1,12 +1,13 @@
 //! The HTTP routes for operations on saga instances.
 
-use super::{Sorted, idempotency_key, parse_body, path, query, tenant, tenant_or_default, unknown_verb};
+use super::request::Request;
+use super::{Sorted, unknown_verb};
 use crate::admin::fields;
 use crate::admin::messages::PageRequest;
 use crate::admin::messages::sagas::{
-    Causes, ChangedInstance, Definition, InstancesPage, InstancesQuery, LostQuery, MigrationPreview,
-    OperationBody, ReplayBody, ReplayReport, RestartBody, RestartedInstance, ShownCause, ShownInstance,
-    SignalBody, StoredSignal, Timeline, Totals,
+    Causes, ChangedInstance, Definition, InstancesPage, LostQuery, MigrationPreview, OperationBody,
+    ReplayBody, ReplayReport, RestartBody, RestartedInstance, ShownCause, ShownInstance, SignalBody,
+    StoredSignal, Timeline, Totals,
 };
 use crate::admin::replay::ReplayRequest;
 use crate::admin::restart::RestartRequest;
@@ -14,58 +15,44 @@ use crate::admin::sagas::{InstanceDetails, Key, Sagas};
 use crate::admin::signals::Signal;
 use crate::admin::verbs::{Object, Operation};
 use axum::Json;
-use axum::body::Bytes;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use cloudlysis_core::saga::history::SagaHistory;
 use cloudlysis_core::saga::lost::AffectedInstance;
 use cloudlysis_core::saga::{InstanceAfterCommand, Verb, queries};
 use cloudlysis_process::admin_error::AdminError;
 use cloudlysis_process::context;
 
-pub(super) async fn list(
-    State(sagas): State<Sagas>,
-    page: Result<Query<InstancesQuery>, QueryRejection>,
-    headers: HeaderMap,
-) -> Result<Sorted<InstancesPage>, AdminError> {
-    let (filter, page) = sagas.parse_query(query(page)?, tenant(&headers)?)?;
+fn key(request: &Request) -> Result<Key, AdminError> {
+    let [saga, id] = request.path()?;
+    Key::parse(request.tenant_or_default()?, saga, id)
+}
+
+pub(super) async fn list(sagas: Sagas, request: Request) -> Result<Sorted<InstancesPage>, AdminError> {
+    let (filter, page) = sagas.parse_query(request.query()?, request.tenant()?)?;
     let page = sagas.list(filter, page).await?;
     Ok(Sorted(InstancesPage { instances: page.items, next: page.next }))
 }
 
-pub(super) async fn totals(
-    State(sagas): State<Sagas>,
-    headers: HeaderMap,
-) -> Result<Json<Totals>, AdminError> {
-    Ok(Json(sagas.totals(tenant(&headers)?).await?))
+pub(super) async fn totals(sagas: Sagas, request: Request) -> Result<Json<Totals>, AdminError> {
+    Ok(Json(sagas.totals(request.tenant()?).await?))
 }
 
-pub(super) async fn causes(
-    State(sagas): State<Sagas>,
-    headers: HeaderMap,
-) -> Result<Json<Causes>, AdminError> {
-    Ok(Json(sagas.causes(tenant(&headers)?).await?))
+pub(super) async fn causes(sagas: Sagas, request: Request) -> Result<Json<Causes>, AdminError> {
+    Ok(Json(sagas.causes(request.tenant()?).await?))
 }
 
 pub(super) async fn lost(
-    State(sagas): State<Sagas>,
-    page: Result<Query<LostQuery>, QueryRejection>,
-    headers: HeaderMap,
+    sagas: Sagas,
+    request: Request,
 ) -> Result<Sorted<InstancesPage<AffectedInstance>>, AdminError> {
-    let LostQuery { from_seq, after, limit } = query(page)?;
-    let page = sagas.lost(from_seq, tenant(&headers)?.as_ref(), &PageRequest { after, limit })?;
+    let LostQuery { from_seq, after, limit } = request.query()?;
+    let page = sagas.lost(from_seq, request.tenant()?.as_ref(), &PageRequest { after, limit })?;
     Ok(Sorted(InstancesPage { instances: page.items, next: page.next }))
 }
 
-pub(super) async fn show(
-    State(sagas): State<Sagas>,
-    params: Result<Path<(String, String)>, PathRejection>,
-    headers: HeaderMap,
-) -> Result<Sorted<ShownInstance>, AdminError> {
-    let (saga, id) = path(params)?;
+pub(super) async fn show(sagas: Sagas, request: Request) -> Result<Sorted<ShownInstance>, AdminError> {
     let InstanceDetails { key, instance, today, has_many_runs, waits_for, waits, still_open, quarantined } =
-        sagas.show(Key::parse(tenant_or_default(&headers)?, &saga, &id)?)?;
+        sagas.show(key(&request)?)?;
 
     let earlier_works = instance.earlier_works();
     let run = instance.run();
@@ -101,36 +88,21 @@ pub(super) async fn show(
     }))
 }
 
-pub(super) async fn history(
-    State(sagas): State<Sagas>,
-    params: Result<Path<(String, String)>, PathRejection>,
-    headers: HeaderMap,
-) -> Result<Json<SagaHistory>, AdminError> {
-    let (saga, id) = path(params)?;
-    Ok(Json(sagas.history(&Key::parse(tenant_or_default(&headers)?, &saga, &id)?)?))
+pub(super) async fn history(sagas: Sagas, request: Request) -> Result<Json<SagaHistory>, AdminError> {
+    Ok(Json(sagas.history(&key(&request)?)?))
 }
 
-pub(super) async fn timeline(
-    State(sagas): State<Sagas>,
-    params: Result<Path<(String, String)>, PathRejection>,
-    headers: HeaderMap,
-) -> Result<Json<Timeline>, AdminError> {
-    let (saga, id) = path(params)?;
-    Ok(Json(sagas.timeline(&Key::parse(tenant_or_default(&headers)?, &saga, &id)?)?))
+pub(super) async fn timeline(sagas: Sagas, request: Request) -> Result<Json<Timeline>, AdminError> {
+    Ok(Json(sagas.timeline(&key(&request)?)?))
 }
 
-pub(super) async fn migration(
-    State(sagas): State<Sagas>,
-    params: Result<Path<(String, String)>, PathRejection>,
-    headers: HeaderMap,
-) -> Result<Json<MigrationPreview>, AdminError> {
-    let (saga, id) = path(params)?;
-    Ok(Json(sagas.preview_migration(&Key::parse(tenant_or_default(&headers)?, &saga, &id)?).await?))
+pub(super) async fn migration(sagas: Sagas, request: Request) -> Result<Json<MigrationPreview>, AdminError> {
+    Ok(Json(sagas.preview_migration(&key(&request)?).await?))
 }
 
 /// The requested operation. All operations except `resume` need a reason.
-fn verb(name: &str, body: &Bytes) -> Result<Verb, AdminError> {
-    let OperationBody { reason } = parse_body(body)?;
+fn verb(name: &str, request: &Request) -> Result<Verb, AdminError> {
+    let OperationBody { reason } = request.body()?;
     let required_reason = || fields::reason(reason.as_deref().unwrap_or_default());
 
     match Object::Saga.operation(name) {
@@ -146,66 +118,48 @@ fn verb(name: &str, body: &Bytes) -> Result<Verb, AdminError> {
     }
 }
 
-pub(super) async fn post_verb(
-    State(sagas): State<Sagas>,
-    params: Result<Path<(String, String, String)>, PathRejection>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Sorted<ChangedInstance>, AdminError> {
-    let (saga, id, name) = path(params)?;
-    let key = Key::parse(tenant_or_default(&headers)?, &saga, &id)?;
+pub(super) async fn post_verb(sagas: Sagas, request: Request) -> Result<Sorted<ChangedInstance>, AdminError> {
+    let [saga, id, name] = request.path()?;
+    let key = Key::parse(request.tenant_or_default()?, saga, id)?;
 
     let InstanceAfterCommand { status, paused, changed, released, .. } =
-        sagas.change_instance(key, verb(&name, &body)?).await?;
+        sagas.change_instance(key, verb(name, &request)?).await?;
     Ok(Sorted(ChangedInstance { status: status.into(), paused, changed, released }))
 }
 
-pub(super) async fn restart(
-    State(sagas): State<Sagas>,
-    params: Result<Path<(String, String)>, PathRejection>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Sorted<RestartedInstance>, AdminError> {
-    let (saga, id) = path(params)?;
-    let key = Key::parse(tenant_or_default(&headers)?, &saga, &id)?;
-    let RestartBody { reason, restarts, dry_run } = parse_body(&body)?;
-    let request = RestartRequest { reason: fields::reason(&reason)?, restarts, dry_run };
+pub(super) async fn restart(sagas: Sagas, request: Request) -> Result<Sorted<RestartedInstance>, AdminError> {
+    let key = key(&request)?;
+    let RestartBody { reason, restarts, dry_run } = request.body()?;
+    let restart = RestartRequest { reason: fields::reason(&reason)?, restarts, dry_run };
 
-    let InstanceAfterCommand { status, paused, changed, asks, .. } = sagas.restart(key, request).await?;
+    let InstanceAfterCommand { status, paused, changed, asks, .. } = sagas.restart(key, restart).await?;
     Ok(Sorted(RestartedInstance { status: status.into(), paused, changed, asks }))
 }
 
-pub(super) async fn replay(
-    State(sagas): State<Sagas>,
-    params: Result<Path<String>, PathRejection>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Json<ReplayReport>, AdminError> {
-    let saga = fields::name("saga", &path(params)?)?;
-    let ReplayBody { from_seq, to_seq, may_repeat, dry_run, reason } = parse_body(&body)?;
-    let tenant = tenant(&headers)?;
+pub(super) async fn replay(sagas: Sagas, request: Request) -> Result<Json<ReplayReport>, AdminError> {
+    let saga = fields::name("saga", request.id()?)?;
+    let ReplayBody { from_seq, to_seq, may_repeat, dry_run, reason } = request.body()?;
+    let tenant = request.tenant()?;
     let reason = fields::reason(&reason)?;
 
-    let request = ReplayRequest { saga, tenant, from_seq, to_seq, may_repeat, dry_run, reason };
-    Ok(Json(sagas.replay(request).await?))
+    let replay = ReplayRequest { saga, tenant, from_seq, to_seq, may_repeat, dry_run, reason };
+    Ok(Json(sagas.replay(replay).await?))
 }
 
 pub(super) async fn signal(
-    State(sagas): State<Sagas>,
-    params: Result<Path<(String, String, String)>, PathRejection>,
-    headers: HeaderMap,
-    body: Bytes,
+    sagas: Sagas,
+    request: Request,
 ) -> Result<(StatusCode, Json<StoredSignal>), AdminError> {
-    let (saga, id, name) = path(params)?;
-    let key = Key::parse(tenant_or_default(&headers)?, &saga, &id)?;
-    let SignalBody { payload } = parse_body(&body)?;
-    let idempotency_key = idempotency_key(&headers)?;
+    let [saga, id, name] = request.path()?;
+    let key = Key::parse(request.tenant_or_default()?, saga, id)?;
+    let SignalBody { payload } = request.body()?;
+    let idempotency_key = request.idempotency_key()?;
 
     let signal = Signal {
-        name: &name,
+        name,
         payload: payload.as_deref().map(|raw| raw.get().as_bytes()).unwrap_or_default(),
         id: idempotency_key.as_deref().map(fields::idempotency_key).transpose()?,
-        context: context::read(&headers),
+        context: context::read(request.headers()),
     };
     Ok((StatusCode::ACCEPTED, Json(sagas.signal(key, signal).await?)))
 }

@@ -1,17 +1,14 @@
 //! The HTTP routes for operations on schedules. Times are in RFC 3339 format.
 
-use super::{Sorted, idempotency_key, parse_body, path, query, tenant, tenant_or_default, unknown_verb};
+use super::request::Request;
+use super::{Sorted, unknown_verb};
 use crate::admin::fields;
+use crate::admin::messages::Rfc3339;
 use crate::admin::messages::schedules::{
     Backfill, ChangedSchedule, Fired, OperationBody, OperatorRequest, Paused, SchedulesPage, ShownSchedule,
 };
-use crate::admin::messages::{PageRequest, Rfc3339};
 use crate::admin::schedules::{self, ScheduleDetails, Schedules};
 use crate::admin::verbs::{Object, Operation};
-use axum::body::Bytes;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
-use axum::http::HeaderMap;
 use cloudlysis_core::recurring::{self, Row, ScheduleAfterCommand, Verb};
 use cloudlysis_process::admin_error::AdminError;
 
@@ -46,11 +43,10 @@ fn operator_request(
 }
 
 pub(super) async fn list(
-    State(schedules): State<Schedules>,
-    page: Result<Query<PageRequest>, QueryRejection>,
-    headers: HeaderMap,
+    schedules: Schedules,
+    request: Request,
 ) -> Result<Sorted<SchedulesPage>, AdminError> {
-    let page = schedules.list(tenant(&headers)?.as_ref(), &query(page)?)?;
+    let page = schedules.list(request.tenant()?.as_ref(), &request.query()?)?;
     Ok(Sorted(SchedulesPage {
         schedules: page.items.into_iter().map(shown_schedule).collect(),
         next: page.next,
@@ -58,19 +54,18 @@ pub(super) async fn list(
 }
 
 pub(super) async fn show(
-    State(schedules): State<Schedules>,
-    name: Result<Path<String>, PathRejection>,
-    headers: HeaderMap,
+    schedules: Schedules,
+    request: Request,
 ) -> Result<Sorted<ShownSchedule>, AdminError> {
-    let key = schedules::key(tenant_or_default(&headers)?, &path(name)?)?;
+    let key = schedules::key(request.tenant_or_default()?, request.id()?)?;
     Ok(Sorted(shown_schedule(schedules.show(key)?)))
 }
 
 /// The requested operation. All operations except `resume` need a reason.
-fn verb(name: &str, headers: &HeaderMap, body: &Bytes) -> Result<Verb, AdminError> {
-    let OperationBody { reason, from, to } = parse_body(body)?;
+fn verb(name: &str, request: &Request) -> Result<Verb, AdminError> {
+    let OperationBody { reason, from, to } = request.body()?;
     let required_reason = || fields::reason(reason.as_deref().unwrap_or_default());
-    let key = || fields::required_idempotency_key(idempotency_key(headers)?.as_deref());
+    let key = || fields::required_idempotency_key(request.idempotency_key()?.as_deref());
 
     match Object::Schedule.operation(name) {
         Some(Operation::SchedulePause) => Ok(Verb::Pause { reason: required_reason()? }),
@@ -90,15 +85,13 @@ fn verb(name: &str, headers: &HeaderMap, body: &Bytes) -> Result<Verb, AdminErro
 }
 
 pub(super) async fn post_verb(
-    State(schedules): State<Schedules>,
-    params: Result<Path<(String, String)>, PathRejection>,
-    headers: HeaderMap,
-    body: Bytes,
+    schedules: Schedules,
+    request: Request,
 ) -> Result<Sorted<ChangedSchedule>, AdminError> {
-    let (schedule, name) = path(params)?;
-    let key = schedules::key(tenant_or_default(&headers)?, &schedule)?;
+    let [schedule, name] = request.path()?;
+    let key = schedules::key(request.tenant_or_default()?, schedule)?;
 
     let ScheduleAfterCommand { paused, changed, occurrence: occurrence_id, fell_due, missed, left, dropped } =
-        schedules.change_schedule(key, verb(&name, &headers, &body)?).await?;
+        schedules.change_schedule(key, verb(name, &request)?).await?;
     Ok(Sorted(ChangedSchedule { paused, changed, occurrence_id, fell_due, missed, left, dropped }))
 }

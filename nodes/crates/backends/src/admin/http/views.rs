@@ -1,15 +1,12 @@
 //! The HTTP routes for the versions of views.
 
-use super::{parse_body, path, query, tenant, unknown_verb};
+use super::request::Request;
+use super::unknown_verb;
 use crate::admin::fields;
 use crate::admin::messages::views::{ChangedVersion, DiffQuery, OperationBody, Versions};
 use crate::admin::verbs::{Object, Operation};
 use crate::projection::ViewsHandle;
 use axum::Json;
-use axum::body::Bytes;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
-use axum::http::HeaderMap;
 use cloudlysis_core::projection::diff::Diff;
 use cloudlysis_core::projection::operate::ViewVerb;
 use cloudlysis_process::admin_error::{AdminError, Kind};
@@ -17,34 +14,28 @@ use std::mem::take;
 
 const SAMPLE_DEFAULT: usize = 10_000;
 
-pub(super) async fn list(State(views): State<ViewsHandle>) -> Result<Json<Versions>, AdminError> {
+pub(super) async fn list(views: ViewsHandle, _: Request) -> Result<Json<Versions>, AdminError> {
     Ok(Json(Versions { versions: views.list()? }))
 }
 
-pub(super) async fn diff(
-    State(views): State<ViewsHandle>,
-    view: Result<Path<String>, PathRejection>,
-    arguments: Result<Query<DiffQuery>, QueryRejection>,
-    headers: HeaderMap,
-) -> Result<Json<Diff>, AdminError> {
-    let sample = query(arguments)?.sample.unwrap_or(SAMPLE_DEFAULT);
-    views.diff(fields::name("view", &path(view)?)?, tenant(&headers)?, sample).await.map(Json)
+pub(super) async fn diff(views: ViewsHandle, request: Request) -> Result<Json<Diff>, AdminError> {
+    let sample = request.query::<DiffQuery>()?.sample.unwrap_or(SAMPLE_DEFAULT);
+    views.diff(fields::name("view", request.id()?)?, request.tenant()?, sample).await.map(Json)
 }
 
 pub(super) async fn post_verb(
-    State(views): State<ViewsHandle>,
-    params: Result<Path<(String, String)>, PathRejection>,
-    body: Bytes,
+    views: ViewsHandle,
+    request: Request,
 ) -> Result<Json<ChangedVersion>, AdminError> {
-    let (view, name) = path(params)?;
-    let mut body: OperationBody = parse_body(&body)?;
+    let [view, name] = request.path()?;
+    let mut body: OperationBody = request.body()?;
     let reason = body.reason.take().as_deref().map(fields::reason).transpose()?;
     if body.force && reason.is_none() {
         return Err(AdminError::invalid("reason", "`force` needs a reason"));
     }
 
     // Each verb takes its fields out of the body. What remains belongs to another verb.
-    let (verb, accepted) = match Object::View.operation(&name) {
+    let (verb, accepted) = match Object::View.operation(name) {
         Some(Operation::ViewRebuild) if body.tenant_id.is_some() => {
             let tenant = fields::tenant(&body.tenant_id.take().unwrap_or_default())?;
             (ViewVerb::RebuildTenant { tenant }, "`tenant_id`, without `from_seq` or `no_promote`,")
@@ -61,7 +52,7 @@ pub(super) async fn post_verb(
             let version = fields::parsed("version", body.version.take().ok_or("it is missing"))?;
             (ViewVerb::Drop { version }, "`version`")
         }
-        Some(_) | None => return Err(unknown_verb(&name, "rebuild, promote, rollback or drop")),
+        Some(_) | None => return Err(unknown_verb(name, "rebuild, promote, rollback or drop")),
     };
     if body != OperationBody::default() {
         return Err(AdminError::new(
@@ -71,6 +62,6 @@ pub(super) async fn post_verb(
         ));
     }
 
-    let version = views.change_versions(fields::name("view", &view)?, verb, reason).await?;
+    let version = views.change_versions(fields::name("view", view)?, verb, reason).await?;
     Ok(Json(ChangedVersion { version }))
 }

@@ -18,6 +18,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_core::query::LIMIT_MAX;
 use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::problem::Problem;
 use cloudlysis_proto::query::{ListRequest, ListResponse};
 use columns::Columns;
@@ -63,7 +64,7 @@ pub(super) async fn serve(
 
     let file = HeaderValue::try_from(format!("attachment; filename=\"{}.csv\"", query.view));
     let (sender, mut chunks) = mpsc::channel(1);
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::select! {
             () = run(&incoming, &request, tenant, query, &sender) => {}
             () = sender.closed() => {}

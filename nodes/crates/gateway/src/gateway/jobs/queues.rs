@@ -10,6 +10,7 @@
 
 use cloudlysis_backends::upstream::{Call, Retry, Upstream, stores_of};
 use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_io_nats::task;
 use cloudlysis_process::application::CurrentApp;
 use cloudlysis_proto::job::{WatchRequest, WatchResponse};
 use futures_util::future::join_all;
@@ -77,7 +78,7 @@ impl Queues {
         let queues = Arc::new(Self::default());
         let weak = Arc::downgrade(&queues);
 
-        tokio::spawn(async move {
+        task::spawn(async move {
             while let Some(queues) = weak.upgrade() {
                 if app().jobs().next().is_none() {
                     drop(queues);

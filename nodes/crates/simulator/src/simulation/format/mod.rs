@@ -15,6 +15,7 @@ pub(super) use services::Service;
 use super::Simulation;
 use super::scenario::REQUESTS_MAX;
 use crate::format::{first_byte, names, step};
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{App, Diagnostic, SourceFile};
 use cloudlysis_core::program::reader::{Fields, Reader};
 use cloudlysis_core::source::yaml::{self, Node, Yaml};
@@ -127,7 +128,7 @@ fn read_name(node: &Node, others: &[Simulation], reader: &mut Reader<'_>) -> Opt
 /// Sorted, and without duplicates.
 fn read_tenants(node: &Node, reader: &mut Reader<'_>) -> Vec<TenantId> {
     let items = reader.items(node);
-    let tenants: BTreeSet<_> = items.iter().filter_map(|node| names::tenant(node, reader)).collect();
+    let tenants: BTreeSet<_> = items.iter().filter_map(|node| names::tenant(node, reader)).collect_tree();
     if !(1..=TENANTS_MAX).contains(&items.len()) {
         reader.error(first_byte(node), format!("`tenants` needs 1 to {TENANTS_MAX} tenants"), None);
     }
@@ -170,7 +171,7 @@ fn known_names<D>(
         let (name, _) = names::find(word, &reader.text(item)?, defs, item.span, reader)?;
         Some(name)
     };
-    items.iter().filter_map(find).collect()
+    items.iter().filter_map(find).collect_tree()
 }
 
 fn read_limits(node: &Node, limits: &mut Limits, reader: &mut Reader<'_>) {

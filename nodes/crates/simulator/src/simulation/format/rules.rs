@@ -4,6 +4,7 @@
 
 use crate::named::{Named as _, named_enum};
 use crate::sources::Location;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::cel::{Kind, Object, Type, Variables};
 use cloudlysis_core::manifest::{App, SourceFile, Subject};
 use cloudlysis_core::program::dag::{Condition, NamedValues};
@@ -48,7 +49,7 @@ impl Collection {
             .members(app)
             .into_iter()
             .map(|name| (name.to_string(), Type::list(self.item_type(name, app))));
-        Type::object(Object { fields: lists.collect(), is_exact: true, ..Object::default() })
+        Type::object(Object { fields: lists.collect_tree(), is_exact: true, ..Object::default() })
     }
 
     /// The type of an item in the list of a member. A rule may ask for a string that must never occur.
@@ -125,7 +126,7 @@ pub(super) fn read(
     let items = lists_by_bare_name
         .iter()
         .map(|(bare, (collection, name))| ((*bare).to_owned(), collection.item_type(name, app)));
-    let inputs: Variables = collections.chain(items).collect();
+    let inputs: Variables = collections.chain(items).collect_tree();
     let Some(named_values) = NamedValues::compile(values_node, inputs, reader) else { return Vec::new() };
 
     let mut rules = Vec::new();

@@ -4,6 +4,7 @@ use super::{Collection, duration_field};
 use crate::format::{names, step};
 use crate::simulation::scenario::RequestFault;
 use crate::sources::Location;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::cel::Kind;
 use cloudlysis_core::manifest::{App, SourceFile, Subject};
 use cloudlysis_core::program::dag::{Contract, DagProgram, Section};
@@ -117,7 +118,7 @@ fn read_program(
     ];
 
     let mut program = DagProgram::compile(node, contract, reader);
-    program.infer(&inputs.into_iter().map(|(name, of)| (name.to_owned(), of)).collect(), reader);
+    program.infer(&inputs.into_iter().map(|(name, of)| (name.to_owned(), of)).collect_tree(), reader);
     program
 }
 

@@ -3,6 +3,7 @@
 use super::{Example, explore, passes};
 use crate::simulation::{Profile, Simulation, Story};
 use cloudlysis_core::InjectedFaults;
+use cloudlysis_core::quick_or_full;
 use cloudlysis_core::registry::faults;
 
 const SAGA: &str = "sagas/checkout.yaml";
@@ -17,6 +18,7 @@ fn shop() -> Example {
 }
 
 #[test]
+#[ignore = "slow: it searches and reduces worlds for 19 mistakes"]
 fn mistakes_are_found_without_any_rule() {
     let booking = Example::named("booking");
     let sold = "  sell.accepted: { complete: true }\n";
@@ -73,7 +75,7 @@ fn allow_switches_a_check_off() {
             &format!("allow: {{ {} }}\nservices:", entries.join(", ")),
         )
     };
-    passes(&allowing(&all).simulation(), 50, Profile::Contract);
+    passes(&allowing(&all).simulation(), quick_or_full(5, 50), Profile::Contract);
     for missing in all {
         let others: Vec<_> = all.into_iter().filter(|entry| *entry != missing).collect();
         assert!(allowing(&others).failure().story.to_string().contains(missing), "{missing}");
@@ -137,6 +139,7 @@ fn a_world_ends_although_a_saga_sets_its_timer_again_and_again() {
 }
 
 #[test]
+#[ignore = "slow: its world has the longest list"]
 fn a_long_list_and_its_compensation_are_no_endless_chain() {
     // The last seat is taken already.
     let seats = "\"= lists.range(650).map(n, string(n)) + ['0']\"";

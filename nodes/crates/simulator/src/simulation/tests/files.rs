@@ -6,6 +6,7 @@ use crate::{Invalid, Location};
 use cloudlysis_core::manifest::SourceFile;
 use cloudlysis_core::manifest::json_schema::schema;
 use cloudlysis_core::program::payload::PayloadSchema;
+use cloudlysis_core::quick_or_full;
 use cloudlysis_core::source::yaml;
 use cloudlysis_io_sim::rng::Rng;
 use std::collections::BTreeMap;
@@ -93,7 +94,7 @@ fn the_examples_in_the_manual_pass_and_match_the_schema_for_editors() {
     let blocks = MANUAL.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next());
     let (tests, parts): (Vec<&str>, Vec<&str>) = blocks.partition(|block| block.starts_with("- test:"));
     let example = Example { simulations: vec![file(&parts.concat())], ..Example::named("shop") };
-    passes(&example.simulation(), 50, Profile::Contract);
+    passes(&example.simulation(), quick_or_full(10, 50), Profile::Contract);
     assert_eq!(example.run_saved(tests[0]), None);
     assert!(example.planted("oversell").failure().is_minimal);
     let schema = PayloadSchema::compile(schema(), &BTreeMap::new()).expect("a schema");

@@ -2,6 +2,7 @@
 
 use super::{Example, explore, passes};
 use crate::simulation::{Profile, describe_difference, describe_history};
+use cloudlysis_core::quick_or_full;
 use cloudlysis_core::saga::history::{self, Comparison, ENTRIES_MAX, SagaHistory};
 
 const SAGA: &str = "sagas/checkout.yaml";
@@ -67,7 +68,7 @@ fn faults_find_a_mistake_that_the_recorded_instance_did_not_meet() {
         );
         let simulation = example.simulation().of_history(&history).expect("a simulation");
         assert!(simulation.histories(1, Profile::None).expect("a world").iter().any(is_completed), "{name}");
-        passes(&simulation, 50, Profile::Contract);
+        passes(&simulation, quick_or_full(5, 50), Profile::Contract);
         if !mistake.is_empty() {
             let wrong = example.planted(mistake).simulation().of_history(&history).expect("a simulation");
             let story = explore(&wrong, 500, Profile::Contract).failure.expect("a failure").story.to_string();
@@ -77,6 +78,7 @@ fn faults_find_a_mistake_that_the_recorded_instance_did_not_meet() {
 }
 
 #[test]
+#[ignore = "slow: it fills a history"]
 fn a_history_that_reaches_its_limit_says_so() {
     let timer = "timers: [{ name: again, after: 1s }]";
     let example = Example::named("bank")

@@ -12,6 +12,7 @@ use super::world::World;
 use super::{Counterexample, Options, Profile, Report, Simulation};
 use crate::Suite;
 use cloudlysis_core::manifest::{App, SourceFile};
+use cloudlysis_core::quick_or_full;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -113,17 +114,20 @@ fn passes(simulation: &Simulation, worlds: u64, profile: Profile) -> Report {
 
 #[test]
 fn billing_holds_with_its_workers_and_webhooks() {
-    passes(&Example::named("billing").simulation(), 20, Profile::Contract);
+    passes(&Example::named("billing").simulation(), quick_or_full(5, 20), Profile::Contract);
 }
 
 #[test]
 fn the_examples_hold_and_reach_every_step() {
     for name in ["shop", "bank", "booking", "beacon"] {
         let simulation = Example::named(name).simulation();
-        let totals = passes(&simulation, 100, Profile::Contract).totals;
+        let totals = passes(&simulation, quick_or_full(30, 100), Profile::Contract).totals;
         assert!(totals.faults > 100, "{name}: {totals:?}");
         assert_eq!(simulation.gaps(&totals), [""; 0], "{name}");
-        assert!(passes(&simulation, 30, Profile::Disaster).totals.data_losses > 0, "{name}");
+        assert!(
+            passes(&simulation, quick_or_full(8, 30), Profile::Disaster).totals.data_losses > 0,
+            "{name}"
+        );
         assert_eq!(passes(&simulation, 5, Profile::None).totals.faults, 0, "{name}");
     }
 }
@@ -147,6 +151,7 @@ fn each_planted_mistake_has_a_story_and_a_test_that_fails_until_it_is_corrected(
 }
 
 #[test]
+#[ignore = "slow: it tells the stories of many worlds"]
 fn a_saved_scenario_runs_like_the_seed_that_it_came_from() {
     // This rule fails at the end of every world, so the whole story is compared.
     let example = Example::named("shop").with(

@@ -8,6 +8,7 @@ use crate::simulation::scenario::{
 };
 use crate::simulation::{Profile, Simulation};
 use cloudlysis_core::InjectedFaults;
+use cloudlysis_core::quick_or_full;
 use cloudlysis_core::registry::faults;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use serde_json::{Value, json};
@@ -81,7 +82,7 @@ fn outages_of_the_runner_and_of_the_broker_outlast_the_deadline() {
     let long = faults_longer_than(&simulation, 168 * HOUR_MS);
     assert!(long.iter().any(|kind| matches!(kind, FaultKind::Node { node: NodeId::Runner, .. })));
     assert!(long.iter().any(|kind| matches!(kind, FaultKind::Broker { .. })));
-    passes(&simulation, 200, Profile::Contract);
+    passes(&simulation, quick_or_full(20, 200), Profile::Contract);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use super::{Example, passes};
 use crate::Suite;
 use crate::simulation::Profile;
 use cloudlysis_core::manifest::SourceFile;
+use cloudlysis_core::quick_or_full;
 
 const ORDER: &str = "
 aggregate: order
@@ -75,7 +76,7 @@ fn sales() -> Example {
 
 #[test]
 fn an_application_that_expects_the_faults_of_workers_and_webhooks_holds() {
-    passes(&sales().simulation(), 150, Profile::Contract);
+    passes(&sales().simulation(), quick_or_full(30, 150), Profile::Contract);
 }
 
 #[test]

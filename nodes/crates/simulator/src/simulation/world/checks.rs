@@ -269,7 +269,7 @@ impl World<'_> {
 
     /// Like [`origin`](Self::origin), for a message to an instance.
     fn origin_in_saga(&self, letter: &DeadLetter, saga: &Name) -> Option<(String, Option<Location>)> {
-        let (section, program, step) = match serde_json::from_value(letter.payload.clone()).ok()? {
+        let (section, program, step) = match cloudlysis_core::json::decode_value(&letter.payload).ok()? {
             Incoming::Happened(happened) => ("on_event", happened.trigger.to_string(), None),
             Incoming::TimerFired(fired) => ("on_event", format!("{}.fired", fired.timer), None),
             Incoming::WorkEnded(ended) => {

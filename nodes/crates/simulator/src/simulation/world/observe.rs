@@ -17,7 +17,7 @@ use cloudlysis_core::saga::{Instance, Status, Work, keys};
 use cloudlysis_core::wire::envelope::{Event, EventMessage};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Halt, Table, effect};
+use cloudlysis_core::{CollectTree, Halt, Table, effect};
 use cloudlysis_io_sim::store::Change;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -279,7 +279,7 @@ impl World<'_> {
         InstanceStory {
             state: before.state.clone(),
             status: before.status.as_str().to_owned(),
-            timers: before.timers.iter().map(|timer| (timer.name.clone(), timer.due)).collect(),
+            timers: before.timers.iter().map(|timer| (timer.name.clone(), timer.due)).collect_tree(),
         }
     }
 

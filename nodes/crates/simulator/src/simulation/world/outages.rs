@@ -9,7 +9,7 @@ use crate::named::Named as _;
 use crate::simulation::scenario::{BrokerFault, FaultKind};
 use crate::simulation::story::{Violation, duration_text};
 use cloudlysis_core::runner::Source;
-use cloudlysis_core::{Halt, Machine as _, defaults};
+use cloudlysis_core::{CollectTree, Halt, Machine as _, defaults};
 use cloudlysis_io_sim::server::SimulatedServer;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -161,7 +161,7 @@ impl World<'_> {
 
         let applied = consumers.map(|(node, consumer)| (node, consumer.checkpoint().seq));
         let applied = applied.chain([(NodeId::Aggregate, self.cluster.aggregate.machine().durable().seq)]);
-        applied.filter(|(_, seq)| *seq > last_event).map(|(node, _)| node).collect()
+        applied.filter(|(_, seq)| *seq > last_event).map(|(node, _)| node).collect_tree()
     }
 
     /// Recovers all nodes, and drops the faults that wait for them.
