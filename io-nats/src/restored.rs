@@ -15,7 +15,7 @@
 use crate::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
 use crate::erasure;
 use crate::streams::{StreamsError, describe};
-use cloudlysis_core::manifest::App;
+use cloudlysis_core::manifest::{App, CLAIMS};
 use cloudlysis_core::ns_of_rfc3339;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::runner::Mode;
@@ -25,7 +25,7 @@ use cloudlysis_core::wire::jetstream::{StreamInfo, StreamState};
 use cloudlysis_core::wire::stream::{
     ConsumerName, ConsumerRole, OWNER_METADATA, PlatformStream, RESTORED_METADATA, TENANTS_METADATA,
 };
-use cloudlysis_core::wire::subject::tenant_of;
+use cloudlysis_core::wire::subject::{Route, tenant_of};
 
 /// How much older than its stream a new message can seem. In a cluster, the two times may come from different servers.
 const CLOCK_DIFFERENCE_NS_MAX: u64 = 250_000_000;
@@ -182,11 +182,17 @@ fn places(state: &StreamState) -> Vec<u64> {
 /// The id of the command that caused an event, or the id of an effect, a timer or a signal.
 fn work_id(stream: PlatformStream, message: &StoredMessage) -> Option<&str> {
     match stream {
+        // An aggregate node derives the ids of claims, without any runner.
+        PlatformStream::AggregateEvents if is_claim(message) => None,
         PlatformStream::AggregateEvents => message.headers.get(X_CAUSATION_ID),
         PlatformStream::WorkflowCommands | PlatformStream::WorkflowEvents => {
             message.subject.rsplit('.').next()
         }
     }
+}
+
+fn is_claim(message: &StoredMessage) -> bool {
+    matches!(Route::parse(&message.subject), Some(Route::Aggregate { kind, .. }) if kind.as_str() == CLAIMS)
 }
 
 async fn next_message(

@@ -150,3 +150,21 @@ async fn existing_customers_claim_their_addresses_and_show_earlier_states() {
     node.ready().await;
     assert_eq!(node.shop().command(&sign_up("dora", "b@example.com")).await.problem(), "email_taken");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_runner_starts_after_a_value_was_claimed() {
+    let world = World::with_broker().await;
+    let app = world.application_with(&[("aggregates/customer.yaml", &[CUSTOMER, UNIQUE].concat())]);
+    let app = app.to_string_lossy();
+
+    let bootstrap = [&["--bootstrap"][..], &STREAM_SIZES].concat();
+    let aggregate = world.serve_of(&app, "aggregate", "data", &bootstrap).await;
+    let url = aggregate.url();
+    let upstreams = ["--aggregate", &url, "--projection", &url, "--runner", &url];
+    let gateway = world.serve_gateway_of(&app, &upstreams).await;
+    gateway.shop().accepted(&sign_up("c-1", "ada@example.com")).await;
+
+    let gateway_url = gateway.url();
+    let options = [&["--gateway", &gateway_url][..], &STREAM_SIZES].concat();
+    world.serve_of(&app, "runner", "data", &options).await.ready().await;
+}
