@@ -21,13 +21,11 @@
 
 mod body;
 mod clients;
-mod connection;
 mod connector;
 mod errors;
 mod exchange;
 mod oauth;
 mod other_requests;
-mod pool;
 mod signature;
 
 pub use connector::Stream;

@@ -5,7 +5,6 @@
 use super::connector::{Connector, Lookup, tls_config};
 use super::errors::SetupError;
 use super::exchange::Client;
-use super::pool::Pool;
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::Allowed;
 use std::collections::BTreeMap;
@@ -71,5 +70,5 @@ impl Clients {
 fn build(profile: &Profile, lookup: Lookup) -> Result<Arc<Client>, SetupError> {
     let tls = tls_config(profile.certificate.as_deref(), profile.ca.as_deref()).map_err(SetupError)?;
     let connector = Connector { lookup, allowed: profile.allowed, tls: Arc::new(tls) };
-    Ok(Arc::new(Client { connector, pool: profile.reuses_connections.then(Pool::default) }))
+    Ok(Arc::new(Client::new(connector, profile.reuses_connections)))
 }

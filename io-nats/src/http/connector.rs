@@ -10,10 +10,9 @@ use cloudlysis_core::manifest::{Allowed, is_public};
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use hyper::Uri;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
-use reqwest::Url;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -22,6 +21,7 @@ use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -29,7 +29,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tower::{Service, service_fn};
 
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// TCP keepalive: the time before each probe, and their number.
 const PROBE_EVERY: Duration = Duration::from_secs(15);
 const PROBES: u32 = 3;
@@ -43,6 +43,12 @@ type AnyError = Box<dyn Error + Send + Sync>;
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+impl Connection for Box<dyn Stream> {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
 
 #[derive(Debug, Error)]
 #[error("{0} has no public address")]
@@ -71,26 +77,49 @@ pub(super) async fn resolve(
     Ok(addresses.into_iter())
 }
 
+#[derive(Clone)]
 pub(super) struct Connector {
     pub(super) lookup: Lookup,
     pub(super) allowed: Allowed,
     pub(super) tls: Arc<ClientConfig>,
 }
 
-impl Connector {
-    pub(super) async fn connect(&self, url: &Url) -> Result<Box<dyn Stream>, NotSent> {
-        self.open(url).await.map_err(|error| {
-            let error: &dyn Error = &*error;
-            let is_not_public = std::iter::successors(Some(error), |cause| (*cause).source())
-                .any(<dyn Error>::is::<NotPublic>);
-            if is_not_public { forbidden(with_causes(error)) } else { unreachable(with_causes(error)) }
-        })
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Box<dyn Stream>>;
+    type Error = AnyError;
+    type Future = BoxFuture<'static, Result<Self::Response, AnyError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), AnyError>> {
+        Poll::Ready(Ok(()))
     }
 
+    fn call(&mut self, origin: Uri) -> Self::Future {
+        let connector = self.clone();
+        Box::pin(async move {
+            let stream = tokio::time::timeout(CONNECT_TIMEOUT, connector.open(origin)).await;
+            let stream = stream.map_err(|_| no_connection_within(CONNECT_TIMEOUT))??;
+            Ok(TokioIo::new(stream))
+        })
+    }
+}
+
+/// What an error of the [`Connector`] means for a call.
+pub(super) fn not_sent(error: &(dyn Error + 'static)) -> NotSent {
+    let mut causes = std::iter::successors(Some(error), |cause| (*cause).source());
+    let is_not_public = causes.any(<dyn Error>::is::<NotPublic>);
+    if is_not_public { forbidden(with_causes(error)) } else { unreachable(with_causes(error)) }
+}
+
+pub(super) fn no_connection_within(timeout: Duration) -> String {
+    format!("no connection within {:.1} s", timeout.as_secs_f64())
+}
+
+impl Connector {
     fn connect_tcp(&self, address: Uri) -> BoxFuture<'static, Result<TcpStream, AnyError>> {
         let Self { lookup, allowed, .. } = *self;
         let resolver = service_fn(move |name: Name| resolve(lookup, allowed, name.as_str().to_owned()));
         let mut connector = HttpConnector::new_with_resolver(resolver);
+        connector.enforce_http(false);
         connector.set_nodelay(true);
         // It divides this time among the addresses.
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -103,14 +132,13 @@ impl Connector {
         Box::pin(connector.call(address).map_ok(TokioIo::into_inner).err_into())
     }
 
-    async fn open(&self, url: &Url) -> Result<Box<dyn Stream>, AnyError> {
-        let host = url.host_str().unwrap_or_default();
-        let port = url.port_or_known_default().unwrap_or_default();
-        let stream = self.connect_tcp(Uri::try_from(format!("http://{host}:{port}"))?).await?;
-        if url.scheme() == "http" {
+    async fn open(&self, origin: Uri) -> Result<Box<dyn Stream>, AnyError> {
+        let stream = self.connect_tcp(origin.clone()).await?;
+        if origin.scheme_str() == Some("http") {
             return Ok(Box::new(stream));
         }
 
+        let host = origin.host().unwrap_or_default();
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
         Ok(Box::new(TlsConnector::from(Arc::clone(&self.tls)).connect(name, stream).await?))
     }

@@ -5,24 +5,30 @@
 //! ```
 //!
 //! Invariants: a request is written at most once. A connection is reused only after its whole response was read.
+//!
+//! Limit: a connection is reused within [`IDLE_MAX`].
 
 use super::body::{self, BodyError};
-use super::connection::{Connection, Message};
-use super::connector::{CONNECT_TIMEOUT, Connector};
+use super::connector::{self, Connector, no_connection_within};
 use super::errors::with_causes;
-use super::pool::Pool;
 use super::{basic_authorization, forbidden, unreachable};
 use bytes::Bytes;
 use cloudlysis_core::effect::NotSent;
 use http_body_util::Full;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, HOST, HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Method, Uri};
+use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
+use hyper_util::client::legacy::{self, ResponseFuture};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
+use std::error::Error;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("cloudlysis/", env!("CARGO_PKG_VERSION")));
+/// How long an idle connection may be reused. Most servers close idle connections after five seconds or more.
+const IDLE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub(super) struct Request {
@@ -52,13 +58,30 @@ impl From<NotSent> for NoResponse {
     }
 }
 
-pub(super) struct Client {
-    pub(super) connector: Connector,
-    /// `None` if each request needs a new connection.
-    pub(super) pool: Option<Pool>,
+impl From<legacy::Error> for NoResponse {
+    fn from(error: legacy::Error) -> Self {
+        // The error itself says only in which phase it happened.
+        let cause = error.source().unwrap_or(&error);
+        if error.is_connect() {
+            Self::NotSent(connector::not_sent(cause))
+        } else {
+            Self::Interrupted(with_causes(cause))
+        }
+    }
 }
 
+pub(super) struct Client(legacy::Client<Connector, Full<Bytes>>);
+
 impl Client {
+    pub(super) fn new(connector: Connector, reuses_connections: bool) -> Self {
+        let mut builder = legacy::Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
+        if !reuses_connections {
+            builder.pool_max_idle_per_host(0);
+        }
+        Self(builder.build(connector))
+    }
+
     /// Sends a request, and reads at most `bytes_max` of the body of its response.
     pub(super) async fn send(
         &self,
@@ -68,58 +91,39 @@ impl Client {
     ) -> Result<Response, NoResponse> {
         let deadline = Instant::now() + timeout;
         let timed_out = || format!("no complete response within {} ms", timeout.as_millis());
-        let origin = origin_of(&request.url);
-        let (url, mut message) = request.into_message()?;
+        let (response, connection) = self.start(request)?;
 
-        let (mut connection, response) = loop {
-            let idle = self.pool.as_ref().and_then(|pool| pool.take(&origin));
-            let is_reused = idle.is_some();
-            let mut connection = match idle {
-                Some(connection) => connection,
-                // Boxed, so that the futures of calls stay small.
-                None => Box::pin(self.connect(&url, deadline)).await?,
-            };
-            if is_reused && !connection.is_still_open() {
-                continue;
+        let response = match timeout_at(deadline, response).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => return Err(error.into()),
+            Err(_) if connection.connection_metadata().is_none() => {
+                return Err(unreachable(no_connection_within(timeout)).into());
             }
-
-            let response = timeout_at(deadline, connection.send(message)).await;
-            match response.map_err(|_| NoResponse::Interrupted(timed_out()))? {
-                Ok(response) => break (connection, response),
-                Err(mut error) => match error.take_message() {
-                    Some(unwritten) if is_reused => message = unwritten,
-                    Some(_) | None => return Err(NoResponse::Interrupted(with_causes(&error.into_error()))),
-                },
-            }
+            Err(_) => return Err(NoResponse::Interrupted(timed_out())),
         };
 
         let (mut head, body) = response.into_parts();
-        let body = timeout_at(deadline, connection.drive(body::read(body, bytes_max))).await;
+        let body = timeout_at(deadline, body::read(body, bytes_max)).await;
         let body = body.unwrap_or_else(|_| Err(BodyError::Interrupted(timed_out())));
-        match &self.pool {
-            _ if body.is_err() => drop(connection),
-            Some(pool) if connection.is_idle() => pool.put(origin, connection),
-            // A service may respond before it has read the request. It still gets the rest.
-            Some(_) | None => connection.close(deadline),
-        }
-
         let body = body.and_then(|body| body::decompress(body, &mut head.headers, bytes_max));
         Ok(Response { status: head.status.as_u16(), headers: head.headers, body })
     }
 
-    async fn connect(&self, url: &Url, deadline: Instant) -> Result<Connection, NotSent> {
-        let timeout = CONNECT_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-        let stream = tokio::time::timeout(timeout, self.connector.connect(url)).await;
-        let stream = stream
-            .map_err(|_| unreachable(format!("no connection within {:.1} s", timeout.as_secs_f64())))??;
-
-        Connection::begin(stream).await.map_err(|error| unreachable(with_causes(&error)))
+    /// The second result shows whether the request has got a connection. Until then, nothing of it is written.
+    fn start(&self, request: Request) -> Result<(ResponseFuture, CaptureConnection), NotSent> {
+        let mut message = request.into_message()?;
+        let connection = capture_connection(&mut message);
+        Ok((self.0.request(message), connection))
     }
 }
 
-/// Identifies the connections that a URL can use.
-fn origin_of(url: &Url) -> String {
-    [url.scheme(), "://", host_and_port(url)].concat()
+/// The URL without its credentials and its fragment.
+fn target_of(url: &Url) -> String {
+    let mut target = [url.scheme(), "://", host_and_port(url), url.path()].concat();
+    if let Some(query) = url.query() {
+        target.extend(["?", query]);
+    }
+    target
 }
 
 /// Without the default port of the scheme.
@@ -129,12 +133,9 @@ fn host_and_port(url: &Url) -> &str {
 
 impl Request {
     /// Adds the headers that the caller has not set.
-    fn into_message(self) -> Result<(Url, Message), NotSent> {
+    fn into_message(self) -> Result<hyper::Request<Full<Bytes>>, NotSent> {
         let Self { method, url, mut headers, body } = self;
-        let target = match url.query() {
-            Some(query) => Uri::try_from([url.path(), "?", query].concat()),
-            None => Uri::try_from(url.path()),
-        };
+        let target = Uri::try_from(target_of(&url));
         let target = target.map_err(|error| forbidden(format!("the URL cannot be sent: {error}")))?;
         let host = HeaderValue::from_str(host_and_port(&url));
 
@@ -147,11 +148,11 @@ impl Request {
             headers.entry(AUTHORIZATION).or_insert(credentials);
         }
 
-        let mut message = Message::new(Full::new(body.unwrap_or_default()));
+        let mut message = hyper::Request::new(Full::new(body.unwrap_or_default()));
         *message.method_mut() = method;
         *message.uri_mut() = target;
         *message.headers_mut() = headers;
-        Ok((url, message))
+        Ok(message)
     }
 }
 

@@ -24,12 +24,29 @@ pub fn spawn_on<T: Send + 'static>(
     runtime.spawn(Box::pin(future) as Boxed<T>)
 }
 
-/// Like `tokio::task::spawn_blocking`, but `work` starts only when the result is awaited.
+/// Like `tokio::task::spawn_blocking`.
 ///
 /// # Errors
 /// If `work` panics, or the runtime shuts down before it starts.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+pub fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = Result<T, JoinError>> {
     let erased: Erased = Box::new(|| Box::new(work()));
-    let result = tokio::task::spawn_blocking(erased).await?;
-    Ok(*result.downcast().expect("the type that `work` returns"))
+    let task = tokio::task::spawn_blocking(erased);
+    async { Ok(*task.await?.downcast().expect("the type that `work` returns")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::sync::oneshot;
+
+    #[tokio::test]
+    async fn blocking_work_starts_before_its_result_is_awaited() {
+        let (started, has_started) = oneshot::channel();
+        drop(blocking(move || started.send(())));
+
+        assert_eq!(has_started.await, Ok(()));
+        assert_eq!(blocking(|| 7).await.expect("a result"), 7);
+    }
 }

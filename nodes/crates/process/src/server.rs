@@ -6,8 +6,10 @@
 pub(crate) mod client_end;
 mod connection;
 pub mod id_in_query;
+mod unary;
 
 pub use client_end::ClientEnd;
+pub use unary::unary;
 
 use crate::shutdown::stopped;
 use crate::tls::ServerTls;

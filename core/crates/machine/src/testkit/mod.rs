@@ -81,11 +81,11 @@ impl<M: Machine<Config: Clone>> Harness<M> {
         let released = self.driver.turn(&mut self.store, self.now, inputs)?;
 
         self.last_recovery.take_if(|last| !self.store.has_rows(&last.rows));
-        if self.last_recovery.is_none() && is_full_check_due(&self.store, released.turn()) {
-            if driver_checks() != Checks::EveryTurn {
-                self.machine().check(&self.store)?;
-            }
-            self.last_recovery = Some(Rc::new(self.recover_and_check()));
+        let has_changed = self.last_recovery.is_none();
+        if is_full_check_due(&self.store, released.turn(), has_changed) {
+            self.machine().check(&self.store)?;
+            self.last_recovery =
+                self.last_recovery.take().or_else(|| Some(Rc::new(self.recover_and_check())));
         }
         if let Some(recovery) = &self.last_recovery {
             assert_eq!(recovery.durable, self.machine().durable(), "INV-DRV-2: a recovered machine differs");
@@ -186,20 +186,17 @@ impl<M: Machine + Debug> Debug for Harness<M> {
     }
 }
 
-/// A quick test leaves the full check to the harness, which makes it only if rows have changed.
-fn driver_checks() -> Checks {
-    quick_or_full(Checks::ChangedRows, Checks::EveryTurn)
-}
-
-/// Whether all rows are checked after this turn. A quick test does that less often for a large store, because filling the
-/// store would otherwise take quadratic time.
+/// Whether all rows are checked after this turn. A quick test does that only if rows have changed, and less often for a large
+/// store, because filling the store would otherwise take quadratic time.
 #[must_use]
-pub fn is_full_check_due(store: &MemoryStore, turn: u64) -> bool {
-    store.rows.len() <= SMALL_STORE_ROWS_MAX || turn.is_multiple_of(quick_or_full(16, 1))
+pub fn is_full_check_due(store: &MemoryStore, turn: u64, has_changed: bool) -> bool {
+    let is_affordable = store.rows.len() <= SMALL_STORE_ROWS_MAX || turn.is_multiple_of(16);
+    quick_or_full(has_changed && is_affordable, true)
 }
 
 fn boot<M: Machine>(store: &mut MemoryStore, config: M::Config) -> Driver<M> {
-    let driver = Driver::<M>::recover(config, store, driver_checks(), injected_faults()).expect("recovers");
+    let driver =
+        Driver::<M>::recover(config, store, Checks::ChangedRows, injected_faults()).expect("recovers");
     driver.machine().check(store).expect("the recovered machine holds its invariants");
     driver
 }

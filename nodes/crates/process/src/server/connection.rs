@@ -30,7 +30,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use rustix::net::sockopt;
+use socket2::{SockRef, TcpKeepalive};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,13 +69,9 @@ const FIRST_BYTES_WITHIN: Duration = Duration::from_millis(100);
 /// An HTTP/2 response consists of several small writes. Without the first option, the second write waits for the
 /// acknowledgement of the first one, which the client delays by 40 ms.
 pub(super) fn prepare(stream: &TcpStream) {
-    let result = stream.set_nodelay(true).and_then(|()| {
-        sockopt::set_socket_keepalive(stream, true)?;
-        sockopt::set_tcp_keepidle(stream, PROBE_AFTER)?;
-        sockopt::set_tcp_keepintvl(stream, PROBE_EVERY)?;
-        sockopt::set_tcp_keepcnt(stream, PROBES)?;
-        Ok(())
-    });
+    let keepalive =
+        TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY).with_retries(PROBES);
+    let result = stream.set_nodelay(true).and_then(|()| SockRef::from(stream).set_tcp_keepalive(&keepalive));
     if let Err(error) = result {
         tracing::debug!(%error, "cannot set the options of a connection; it keeps the defaults");
     }

@@ -91,7 +91,7 @@ impl Harness {
     pub(super) fn try_turn(&mut self, inputs: Vec<Input>) -> Result<Vec<Output>, Halt> {
         let outputs = self.broker.turn(&mut self.store, self.now, inputs)?;
 
-        if is_full_check_due(&self.store, outputs.turn()) {
+        if is_full_check_due(&self.store, outputs.turn(), true) {
             let recovered = JetStream::recover(self.limits, 0, &self.store).expect("recovers");
             assert!(
                 recovered.durable() == self.broker.machine().durable(),

@@ -3,6 +3,8 @@
 //! Each call parses its message, calls one function of the admin API, and encodes the result. Calls that wait have a time limit,
 //! except for drain and reload, which have deadlines of their own. A call ends earlier if the caller disconnects or sets a
 //! shorter timeout.
+//!
+//! The generated server is not used: it takes a third of the build time of this crate.
 
 mod dlq;
 mod effects;
@@ -19,17 +21,20 @@ use super::sagas::Sagas;
 use super::schedules::Schedules;
 use super::{Runner, fields};
 use axum::Router;
-use cloudlysis_core::dead_letters::operate::{EDITED_BYTES_MAX, Verb as DlqVerb};
-use cloudlysis_core::recurring::Verb as ScheduleVerb;
+use axum::extract::{Path, State};
+use axum::routing::any;
+use bytes::Bytes;
+use cloudlysis_core::dead_letters::operate::EDITED_BYTES_MAX;
 use cloudlysis_core::saga::Verb as SagaVerb;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_process::admin_error::{AdminError, Kind};
-use cloudlysis_process::server;
+use cloudlysis_process::{context, server};
 use cloudlysis_proto::admin as wire;
-use cloudlysis_proto::admin::runner_admin_server::{RunnerAdmin, RunnerAdminServer};
+use cloudlysis_proto::admin::runner_admin_server::SERVICE_NAME;
+use prost::Message;
+use std::sync::Arc;
 use std::time::Duration;
-use tonic::service::Routes;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 /// The maximum size of a request: the longest payload, and the fields around it.
 pub const REQUEST_BYTES_MAX: usize = EDITED_BYTES_MAX + (64 << 10);
@@ -38,8 +43,8 @@ const CALL_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The service for a runner and its process.
 pub fn router(runner: Runner, process: Process) -> Router {
-    let service = RunnerAdminServer::new(Admin { runner, process });
-    server::grpc(Routes::new(service.max_decoding_message_size(REQUEST_BYTES_MAX)))
+    let admin = Arc::new(Admin { runner, process });
+    Router::new().route(&format!("/{SERVICE_NAME}/{{*method}}"), any(serve)).with_state(admin)
 }
 
 #[derive(Debug)]
@@ -80,15 +85,90 @@ impl Admin {
     }
 }
 
-type Answer<T> = Result<Response<T>, Status>;
-
-fn response<T>(answer: Result<T, AdminError>) -> Answer<T> {
-    Ok(Response::new(answer?))
+/// Serves one call.
+async fn serve(
+    State(admin): State<Arc<Admin>>,
+    Path(method): Path<String>,
+    request: axum::extract::Request,
+) -> axum::response::Response {
+    server::unary(request, REQUEST_BYTES_MAX, &|request| Box::pin(call(&admin, &method, request))).await
 }
 
-async fn with_timeout<T>(work: impl Future<Output = Result<T, AdminError>>) -> Answer<T> {
-    let timed_out = |_| AdminError::unknown("the request timed out; its outcome is unknown");
-    response(tokio::time::timeout(CALL_DEADLINE, work).await.map_err(timed_out).and_then(|answer| answer))
+async fn call(admin: &Admin, method: &str, request: Request<Bytes>) -> Result<Bytes, Status> {
+    match method {
+        "Drain" => encode(process::drain(&admin.process, decode(request)?).await),
+        "Reload" => encode(process::reload(admin.reloads()?, decode(request)?).await),
+        _ => {
+            let result = tokio::time::timeout(CALL_DEADLINE, call_runner(admin, method, request)).await;
+            result.map_err(|_| AdminError::unknown("the request timed out; its outcome is unknown"))?
+        }
+    }
+}
+
+/// The methods that have no deadline of their own. The test of all access rules calls each one in the `.proto` file.
+async fn call_runner(admin: &Admin, method: &str, request: Request<Bytes>) -> Result<Bytes, Status> {
+    let Runner { dead_letters, redrive, .. } = &admin.runner;
+    let pause = |reason| SagaVerb::Pause { reason };
+    let cancel = |reason| SagaVerb::Cancel { reason };
+    let kill = |reason| SagaVerb::Kill { reason };
+    let migrate = |reason| SagaVerb::Migrate { reason };
+
+    match method {
+        "ListSagas" => encode(sagas::list(admin.sagas()?, decode(request)?).await),
+        "ShowSaga" => encode(sagas::show(admin.sagas()?, decode(request)?)),
+        "ExportSaga" => encode(sagas::export(admin.sagas()?, decode(request)?)),
+        "ShowSagaTimeline" => encode(sagas::timeline(admin.sagas()?, decode(request)?)),
+        "PreviewSagaMigration" => encode(sagas::preview_migration(admin.sagas()?, decode(request)?).await),
+        "SignalSaga" => {
+            let context = context::read(request.metadata().as_ref());
+            encode(sagas::signal(admin.sagas()?, decode(request)?, context).await)
+        }
+        "PauseSaga" => encode(sagas::change(admin.sagas()?, decode(request)?, pause).await),
+        "ResumeSaga" => encode(sagas::resume(admin.sagas()?, decode(request)?).await),
+        "CancelSaga" => encode(sagas::change(admin.sagas()?, decode(request)?, cancel).await),
+        "KillSaga" => encode(sagas::change(admin.sagas()?, decode(request)?, kill).await),
+        "MigrateSaga" => encode(sagas::change(admin.sagas()?, decode(request)?, migrate).await),
+        "RestartSaga" => encode(sagas::restart(admin.sagas()?, decode(request)?).await),
+        "ReplaySaga" => encode(sagas::replay(admin.sagas()?, decode(request)?).await),
+
+        "ListSchedules" => encode(schedules::list(admin.schedules()?, decode(request)?)),
+        "ShowSchedule" => encode(schedules::show(admin.schedules()?, decode(request)?)),
+        "PauseSchedule" => encode(schedules::pause(admin.schedules()?, decode(request)?).await),
+        "ResumeSchedule" => encode(schedules::resume(admin.schedules()?, decode(request)?).await),
+        "TriggerSchedule" => encode(schedules::trigger(admin.schedules()?, decode(request)?).await),
+        "BackfillSchedule" => encode(schedules::backfill(admin.schedules()?, decode(request)?).await),
+        "StopBackfill" => encode(schedules::stop_backfill(admin.schedules()?, decode(request)?).await),
+
+        "AuditEffects" => encode(effects::audit(admin.effects()?, decode(request)?)),
+        "FindUnknownEffects" => encode(effects::unknown(admin.effects()?, decode(request)?).await),
+        "ListEffects" => encode(effects::list(admin.effects()?, decode(request)?)),
+        "ShowEffect" => encode(effects::show(admin.effects()?, decode(request)?)),
+        "RetryEffect" => encode(effects::retry(admin.effects()?, decode(request)?).await),
+        "SettleEffect" => encode(effects::settle(admin.effects()?, decode(request)?).await),
+
+        "ListDeadLetters" => encode(dlq::list(dead_letters, decode(request)?)),
+        "GroupDeadLetters" => encode(dlq::groups(dead_letters, decode(request)?)),
+        "ShowDeadLetters" => encode(dlq::messages(dead_letters, decode(request)?)),
+        "SelectDeadLetters" => encode(redrive::select(redrive, decode(request)?).await),
+        "ListSelections" => encode(redrive::list(redrive, decode(request)?)),
+        "ShowSelection" => encode(redrive::show(redrive, decode(request)?)),
+        "ReplaySelection" => encode(redrive::replay(redrive, decode(request)?).await),
+        "DiscardSelection" => encode(redrive::discard(redrive, decode(request)?).await),
+        "Unselect" => encode(redrive::unselect(redrive, decode(request)?).await),
+        "SkipDeadLetter" => encode(redrive::skip(redrive, decode(request)?).await),
+        "EditDeadLetter" => encode(redrive::edit(redrive, decode(request)?).await),
+
+        _ => Err(Status::unimplemented(format!("{SERVICE_NAME} has no method {method:?}"))),
+    }
+}
+
+/// An invalid message has the status that gRPC prescribes.
+fn decode<M: Message + Default>(request: Request<Bytes>) -> Result<M, Status> {
+    M::decode(request.into_inner()).map_err(|error| Status::internal(error.to_string()))
+}
+
+fn encode(response: Result<impl Message, AdminError>) -> Result<Bytes, Status> {
+    Ok(response?.encode_to_vec().into())
 }
 
 fn tenant(text: Option<String>) -> Result<Option<TenantId>, AdminError> {
@@ -101,275 +181,4 @@ fn rows(limit: Option<u32>) -> Option<usize> {
 
 fn page(after: String, limit: Option<u32>) -> PageRequest {
     PageRequest { after, limit: rows(limit) }
-}
-
-#[tonic::async_trait]
-impl RunnerAdmin for Admin {
-    async fn list_sagas(&self, request: Request<wire::ListSagasRequest>) -> Answer<wire::ListSagasResponse> {
-        with_timeout(async { sagas::list(self.sagas()?, request.into_inner()).await }).await
-    }
-
-    async fn show_saga(&self, request: Request<wire::ShowSagaRequest>) -> Answer<wire::ShowSagaResponse> {
-        response(self.sagas().and_then(|sagas| sagas::show(sagas, request.into_inner())))
-    }
-
-    async fn export_saga(&self, request: Request<wire::ShowSagaRequest>) -> Answer<wire::ExportSagaResponse> {
-        response(self.sagas().and_then(|sagas| sagas::export(sagas, request.into_inner())))
-    }
-
-    async fn show_saga_timeline(
-        &self,
-        request: Request<wire::ShowSagaRequest>,
-    ) -> Answer<wire::ShowSagaTimelineResponse> {
-        response(self.sagas().and_then(|sagas| sagas::timeline(sagas, request.into_inner())))
-    }
-
-    async fn preview_saga_migration(
-        &self,
-        request: Request<wire::ShowSagaRequest>,
-    ) -> Answer<wire::PreviewSagaMigrationResponse> {
-        with_timeout(async { sagas::preview_migration(self.sagas()?, request.into_inner()).await }).await
-    }
-
-    async fn signal_saga(
-        &self,
-        request: Request<wire::SignalSagaRequest>,
-    ) -> Answer<wire::SignalSagaResponse> {
-        with_timeout(async { sagas::signal(self.sagas()?, request).await }).await
-    }
-
-    async fn pause_saga(
-        &self,
-        request: Request<wire::ChangeSagaRequest>,
-    ) -> Answer<wire::ChangeSagaResponse> {
-        let verb = |reason| SagaVerb::Pause { reason };
-        with_timeout(async { sagas::change(self.sagas()?, request.into_inner(), verb).await }).await
-    }
-
-    async fn resume_saga(
-        &self,
-        request: Request<wire::ResumeSagaRequest>,
-    ) -> Answer<wire::ChangeSagaResponse> {
-        with_timeout(async { sagas::resume(self.sagas()?, request.into_inner()).await }).await
-    }
-
-    async fn cancel_saga(
-        &self,
-        request: Request<wire::ChangeSagaRequest>,
-    ) -> Answer<wire::ChangeSagaResponse> {
-        let verb = |reason| SagaVerb::Cancel { reason };
-        with_timeout(async { sagas::change(self.sagas()?, request.into_inner(), verb).await }).await
-    }
-
-    async fn kill_saga(&self, request: Request<wire::ChangeSagaRequest>) -> Answer<wire::ChangeSagaResponse> {
-        let verb = |reason| SagaVerb::Kill { reason };
-        with_timeout(async { sagas::change(self.sagas()?, request.into_inner(), verb).await }).await
-    }
-
-    async fn migrate_saga(
-        &self,
-        request: Request<wire::ChangeSagaRequest>,
-    ) -> Answer<wire::ChangeSagaResponse> {
-        let verb = |reason| SagaVerb::Migrate { reason };
-        with_timeout(async { sagas::change(self.sagas()?, request.into_inner(), verb).await }).await
-    }
-
-    async fn restart_saga(
-        &self,
-        request: Request<wire::RestartSagaRequest>,
-    ) -> Answer<wire::RestartSagaResponse> {
-        with_timeout(async { sagas::restart(self.sagas()?, request.into_inner()).await }).await
-    }
-
-    async fn replay_saga(
-        &self,
-        request: Request<wire::ReplaySagaRequest>,
-    ) -> Answer<wire::ReplaySagaResponse> {
-        with_timeout(async { sagas::replay(self.sagas()?, request.into_inner()).await }).await
-    }
-
-    async fn list_schedules(
-        &self,
-        request: Request<wire::ListSchedulesRequest>,
-    ) -> Answer<wire::ListSchedulesResponse> {
-        response(self.schedules().and_then(|schedules| schedules::list(schedules, request.into_inner())))
-    }
-
-    async fn show_schedule(
-        &self,
-        request: Request<wire::ShowScheduleRequest>,
-    ) -> Answer<wire::ShowScheduleResponse> {
-        response(self.schedules().and_then(|schedules| schedules::show(schedules, request.into_inner())))
-    }
-
-    async fn pause_schedule(
-        &self,
-        request: Request<wire::PauseScheduleRequest>,
-    ) -> Answer<wire::ChangeScheduleResponse> {
-        let wire::PauseScheduleRequest { key, reason } = request.into_inner();
-        let verb = fields::reason(&reason).map(|reason| ScheduleVerb::Pause { reason });
-        with_timeout(async { schedules::change(self.schedules()?, key, verb?).await }).await
-    }
-
-    async fn resume_schedule(
-        &self,
-        request: Request<wire::ResumeScheduleRequest>,
-    ) -> Answer<wire::ChangeScheduleResponse> {
-        let wire::ResumeScheduleRequest { key } = request.into_inner();
-        with_timeout(async { schedules::change(self.schedules()?, key, ScheduleVerb::Resume).await }).await
-    }
-
-    async fn trigger_schedule(
-        &self,
-        request: Request<wire::TriggerScheduleRequest>,
-    ) -> Answer<wire::ChangeScheduleResponse> {
-        with_timeout(async { schedules::trigger(self.schedules()?, request.into_inner()).await }).await
-    }
-
-    async fn backfill_schedule(
-        &self,
-        request: Request<wire::BackfillScheduleRequest>,
-    ) -> Answer<wire::ChangeScheduleResponse> {
-        with_timeout(async { schedules::backfill(self.schedules()?, request.into_inner()).await }).await
-    }
-
-    async fn stop_backfill(
-        &self,
-        request: Request<wire::StopBackfillRequest>,
-    ) -> Answer<wire::ChangeScheduleResponse> {
-        let wire::StopBackfillRequest { key, reason } = request.into_inner();
-        let verb = fields::reason(&reason).map(|reason| ScheduleVerb::StopBackfill { reason });
-        with_timeout(async { schedules::change(self.schedules()?, key, verb?).await }).await
-    }
-
-    async fn audit_effects(
-        &self,
-        request: Request<wire::AuditEffectsRequest>,
-    ) -> Answer<wire::AuditEffectsResponse> {
-        response(self.effects().and_then(|effects| effects::audit(effects, request.into_inner())))
-    }
-
-    async fn find_unknown_effects(
-        &self,
-        request: Request<wire::FindUnknownEffectsRequest>,
-    ) -> Answer<wire::FindUnknownEffectsResponse> {
-        with_timeout(async { effects::unknown(self.effects()?, request.into_inner()).await }).await
-    }
-
-    async fn list_effects(
-        &self,
-        request: Request<wire::ListEffectsRequest>,
-    ) -> Answer<wire::ListEffectsResponse> {
-        response(self.effects().and_then(|effects| effects::list(effects, request.into_inner())))
-    }
-
-    async fn show_effect(
-        &self,
-        request: Request<wire::ShowEffectRequest>,
-    ) -> Answer<wire::ShowEffectResponse> {
-        response(self.effects().and_then(|effects| effects::show(effects, request.into_inner())))
-    }
-
-    async fn retry_effect(
-        &self,
-        request: Request<wire::RetryEffectRequest>,
-    ) -> Answer<wire::ChangeEffectResponse> {
-        with_timeout(async { effects::retry(self.effects()?, request.into_inner()).await }).await
-    }
-
-    async fn settle_effect(
-        &self,
-        request: Request<wire::SettleEffectRequest>,
-    ) -> Answer<wire::ChangeEffectResponse> {
-        with_timeout(async { effects::settle(self.effects()?, request.into_inner()).await }).await
-    }
-
-    async fn list_dead_letters(
-        &self,
-        request: Request<wire::ListDeadLettersRequest>,
-    ) -> Answer<wire::ListDeadLettersResponse> {
-        response(dlq::list(&self.runner.dead_letters, request.into_inner()))
-    }
-
-    async fn group_dead_letters(
-        &self,
-        request: Request<wire::GroupDeadLettersRequest>,
-    ) -> Answer<wire::GroupDeadLettersResponse> {
-        response(dlq::groups(&self.runner.dead_letters, request.into_inner()))
-    }
-
-    async fn show_dead_letters(
-        &self,
-        request: Request<wire::ShowDeadLettersRequest>,
-    ) -> Answer<wire::ShowDeadLettersResponse> {
-        response(dlq::messages(&self.runner.dead_letters, request.into_inner()))
-    }
-
-    async fn select_dead_letters(
-        &self,
-        request: Request<wire::SelectDeadLettersRequest>,
-    ) -> Answer<wire::ChangeSelectionResponse> {
-        with_timeout(redrive::select(&self.runner.redrive, request.into_inner())).await
-    }
-
-    async fn list_selections(
-        &self,
-        request: Request<wire::ListSelectionsRequest>,
-    ) -> Answer<wire::ListSelectionsResponse> {
-        response(redrive::list(&self.runner.redrive, request.into_inner()))
-    }
-
-    async fn show_selection(
-        &self,
-        request: Request<wire::ShowSelectionRequest>,
-    ) -> Answer<wire::ShowSelectionResponse> {
-        response(redrive::show(&self.runner.redrive, request.into_inner()))
-    }
-
-    async fn replay_selection(
-        &self,
-        request: Request<wire::ReplaySelectionRequest>,
-    ) -> Answer<wire::ChangeSelectionResponse> {
-        with_timeout(redrive::replay(&self.runner.redrive, request.into_inner())).await
-    }
-
-    async fn discard_selection(
-        &self,
-        request: Request<wire::DiscardSelectionRequest>,
-    ) -> Answer<wire::ChangeSelectionResponse> {
-        let wire::DiscardSelectionRequest { tenant_id, selection } = request.into_inner();
-        let verb = |selection| DlqVerb::Discard { selection };
-        with_timeout(redrive::change(&self.runner.redrive, tenant_id, &selection, verb)).await
-    }
-
-    async fn unselect(
-        &self,
-        request: Request<wire::UnselectRequest>,
-    ) -> Answer<wire::ChangeSelectionResponse> {
-        let wire::UnselectRequest { tenant_id, selection } = request.into_inner();
-        let verb = |selection| DlqVerb::Unselect { selection };
-        with_timeout(redrive::change(&self.runner.redrive, tenant_id, &selection, verb)).await
-    }
-
-    async fn skip_dead_letter(
-        &self,
-        request: Request<wire::SkipDeadLetterRequest>,
-    ) -> Answer<wire::ChangeKeyResponse> {
-        with_timeout(redrive::skip(&self.runner.redrive, request.into_inner())).await
-    }
-
-    async fn edit_dead_letter(
-        &self,
-        request: Request<wire::EditDeadLetterRequest>,
-    ) -> Answer<wire::ChangeKeyResponse> {
-        with_timeout(redrive::edit(&self.runner.redrive, request.into_inner())).await
-    }
-
-    async fn drain(&self, request: Request<wire::DrainRequest>) -> Answer<wire::DrainResponse> {
-        response(process::drain(&self.process, request.into_inner()).await)
-    }
-
-    async fn reload(&self, request: Request<wire::ReloadRequest>) -> Answer<wire::ReloadResponse> {
-        response(process::reload(self.reloads()?, request.into_inner()).await)
-    }
 }

@@ -3,7 +3,7 @@
 use super::{tenant, wire};
 use crate::admin::redrive::{self, NamedSelection, Redrive};
 use cloudlysis_core::dead_letters::operate::{DeadLetterResult, Verb};
-use cloudlysis_core::dead_letters::selection::{Selection, SelectionId, SelectionState, StepDoneByHand};
+use cloudlysis_core::dead_letters::selection::{Selection, SelectionState, StepDoneByHand};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use wire::selection;
 
@@ -120,13 +120,20 @@ pub(super) async fn replay(
     change_selection(redrive, tenant_id, redrive::replay(&selection, per_second, migrate)?).await
 }
 
-pub(super) async fn change(
+pub(super) async fn discard(
     redrive: &Redrive,
-    tenant_id: Option<String>,
-    selection: &str,
-    verb: impl FnOnce(SelectionId) -> Verb,
+    request: wire::DiscardSelectionRequest,
 ) -> Result<wire::ChangeSelectionResponse, AdminError> {
-    change_selection(redrive, tenant_id, verb(redrive::selection(selection)?)).await
+    let selection = redrive::selection(&request.selection)?;
+    change_selection(redrive, request.tenant_id, Verb::Discard { selection }).await
+}
+
+pub(super) async fn unselect(
+    redrive: &Redrive,
+    request: wire::UnselectRequest,
+) -> Result<wire::ChangeSelectionResponse, AdminError> {
+    let selection = redrive::selection(&request.selection)?;
+    change_selection(redrive, request.tenant_id, Verb::Unselect { selection }).await
 }
 
 pub(super) async fn skip(

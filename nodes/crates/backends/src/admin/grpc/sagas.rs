@@ -20,10 +20,9 @@ use cloudlysis_core::saga::queries::{self, EffectWaited, ListedInstance, Remedy,
 use cloudlysis_core::saga::{
     ForcedEnd, InstanceAfterCommand, Intervention, Paused, PendingTimer, ReplayCounts, Verb, Work, WorkState,
 };
+use cloudlysis_core::wire::context::Context;
 use cloudlysis_process::admin_error::AdminError;
-use cloudlysis_process::context;
 use serde_json::json;
-use tonic::Request;
 use wire::waits_for::{self, What};
 
 fn key(key: Option<wire::SagaKey>) -> Result<Key, AdminError> {
@@ -229,10 +228,10 @@ fn wire_waits_for(what: WaitsFor) -> wire::WaitsFor {
 
 pub(super) async fn signal(
     sagas: &Sagas,
-    request: Request<wire::SignalSagaRequest>,
+    request: wire::SignalSagaRequest,
+    context: Context,
 ) -> Result<wire::SignalSagaResponse, AdminError> {
-    let context = context::read(request.metadata().as_ref());
-    let wire::SignalSagaRequest { key: saga_key, signal, payload, idempotency_key } = request.into_inner();
+    let wire::SignalSagaRequest { key: saga_key, signal, payload, idempotency_key } = request;
     let id = idempotency_key.as_deref().map(fields::idempotency_key).transpose()?;
     let signal = Signal { name: &signal, payload: &payload, id, context };
     let StoredSignal { signal_id, stream_seq, duplicate } = sagas.signal(key(saga_key)?, signal).await?;
@@ -243,7 +242,7 @@ pub(super) async fn signal(
 pub(super) async fn change(
     sagas: &Sagas,
     request: wire::ChangeSagaRequest,
-    verb: impl FnOnce(Reason) -> Verb,
+    verb: fn(Reason) -> Verb,
 ) -> Result<wire::ChangeSagaResponse, AdminError> {
     let wire::ChangeSagaRequest { key: saga_key, reason } = request;
     apply_verb(sagas, key(saga_key)?, verb(fields::reason(&reason)?)).await

@@ -113,7 +113,30 @@ pub(super) async fn backfill(
     change(schedules, key, Verb::Backfill { key: idempotency_key, from, to, reason }).await
 }
 
-pub(super) async fn change(
+pub(super) async fn pause(
+    schedules: &Schedules,
+    request: wire::PauseScheduleRequest,
+) -> Result<wire::ChangeScheduleResponse, AdminError> {
+    let reason = fields::reason(&request.reason)?;
+    change(schedules, request.key, Verb::Pause { reason }).await
+}
+
+pub(super) async fn resume(
+    schedules: &Schedules,
+    request: wire::ResumeScheduleRequest,
+) -> Result<wire::ChangeScheduleResponse, AdminError> {
+    change(schedules, request.key, Verb::Resume).await
+}
+
+pub(super) async fn stop_backfill(
+    schedules: &Schedules,
+    request: wire::StopBackfillRequest,
+) -> Result<wire::ChangeScheduleResponse, AdminError> {
+    let reason = fields::reason(&request.reason)?;
+    change(schedules, request.key, Verb::StopBackfill { reason }).await
+}
+
+async fn change(
     schedules: &Schedules,
     schedule_key: Option<wire::ScheduleKey>,
     verb: Verb,

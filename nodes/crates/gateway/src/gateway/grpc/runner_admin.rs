@@ -11,17 +11,16 @@ use crate::gateway::partitions::problem_code;
 use crate::gateway::redact;
 use axum::Router;
 use axum::routing::post;
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use cloudlysis_backends::admin::grpc::REQUEST_BYTES_MAX;
 use cloudlysis_backends::admin::verbs::{AtGateway, NodeKind, Operation};
 use cloudlysis_backends::upstream::Retry;
 use cloudlysis_core::access::{Action, AdminVerb};
 use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_process::server;
 use cloudlysis_proto::admin as wire;
 use prost::{DecodeError, Message};
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::server::Grpc;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 struct Method {
     path: &'static str,
@@ -144,8 +143,7 @@ methods! {
 pub(super) fn router() -> Router {
     METHODS.iter().fold(Router::new(), |router, method| {
         let serve = move |request: axum::extract::Request| async move {
-            let mut grpc = Grpc::new(Unchanged).max_decoding_message_size(REQUEST_BYTES_MAX);
-            grpc.unary(tower::service_fn(|request| method.forward(request)), request).await
+            server::unary(request, REQUEST_BYTES_MAX, &|request| Box::pin(method.forward(request))).await
         };
         router.route(method.path, post(serve))
     })
@@ -167,7 +165,7 @@ impl Method {
     }
 
     /// Checks an operator's gRPC call, and forwards it to the one runner that it is for.
-    async fn forward(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
+    async fn forward(&self, mut request: Request<Bytes>) -> Result<Bytes, Status> {
         let incoming = incoming(&mut request);
         let (metadata, _, message) = request.into_parts();
         let DecodedRequest { tenant, id, encode } =
@@ -185,46 +183,9 @@ impl Method {
             Err(status) if problem_code(&status).is_none() => Err(admin::no_answer(&status).into()),
             Ok(answer) if redact::lists_causes(self.right) && !permit.allows(AdminVerb::DlqShow) => {
                 let redacted = redact::causes_in_message(self.path, answer);
-                redacted.map(Response::new).map_err(|error| Status::internal(error.to_string()))
+                redacted.map_err(|error| Status::internal(error.to_string()))
             }
-            answer => answer.map(Response::new),
+            answer => answer,
         }
-    }
-}
-
-/// Messages as bytes.
-struct Unchanged;
-
-impl Codec for Unchanged {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for Unchanged {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, message: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put(message);
-        Ok(())
-    }
-}
-
-impl Decoder for Unchanged {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
 }
