@@ -104,6 +104,26 @@ async fn services(node: &Node) -> Vec<String> {
     list.service.into_iter().map(|service| service.name).collect()
 }
 
+/// A proxy applies its rules to the path as it is written, so no other spelling may reach a method.
+pub(crate) async fn a_runner_serves_only_the_exact_name_of_a_method(world: World) {
+    let mut runner = world.serve("runner", "runner", &["--bootstrap"]).await;
+    runner.ready().await;
+    let mut grpc = tonic::client::Grpc::new(channel(&runner).await);
+
+    for (method, code) in [
+        ("ListSagas", Code::Ok),
+        ("%4CistSagas", Code::Unimplemented),
+        ("x/ListSagas", Code::Unimplemented),
+        ("listSagas", Code::Unimplemented),
+    ] {
+        let path = format!("/{SERVICE_NAME}/{method}").parse().expect("a path");
+        grpc.ready().await.expect("a connection");
+        let response = grpc.unary(Request::new(()), path, tonic_prost::ProstCodec::<(), ()>::default()).await;
+
+        assert_eq!(response.map_or_else(|status| status.code(), |_| Code::Ok), code, "{method}");
+    }
+}
+
 pub(crate) async fn operators_can_use_grpc(world: World) {
     let app = world.application_with(&[("sagas/alarm.yaml", ALARM)]);
     let file = world.data("token");

@@ -100,6 +100,7 @@ tests_with_broker!(
     statistics::bench_saga_prints_statistics,
     token::operators_need_a_token_and_probes_do_not,
     token::a_public_listener_needs_a_token,
+    admin::a_runner_serves_only_the_exact_name_of_a_method,
     admin::operators_can_use_grpc,
     admin::operators_can_control_schedules_over_grpc,
     admin::a_runner_without_sagas_refuses_saga_requests,

@@ -4,7 +4,7 @@
 //! except for drain and reload, which have deadlines of their own. A call ends earlier if the caller disconnects or sets a
 //! shorter timeout.
 //!
-//! The generated server is not used: it takes a third of the build time of this crate.
+//! The generated server is not used: it compiles tonic's path of a call again for each method.
 
 mod dlq;
 mod effects;
@@ -21,7 +21,7 @@ use super::sagas::Sagas;
 use super::schedules::Schedules;
 use super::{Runner, fields};
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::routing::any;
 use bytes::Bytes;
 use cloudlysis_core::dead_letters::operate::EDITED_BYTES_MAX;
@@ -86,12 +86,12 @@ impl Admin {
 }
 
 /// Serves one call.
-async fn serve(
-    State(admin): State<Arc<Admin>>,
-    Path(method): Path<String>,
-    request: axum::extract::Request,
-) -> axum::response::Response {
-    server::unary(request, REQUEST_BYTES_MAX, &|request| Box::pin(call(&admin, &method, request))).await
+async fn serve(State(admin): State<Arc<Admin>>, request: axum::extract::Request) -> axum::response::Response {
+    // The extractor `Path` would decode percent signs, and so give each method further names.
+    let uri = request.uri().clone();
+    let (_service, method) = uri.path().trim_start_matches('/').split_once('/').unwrap_or_default();
+
+    server::unary(request, REQUEST_BYTES_MAX, &|request| Box::pin(call(&admin, method, request))).await
 }
 
 async fn call(admin: &Admin, method: &str, request: Request<Bytes>) -> Result<Bytes, Status> {

@@ -152,6 +152,7 @@ fn work(work: Work) -> wire::Work {
         requested_after: _,
         ..
     } = work;
+
     let state = match state {
         WorkState::InFlight => wire::work::State::InFlight,
         WorkState::Done => wire::work::State::Done,
@@ -159,6 +160,7 @@ fn work(work: Work) -> wire::Work {
         WorkState::InDoubt => wire::work::State::InDoubt,
     };
     let item = item.map(|item| item.to_string().into_bytes());
+
     wire::Work {
         id: id.to_string(),
         name: name.to_string(),
@@ -223,6 +225,7 @@ fn wire_waits_for(what: WaitsFor) -> wire::WaitsFor {
             What::Schedule(waits_for::Schedule { schedule: schedule.to_string() })
         }
     };
+
     wire::WaitsFor { what: Some(what) }
 }
 
