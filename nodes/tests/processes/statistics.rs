@@ -70,3 +70,17 @@ async fn bench_view_compares_a_build_with_a_pull_loop() {
     let rows: Vec<Value> = process.out().lines().map(|line| line.parse().expect("JSON")).collect();
     assert!(rows.len() >= 6 && rows[..4].iter().all(|row| row["ratio"].as_f64() > Some(0.0)), "{rows:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bench_broker_prints_a_row_for_each_load() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let arguments =
+        ["bench", "broker", "--time-ms=50", "--rounds=1", "--messages=0", "--json"].map(str::to_owned);
+
+    let mut process = cloudlysis("bench", &arguments, dir.path());
+    assert!(process.exit().await.success(), "{}", process.log());
+
+    let rows: Vec<Value> = serde_json::from_str(&process.out()).expect("JSON");
+    assert_eq!(rows.len(), 10, "{rows:?}");
+    assert!(rows.iter().all(|row| row["ours"].is_number() && row["ratio"].is_null()), "{rows:?}");
+}
