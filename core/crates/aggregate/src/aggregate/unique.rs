@@ -23,7 +23,8 @@
 //!
 //! - INV-AGG-13: no two aggregates of a type and a tenant get the same unique value.
 //!
-//! Limit: a command waits for [`Limits::loading_ms_max`](super::Limits) at most, and is then answered as busy.
+//! Limit: a command waits for [`Limits::loading_ms_max`](super::Limits) or [`WAIT_MS_MIN`], whichever is longer. Then it is
+//! answered as busy.
 
 use super::append::NewEvents;
 use super::command::program_failed;
@@ -46,6 +47,8 @@ use std::sync::Arc;
 const PAUSE_MS: u64 = 25;
 /// How long such a claim is respected.
 const EXPIRE_MS: u64 = 1_000;
+/// With a shorter wait, no command would be left to expire a claim, and its value would stay blocked.
+const WAIT_MS_MIN: u64 = 3 * EXPIRE_MS;
 /// The code of the refusal that expires a claim.
 const CLAIM_EXPIRED: &str = "claim_expired";
 
@@ -391,7 +394,8 @@ impl Aggregate {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let Some(claimant) = self.claims.waiting.get(&id) else { return Ok(()) };
-        if claimant.pending.loading_deadline <= now.mono {
+        let extension_ms = WAIT_MS_MIN.saturating_sub(self.config.limits.loading_ms_max);
+        if claimant.pending.loading_deadline.plus_ms(extension_ms) <= now.mono {
             return self.on_claim_answered(now, id, Reply::Busy { reason: "unique_value_contended" }, cx);
         }
 

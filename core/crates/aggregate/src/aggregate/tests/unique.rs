@@ -25,8 +25,12 @@ events:
 const UNIQUE: &str = "unique: { email: state.?email, nick: state.?nick }";
 
 fn node_with(manifest: &str, log: &mut EventLog) -> Harness<Aggregate> {
+    node_with_limits(manifest, config().limits, log)
+}
+
+fn node_with_limits(manifest: &str, limits: Limits, log: &mut EventLog) -> Harness<Aggregate> {
     let definitions = shop_with(&[("aggregates/user.yaml", manifest)]).aggregates;
-    let limits = Limits { commands_max: 64, commands_per_aggregate_max: 16, ..config().limits };
+    let limits = Limits { commands_max: 64, commands_per_aggregate_max: 16, ..limits };
     let mut harness = Harness::new(Config { definitions, limits, ..config() });
     bind(&mut harness, log);
     harness
@@ -102,8 +106,17 @@ fn a_value_is_free_again_after_a_change_or_an_erasure() {
 
 #[test]
 pub(super) fn a_claim_is_respected_until_it_is_expired() {
+    expire_a_claim(config().limits);
+}
+
+#[test]
+fn a_claim_is_also_expired_if_commands_may_wait_only_briefly() {
+    expire_a_claim(Limits { loading_ms_max: 100, ..config().limits });
+}
+
+fn expire_a_claim(limits: Limits) {
     let log = &mut EventLog::new(Style::Single);
-    let (slow, other) = (&mut node(log), &mut node(log));
+    let (slow, other) = (&mut node(log), &mut node_with_limits(&[USER, UNIQUE].concat(), limits, log));
     let append =
         run_until(slow, log, commanded(1, email("anna", "c1", "a")), |output| is_append_of(output, "anna"));
 
