@@ -1,8 +1,9 @@
-//! The applications of the simulated worlds. Every world has the example shop with short delays, an alarm clock, a bank, and
-//! recurring schedules. Some also run the [club] or the [hotel].
+//! The applications of the simulated worlds. Most worlds have the example shop with short delays, an alarm clock, a bank, and
+//! recurring schedules. Some also run the [club] or the [hotel]. A [generated](crate::generated) application replaces all of these.
 
+use crate::generated::{Shape, manifests};
 use crate::{club, hotel};
-use cloudlysis_core::manifest::{App, ProjectionDef, SagaDef, ScheduleDef, SourceFile};
+use cloudlysis_core::manifest::{AggregateDef, App, ProjectionDef, SagaDef, ScheduleDef, SourceFile};
 use cloudlysis_core::runner::Source;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
@@ -48,10 +49,12 @@ pub enum Application {
     Club,
     /// Guests that are erased, beside a few orders.
     Hotel,
+    /// Manifests that the seed generates.
+    Generated,
 }
 
 impl Application {
-    pub const ALL: [Self; 3] = [Self::Shop, Self::Club, Self::Hotel];
+    pub const ALL: [Self; 4] = [Self::Shop, Self::Club, Self::Hotel, Self::Generated];
 
     /// The name on the command line and in scripts.
     #[must_use]
@@ -60,6 +63,7 @@ impl Application {
             Self::Shop => "shop",
             Self::Club => "club",
             Self::Hotel => "hotel",
+            Self::Generated => "generated",
         }
     }
 
@@ -87,56 +91,107 @@ impl Application {
         views
     }
 
-    /// The schedules that such a world runs. The club and the hotel have only one, which starts sagas.
-    pub(crate) fn schedules(self) -> BTreeMap<Name, Arc<ScheduleDef>> {
-        let mut schedules = SHOP.schedules.clone();
+    /// The schedules that such a world runs. All but the shop have at most one, which starts sagas.
+    pub(crate) fn schedules(self, edition: &App) -> BTreeMap<Name, Arc<ScheduleDef>> {
+        let mut schedules = edition.schedules.clone();
         schedules.retain(|name, _| self == Self::Shop || name.as_str() == "rounds");
         schedules
     }
 }
 
-static SHOP: LazyLock<Arc<App>> = LazyLock::new(|| Arc::new(load(&shop_folder(), &ADDED, 1)));
-static NEXT_EDITION: LazyLock<Arc<App>> = LazyLock::new(|| Arc::new(load(&shop_folder(), &ADDED, 2)));
-static NEXT_VIEWS: LazyLock<Arc<App>> =
-    LazyLock::new(|| Arc::new(load(&shop_folder(), &ADDED, VIEWS_EDITION)));
+static SHOP: LazyLock<Editions> = LazyLock::new(|| {
+    let load = |edition| Arc::new(load(&shop_folder(), &ADDED, edition));
+    Editions { first: load(1), next: load(2), next_views: load(VIEWS_EDITION) }
+});
+static CLAIMS: LazyLock<Arc<AggregateDef>> = LazyLock::new(|| Arc::new(AggregateDef::of_claims()));
+
+/// The definitions of a world, before and after a deployment.
+#[derive(Clone, Debug)]
+pub struct Editions {
+    pub first: Arc<App>,
+    /// Its sagas, a view and the state of the stock have another `edition`. The shop also loses a view, and gets other indexes
+    /// and another fee.
+    pub next: Arc<App>,
+    /// What a deployment gives to the projection node. The shop also gets an upcast with a constant. It changes a field that
+    /// only views read, so the rows of a version show whose upcasts it has applied.
+    pub next_views: Arc<App>,
+}
+
+impl Editions {
+    /// The shop, with the club and the hotel. They are loaded only once.
+    #[must_use]
+    pub fn of_shop() -> &'static Self {
+        &SHOP
+    }
+
+    /// # Panics
+    /// If a generated manifest is invalid.
+    #[must_use]
+    pub fn of(application: Application, shape: &Shape) -> Self {
+        if application != Application::Generated {
+            return SHOP.clone();
+        }
+
+        let [first, next] = [1, 2].map(|edition| Arc::new(parse(&manifests::files(shape, edition))));
+        Self { first, next_views: Arc::clone(&next), next }
+    }
+
+    /// The definition of an aggregate type in the first edition, or that of claims.
+    pub(crate) fn aggregate(&self, name: &Name) -> Option<&Arc<AggregateDef>> {
+        self.first.aggregates.get(name).or((CLAIMS.name == *name).then_some(&CLAIMS))
+    }
+
+    /// The definition of a saga with this hash.
+    pub(crate) fn saga(&self, hash: &str) -> Option<&Arc<SagaDef>> {
+        self.first.sagas.values().chain(self.next.sagas.values()).find(|saga| saga.hash == hash)
+    }
+
+    /// The state of an aggregate for the fold with this hash, computed from the state in the first edition; `None` if no
+    /// edition has this fold.
+    pub(crate) fn state_under(&self, fold: &str, state: &Value) -> Option<Value> {
+        let has = |app: &App| app.aggregates.values().any(|aggregate| aggregate.fold == fold);
+        if has(&self.first) || CLAIMS.fold == fold {
+            return Some(state.clone());
+        }
+
+        let mut state = state.clone();
+        state["edition"] = json!(2);
+        has(&self.next).then_some(state)
+    }
+
+    /// The aggregate types that a view reads. Its name can have a version.
+    pub(crate) fn sources_of(&self, version: &Name) -> impl Iterator<Item = &Name> {
+        let views = self.first.projections.values();
+        let views = views.filter(|view| version.as_str().starts_with(view.name.as_str()));
+        views.flat_map(|view| view.on.keys()).map(|(kind, _)| kind)
+    }
+
+    /// The aggregate types whose events sagas read.
+    pub(crate) fn sources_of_sagas(&self) -> impl Iterator<Item = &Name> {
+        self.first.sagas.values().flat_map(|saga| saga.correlate.keys()).map(|(kind, _)| kind)
+    }
+
+    /// The durable consumers that every world with these definitions has.
+    pub(crate) fn consumers(&self) -> Vec<(PlatformStream, ConsumerName)> {
+        let views = Application::Shop.views(&self.first);
+        let views = views.keys().map(|view| {
+            let name = ConsumerName::new(ConsumerRole::Projection, Some(view), 0);
+            (PlatformStream::AggregateEvents, name)
+        });
+        let roles = [
+            (Source::Events.stream(), ConsumerRole::SagaEvents),
+            (Source::Results.stream(), ConsumerRole::SagaResults),
+            (Source::Commands.stream(), ConsumerRole::EffectCommands),
+        ];
+        let sources = roles.map(|(stream, role)| (stream, ConsumerName::new(role, None, 0)));
+        views.chain(sources).collect()
+    }
+}
 
 /// The folder of the shop's manifests.
 #[must_use]
 pub fn shop_folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/shop")
-}
-
-/// All definitions of the applications. They are loaded only once.
-#[must_use]
-pub fn shop() -> Arc<App> {
-    Arc::clone(&SHOP)
-}
-
-/// The shop after a deployment: the checkout saga, one view and the state of the stock have a new field `edition`, and
-/// another view is removed. The views have other indexes, and the club has another fee.
-#[must_use]
-pub fn next_edition() -> Arc<App> {
-    Arc::clone(&NEXT_EDITION)
-}
-
-/// What a deployment gives to the projection node: the changes of [`next_edition`], and an upcast with a constant. It changes
-/// a field that only views read, so the rows of a version show whose upcasts it has applied.
-#[must_use]
-pub fn next_views() -> Arc<App> {
-    Arc::clone(&NEXT_VIEWS)
-}
-
-/// The state of an aggregate for the fold with this hash, computed from the state in the first edition; `None` if no edition
-/// has this fold.
-#[must_use]
-pub fn state_under(fold: &str, state: &Value) -> Option<Value> {
-    let has = |app: &App| app.aggregates.values().any(|aggregate| aggregate.fold == fold);
-    if has(&SHOP) {
-        return Some(state.clone());
-    }
-    let mut state = state.clone();
-    state["edition"] = json!(2);
-    has(&NEXT_EDITION).then_some(state)
 }
 
 /// Loads an application, with additional manifests that have priority over its own.
@@ -167,7 +222,11 @@ fn load(folder: &Path, added: &[&str], edition: u8) -> App {
         files.iter_mut().for_each(|file| upgrade(file, edition));
     }
 
-    App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"))
+    parse(&files)
+}
+
+fn parse(files: &[SourceFile]) -> App {
+    App::load(files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"))
 }
 
 fn read_manifests(folder: &Path, kinds: &[&str]) -> Vec<SourceFile> {
@@ -239,25 +298,4 @@ fn with_edition(manifest: &str, edition: u8) -> String {
 fn read(path: &Path, name: String) -> SourceFile {
     let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     SourceFile { path: name, text }
-}
-
-/// The type of the aggregates that a view reads. Its name can have a version.
-pub(crate) fn source_of(view: &Name) -> &'static str {
-    ["stock", hotel::GUEST].into_iter().find(|kind| view.as_str().starts_with(kind)).unwrap_or("order")
-}
-
-/// The durable consumers that every world has.
-pub(crate) fn consumers() -> Vec<(PlatformStream, ConsumerName)> {
-    let views = Application::Shop.views(&shop());
-    let views = views.keys().map(|view| {
-        let name = ConsumerName::new(ConsumerRole::Projection, Some(view), 0);
-        (PlatformStream::AggregateEvents, name)
-    });
-    let roles = [
-        (Source::Events.stream(), ConsumerRole::SagaEvents),
-        (Source::Results.stream(), ConsumerRole::SagaResults),
-        (Source::Commands.stream(), ConsumerRole::EffectCommands),
-    ];
-    let sources = roles.map(|(stream, role)| (stream, ConsumerName::new(role, None, 0)));
-    views.chain(sources).collect()
 }

@@ -174,7 +174,7 @@ impl Month {
 
 impl Outage {
     /// The deadlines of the club are between 0.3 and 3 seconds. Most outages are longer.
-    fn draw(rng: &mut Rng) -> Self {
+    pub(crate) fn draw(rng: &mut Rng) -> Self {
         let node = *rng.pick(&[Some(NodeId::Runner), Some(NodeId::Runner), Some(NodeId::Aggregate(0)), None]);
         Self { node, at_ms: rng.within(0, 9_000), length_ms: rng.within(1_500, 9_000) }
     }

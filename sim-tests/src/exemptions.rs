@@ -54,29 +54,10 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
     },
     Exemption {
         invariant: invariants::AGG_13,
-        reason: "These worlds have no unique values. The test has two nodes, and catches `AggregateTakesOpenClaim`. The \
-                 worlds of `cloudlysis simulate` check the invariant after every event.",
+        reason: "Generated worlds check it, but an append must be delayed while another node takes its claim. That is \
+                 too rare. The test catches `AggregateTakesOpenClaim`.",
         file: "core/crates/aggregate/src/aggregate/tests/unique.rs",
         test: "a_claim_is_respected_until_it_is_expired",
-    },
-    Exemption {
-        invariant: invariants::EFF_18,
-        reason: "These worlds have no workers. The test catches `JobAcceptLostLease`.",
-        file: "core/crates/delivery/src/effect/tests/jobs.rs",
-        test: "a_worker_that_lost_its_lease_cannot_end_the_job",
-    },
-    Exemption {
-        invariant: invariants::EFF_19,
-        reason: "These worlds have no workers. The test catches `JobIgnoreCancel`.",
-        file: "core/crates/delivery/src/effect/tests/jobs.rs",
-        test: "a_cancelled_job_is_not_taken_or_retried",
-    },
-    Exemption {
-        invariant: invariants::SAGA_14,
-        reason: "The id is derived in the API of the runner, which worlds do not run. The test catches \
-                 `SagaSignalIdShared`.",
-        file: "core/crates/runner/src/runner/tests/signals.rs",
-        test: "the_id_of_a_signal_belongs_to_one_instance",
     },
     Exemption {
         invariant: invariants::SAGA_15,
@@ -136,10 +117,6 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::CONSUMER_TRUST_DELIVERED,
     // See INV-AGG-13 above.
     faults::AGGREGATE_TAKES_OPEN_CLAIM,
-    // See INV-EFF-18 and INV-EFF-19 above.
-    faults::JOB_ACCEPT_LOST_LEASE,
-    faults::JOB_IGNORE_CANCEL,
-    // See INV-SAGA-14 and INV-SAGA-15 above.
-    faults::SAGA_SIGNAL_ID_SHARED,
+    // See INV-SAGA-15 above.
     faults::SAGA_FIRST_READS_OLD_EVENTS,
 ];

@@ -23,7 +23,8 @@
 //! | [`grid`] | how each kind of node reacted to each disaster |
 //! | [`crashes`] | counts at which points processes crashed, and with which result |
 //! | [`report`] | the text output for `sim` and for the tests |
-//! | [`app`] | the applications that worlds run: the example shop, the club and the hotel |
+//! | [`app`] | the applications that worlds run: the example shop, the club, the hotel, and generated ones |
+//! | [`generated`] | the manifests and the requests of an application that a seed generates |
 //! | [`failover`] | worlds of their own for the journal in a stream: its owner, standbys and takeovers |
 //! | [`club`] | the members, outages and troubles of a world with the club |
 //! | [`hotel`] | the guests of a world with the hotel, and when they are erased |
@@ -44,6 +45,7 @@ pub mod disaster;
 pub mod exemptions;
 pub mod failover;
 pub mod fault_kinds;
+pub mod generated;
 pub mod grid;
 pub mod hotel;
 pub mod mutants;

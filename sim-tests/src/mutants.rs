@@ -66,6 +66,9 @@ pub fn run_mutant(mutant: &Mutant, first_seed: u64) -> MutantResult {
 /// Faults that only few worlds show, each with a seed that caught it. It is tried first, to save time. When the machines
 /// change, worlds change too: then the search goes on, and `sim mutants` prints the new seed.
 const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
+    (faults::JOB_ACCEPT_LOST_LEASE, 17),
+    (faults::JOB_IGNORE_CANCEL, 16),
+    (faults::SAGA_SIGNAL_ID_SHARED, 6),
     (faults::CONSUMER_RESUME_TOO_FAR, 6),
     (faults::CONSUMER_TRUST_ACK_FLOOR, 11),
     (faults::CONSUMER_CHECKPOINT_LATE, 8),
@@ -178,6 +181,11 @@ const fn of_club(
 /// A fault that keeps data of an erased guest.
 const fn of_hotel(fault: InjectedFault, scenario: Scenario) -> Mutant {
     Mutant { application: Application::Hotel, ..mutant(fault, scenario, 100, &[invariants::ERS_3]) }
+}
+
+/// A fault in a feature that only generated applications use.
+const fn of_generated(fault: InjectedFault, scenario: Scenario, killed_by: &'static [Invariant]) -> Mutant {
+    Mutant { application: Application::Generated, ..mutant(fault, scenario, 500, killed_by) }
 }
 
 pub const MUTANTS: &[Mutant] = &[
@@ -345,4 +353,7 @@ pub const MUTANTS: &[Mutant] = &[
     of_club(faults::PROJECTION_IGNORES_RESTORE, Scenario::Calm, 500, &[invariants::PRJ_7]),
     of_hotel(faults::SAGA_ERASURE_KEEPS_HISTORY, Scenario::Crashes),
     of_hotel(faults::AGGREGATE_ERASURE_KEEPS_REFUSALS, Scenario::Calm),
+    of_generated(faults::JOB_ACCEPT_LOST_LEASE, Scenario::Services, &[invariants::EFF_18]),
+    of_generated(faults::JOB_IGNORE_CANCEL, Scenario::Calm, &[invariants::EFF_19]),
+    of_generated(faults::SAGA_SIGNAL_ID_SHARED, Scenario::Calm, &[invariants::SAGA_14]),
 ];

@@ -7,9 +7,10 @@
 use crate::action::Action;
 use crate::app::Application;
 use crate::chance::RandomFaults;
-use crate::club::{Club, Loss};
+use crate::club::{Club, Loss, Outage};
 use crate::disaster::Disaster;
 use crate::fault_kinds::{Faults, OneIn};
+use crate::generated::Shape;
 use crate::hotel::Guest;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::saga::Dispatch;
@@ -96,6 +97,10 @@ impl Scenario {
     }
 }
 
+/// The runbook for a lost runner relies on correct clocks, and on consumers that know how far it was.
+const SCENARIOS_WITH_LOSS: [Scenario; 5] =
+    [Scenario::Calm, Scenario::Crashes, Scenario::Network, Scenario::Services, Scenario::Owners];
+
 /// Longer than any run.
 pub const RETENTION_MS_LONG: u64 = 30 * 24 * 3_600_000;
 /// Longer than any run.
@@ -125,6 +130,7 @@ pub struct Plan {
     pub application: Application,
     pub club: Club,
     pub guests: Vec<Guest>,
+    pub shape: Shape,
     /// The fault rates.
     pub faults: Faults,
     /// Number of tenants, at least two.
@@ -195,7 +201,29 @@ impl Plan {
             Application::Shop => shop,
             Application::Club => shop.with_club(),
             Application::Hotel => shop.with_hotel(),
+            Application::Generated if scenario == Scenario::Disaster => Self::draw_lost_store(seed, injected),
+            Application::Generated => shop.with_generated(),
         }
+    }
+
+    /// The disaster of a generated world is the loss of the runner's store.
+    fn draw_lost_store(seed: u64, injected: InjectedFaults) -> Self {
+        let mut rng = Rng::new(seed).fork("lost store");
+        let scenario = *rng.pick(&SCENARIOS_WITH_LOSS);
+        Self::draw_shop(seed, scenario, injected).with_generated().with_loss(Loss::draw(&mut rng))
+    }
+
+    /// The same kind of run, with a generated application in place of the shop.
+    fn with_generated(mut self) -> Self {
+        let mut rng = Rng::new(self.seed).fork("outages");
+        self.application = Application::Generated;
+        self.shape = Shape::draw(self.seed);
+        self.orders = 0;
+        self.transfers = 0;
+        // No oracle reads the histories of a second runner.
+        self.duplicate = None;
+        self.club.outages = (0..rng.within(0, 2)).map(|_| Outage::draw(&mut rng)).collect();
+        self
     }
 
     /// The same kind of run, with the hotel in place of most orders.
@@ -235,15 +263,8 @@ impl Plan {
             self.effect.tracked_max = 256;
         }
 
-        if self.can_lose_runner() && rng.one_in(2) { self.with_loss(Loss::draw(&mut rng)) } else { self }
-    }
-
-    /// The runbook for a lost runner relies on correct clocks, and on consumers that know how far it was.
-    const fn can_lose_runner(&self) -> bool {
-        matches!(
-            self.scenario,
-            Scenario::Calm | Scenario::Crashes | Scenario::Network | Scenario::Services | Scenario::Owners
-        )
+        let loses_runner = SCENARIOS_WITH_LOSS.contains(&self.scenario) && rng.one_in(2);
+        if loses_runner { self.with_loss(Loss::draw(&mut rng)) } else { self }
     }
 
     /// Only the lost store has the decisions and corrections of operators, and the runbook demands the same manifests.
@@ -283,6 +304,7 @@ impl Plan {
             application: Application::Shop,
             club: Club::default(),
             guests: Vec::new(),
+            shape: Shape::default(),
             faults,
             tenants: rng.within(2, 3),
             orders: rng.within(4, 24),

@@ -1,6 +1,7 @@
 //! Runs one seed, or many seeds on all cores, and explains a failure.
 
 use crate::app::Application;
+use crate::generated::manifests::text_of_sagas;
 use crate::oracles::Violation;
 use crate::plan::{Plan, Scenario};
 use crate::trace::Keep;
@@ -92,15 +93,15 @@ impl Job {
         format!("--app {} --scenario {} --seed {seed}{fault}", application.name(), scenario.name())
     }
 
+    fn plan(self) -> Plan {
+        let injected = self.fault.map_or(InjectedFaults::NONE, InjectedFaults::planted);
+        Plan::draw(self.application, self.seed, self.scenario, injected)
+    }
+
     /// Runs the job. Returns the final world too, unless it could not be created.
     #[must_use]
     pub fn run(self, keep: Keep) -> (Verdict, Option<World>) {
-        let mut plan = Plan::draw(
-            self.application,
-            self.seed,
-            self.scenario,
-            self.fault.map_or(InjectedFaults::NONE, InjectedFaults::planted),
-        );
+        let mut plan = self.plan();
         if keep == Keep::Lines {
             // For a detailed trace, the turn that broke the state must be found.
             plan.checks = Checks::EveryTurn;
@@ -211,6 +212,9 @@ pub fn story(job: Job, causes_max: usize) -> String {
         line("");
     }
 
+    if job.application == Application::Generated {
+        line(&text_of_sagas(&job.plan().shape));
+    }
     line(&failure.to_string());
     line("");
     line(&job.shrink_command());

@@ -29,7 +29,8 @@
 //! | `broker dies` | the broker crashes, and restarts from its disk |
 //!
 //! Possible settings are `tenants`, `orders`, `transfers`, `members`, `outages` and `owners`, and with the values 0 or 1 `halves`, `duplicate`,
-//! `operators`, `deploys` and `placement`. A comment needs its own line. The defaults are `scenario calm`, `seed 1` and
+//! `operators`, `deploys` and `placement`. A generated application also has `sagas`, `steps`, `entities`, and a switch for each
+//! [`Feature`]. A comment needs its own line. The defaults are `scenario calm`, `seed 1` and
 //! `strikes all`. The disaster of `scenario disaster` always happens; `strikes` does not apply to it.
 //!
 //! Nodes are `aggregate0`, `aggregate1`, `projection`, `runner`, `effects` and `duplicate`. `sim script FILE` runs a script,
@@ -38,6 +39,7 @@
 use crate::action::{Action, DiesAt};
 use crate::app::Application;
 use crate::chance::{FaultId, RandomFaults};
+use crate::generated::Feature;
 use crate::node_id::NodeId;
 use crate::plan::{Plan, Scenario};
 use crate::run::{self, Failure};
@@ -69,23 +71,33 @@ pub enum Setting {
     Deploys,
     /// Whether tenants join during the run.
     Placement,
+    /// The size of a generated application.
+    Sagas,
+    Steps,
+    Entities,
+    /// Whether a generated application has a feature.
+    Feature(Feature),
 }
 
 impl Setting {
     /// In the order in which `sim shrink` reduces them.
-    pub const ALL: [Self; 11] = [
-        Self::DuplicateRunner,
-        Self::Placement,
-        Self::Deploys,
-        Self::Operators,
-        Self::Halves,
-        Self::Transfers,
-        Self::Outages,
-        Self::Members,
-        Self::Owners,
-        Self::Tenants,
-        Self::Orders,
-    ];
+    pub fn all() -> impl Iterator<Item = Self> {
+        let of_world = [
+            Self::DuplicateRunner,
+            Self::Placement,
+            Self::Deploys,
+            Self::Operators,
+            Self::Halves,
+            Self::Transfers,
+            Self::Outages,
+            Self::Members,
+            Self::Owners,
+            Self::Tenants,
+            Self::Orders,
+        ];
+        let sizes = [Self::Sagas, Self::Entities, Self::Steps];
+        of_world.into_iter().chain(Feature::ALL.map(Self::Feature)).chain(sizes)
+    }
 
     /// The keyword in scripts.
     #[must_use]
@@ -102,6 +114,10 @@ impl Setting {
             Self::Operators => "operators",
             Self::Deploys => "deploys",
             Self::Placement => "placement",
+            Self::Sagas => "sagas",
+            Self::Steps => "steps",
+            Self::Entities => "entities",
+            Self::Feature(feature) => feature.name(),
         }
     }
 
@@ -110,18 +126,22 @@ impl Setting {
     pub const fn range(self) -> (u64, u64) {
         match self {
             Self::Tenants => (2, 3),
-            Self::Orders => (1, 64),
+            Self::Orders | Self::Entities => (1, 64),
+            Self::Steps => (1, 8),
             Self::Transfers | Self::Members | Self::Outages => (0, 64),
-            Self::Owners => (1, 2),
-            Self::Halves | Self::DuplicateRunner | Self::Operators | Self::Deploys | Self::Placement => {
-                (0, 1)
-            }
+            Self::Owners | Self::Sagas => (1, 2),
+            Self::Halves
+            | Self::DuplicateRunner
+            | Self::Operators
+            | Self::Deploys
+            | Self::Placement
+            | Self::Feature(_) => (0, 1),
         }
     }
 
     /// The value in a plan.
     #[must_use]
-    pub const fn of(self, plan: &Plan) -> u64 {
+    pub fn of(self, plan: &Plan) -> u64 {
         match self {
             Self::Tenants => plan.tenants,
             Self::Orders => plan.orders,
@@ -134,6 +154,10 @@ impl Setting {
             Self::Operators => plan.operators as u64,
             Self::Deploys => plan.deploys as u64,
             Self::Placement => plan.placement as u64,
+            Self::Sagas => plan.shape.sagas,
+            Self::Steps => plan.shape.steps,
+            Self::Entities => plan.shape.entities,
+            Self::Feature(feature) => plan.shape.has(feature) as u64,
         }
     }
 
@@ -150,6 +174,11 @@ impl Setting {
             Self::Operators => plan.operators = value > 0,
             Self::Deploys => plan.deploys = value > 0,
             Self::Placement => plan.placement = value > 0,
+            Self::Sagas => plan.shape.sagas = value,
+            Self::Steps => plan.shape.steps = value,
+            Self::Entities => plan.shape.entities = value,
+            Self::Feature(feature) if value > 0 => drop(plan.shape.features.insert(feature)),
+            Self::Feature(feature) => drop(plan.shape.features.remove(&feature)),
         }
     }
 }
@@ -292,9 +321,9 @@ impl Script {
             ["at", time, ref step @ ..] => self.actions.push((parse_time(time)?, action(step)?)),
             ["shows", fault, "by", invariant] => self.shows = Some(shows(fault, invariant)?),
             [name, value] => {
-                let setting = Setting::ALL.into_iter().find(|setting| setting.name() == name);
+                let setting = Setting::all().find(|setting| setting.name() == name);
                 let setting = setting.ok_or_else(|| {
-                    let names = Setting::ALL.map(Setting::name).join(", ");
+                    let names = Vec::from_iter(Setting::all().map(Setting::name)).join(", ");
                     format!("`{name}` is nothing that can be set; there are {names}")
                 })?;
                 let (min, max) = setting.range();

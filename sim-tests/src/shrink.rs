@@ -12,6 +12,7 @@
 //! Limit: a time budget. After it the smallest script so far is returned.
 
 use crate::chance::{FaultId, RandomFaults};
+use crate::generated::manifests::text_of_sagas;
 use crate::run::Failure;
 use crate::script::{Script, Setting};
 use crate::trace::Keep;
@@ -65,10 +66,10 @@ impl Shrink {
         true
     }
 
-    /// Reduces the settings (nodes, operators, orders): each gets the smallest value that still fails, among 0, 1, 2, 4 and
+    /// Reduces the settings (nodes, operators, orders, features, steps): each gets the smallest value that still fails, among 0, 1, 2, 4 and
     /// so on, and the next lower value.
     fn reduce_settings(&mut self) {
-        for setting in Setting::ALL {
+        for setting in Setting::all() {
             let current = setting.of(&self.best.plan(None));
             let (min, _) = setting.range();
             let mut next = min;
@@ -145,5 +146,6 @@ pub fn shrink(script: Script, fault: Option<InjectedFault>, budget: Duration) ->
     let is_complete = !shrink.is_out_of_time();
     let Shrink { runs, mut best, failure, happened, .. } = shrink;
     best.shows = fault.zip(invariant);
+    best.comments.extend(text_of_sagas(&best.plan(None).shape).lines().map(str::to_owned));
     Some(Shrunk { script: best, failure, faults: (faults_before, happened.len() as u64), runs, is_complete })
 }

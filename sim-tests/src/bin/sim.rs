@@ -1,7 +1,7 @@
 //! `sim`: the command line of the simulator.
 //!
 //! ```text
-//! sim run [--app shop|club|hotel] [--profile contract|disaster|both] [--scenario NAME] [--seeds N] [--seed S] [--fault FAULT]
+//! sim run [--app shop|club|hotel|generated] [--profile contract|disaster|both] [--scenario NAME] [--seeds N] [--seed S] [--fault FAULT]
 //!                                       many runs; a failure is explained
 //! sim replay [--app NAME] --scenario NAME --seed S [--fault FAULT] [--last N] [--grep TEXT]
 //!                                       one run with all its events
@@ -133,7 +133,7 @@ struct Seeds {
 
 #[derive(Args)]
 struct Kind {
-    /// The application: `shop`, `club` with its deadlines, signals and renewals, or `hotel` with its erasures.
+    /// The application: `shop`, `club` with its deadlines, signals and renewals, `hotel` with its erasures, or `generated`.
     #[arg(long = "app", value_parser = Application::parse, default_value = "shop")]
     application: Application,
     /// Whether the broker keeps its contract, loses acknowledged messages, or both in turn.

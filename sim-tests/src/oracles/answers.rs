@@ -2,14 +2,14 @@
 
 use super::Violation;
 use super::logs::{Logs, subject_of};
-use crate::app::shop;
 use crate::plan::Plan;
 use cloudlysis_core::Invariant;
 use cloudlysis_core::aggregate::{AggregateKey, Reply};
+use cloudlysis_core::manifest::taken_code;
 use cloudlysis_core::program::contract::{self, Decision, Refusal};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::wire::envelope::{AGGREGATE_ERASED, Command};
+use cloudlysis_core::wire::envelope::{AGGREGATE_ERASED, Command, NOT_FOUND};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,6 +69,17 @@ fn name_of(command: &Command) -> String {
     format!("{}#{}", subject_of(&aggregate_of(command)), command.command_id)
 }
 
+/// Whether the refusal names a unique value of a kind that another aggregate has had.
+fn is_taken(command: &Command, refusal: &Refusal, logs: &Logs) -> bool {
+    let Some(definition) = logs.editions.aggregate(&command.aggregate) else { return false };
+    let key = aggregate_of(command);
+
+    let states = logs.siblings_of(&key).flat_map(|other| &other.points).map(|point| &point.state);
+    let mut values =
+        states.flat_map(|state| definition.unique_values(state, GAS_MAX_DEFAULT).unwrap_or_default());
+    values.any(|value| taken_code(&value.name) == refusal.code)
+}
+
 fn broken(invariant: Invariant, command: &Command, detail: &str) -> Violation {
     Violation::new(invariant, format!("{}: {detail}", name_of(command)))
 }
@@ -120,6 +131,10 @@ impl Answers {
         reply: &Reply,
         logs: &Logs,
     ) -> Result<(), Violation> {
+        if command.read.is_some() {
+            return self.on_state_read(command, reply, logs);
+        }
+
         let name = name_of(command);
         let timeline = logs.timeline(&subject_of(&aggregate_of(command)));
         let stored = timeline.and_then(|timeline| timeline.commands.get(&command.command_id).copied());
@@ -190,10 +205,34 @@ impl Answers {
         }
     }
 
+    /// Checks INV-AGG-6: a read gets a state that the aggregate has had since the read was first sent.
+    fn on_state_read(&mut self, read: &Command, reply: &Reply, logs: &Logs) -> Result<(), Violation> {
+        let name = name_of(read);
+        let known = self.first_sent.get(&name).copied().unwrap_or(0);
+        let timeline = logs.timeline(&subject_of(&aggregate_of(read)));
+        let mut points =
+            timeline.into_iter().flat_map(|timeline| &timeline.points).skip(known.saturating_sub(1));
+
+        let is_explained = match reply {
+            Reply::Accepted { reply: state, .. } => points.any(|point| Some(&point.state) == state.as_ref()),
+            Reply::Refused(refusal) => refusal.code == NOT_FOUND && known == 0,
+            Reply::Invalid(_) | Reply::Unreadable { .. } | Reply::PreconditionFailed { .. } => false,
+            Reply::Busy { .. } | Reply::Unknown => return Ok(()),
+        };
+        self.answered.insert(name);
+        if is_explained {
+            return Ok(());
+        }
+        Err(broken(invariants::AGG_6, read, &format!("{reply:?} is no state since the read was sent")))
+    }
+
+    pub(super) fn on_row_read(&mut self, read: &Command) {
+        self.answered.insert(name_of(read));
+    }
+
     /// Checks INV-AGG-7: the refusal follows from some state of the aggregate since the command was first sent.
     fn check_refusal(&self, command: &Command, refusal: &Refusal, logs: &Logs) -> Result<(), Violation> {
-        let app = shop();
-        let Some(definition) = app.aggregates.get(&command.aggregate) else { return Ok(()) };
+        let Some(definition) = logs.editions.aggregate(&command.aggregate) else { return Ok(()) };
         let Some(program) = definition.commands.get(&command.name) else { return Ok(()) };
 
         let input = json!({
@@ -207,6 +246,9 @@ impl Answers {
             let decision = contract::decide(program, state, &input, &mut Gas::new(GAS_MAX_DEFAULT));
             matches!(decision, Ok(Decision::Refused(other)) if other == *refusal)
         };
+        if is_taken(command, refusal, logs) {
+            return Ok(());
+        }
 
         let initial = [&definition.initial_state];
 

@@ -4,13 +4,15 @@
 //! do not count as in flight. The rate, however, includes the calls of all processes.
 
 use super::Violation;
+use crate::app::Editions;
 use cloudlysis_core::effect::{Answered, NotSent, Output, keys};
-use cloudlysis_core::manifest::EffectDef;
+use cloudlysis_core::manifest::{App, EffectDef};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::{Outcome, Table, Token};
 use cloudlysis_io_sim::store::Change;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -26,8 +28,9 @@ struct StartedCalls {
     at_ns: Vec<u64>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Calls {
+    app: Arc<App>,
     /// By row of the ledger: when the effect was requested, or at the latest its first call.
     requested_ns: BTreeMap<Vec<u8>, u64>,
     /// The sum of all jumps of the runner's wall clock, and of its slow commits.
@@ -55,6 +58,16 @@ pub(super) fn row_of_call(call: &Output) -> Option<Vec<u8>> {
 }
 
 impl Calls {
+    pub(super) fn new(editions: &Editions) -> Self {
+        Self {
+            app: Arc::clone(&editions.first),
+            requested_ns: BTreeMap::new(),
+            jumped_ms: 0,
+            started: BTreeMap::new(),
+            last: BTreeMap::new(),
+        }
+    }
+
     /// A call leaves after its commit, so a slow commit may delay it beyond the time of its effect.
     pub(super) const fn on_slow_commit(&mut self, took_ms: u64) {
         self.jumped_ms += took_ms;
@@ -91,7 +104,7 @@ impl Calls {
 
     pub(super) fn on_execute(&mut self, now_ns: u64, output: &Output) -> Result<(), Violation> {
         let Output::Execute { effect: name, .. } = output;
-        let app = crate::app::shop();
+        let app = Arc::clone(&self.app);
         let Some(definition) = app.effects.get(name) else { return Ok(()) };
         self.check_total_time(now_ns, output, definition)?;
         self.check_retry_after(now_ns, output)?;

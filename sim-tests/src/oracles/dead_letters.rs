@@ -5,7 +5,7 @@ use super::{Turn, Violation};
 use crate::club;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::saga::{Instance, Work, keys};
 use cloudlysis_core::store::scan_prefix;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
@@ -196,12 +196,13 @@ fn check_selection(change: &Change, by_selection: &mut BTreeMap<String, u64>) ->
     Err(broken(invariants::DEAD_4, id.as_bytes(), &detail))
 }
 
-/// Whether an operator discarded a message of an instance. Then it is unknown what must be compensated, and compensations
-/// may be refused.
-fn has_discarded_message(turn: &Turn<'_>, tenant: &TenantId, saga: &Name, correlation: &EntityId) -> bool {
+/// Whether a compensation of an instance may be refused. It may be a child that fails. After an operator has discarded a message,
+/// it may undo what was never done.
+fn may_be_refused(turn: &Turn<'_>, tenant: &TenantId, saga: &Name, correlation: &EntityId) -> bool {
     let row = turn.rows.get(Table::Saga, &keys::saga(tenant, saga, correlation)).ok().flatten();
     let instance = row.and_then(|row| Instance::decode(row).ok());
-    instance.is_some_and(|instance| instance.works.iter().any(|work| work.by_hand.is_some()))
+    let explains = |work: &Work| work.by_hand.is_some() || (work.compensates && work.child.is_some());
+    instance.is_some_and(|instance| instance.works.iter().any(explains))
 }
 
 /// Checks that a key is blocked only for a message that an operator damaged.
@@ -220,7 +221,7 @@ pub(super) fn check_blocked(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Re
         Some(Subject::Source { subject, .. }) if logs.is_poisoned(&subject) => return Ok(()),
         Some(Subject::Instance { tenant, saga, correlation })
             if read(change.after.as_ref())["cause"]["kind"] == "compensation_refused"
-                && has_discarded_message(turn, &tenant, &saga, &correlation) =>
+                && may_be_refused(turn, &tenant, &saga, &correlation) =>
         {
             return Ok(());
         }

@@ -10,7 +10,7 @@ use super::logs::subject_of;
 use super::outbox::{dead_letters_of_lane, position_of};
 use super::views::Views;
 use super::{Turn, Violation};
-use crate::app::shop;
+use crate::app::Editions;
 use crate::club;
 use crate::node_id::NodeId;
 use crate::workload::OrderPlan;
@@ -290,6 +290,7 @@ impl CurrentLogs {
             now_ns,
             was_draining: false,
             broker,
+            editions: Editions::of_shop(),
             rows,
             aggregates: None,
             faults: cloudlysis_core::InjectedFaults::NONE,
@@ -381,7 +382,7 @@ impl Timeline {
         let Ok(decoded) = EventMessage::decode(subject, &headers, &message.payload, "oracle") else {
             return;
         };
-        let app = shop();
+        let app = &Editions::of_shop().first;
         let Some(definition) = app.aggregates.get(&decoded.aggregate) else { return };
         if decoded.version <= version {
             return;

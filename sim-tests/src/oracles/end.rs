@@ -1,11 +1,12 @@
 //! The checks at the end of a run: money and stock are correct, and everything requested was carried out exactly once.
 
 use super::answers::Answers;
-use super::club::runs::Runs;
 use super::ledger::EffectRequests;
 use super::logs::{Logs, subject_of};
 use super::removed_rows::Forgotten;
+use super::requested::Requested;
 use super::{Violation, bank};
+use crate::app::Editions;
 use crate::plan::Plan;
 use crate::workload::{Bank, GoodsIn, OrderPlan, SKUS};
 use cloudlysis_core::aggregate::AggregateKey;
@@ -14,6 +15,7 @@ use cloudlysis_core::manifest::Delivery;
 use cloudlysis_core::recurring::{Counts, Row, RowKey};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{self, Instance, Status, Work, WorkState};
+use cloudlysis_core::wire::envelope::{EffectOutcome, JobCancellation};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Invariant, ReadTxn, Table};
@@ -26,6 +28,7 @@ use std::ops::ControlFlow;
 #[derive(Debug)]
 pub struct End<'w> {
     pub plan: &'w Plan,
+    pub editions: &'w Editions,
     /// The deliveries to the stock.
     pub goods: &'w [GoodsIn],
     pub orders: &'w [OrderPlan],
@@ -72,13 +75,13 @@ pub(super) fn check(
     answers: &Answers,
     forgotten: &Forgotten,
     effect_requests: &EffectRequests,
-    runs: &Runs,
+    requested: &Requested,
 ) -> Result<(), Violation> {
     answers.check_end(logs)?;
     let sagas = sagas(end, forgotten)?;
     let ledger = ledger(&end.effects, forgotten)?;
     check_outcomes(&sagas, &ledger, forgotten)?;
-    check_effects(end, logs, &sagas, ledger, effect_requests, runs)?;
+    check_effects(end, logs, ledger, effect_requests, requested)?;
     for order in end.orders {
         check_order(end, order, logs, &sagas)?;
     }
@@ -165,21 +168,18 @@ fn check_outcomes(
 fn check_effects(
     end: &End<'_>,
     logs: &Logs,
-    sagas: &BTreeMap<Vec<u8>, Instance>,
     ledger: Ledger,
     effect_requests: &EffectRequests,
-    runs: &Runs,
+    requested: &Requested,
 ) -> Result<(), Violation> {
     for subject in logs.effect_commands() {
         let Some(Route::Effect { tenant, command, .. }) = Route::parse(subject) else { continue };
-        if !ledger.contains_key(&(tenant, command)) {
+        if !JobCancellation::has_id(&command) && !ledger.contains_key(&(tenant, command)) {
             let detail = format!("{subject} was stored, and has no row in the ledger");
             return Err(violation(invariants::ONCE_1, detail));
         }
     }
 
-    let requested: BTreeSet<&str> =
-        sagas.values().flat_map(|instance| &instance.works).map(|work| work.id.as_str()).collect();
     let mut executed: BTreeMap<&str, u64> = BTreeMap::new();
     for execution in end.executions {
         *executed.entry(execution.key.as_str()).or_default() += 1;
@@ -193,14 +193,14 @@ fn check_effects(
         let is_discarded = row.attempts == 0 && row.is_settled_by_hand();
         if row.effect.as_str() == COUNT_EFFECT {
             *surplus.entry(tenant.clone()).or_default() += 1;
-        } else if !requested.contains(command.as_str()) && !runs.has_requested(&command) && !is_discarded {
+        } else if !requested.has(&command) && !is_discarded {
             let detail =
                 format!("{} of {tenant:?} is in the ledger, and no saga asked for it", command.as_str());
             return Err(violation(invariants::ONCE_1, detail));
         }
 
         let times = executed.remove(format!("{}:{}", tenant.token(), command.token()).as_str()).unwrap_or(0);
-        check_executions(end.plan, &tenant, &command, &row, times, effect_requests)?;
+        check_executions(end, &tenant, &command, &row, times, effect_requests)?;
     }
 
     if let Some((tenant, difference)) = surplus.into_iter().find(|(_, difference)| *difference != 0) {
@@ -220,7 +220,7 @@ fn check_effects(
 
 /// Checks that the row of one effect allows this number of executions.
 fn check_executions(
-    plan: &Plan,
+    end: &End<'_>,
     tenant: &TenantId,
     command: &CommandId,
     row: &LedgerRow,
@@ -228,20 +228,23 @@ fn check_executions(
     effect_requests: &EffectRequests,
 ) -> Result<(), Violation> {
     let subject = format!("{} of {tenant:?}", command.as_str());
-    let app = crate::app::shop();
-    let at_most_once =
-        app.effects.get(&row.effect).is_some_and(|definition| definition.delivery == Delivery::AtMostOnce);
+    let definition = end.editions.first.effects.get(&row.effect);
+    let at_most_once = definition.is_some_and(|definition| definition.delivery == Delivery::AtMostOnce);
     if at_most_once && times > 1 && !effect_requests.may_repeat(&keys::effect(tenant, command)) {
         return Err(violation(invariants::EFF_5, format!("{subject} happened {times} times")));
     }
 
     // A service that ignores or forgets keys may do the work once more for each attempt without an answer.
-    let keys = if at_most_once { Keys::Ignored } else { plan.keys };
+    let keys = if at_most_once { Keys::Ignored } else { end.plan.keys };
     let most = match keys {
         Keys::Honoured => 1,
         Keys::Lost | Keys::Ignored => 1 + u64::from(row.ambiguous),
     };
-    let must_have_happened = matches!(row.phase, Phase::Settled { .. }) && !row.is_settled_by_hand();
+    // A job that is cancelled fails without a response.
+    let may_be_cancelled = definition.is_some_and(|definition| definition.worker().is_some())
+        && row.phase == (Phase::Settled { outcome: EffectOutcome::Failed });
+    let must_have_happened =
+        matches!(row.phase, Phase::Settled { .. }) && !row.is_settled_by_hand() && !may_be_cancelled;
     if times > most || (must_have_happened && times == 0) {
         let detail = format!("{subject} happened {times} times, its row says {row:?}");
         return Err(violation(invariants::ONCE_1, detail));

@@ -84,11 +84,13 @@ pub(super) fn check_ledger(turn: &Turn<'_>, change: &Change, context: &Context<'
 
     let Some(before) = before else { return Ok(()) };
 
-    // INV-EFF-5: if an attempt was in flight when the process crashed, the next change counts it as ambiguous.
+    // INV-EFF-5: if an attempt was in flight when the process crashed, the next change counts it as ambiguous. The lease of
+    // a job survives a crash.
     let current_incarnation =
         turn.rows.get(Table::Meta, b"incarnation").ok().flatten().and_then(|row| row.first_chunk::<8>());
     if let (Phase::Started { incarnation }, Some(after), Some(current_incarnation)) =
         (&before.phase, &after, current_incarnation)
+        && before.job.is_none()
         && *incarnation < u64::from_be_bytes(*current_incarnation)
         && after.ambiguous <= before.ambiguous
     {
@@ -96,12 +98,14 @@ pub(super) fn check_ledger(turn: &Turn<'_>, change: &Change, context: &Context<'
         return Err(broken(invariants::EFF_5, turn, change, &detail));
     }
 
-    // INV-EFF-9: after an attempt without an answer, an effect fails only "in doubt", and only if it can be undone.
+    // INV-EFF-9: after an attempt without an answer, an effect fails only "in doubt", and only if it can be undone or is a
+    // job. A job is cancelled when its saga compensates.
     if let Some(after) = &after
         && after.phase == (Phase::Settled { outcome: EffectOutcome::Failed })
         && !after.is_settled_by_hand()
         && after.ambiguous > 0
-        && !(after.in_doubt && before.call.as_ref().is_some_and(|call| call.can_be_undone))
+        && !(after.in_doubt
+            && before.call.as_ref().is_some_and(|call| call.can_be_undone || before.job.is_some()))
     {
         let detail = format!("has failed for good, though an attempt had no answer: {after:?}");
         return Err(broken(invariants::EFF_9, turn, change, &detail));

@@ -2,7 +2,7 @@
 
 use super::Violation;
 use super::upcast::converted;
-use crate::app::shop;
+use crate::app::Editions;
 use crate::club::{MEMBER, Member};
 use cloudlysis_core::aggregate::{AggregateKey, keys};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, contract};
@@ -70,8 +70,9 @@ pub struct Timeline {
 }
 
 /// The logs as the broker stored them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Logs {
+    pub(super) editions: Editions,
     timelines: BTreeMap<String, Timeline>,
     /// By row key of an aggregate: its subject.
     aggregate_rows: BTreeMap<Vec<u8>, String>,
@@ -82,6 +83,8 @@ pub struct Logs {
     injected: BTreeMap<(PlatformStream, u64), (Injected, String)>,
     last: BTreeMap<PlatformStream, u64>,
     last_of_kind: BTreeMap<String, u64>,
+    /// By sequence in the event stream: the subject of the message.
+    event_subjects: BTreeMap<u64, String>,
     /// When each message of the event stream was stored, by sequence.
     event_times: BTreeMap<u64, Wall>,
     /// When each signal and each result was stored, by its id; `None` if it was published again.
@@ -93,6 +96,22 @@ fn broken(invariant: Invariant, detail: String) -> Violation {
 }
 
 impl Logs {
+    pub(super) fn new(editions: &Editions) -> Self {
+        Self {
+            editions: editions.clone(),
+            timelines: BTreeMap::new(),
+            aggregate_rows: BTreeMap::new(),
+            command_rows: BTreeMap::new(),
+            workflow: BTreeMap::new(),
+            injected: BTreeMap::new(),
+            last: BTreeMap::new(),
+            last_of_kind: BTreeMap::new(),
+            event_subjects: BTreeMap::new(),
+            event_times: BTreeMap::new(),
+            workflow_times: BTreeMap::new(),
+        }
+    }
+
     /// Reads and checks the messages that the broker has stored since the last call.
     pub(super) fn on_published(&mut self, broker: &SimulatedServer) -> Result<(), Violation> {
         for stream in PlatformStream::ALL {
@@ -112,6 +131,7 @@ impl Logs {
         match Route::parse(&subject) {
             Some(Route::Aggregate { kind, .. }) => {
                 self.last_of_kind.insert(kind.to_string(), message.seq);
+                self.event_subjects.insert(message.seq, subject.clone());
                 self.event_times.insert(message.seq, message.stored_at);
             }
             Some(Route::EffectResult { command: id, .. } | Route::WorkflowEvent { id, .. }) => {
@@ -145,7 +165,10 @@ impl Logs {
         }
 
         match stream {
-            PlatformStream::AggregateEvents => self.on_events(message, &subject),
+            PlatformStream::AggregateEvents => {
+                self.on_events(message, &subject)?;
+                self.check_unique_values(&subject)
+            }
             PlatformStream::WorkflowCommands | PlatformStream::WorkflowEvents => {
                 let Some(earlier) = self.workflow.insert((stream, subject.clone()), message.seq) else {
                     return Ok(());
@@ -162,8 +185,7 @@ impl Logs {
         let decoded =
             EventMessage::decode(subject, &message.headers.to_headers(), &message.payload, "oracle")
                 .map_err(|error| broken(invariants::WIR_2, format!("stored at {}: {error}", message.seq)))?;
-        let app = shop();
-        let definition = app.aggregates.get(&decoded.aggregate).ok_or_else(|| {
+        let definition = self.editions.aggregate(&decoded.aggregate).ok_or_else(|| {
             broken(invariants::AGG_1, format!("{subject}: no aggregate {}", decoded.aggregate))
         })?;
         let timeline = self.timelines.entry(subject.to_owned()).or_insert_with(|| Timeline {
@@ -238,6 +260,37 @@ impl Logs {
         timeline.commands.insert(command_id.clone(), stored_at);
         self.command_rows.insert(keys::command(&key.tenant, &key.kind, &key.id, &command_id), stored_at);
         Ok(())
+    }
+
+    /// Checks INV-AGG-13: no other aggregate has a unique value that this one has now.
+    fn check_unique_values(&self, subject: &str) -> Result<(), Violation> {
+        let Some(timeline) = self.timeline(subject) else { return Ok(()) };
+        let Some(definition) = self.editions.aggregate(&timeline.key.kind) else { return Ok(()) };
+        let values =
+            definition.unique_values(&last_point(timeline).state, GAS_MAX_DEFAULT).unwrap_or_default();
+
+        for value in values {
+            let has_value = |other: &&Timeline| {
+                definition.has_unique_value(&last_point(other).state, &value, GAS_MAX_DEFAULT)
+            };
+            if let Some(other) = self.siblings_of(&timeline.key).find(has_value) {
+                let detail = format!("{subject} gets the `{}` of {}", value.name, other.key.id);
+                return Err(broken(invariants::AGG_13, detail));
+            }
+        }
+        Ok(())
+    }
+
+    /// The other aggregates of the same type and tenant.
+    pub(super) fn siblings_of<'l>(&'l self, key: &'l AggregateKey) -> impl Iterator<Item = &'l Timeline> {
+        self.timelines().filter(|other| {
+            other.key.tenant == key.tenant && other.key.kind == key.kind && other.key.id != key.id
+        })
+    }
+
+    /// The aggregate of the message with this sequence.
+    pub(super) fn aggregate_at(&self, seq: u64) -> Option<AggregateKey> {
+        Some(self.timeline(self.event_subjects.get(&seq)?)?.key.clone())
     }
 
     /// When the message of the event stream with this sequence was stored.

@@ -2,7 +2,7 @@
 //!
 //! | file | checks | invariants |
 //! |---|---|---|
-//! | [`logs`] | every message that the broker stores | INV-AGG-1, INV-AGG-2, INV-ONCE-1, INV-TEN-1 |
+//! | [`logs`] | every message that the broker stores | INV-AGG-1, 2, 13, INV-ONCE-1, INV-TEN-1 |
 //! | [`answers`] | every answer to a command | INV-AGG-2, INV-AGG-7, INV-AGG-10 |
 //! | [`rows`] | every row that a node commits | INV-AGG-6, INV-CONSUMER-1, INV-CONSUMER-2, INV-CONSUMER-8, INV-DRN-1 |
 //! | | | INV-EFF-1, 2, 4, INV-OUT-2, INV-DEAD-1 |
@@ -23,6 +23,8 @@
 //! | [`removed_rows`] | every finished instance or effect that is removed | INV-KEEP-1, INV-SAGA-10 |
 //! | [`bank`] | the balances of all accounts at the end | INV-CONS-1 |
 //! | [`ledger`] | every row of the effect ledger, compared with the operators' requests | INV-EFF-4 |
+//! | `histories` | everything that a runner sends, compared with the histories of its instances | see its table |
+//! | `jobs` | every response to a worker, and every row of a job | INV-EFF-18, INV-EFF-19 |
 //! | `club` | the histories, runs, calls and recoveries of the club | see its table |
 //! | `erased_aggregates` | all rows at the end, for the addresses of the guests | INV-ERS-3 |
 //! | [`end`] | everything at the end | INV-CONS-1, INV-ONCE-1, INV-EFF-5, INV-SAGA-3, INV-AGG-2 |
@@ -45,6 +47,8 @@ pub mod divergence;
 pub(crate) mod drain;
 pub mod end;
 mod erased_aggregates;
+mod histories;
+mod jobs;
 pub mod ledger;
 pub mod logs;
 mod open_instances;
@@ -55,6 +59,7 @@ mod progress;
 mod publishes;
 pub mod recurring;
 pub mod removed_rows;
+mod requested;
 pub mod rows;
 mod sagas;
 pub mod timers;
@@ -66,31 +71,37 @@ pub use divergence::{Acknowledged, CurrentLogs};
 pub use end::End;
 pub use logs::Injected;
 
+use crate::app::{Application, Editions};
 use crate::node_id::NodeId;
 use crate::plan::{Plan, RETENTION_MS_LONG};
 use crate::trace::EventId;
 use answers::Answers;
 use calls::Calls;
 use cloudlysis_core::aggregate::{self, Reply};
+use cloudlysis_core::effect::job::{JobAnswer, JobRequest};
 use cloudlysis_core::effect::operate::Verb;
-use cloudlysis_core::effect::{self, Answered, NotSent};
+use cloudlysis_core::effect::{self, Answered, LedgerRow, NotSent};
 use cloudlysis_core::manifest::AggregateDef;
+use cloudlysis_core::program::contract::Target;
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::wire::envelope::Command;
+use cloudlysis_core::wire::envelope::{Command, WorkflowEvent};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Halt, Invariant, Outcome, Token};
+use cloudlysis_core::{Halt, Invariant, Outcome, ReadTxn, Table, Token};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
 use club::receivers::Receivers;
 use club::recovery::Recovery;
 use club::runs::Runs;
+use histories::Histories;
+use jobs::Leases;
 use ledger::EffectRequests;
 use logs::Logs;
 use order::Order;
 use publishes::Publishes;
 use removed_rows::Forgotten;
+use requested::Requested;
 use rows::Rows;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -158,6 +169,7 @@ pub struct Turn<'w> {
     pub was_draining: bool,
     /// The broker, whose log is the reference.
     pub broker: &'w SimulatedServer,
+    pub editions: &'w Editions,
     /// The rows of the node after the turn.
     pub rows: Committed<'w>,
     /// The definitions that the node runs, if it is an aggregate node.
@@ -192,8 +204,12 @@ pub struct Oracles {
     effect_requests: EffectRequests,
     views: Views,
     acknowledged: Acknowledged,
+    requested: Requested,
     runs: Runs,
     receivers: Receivers,
+    /// Only in generated worlds. In the others, operators edit commands, and schedules request effects.
+    histories: Option<Histories>,
+    leases: Leases,
     /// Set after the store of the runner was lost. Its rows no longer follow from the earlier ones.
     recovery: Option<Recovery>,
     /// How long the outbox retries an entry, in milliseconds.
@@ -204,21 +220,24 @@ pub struct Oracles {
 
 impl Oracles {
     #[must_use]
-    pub fn of(plan: &Plan) -> Self {
+    pub fn of(plan: &Plan, editions: &Editions) -> Self {
         Self {
-            logs: Logs::default(),
+            logs: Logs::new(editions),
             publishes: Publishes::default(),
             answers: Answers::of(plan),
-            rows: Rows::new(),
-            calls: Calls::default(),
+            rows: Rows::new(editions),
+            calls: Calls::new(editions),
             timers: Timers::default(),
             order: Order::of(plan),
             forgotten: Forgotten::new(plan.retention_ms),
             effect_requests: EffectRequests::default(),
             views: Views::new(),
             acknowledged: Acknowledged::default(),
+            requested: Requested::default(),
             runs: Runs::default(),
             receivers: Receivers::of(plan),
+            histories: (plan.application == Application::Generated).then(Histories::default),
+            leases: Leases::default(),
             recovery: None,
             retry_ms_max: plan.outbox.retry_ms_max,
             suspended: false,
@@ -244,9 +263,14 @@ impl Oracles {
         }
 
         if turn.node.is_runner() {
-            if let Some(recovery) = &self.recovery {
-                return recovery.on_changes(changes, &self.runs);
+            if let Some(histories) = &mut self.histories {
+                histories.on_changes(changes, &self.logs)?;
             }
+            if let Some(recovery) = &self.recovery {
+                return recovery.on_changes(turn, changes, &self.requested);
+            }
+            self.requested.on_changes(changes);
+            jobs::on_changes(turn, changes)?;
             self.check_club(turn, changes)?;
             self.calls.on_changes(turn.now_ns, changes);
             self.forgotten.on_changes(turn, changes)?;
@@ -284,6 +308,7 @@ impl Oracles {
     pub fn on_runner_lost(&mut self, lost: &Committed<'_>, has_backup: bool) {
         self.recovery = Some(Recovery::of(lost, has_backup));
         self.effect_requests = EffectRequests::default();
+        self.leases = Leases::default();
     }
 
     /// Called when a commit of a runner begins that takes this long.
@@ -311,6 +336,53 @@ impl Oracles {
     /// Called when a command is sent, also when it is repeated.
     pub fn on_submitted(&mut self, command: &Command) {
         self.answers.on_submitted(command, &self.logs);
+    }
+
+    /// Called when the runner sends a command or a read, also when it repeats one.
+    ///
+    /// # Errors
+    /// The invariant that does not hold.
+    pub fn on_sent_by_runner(&mut self, command: &Command) -> Result<(), Violation> {
+        let Some(histories) = &mut self.histories else { return Ok(()) };
+        histories.on_sent(&command.tenant, &command.command_id, &histories::target_of(command))
+    }
+
+    /// Called when a view with these rows answers a read.
+    ///
+    /// # Errors
+    /// The invariant that does not hold.
+    pub fn on_row_read(&mut self, read: &Command, rows: &dyn ReadTxn) -> Result<(), Violation> {
+        self.answers.on_row_read(read);
+        let Some(histories) = &self.histories else { return Ok(()) };
+        histories.on_row_read(read, rows).map_err(|halt| Violation::of_halt(NodeId::Projection, &halt))
+    }
+
+    /// Checks INV-SAGA-14 before a signal is published. Each is sent once, so no message may have its subject.
+    ///
+    /// # Errors
+    /// If the invariant does not hold.
+    pub fn on_signal(&self, signal: &WorkflowEvent) -> Result<(), Violation> {
+        let subject = signal.route().subject();
+        if !self.logs.has_message(PlatformStream::WorkflowEvents, subject.as_str()) {
+            return Ok(());
+        }
+        let detail =
+            format!("the signal for {} has the subject of another one: {subject}", signal.correlation);
+        Err(Violation::new(invariants::SAGA_14, detail))
+    }
+
+    /// Called when the runner accepts the request of a worker.
+    ///
+    /// # Errors
+    /// The invariant that does not hold.
+    pub fn on_job_answered(&mut self, request: &JobRequest, answer: &JobAnswer) -> Result<(), Violation> {
+        if let (JobRequest::Take { effect, .. }, JobAnswer::Taken(job), Some(histories)) =
+            (request, answer, &mut self.histories)
+        {
+            let target = Target::Effect { name: effect.clone(), payload: job.payload.clone() };
+            histories.on_sent(&job.tenant, &job.id, &target)?;
+        }
+        self.leases.on_answered(request, answer)
     }
 
     /// Called when an aggregate node answers a command.
@@ -347,12 +419,25 @@ impl Oracles {
 
         // `rows` reports a key that names no effect.
         let key = calls::row_of_call(output).unwrap_or_default();
+        self.check_requested(rows, &key)?;
         if let Some(recovery) = &self.recovery {
             return recovery.on_execute(&key, output, &self.effect_requests);
         }
         self.receivers.on_execute(now_ns, rows, &key, output)?;
         self.calls.on_execute(now_ns, output)?;
         self.rows.on_execute(rows, sagas, output, &self.effect_requests)
+    }
+
+    /// Checks that a reaction has requested the effect in this row of the ledger.
+    fn check_requested(&mut self, rows: &Committed<'_>, key: &[u8]) -> Result<(), Violation> {
+        let Some(histories) = &mut self.histories else { return Ok(()) };
+        let row = rows.get(Table::Effect, key).ok().flatten().and_then(|row| LedgerRow::decode(row).ok());
+        let Some((LedgerRow { effect: name, call: Some(call), .. }, (tenant, id))) =
+            row.zip(effect::keys::parse_effect(key))
+        else {
+            return Ok(());
+        };
+        histories.on_sent(&tenant, &id, &Target::Effect { name, payload: call.payload })
     }
 
     /// Called before an operator sends a request about an effect.
@@ -429,11 +514,15 @@ impl Oracles {
             return self.answers.check_end(&self.logs);
         }
 
+        if let Some(histories) = &self.histories {
+            histories.check_end(end)?;
+        }
+
         // After the retention, a bill starts the trial again.
         if end.plan.retention_ms == RETENTION_MS_LONG {
             end.plan.club.members.iter().try_for_each(|member| club::runs::check_ignored(member, end))?;
         }
-        end::check(end, &self.logs, &self.answers, &self.forgotten, &self.effect_requests, &self.runs)
+        end::check(end, &self.logs, &self.answers, &self.forgotten, &self.effect_requests, &self.requested)
     }
 
     /// Whether a message was published by an operator, not by a node.

@@ -5,7 +5,6 @@
 use super::progress::checkpoint_seq;
 use super::{Turn, Violation};
 use crate::app::Application;
-use crate::club::MEMBER;
 use crate::node_id::NodeId;
 use crate::plan::Plan;
 use cloudlysis_core::registry::invariants;
@@ -88,7 +87,7 @@ fn has_fired(timer: &Timer, changes: &[Change]) -> bool {
 fn check_nothing_is_missing(turn: &Turn<'_>, timer: &Timer) -> Result<(), Violation> {
     let is_for_sagas = |message: &StoredMessage| match Route::parse(&message.subject) {
         Some(Route::Aggregate { tenant, kind, .. }) => {
-            tenant == timer.tenant && ["order", MEMBER].contains(&kind.as_str())
+            tenant == timer.tenant && turn.editions.sources_of_sagas().any(|source| *source == kind)
         }
         Some(Route::EffectResult { tenant, .. } | Route::WorkflowEvent { tenant, .. }) => {
             tenant == timer.tenant

@@ -4,7 +4,7 @@ use super::Violation;
 use crate::node_id::NodeId;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::answer::PublishRefused;
-use cloudlysis_core::wire::headers::NATS_MSG_ID;
+use cloudlysis_core::wire::headers::{NATS_MSG_ID, X_CAUSATION_ID};
 use cloudlysis_core::{Outcome, Token, aggregate, outbox};
 use cloudlysis_io_sim::client::{Fact, Publisher};
 use cloudlysis_nats_core::jetstream::Output;
@@ -26,8 +26,8 @@ pub(crate) struct Publishes {
     messages: BTreeMap<String, Message>,
     /// The subjects of attempts without an answer.
     attempts: BTreeMap<(NodeId, Token), String>,
-    /// The last append to each subject that was not read since, while its command is open.
-    appends: BTreeMap<(NodeId, String), Token>,
+    /// The last append to each subject that was not read since, while its command is open, with the id of that.
+    appends: BTreeMap<(NodeId, String), (Token, Option<String>)>,
     /// The reply subjects of requests that were carried out, but answered with an error.
     carried_out: BTreeSet<String>,
 }
@@ -40,9 +40,13 @@ impl Publishes {
         output: &aggregate::Output,
     ) -> Result<(), Violation> {
         match output {
-            aggregate::Output::Append { token, subject, .. } => {
-                let earlier = self.appends.insert((node, subject.clone()), *token);
-                if earlier.is_some_and(|earlier| earlier.incarnation == token.incarnation) {
+            aggregate::Output::Append { token, subject, headers, .. } => {
+                // A claim ends without a reply, so the next append to its subject may be of another command.
+                let command = headers.get(X_CAUSATION_ID).map(str::to_owned);
+                let earlier = self.appends.insert((node, subject.clone()), (*token, command.clone()));
+                if earlier
+                    .is_some_and(|(earlier, id)| earlier.incarnation == token.incarnation && id == command)
+                {
                     let detail = format!("{node} appends to {subject} again without reading it");
                     return Err(Violation::new(invariants::AGG_3, detail));
                 }

@@ -10,15 +10,15 @@ use super::progress::{Progress, checkpoint_seq};
 use super::removed_rows::Forgotten;
 use super::sagas::check_saga;
 use super::{Context, Turn, Violation, upcast};
-use crate::app::{consumers, shop, state_under};
+use crate::app::Editions;
 use crate::node_id::NodeId;
 use cloudlysis_core::aggregate::{CommandRow, Record};
 use cloudlysis_core::effect::{self, LedgerRow, Phase};
-use cloudlysis_core::manifest::Delivery;
+use cloudlysis_core::manifest::{App, Delivery};
 use cloudlysis_core::outbox::{Origin, Row};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, WorkState, keys};
-use cloudlysis_core::wire::envelope::{EffectResult, SagaRef, WorkflowEvent};
+use cloudlysis_core::wire::envelope::{EffectResult, JobCancellation, SagaRef, WorkflowEvent};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_core::wire::stream::{ConsumerName, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
@@ -27,9 +27,11 @@ use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::{AckSubject, StoredMessage};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 #[derive(Clone, Debug)]
 pub struct Rows {
+    app: Arc<App>,
     /// By checkpoint row: its stream and its consumer.
     checkpoints: BTreeMap<Vec<u8>, (PlatformStream, ConsumerName)>,
 }
@@ -44,12 +46,13 @@ pub(super) fn unreadable(halt: &Halt) -> Violation {
 }
 
 impl Rows {
-    pub(super) fn new() -> Self {
-        let checkpoints = consumers()
+    pub(super) fn new(editions: &Editions) -> Self {
+        let checkpoints = editions
+            .consumers()
             .into_iter()
             .map(|(stream, consumer)| (consumer::keys::checkpoint(&consumer), (stream, consumer)))
             .collect();
-        Self { checkpoints }
+        Self { app: Arc::clone(&editions.first), checkpoints }
     }
 
     pub(super) fn on_changes(
@@ -196,8 +199,7 @@ impl Rows {
             check_earlier_work(sagas, tenant, saga, &command)?;
         }
 
-        let app = shop();
-        let definition = app.effects.get(&row.effect);
+        let definition = self.app.effects.get(&row.effect);
         let at_most_once = definition.is_some_and(|definition| definition.delivery == Delivery::AtMostOnce);
         if at_most_once && row.ambiguous > 0 && !effect_requests.may_repeat(&key) {
             let detail = format!("{idempotency_key} is called, and may have happened: its row says {row:?}");
@@ -231,6 +233,7 @@ fn passed_over(
         }
 
         let missing = match Route::parse(subject) {
+            Some(Route::Effect { command, .. }) if JobCancellation::has_id(&command) => None,
             Some(Route::Effect { tenant, command, .. }) => {
                 let row = context.forgotten.get(
                     &turn.rows,
@@ -359,7 +362,10 @@ fn check_aggregate(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Result<(), 
         .and_then(|timeline| timeline.points.iter().find(|point| point.seq == record.last_seq));
     let agrees = point.is_some_and(|point| {
         point.version == record.version
-            && state_under(&record.fold, &point.state).is_some_and(|state| state == record.state)
+            && turn
+                .editions
+                .state_under(&record.fold, &point.state)
+                .is_some_and(|state| state == record.state)
     });
     if agrees {
         return Ok(());

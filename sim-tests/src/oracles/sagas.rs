@@ -3,19 +3,15 @@
 use super::erased_aggregates::is_of_erased_guest;
 use super::rows::{broken, unreadable};
 use super::{Context, Turn, Violation};
-use crate::app::{next_edition, shop};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, Status, Work, WorkState, keys};
 use cloudlysis_core::schedule::Timer;
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-
-/// The compensations of all sagas, in the order in which they must be requested, each after the step that it undoes.
-const COMPENSATIONS: [(&str, &str); 4] =
-    [("lent", "taken_back"), ("charge", "refund"), ("reserve", "release"), ("withdraw", "give_back")];
 
 /// Checks INV-SAGA-1, INV-SAGA-2, INV-SAGA-3, INV-SAGA-6 and INV-SAGA-7 in the rows of instances.
 pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, context: &Context<'_>) -> Result<(), Violation> {
@@ -49,8 +45,14 @@ pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, context: &Context<'_>
 
 /// The earlier run may have finished in the same commit, or its retention may have ended in it.
 pub(super) fn is_next_run(before: &Instance, after: &Instance) -> bool {
-    let month = |instance: &Instance| instance.state["month"].as_u64();
-    after.earlier_runs() > before.earlier_runs() || month(after) > month(before)
+    after.earlier_runs() > before.earlier_runs()
+        || start_of(after) > start_of(before)
+        || after.parent != before.parent
+}
+
+/// The sequence of the event with which an instance has started.
+pub(super) fn start_of(instance: &Instance) -> Option<u64> {
+    instance.began_with.as_ref().map(|event| event.stream_seq)
 }
 
 fn is_restart(before: &Instance, after: &Instance) -> bool {
@@ -71,7 +73,8 @@ fn check_finished(
             let has_same_works =
                 after.works.iter().map(|work| &work.id).eq(before.works.iter().map(|work| &work.id));
             let is_erased = after.state.is_null() && is_of_erased_guest(&change.key, context.logs);
-            after.status == before.status && (after.state == before.state || is_erased) && has_same_works
+            let has_same_data = after.state == before.state && after.result == before.result;
+            after.status == before.status && (has_same_data || is_erased) && has_same_works
         }
     };
     if is_allowed {
@@ -106,8 +109,12 @@ fn check_paused(
 fn check_repeats(turn: &Turn<'_>, change: &Change, after: &Instance) -> Result<(), Violation> {
     let counts =
         |work: &&Work| !work.compensates || matches!(work.state, WorkState::InFlight | WorkState::Done);
+    let identity = |work: &Work| {
+        (work.name.clone(), work.item.as_ref().map(Value::to_string), work.undoes.map(|undoes| undoes.nth))
+    };
+
     let mut seen = BTreeSet::new();
-    if after.works.iter().filter(counts).all(|work| seen.insert((&work.name, work.compensates))) {
+    if after.works.iter().filter(counts).all(|work| seen.insert(identity(work))) {
         return Ok(());
     }
 
@@ -133,24 +140,22 @@ fn check_compensations(
 
     // A compensation that was refused and then repeated is listed twice.
     let is_compensation = |work: &&Work| work.compensates && work.state != WorkState::NotDone;
-    let compensations: Vec<&str> =
-        after.works.iter().filter(is_compensation).map(|work| work.name.as_str()).collect();
-    let in_order =
-        COMPENSATIONS.into_iter().map(|(_, name)| name).filter(|name| compensations.contains(name));
-    if !in_order.eq(compensations.iter().copied()) {
-        return violated(format!("undoes in the order {compensations:?}"));
+    let undone = after.works.iter().filter(is_compensation).filter_map(|work| work.undoes);
+    let undone = Vec::from_iter(undone.map(|undoes| undoes.nth));
+    if !undone.is_sorted_by(|earlier, later| earlier >= later) {
+        return violated(format!("undoes its work items in the order {undone:?}"));
     }
 
-    if after.status == Status::Compensated {
-        for (step, compensation) in COMPENSATIONS {
-            let is_done =
-                after.works.iter().any(|work| work.name.as_str() == step && work.state == WorkState::Done);
-            if is_done && !compensations.contains(&compensation) {
-                return violated(format!("{step} was done and not undone"));
-            }
-        }
+    let Some(definition) = turn.editions.saga(&after.definition) else { return Ok(()) };
+    let is_left = |work: &&Work| {
+        let must_be_undone =
+            work.state.may_have_happened() && definition.compensation.contains_key(&work.name);
+        must_be_undone && !undone.contains(&work.nth)
+    };
+    match after.works.iter().find(is_left).filter(|_| after.status == Status::Compensated) {
+        Some(work) => violated(format!("{} is {:?}, and was not undone", work.name, work.state)),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Checks INV-SAGA-13: the id of new work is derived from its step.
@@ -190,7 +195,7 @@ fn check_edition(
         return Ok(());
     }
 
-    let editions = [(shop(), 1), (next_edition(), 2)];
+    let editions = [(&turn.editions.first, 1), (&turn.editions.next, 2)];
     let used = editions.iter().find(|(app, _)| app.sagas.values().any(|saga| saga.hash == after.definition));
     match used {
         Some((_, expected)) if edition.is_null() || edition == expected => Ok(()),

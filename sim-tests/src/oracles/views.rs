@@ -13,7 +13,6 @@ pub use commits::Views;
 use super::postponed::deferred_for;
 use super::progress::Progress;
 use super::{Turn, Violation};
-use crate::app::{next_views, shop};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::manifest::ProjectionDef;
 use cloudlysis_core::program::contract::{self, RowChange};
@@ -136,7 +135,7 @@ impl Fold {
             return Ok(false);
         }
 
-        let editions = [shop(), next_views()];
+        let editions = [&turn.editions.first, &turn.editions.next_views];
         let definition = editions
             .iter()
             .flat_map(|app| app.projections.values())

@@ -2,7 +2,7 @@
 
 use super::shell::Shell;
 use super::{Nodes, World};
-use crate::app::{next_edition, shop};
+use crate::app::Editions;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::Plan;
@@ -16,9 +16,9 @@ use cloudlysis_io_sim::rng::Rng;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) fn node(plan: &Plan, number: u8) -> SimNode<Aggregate> {
+pub(super) fn node(plan: &Plan, editions: &Editions, number: u8) -> SimNode<Aggregate> {
     let config = Config {
-        definitions: shop().aggregates.clone(),
+        definitions: editions.first.aggregates.clone(),
         erased: Erased::default(),
         limits: plan.aggregate,
         gas_max: GAS_MAX_DEFAULT,
@@ -42,8 +42,9 @@ impl Shell for Aggregate {
     }
 
     /// Every start uses the other edition, so that rows of the previous one are always there.
-    fn apply_deployment(config: &mut Config, _: &mut Rng) {
-        let next = if config.definitions == shop().aggregates { next_edition() } else { shop() };
+    fn apply_deployment(config: &mut Config, editions: &Editions, _: &mut Rng) {
+        let next =
+            if config.definitions == editions.first.aggregates { &editions.next } else { &editions.first };
         config.definitions.clone_from(&next.aggregates);
     }
 

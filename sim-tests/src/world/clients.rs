@@ -7,6 +7,8 @@
 use super::club::{self, Signal};
 use super::event::{Caller, Event};
 use super::{MS, World, hotel};
+use crate::app::Application;
+use crate::generated::requests::{self, Request};
 use crate::oracles::{Violation, of_definite};
 use crate::plan::Plan;
 use crate::workload::{Bank, DEPOSIT_CENTS, Deposit, GoodsIn, OrderPlan, SKUS, Transfer, tenant};
@@ -59,6 +61,10 @@ pub enum Step {
         request: hotel::Request,
     },
     AnnounceErasures,
+    /// A request of a generated application.
+    Generated {
+        request: usize,
+    },
     /// Repeats a command that was already answered.
     Repeat {
         call: u64,
@@ -80,6 +86,7 @@ pub struct Clients {
     pub goods: Vec<GoodsIn>,
     pub orders: Vec<OrderPlan>,
     pub bank: Bank,
+    pub(super) requests: Vec<Request>,
     /// The erased guests, in the order of their announcements.
     pub(super) erased: Vec<AggregateKey>,
     calls: BTreeMap<u64, Call>,
@@ -94,7 +101,8 @@ impl Clients {
     pub fn of(plan: &Plan) -> Self {
         let mut rng = Rng::new(plan.seed).fork("orders");
         let mut goods = Vec::new();
-        for number in 0..plan.tenants {
+        let shops = if plan.application == Application::Generated { 0 } else { plan.tenants };
+        for number in 0..shops {
             for sku in SKUS {
                 for _ in 0..rng.within(1, 2) {
                     goods.push(GoodsIn { tenant: tenant(number), sku, qty: rng.within(1, 12) });
@@ -121,6 +129,7 @@ impl Clients {
             goods,
             orders,
             bank,
+            requests: requests::draw(&plan.shape, plan.tenants),
             erased: Vec::new(),
             calls: BTreeMap::new(),
             next_call: 1,
@@ -175,6 +184,8 @@ impl World {
             self.step_later(at_ns, Step::Place { order });
         }
 
+        at_ns = self.clients.requests.iter().map(|request| request.at_ms * MS).fold(at_ns, u64::max);
+
         let longest_ms = if self.plan.scenario == crate::plan::Scenario::Calm { 2_000 } else { 40_000 };
         let end_ns = at_ns + self.random.clients.within(1_000, longest_ms) * MS;
         let end_ns = end_ns.max(self.plan.club.last_planned_ms() * MS);
@@ -222,12 +233,18 @@ impl World {
             }
             Step::Bill { member, month } => club::bill(&self.plan.club.members[member], month),
             Step::Pay { member, month } => club::payment(&self.plan.club.members[member], month),
-            Step::Signal(signal) => return self.send_signal(signal),
+            Step::Signal(signal) => {
+                return self.send_signal(step, club::signal(&self.plan.club.members, signal));
+            }
             Step::Guest { guest, request } => request.of(&self.plan.guests[guest]),
             Step::AnnounceErasures => {
                 self.announce_erasures();
                 return Ok(());
             }
+            Step::Generated { request } => match self.begin_request(request)? {
+                Some(command) => command,
+                None => return Ok(()),
+            },
             Step::Repeat { call } => match self.clients.calls.get(&call) {
                 Some(call) => call.command.clone(),
                 None => return Ok(()),
@@ -309,6 +326,7 @@ impl World {
             | Step::Pay { .. }
             | Step::Guest { .. }
             | Step::AnnounceErasures
+            | Step::Generated { .. }
             | Step::Signal(_) => false,
             // The step does not say which order it repeats.
             Step::Repeat { .. } => true,

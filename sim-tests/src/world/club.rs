@@ -1,26 +1,19 @@
 //! The club in a world: the steps of its clients, its outages, and the answers of its receivers.
 //!
-//! A client bills a month, and only after that bill was accepted pays it and bills the next one. A signal is checked against
-//! its instance and then published, as the API of the runner does it. So it fails while the runner is down, and is repeated.
+//! A client bills a month, and only after that bill was accepted pays it and bills the next one.
 
 use super::clients::{Step, command};
 use super::event::Event;
 use super::{MS, World};
 use crate::club::{BROKEN_HOST, DUES, FAILING_INBOX, MEMBER, Member, Outage, Response, TRIAL};
-use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::effect::Answered;
 use cloudlysis_core::manifest::EffectRequest;
-use cloudlysis_core::saga::queries;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Command, Occurrence, WorkflowEvent};
 use cloudlysis_core::wire::id::{CommandId, Name};
-use cloudlysis_nats_core::jetstream::{Input, Publish};
 use serde_json::json;
 use std::ops::Range;
-
-/// The pause before a client repeats a signal.
-const SIGNAL_RETRY_NS: u64 = 400 * MS;
 
 /// A signal of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +41,24 @@ pub(super) fn payment(member: &Member, month: usize) -> Box<Command> {
         payload["member"] = json!(member.id);
     }
     command(&member.tenant, MEMBER, member.id.as_str(), "pay", &format!("pay-{month}"), payload)
+}
+
+/// The signal names its own id, so that oracles find it in a history.
+pub(super) fn signal(members: &[Member], signal: Signal) -> WorkflowEvent {
+    let Member { tenant, id: correlation, .. } = members[signal.member].clone();
+    let (saga, name) = if signal.month.is_some() { (DUES, "waive") } else { (TRIAL, "approve") };
+    let id = format!("{name}-{}-{}", signal.member, signal.month.unwrap_or_default());
+    let payload = json!({ "id": id, "month": signal.month });
+
+    WorkflowEvent {
+        tenant,
+        saga: Name::parse(saga).expect("a name"),
+        correlation,
+        id: CommandId::parse(&id).expect("an id"),
+        what: Occurrence::Signal { signal: Name::parse(name).expect("a name"), payload },
+        timestamp: None,
+        context: Context::generate(&id),
+    }
 }
 
 impl World {
@@ -83,41 +94,6 @@ impl World {
             };
             self.step_later(planned.months[month].responds_after_ms * MS, step);
         }
-    }
-
-    /// Publishes a signal, if its instance is open. The signal names its own id, so that oracles find it in a history.
-    pub(super) fn send_signal(&mut self, signal: Signal) -> Result<(), Violation> {
-        if !self.is_up(NodeId::Runner) || !self.broker.is_up() {
-            self.step_later(SIGNAL_RETRY_NS, Step::Signal(signal));
-            return Ok(());
-        }
-
-        let Member { tenant, id: correlation, .. } = self.plan.club.members[signal.member].clone();
-        let (saga, name) = if signal.month.is_some() { (DUES, "waive") } else { (TRIAL, "approve") };
-        let saga = Name::parse(saga).expect("a name");
-        let instance = queries::show(&self.rows_of(NodeId::Runner), &tenant, &saga, &correlation)
-            .map_err(|halt| Violation::of_halt(NodeId::Runner, &halt))?;
-        if instance.is_none_or(|instance| instance.status.is_final()) {
-            return Ok(());
-        }
-
-        let id = format!("{name}-{}-{}", signal.member, signal.month.unwrap_or_default());
-        let payload = json!({ "id": id, "month": signal.month });
-        let event = WorkflowEvent {
-            tenant,
-            saga,
-            correlation,
-            id: CommandId::parse(&id).expect("an id"),
-            what: Occurrence::Signal { signal: Name::parse(name).expect("a name"), payload },
-            timestamp: Some(self.hosts[NodeId::Runner].clock.now(self.now_ns).wall.rfc3339()),
-            context: Context::generate(&id),
-        };
-        self.broker_turn(Input::Published(Publish {
-            subject: event.route().subject().to_string(),
-            reply: None,
-            headers: event.context.headers(&event.tenant).into(),
-            payload: event.encode().into(),
-        }))
     }
 
     /// Kills a node or the broker, and keeps it down.

@@ -20,6 +20,7 @@
 
 use super::event::Event;
 use super::{MS, World};
+use crate::app::Editions;
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
 use crate::node_id::NodeId;
@@ -102,8 +103,8 @@ pub(super) fn stream_of(input: &Input) -> Option<PlatformStream> {
 }
 
 /// The names of the durable consumers of a stream.
-pub(super) fn consumers_of(stream: PlatformStream) -> Vec<String> {
-    let consumers = crate::app::consumers().into_iter();
+pub(super) fn consumers_of(editions: &Editions, stream: PlatformStream) -> Vec<String> {
+    let consumers = editions.consumers().into_iter();
     consumers.filter(|(other, _)| *other == stream).map(|(_, consumer)| consumer.to_string()).collect()
 }
 
@@ -162,7 +163,7 @@ impl World {
 
     /// Moves a random consumer of the stream past some messages that it never delivered.
     fn skip_messages(&mut self, stream: PlatformStream, rng: &mut Rng) -> Result<(), Violation> {
-        let consumer = rng.pick(&consumers_of(stream)).clone();
+        let consumer = rng.pick(&consumers_of(&self.editions, stream)).clone();
         let by = rng.within(0, 6);
         self.broker_turn(Input::Faulted(Fault::ConsumerAhead {
             stream: stream.name().to_owned(),
@@ -183,7 +184,7 @@ impl World {
         let refuses = rng.one_in(2);
         self.replicas.lose_leader(stream.name(), until_ns, refuses);
 
-        for consumer in consumers_of(stream) {
+        for consumer in consumers_of(&self.editions, stream) {
             let status = rng.one_in(2).then_some(PullStatus::LeadershipChange);
             self.broker_turn(Input::Faulted(Fault::PullsLost {
                 stream: stream.name().to_owned(),

@@ -159,7 +159,8 @@ impl World {
     pub(super) fn begin_dead_letter_operators(&mut self) {
         // An outbox that gives up lanes needs these operators in every world: otherwise the sagas could not finish.
         let may_give_up_lanes = self.plan.outbox.retry_ms_max < RETRY_MS_LONG;
-        let has_mistakes = self.plan.application == Application::Club && self.plan.disaster.is_none();
+        let has_mistakes = matches!(self.plan.application, Application::Club | Application::Generated)
+            && self.plan.disaster.is_none();
         if self.plan.operators || may_give_up_lanes || has_mistakes {
             self.wake_dead_letter_operator_later();
         }

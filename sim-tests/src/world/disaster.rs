@@ -158,7 +158,7 @@ impl World {
             Disaster::StreamRestored => {
                 let to = self.random.disaster.within(0, last.saturating_sub(1));
                 let new_messages = self.random.disaster.within(0, last - to + 2);
-                for consumer in super::cluster::consumers_of(stream) {
+                for consumer in super::cluster::consumers_of(&self.editions, stream) {
                     let request = Request::ConsumerDelete { stream: stream.name().to_owned(), consumer };
                     self.broker_turn(Input::Requested { reply: "nobody".to_owned(), request })?;
                 }

@@ -51,7 +51,8 @@ impl World {
             return Ok(());
         }
 
-        self.nodes.duplicate = self.plan.duplicate.map(|partition| runner::duplicate(&self.plan, partition));
+        self.nodes.duplicate =
+            self.plan.duplicate.map(|partition| runner::duplicate(&self.plan, &self.editions, partition));
         self.on_node_started(NodeId::DuplicateRunner)
     }
 

@@ -3,9 +3,6 @@
 use super::dead_letter_operators::is_uncorrelated;
 use super::event::Event;
 use super::{MS, World};
-use crate::app::source_of;
-use crate::club::MEMBER;
-use crate::hotel::GUEST;
 use crate::node_id::NodeId;
 use crate::oracles::{End, Violation};
 use cloudlysis_core::consumer::ConsumerStatus;
@@ -15,6 +12,7 @@ use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Runner, Source};
 use cloudlysis_core::saga::{Instance, Status, keys};
 use cloudlysis_core::store::count_prefix;
+use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{InjectedFaults, Invariant, ReadTxn, Table, quick_or_full};
@@ -69,6 +67,7 @@ impl World {
 
         let end = End {
             plan: &self.plan,
+            editions: &self.editions,
             goods: &self.clients.goods,
             orders: &self.clients.orders,
             bank: &self.clients.bank,
@@ -126,13 +125,10 @@ impl World {
         }
 
         for (source, consumer) in runner.consumers() {
-            let last_of = |kind| self.oracles.last_seq(source.stream(), kind);
             let last = match source {
                 // The sagas read only these events, so their checkpoint need not pass any others.
-                Source::Events => {
-                    ["order", "transfer", MEMBER, GUEST].into_iter().map(Some).map(last_of).max().unwrap_or(0)
-                }
-                Source::Results | Source::Commands => last_of(None),
+                Source::Events => self.last_event_of(self.editions.sources_of_sagas()),
+                Source::Results | Source::Commands => self.oracles.last_seq(source.stream(), None),
             };
             if let Some(late) = consumer.catch_up() {
                 return Some(format!("{id} {source:?} catches up: {late:?}"));
@@ -153,6 +149,13 @@ impl World {
         None
     }
 
+    /// The sequence of the last event of these aggregate types.
+    fn last_event_of<'k>(&self, kinds: impl Iterator<Item = &'k Name>) -> u64 {
+        let last_of =
+            |kind: &Name| self.oracles.last_seq(PlatformStream::AggregateEvents, Some(kind.as_str()));
+        kinds.map(last_of).max().unwrap_or(0)
+    }
+
     fn unfinished_projection(&self) -> Option<String> {
         let projection = self.nodes.projection.running()?;
         if self.hosts[NodeId::Projection].draining {
@@ -166,8 +169,7 @@ impl World {
         }
 
         for (view, consumer) in projection.consumers() {
-            let kind = source_of(view);
-            let last = self.oracles.last_seq(PlatformStream::AggregateEvents, Some(kind));
+            let last = self.last_event_of(self.editions.sources_of(view));
             if let Some(late) = consumer.catch_up() {
                 return Some(format!("view {view} catches up: {late:?}"));
             }

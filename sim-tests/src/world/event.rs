@@ -6,6 +6,7 @@ use crate::club::Outage;
 use crate::node_id::NodeId;
 use crate::world::clients::Step;
 use crate::world::placement::Placing;
+use crate::world::reads::RowRead;
 use cloudlysis_core::aggregate::Reply;
 use cloudlysis_core::effect::{Answered, NotSent};
 use cloudlysis_core::manifest::EffectRequest;
@@ -136,6 +137,12 @@ pub enum Event {
     },
     /// A command reached its timeout.
     SubmitTimedOut(Caller),
+    /// The read of a row arrives at the projection node, or tries again.
+    RowRequested(Box<RowRead>),
+    /// A worker goes on with its job, or asks for one.
+    WorkerActed {
+        worker: usize,
+    },
     /// A call arrives at a service.
     CallArrived {
         /// The number of crashes of the runner before the call.

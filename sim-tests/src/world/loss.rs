@@ -8,7 +8,6 @@
 
 use super::event::Event;
 use super::{MS, World};
-use crate::app::consumers;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::runner::restore::convert_row;
@@ -84,7 +83,9 @@ impl World {
 
         if self.plan.club.outages.iter().any(|outage| outage.node.is_none()) {
             let is_of_runner = |consumer: &ConsumerName| !ConsumerRole::Projection.is_of(consumer.as_str());
-            for (stream, consumer) in consumers().into_iter().filter(|(_, consumer)| is_of_runner(consumer)) {
+            for (stream, consumer) in
+                self.editions.consumers().into_iter().filter(|(_, consumer)| is_of_runner(consumer))
+            {
                 let request = Request::ConsumerDelete {
                     stream: stream.name().to_owned(),
                     consumer: consumer.to_string(),

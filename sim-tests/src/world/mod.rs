@@ -24,6 +24,7 @@ pub mod duplicate;
 pub mod effect_operators;
 pub mod end_check;
 pub mod event;
+mod generated;
 mod hotel;
 mod loss;
 pub mod node;
@@ -31,14 +32,18 @@ pub mod operators;
 mod placement;
 pub mod projection;
 pub mod random_faults;
+mod reads;
 pub mod runbook;
 pub mod runner;
 pub mod schedule_operators;
 pub mod scripted;
 pub mod shell;
+mod signals;
 mod slow_commit;
 pub mod submit;
+mod workers;
 
+use crate::app::Editions;
 use crate::chance::Chance;
 use crate::crashes::Crashes;
 use crate::fault_kinds::Faults;
@@ -68,6 +73,7 @@ use placement::Placed;
 use runbook::Aftermath;
 use schedule_operators::ScheduleOperators;
 use std::collections::{BTreeMap, BTreeSet};
+use workers::Workers;
 
 /// One millisecond in nanoseconds.
 pub const MS: u64 = 1_000_000;
@@ -93,12 +99,12 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    fn new(plan: &Plan) -> Self {
+    fn new(plan: &Plan, editions: &Editions) -> Self {
         Self {
-            aggregates: (0..plan.owners).map(|number| aggregate::node(plan, number)).collect(),
-            projection: projection::node(plan),
-            runner: runner::node(plan),
-            effects: plan.halves.then(|| runner::effects_node(plan)),
+            aggregates: (0..plan.owners).map(|number| aggregate::node(plan, editions, number)).collect(),
+            projection: projection::node(plan, editions),
+            runner: runner::node(plan, editions),
+            effects: plan.halves.then(|| runner::effects_node(plan, editions)),
             duplicate: None,
         }
     }
@@ -226,6 +232,7 @@ impl Stats {
 #[derive(Clone, Debug)]
 pub struct World {
     plan: Plan,
+    editions: Editions,
     /// The fault rates of the plan; all are zero after the faults have ended.
     faults: Faults,
     now_ns: u64,
@@ -247,6 +254,7 @@ pub struct World {
     burst: Option<(u64, NodeId, usize)>,
     network: Network,
     services: Services,
+    workers: Workers,
     nodes: Nodes,
     hosts: Hosts,
     /// Commands at aggregate nodes that have no answer yet, with their callers.
@@ -292,6 +300,7 @@ impl World {
     /// If the broker cannot start.
     pub fn new(plan: Plan, keep: Keep) -> Result<Self, Violation> {
         let broker = SimulatedServer::start(0).map_err(|halt| Violation::of_broker(&halt, 0))?;
+        let editions = Editions::of(plan.application, &plan.shape);
         let mut world = Self {
             faults: plan.faults,
             now_ns: 0,
@@ -310,7 +319,8 @@ impl World {
             burst: None,
             network: Network::new(plan.delays),
             services: Services::new(plan.keys, plan.busy_status),
-            nodes: Nodes::new(&plan),
+            nodes: Nodes::new(&plan, &editions),
+            workers: Workers::default(),
             hosts: Hosts::default(),
             requests: BTreeMap::new(),
             next_request: 1,
@@ -322,7 +332,7 @@ impl World {
             effect_operators: EffectOperators::default(),
             placed: None,
             foreign_consumers: BTreeSet::new(),
-            oracles: Oracles::of(&plan),
+            oracles: Oracles::of(&plan, &editions),
             backup: None,
             runner_backup: None,
             broker_starts_after_ns: 0,
@@ -340,6 +350,7 @@ impl World {
             faults_ended_at: None,
             ended: false,
             stats: Stats::default(),
+            editions,
             plan,
         };
 
@@ -357,6 +368,8 @@ impl World {
         self.begin_bank();
         self.begin_club();
         self.begin_hotel();
+        self.begin_generated();
+        self.begin_workers();
         self.begin_operators();
         self.begin_dead_letter_operators();
         self.begin_schedule_operators();
@@ -435,6 +448,8 @@ impl World {
             Event::Submitted { caller, target, command } => self.on_submitted(caller, target, command),
             Event::Replied { caller, reply } => self.on_replied(caller, reply.map(|reply| *reply))?,
             Event::SubmitTimedOut(caller) => self.on_submit_timed_out(caller),
+            Event::RowRequested(read) => self.on_row_requested(read)?,
+            Event::WorkerActed { worker } => self.on_worker_acted(worker),
             Event::CallArrived { life, token, key, request, fate, timeout_ms } => {
                 self.on_call_arrived(life, token, &key, &request, fate, timeout_ms);
             }

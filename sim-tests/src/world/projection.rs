@@ -2,7 +2,7 @@
 
 use super::shell::Shell;
 use super::{Nodes, World};
-use crate::app::{Application, next_views, shop};
+use crate::app::{Application, Editions};
 use crate::hotel::GUESTS;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
@@ -21,15 +21,18 @@ use std::collections::BTreeSet;
 const REMOVED_AT_ONCE_MAX: usize = 3;
 
 /// The views of both editions, so that the number of a consumer does not depend on the deployed edition.
-fn views(application: Application) -> Views {
-    let names: BTreeSet<Name> =
-        application.views(&shop()).into_keys().chain(application.views(&next_views()).into_keys()).collect();
+fn views(application: Application, editions: &Editions) -> Views {
+    let names: BTreeSet<Name> = application
+        .views(&editions.first)
+        .into_keys()
+        .chain(application.views(&editions.next_views).into_keys())
+        .collect();
     names.into_iter().collect()
 }
 
-pub(super) fn node(plan: &Plan) -> SimNode<Projection> {
+pub(super) fn node(plan: &Plan, editions: &Editions) -> SimNode<Projection> {
     let config = Config {
-        definitions: plan.application.views(&shop()),
+        definitions: plan.application.views(&editions.first),
         partition: 0,
         replica: None,
         always_promotes: false,
@@ -50,7 +53,7 @@ pub(super) fn node(plan: &Plan) -> SimNode<Projection> {
         seed: plan.seed,
         faults: plan.injected,
     };
-    super::node::new(NodeId::Projection, config, plan).with_views(views(plan.application))
+    super::node::new(NodeId::Projection, config, plan).with_views(views(plan.application, editions))
 }
 
 impl Shell for Projection {
@@ -66,10 +69,10 @@ impl Shell for Projection {
         if let Input::Stopped { deadline_ms } = input { Some(*deadline_ms) } else { None }
     }
 
-    fn apply_deployment(config: &mut Config, random: &mut Rng) {
-        let app = if random.one_in(2) { shop() } else { next_views() };
+    fn apply_deployment(config: &mut Config, editions: &Editions, random: &mut Rng) {
+        let app = if random.one_in(2) { &editions.first } else { &editions.next_views };
         let has_guests = config.definitions.keys().any(|view| view.as_str() == GUESTS);
-        config.definitions = if has_guests { Application::Hotel } else { Application::Shop }.views(&app);
+        config.definitions = if has_guests { Application::Hotel } else { Application::Shop }.views(app);
     }
 
     fn set_tenants(config: &mut Config, tenants: &Tenants) {

@@ -2,7 +2,6 @@
 
 use super::event::Event;
 use super::{MS, World};
-use crate::app::consumers;
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
 use crate::node_id::NodeId;
@@ -63,7 +62,7 @@ impl World {
             self.send_as_operator(Input::Faulted(fault));
         }
         if let Some(rng) = &mut self.draw_fault(FaultKind::ConsumerDeleted, sender) {
-            let (stream, consumer) = Self::draw_consumer(rng);
+            let (stream, consumer) = self.draw_consumer(rng);
             let request = Request::ConsumerDelete { stream, consumer };
             self.send_as_operator(Input::Requested { reply: "operator".to_owned(), request });
         }
@@ -119,15 +118,15 @@ impl World {
         self.after(1, Event::ToBroker { node: None, life, input: Box::new(input) });
     }
 
-    fn draw_consumer(rng: &mut Rng) -> (String, String) {
-        let consumers = consumers();
+    fn draw_consumer(&self, rng: &mut Rng) -> (String, String) {
+        let consumers = self.editions.consumers();
         let (stream, consumer) = rng.pick(&consumers);
         (stream.name().to_owned(), consumer.to_string())
     }
 
     /// Something that a real cluster does by itself: it loses pulls, redelivers messages, or forgets a message id.
     fn draw_broker_fault(&mut self, rng: &mut Rng) -> Fault {
-        let (stream, consumer) = Self::draw_consumer(rng);
+        let (stream, consumer) = self.draw_consumer(rng);
         match rng.below(4) {
             0 => {
                 let status = rng.one_in(2).then_some(PullStatus::LeadershipChange);

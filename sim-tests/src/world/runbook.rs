@@ -5,7 +5,6 @@ use super::clients::Step;
 use super::disaster::{DisasterState, Stage};
 use super::event::Event;
 use super::{MS, World};
-use crate::app::source_of;
 use crate::disaster::Disaster;
 use crate::fault_kinds::Faults;
 use crate::node_id::NodeId;
@@ -17,6 +16,7 @@ use cloudlysis_core::operator::Reason;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::Source;
 use cloudlysis_core::wire::envelope::Command;
+use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::id::{CommandId, EntityId};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{ReadTxn, Table};
@@ -313,8 +313,8 @@ impl World {
             return Some("a view goes on behind missing events".to_owned());
         }
         for (view, consumer) in projection.consumers() {
-            let kind = source_of(view);
-            let last = logs.last_seq(PlatformStream::AggregateEvents, kind);
+            let last_of = |kind: &Name| logs.last_seq(PlatformStream::AggregateEvents, kind.as_str());
+            let last = self.editions.sources_of(view).map(last_of).max().unwrap_or(0);
             if consumer.checkpoint().seq < last {
                 return Some(format!("view {view} is at {} of {last}", consumer.checkpoint().seq));
             }

@@ -2,7 +2,7 @@
 
 use super::shell::Shell;
 use super::{Nodes, World};
-use crate::app::{next_edition, shop};
+use crate::app::Editions;
 use crate::club::PERMIT;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
@@ -19,29 +19,29 @@ use cloudlysis_io_sim::rng::Rng;
 use std::collections::BTreeMap;
 
 /// The complete runner, or only its part for sagas.
-pub(super) fn node(plan: &Plan) -> SimNode<Runner> {
+pub(super) fn node(plan: &Plan, editions: &Editions) -> SimNode<Runner> {
     let mode = if plan.halves { Mode::Sagas } else { Mode::Combined(plan.dispatch) };
-    runner_node(plan, NodeId::Runner, mode)
+    runner_node(plan, editions, NodeId::Runner, mode)
 }
 
 /// The part of the runner for effects.
-pub(super) fn effects_node(plan: &Plan) -> SimNode<Runner> {
-    runner_node(plan, NodeId::Effects, Mode::Effects)
+pub(super) fn effects_node(plan: &Plan, editions: &Editions) -> SimNode<Runner> {
+    runner_node(plan, editions, NodeId::Effects, Mode::Effects)
 }
 
 /// A second runner like the first one, but with its own disk, for this partition.
-pub(super) fn duplicate(plan: &Plan, partition: u32) -> SimNode<Runner> {
-    let mut node = runner_node(plan, NodeId::DuplicateRunner, node(plan).config.mode);
+pub(super) fn duplicate(plan: &Plan, editions: &Editions, partition: u32) -> SimNode<Runner> {
+    let mut node = runner_node(plan, editions, NodeId::DuplicateRunner, node(plan, editions).config.mode);
     node.config.partition = partition;
     node
 }
 
-fn runner_node(plan: &Plan, id: NodeId, mode: Mode) -> SimNode<Runner> {
-    let app = shop();
-    let mut sagas = plan.application.sagas(&app);
+fn runner_node(plan: &Plan, editions: &Editions, id: NodeId, mode: Mode) -> SimNode<Runner> {
+    let app = &editions.first;
+    let mut sagas = plan.application.sagas(app);
     sagas.retain(|name, _| plan.club.loss.is_some() || name.as_str() != PERMIT);
 
-    let schedules = plan.application.schedules();
+    let schedules = plan.application.schedules(app);
     let (sagas, schedules, effects) = match mode {
         Mode::Combined(_) => (sagas, schedules, app.effects.clone()),
         Mode::Sagas => (sagas, schedules, BTreeMap::new()),
@@ -87,8 +87,8 @@ impl Shell for Runner {
         if let Input::Stopped { deadline_ms } = input { Some(*deadline_ms) } else { None }
     }
 
-    fn apply_deployment(config: &mut Config, random: &mut Rng) {
-        let app = if random.one_in(2) { shop() } else { next_edition() };
+    fn apply_deployment(config: &mut Config, editions: &Editions, random: &mut Rng) {
+        let app = if random.one_in(2) { &editions.first } else { &editions.next };
         for (name, saga) in &mut config.sagas {
             saga.clone_from(&app.sagas[name]);
         }

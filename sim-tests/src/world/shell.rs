@@ -4,6 +4,7 @@ mod turn;
 
 use super::event::Event;
 use super::{MS, Nodes, World};
+use crate::app::Editions;
 use crate::crashes::{CrashOutcome, CrashPoint};
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
@@ -38,7 +39,7 @@ pub(super) trait Shell: NodeMachine<Input: Debug, Output: Debug> {
     /// Number of requests without an answer.
     fn in_flight(&self) -> usize;
     /// Called before a process starts: may change the manifests, as a deployment does.
-    fn apply_deployment(_config: &mut Self::Config, _dice: &mut Rng) {}
+    fn apply_deployment(_config: &mut Self::Config, _editions: &Editions, _random: &mut Rng) {}
     /// Called before a process starts: sets the tenants of the partition.
     fn set_tenants(_config: &mut Self::Config, _tenants: &Tenants) {}
     /// Called before inputs are handled.
@@ -135,7 +136,7 @@ impl World {
         }
 
         if self.plan.deploys {
-            M::apply_deployment(&mut node.config, &mut self.random.deployments);
+            M::apply_deployment(&mut node.config, &self.editions, &mut self.random.deployments);
         }
         if let Some(placed) = &self.placed {
             M::set_tenants(&mut node.config, &placed.tenants);

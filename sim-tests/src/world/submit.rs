@@ -9,14 +9,14 @@ use cloudlysis_core::aggregate::{Aggregate, Input, Reply, RequestId};
 use cloudlysis_core::outbox::{self, CommandAccepted, CommandRefused};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Input as RunnerInput, Runner};
-use cloudlysis_core::wire::envelope::Command;
+use cloudlysis_core::wire::envelope::{Command, Read};
 use cloudlysis_core::{Outcome, Token};
 
 /// The shortest and the longest delay of a message between two processes.
 const RPC_NS: (u64, u64) = (50_000, 5 * MS);
 
 impl World {
-    fn rpc_delay(&mut self, caller: Caller) -> u64 {
+    pub(super) fn rpc_delay(&mut self, caller: Caller) -> u64 {
         self.chance.at(caller).network.within(RPC_NS.0, RPC_NS.1)
     }
 
@@ -26,10 +26,17 @@ impl World {
         self.plan.aggregate.answer_timeout_ms * 3
     }
 
-    /// Sends a command of the runner.
-    pub(super) fn submit_for_runner(&mut self, token: Token, command: Box<Command>) {
+    /// Sends a command or a read of the runner.
+    pub(super) fn submit_for_runner(&mut self, token: Token, command: Box<Command>) -> Result<(), Violation> {
+        self.oracles.on_sent_by_runner(&command)?;
         self.submits.insert(token);
-        self.submit(Caller::Runner { life: self.hosts[NodeId::Runner].deaths, token }, command);
+
+        let caller = Caller::Runner { life: self.hosts[NodeId::Runner].deaths, token };
+        match command.read {
+            Some(Read::Row) => self.request_row(caller, command),
+            Some(Read::State) | None => self.submit(caller, command),
+        }
+        Ok(())
     }
 
     /// Sends a command to one of the aggregate nodes.

@@ -29,6 +29,12 @@ fn one_seed_always_gives_the_same_club() {
 }
 
 #[test]
+fn one_seed_always_gives_the_same_generated_world() {
+    let worlds = jobs(Application::Generated, 1, quick_or_full(2, 20), &Scenario::CONTRACT, None);
+    assert_eq!(report::meta(&mut io::stdout(), &worlds).expect("standard output"), []);
+}
+
+#[test]
 fn different_seeds_give_different_runs() {
     let hash = |seed| {
         Job { application: Application::Shop, seed, scenario: Scenario::Everything, fault: None }

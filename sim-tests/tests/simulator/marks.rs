@@ -14,9 +14,6 @@ use std::io::{self, Write};
 /// node that reads the accepted gap. The core's tests have two nodes (`aggregate::tests::gap`).
 const NEEDS_TWO_NODES: Mark = marks::AGGREGATE_GAP_ACCEPTED;
 
-/// These worlds have no workers. Those of `cloudlysis simulate` have.
-const NEED_WORKERS: [Mark; 3] = [marks::JOB_LEASE_LOST, marks::JOB_REPORT_REFUSED, marks::JOB_CANCELLED];
-
 /// Worlds that together reached everything, each with its seed. They run first, to save time. When the machines change, worlds
 /// change too: then the test searches, and prints the worlds to add.
 const FIRST: &[(Application, u64, Scenario)] = &[
@@ -39,15 +36,13 @@ const FIRST: &[(Application, u64, Scenario)] = &[
     (Application::Shop, 14, Scenario::Network),
     (Application::Club, 1, Scenario::Everything),
     (Application::Club, 13, Scenario::SimulatedServer),
+    (Application::Generated, 7, Scenario::Owners),
+    (Application::Generated, 60, Scenario::Services),
 ];
 
 /// The marks that no world hit.
 fn missed(summary: &Summary) -> Vec<Mark> {
-    summary
-        .missed_marks()
-        .into_iter()
-        .filter(|mark| *mark != NEEDS_TWO_NODES && !NEED_WORKERS.contains(mark))
-        .collect()
+    summary.missed_marks().into_iter().filter(|mark| *mark != NEEDS_TWO_NODES).collect()
 }
 
 /// How many marks and kinds of crash no world reached.
@@ -60,7 +55,9 @@ fn search(out: &mut impl Write, summary: &mut Summary) -> io::Result<()> {
     // Some marks are reached only in few disasters.
     let disasters = jobs(Application::Shop, 1, 300, &[Scenario::Disaster], None);
     let club = jobs(Application::Club, 1, 100, &Scenario::CONTRACT, None);
-    let mut worlds = [club, jobs(Application::Shop, 1, 700, &Scenario::CONTRACT, None), disasters].concat();
+    let generated = jobs(Application::Generated, 1, 300, &Scenario::CONTRACT, None);
+    let mut worlds =
+        [club, generated, jobs(Application::Shop, 1, 700, &Scenario::CONTRACT, None), disasters].concat();
     worlds.sort_by_key(|job| job.seed);
 
     for job in worlds {

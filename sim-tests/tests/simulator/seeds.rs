@@ -44,6 +44,11 @@ fn all_invariants_hold_in_the_hotel() {
     hold(&jobs(Application::Hotel, first_seed(), seeds() / 5, &Scenario::CONTRACT, None));
 }
 
+#[test]
+fn all_invariants_hold_in_generated_applications() {
+    hold(&jobs(Application::Generated, first_seed(), seeds(), &Scenario::CONTRACT, None));
+}
+
 fn hold(jobs: &[Job]) {
     let summary = report::run(&mut io::stdout(), jobs).expect("standard output");
     assert!(summary.failed.is_empty(), "the story is above; the last line of it replays the failure");

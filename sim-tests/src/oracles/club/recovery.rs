@@ -3,10 +3,12 @@
 //!
 //! An instance that was open may decide differently than the lost runner would have. That is not checked.
 
-use super::runs::Runs;
+use super::is_of_club;
 use crate::club::DUES;
-use crate::oracles::Violation;
 use crate::oracles::ledger::EffectRequests;
+use crate::oracles::requested::Requested;
+use crate::oracles::sagas::start_of;
+use crate::oracles::{Turn, Violation};
 use cloudlysis_core::effect::{self, LedgerRow};
 use cloudlysis_core::outbox::{Body, Entry, Origin, Row};
 use cloudlysis_core::registry::invariants;
@@ -21,6 +23,8 @@ use std::ops::ControlFlow;
 pub(in crate::oracles) struct Recovery {
     /// By row of an instance: the months before this one had finished.
     finished_before: BTreeMap<Vec<u8>, u64>,
+    /// By row of a finished instance of another application: the sequence of its start event, if it has one.
+    finished: BTreeMap<Vec<u8>, Option<u64>>,
     /// The rows of the effects that were called.
     called: BTreeSet<Vec<u8>>,
     has_backup: bool,
@@ -29,12 +33,17 @@ pub(in crate::oracles) struct Recovery {
 impl Recovery {
     pub(in crate::oracles) fn of(lost: &Committed<'_>, has_backup: bool) -> Self {
         let mut finished_before = BTreeMap::new();
+        let mut finished = BTreeMap::new();
         let mut called = BTreeSet::new();
 
         // The scan of a simulated store never fails, and other oracles have read each row.
         let _ = lost.scan(Table::Saga, b"", &mut |key, row| {
-            let month = Instance::decode(row).ok().and_then(|instance| first_open_month(key, &instance));
-            finished_before.extend(month.map(|month| (key.to_vec(), month)));
+            let Ok(instance) = Instance::decode(row) else { return ControlFlow::Continue(()) };
+            if is_of_club(key) {
+                finished_before.extend(first_open_month(key, &instance).map(|month| (key.to_vec(), month)));
+            } else if instance.status.is_final() && instance.unanswered().next().is_none() {
+                finished.insert(key.to_vec(), start_of(&instance));
+            }
             ControlFlow::Continue(())
         });
         let _ = lost.scan(Table::Effect, b"", &mut |key, row| {
@@ -43,18 +52,19 @@ impl Recovery {
             }
             ControlFlow::Continue(())
         });
-        Self { finished_before, called, has_backup }
+        Self { finished_before, finished, called, has_backup }
     }
 
     /// Checks INV-SAGA-18: a command enters the outbox for a finished run only if the lost runner had requested it too.
     pub(in crate::oracles) fn on_changes(
         &self,
+        turn: &Turn<'_>,
         changes: &[Change],
-        before_loss: &Runs,
+        before_loss: &Requested,
     ) -> Result<(), Violation> {
         let rows = changes.iter().filter(|change| change.table == Table::Outbox);
         for Row { entry, .. } in rows.filter_map(|change| Row::decode(change.after.as_ref()?).ok()) {
-            if self.is_new_for_finished_run(&entry, before_loss) {
+            if self.is_new_for_finished_run(turn, &entry, before_loss) {
                 return Err(Violation::new(
                     invariants::SAGA_18,
                     format!("a finished run requests {entry:?}"),
@@ -64,7 +74,7 @@ impl Recovery {
         Ok(())
     }
 
-    fn is_new_for_finished_run(&self, entry: &Entry, before_loss: &Runs) -> bool {
+    fn is_new_for_finished_run(&self, turn: &Turn<'_>, entry: &Entry, before_loss: &Requested) -> bool {
         let (Origin::Command(work), Body::Command(command)) = (&entry.origin, &entry.body) else {
             return false;
         };
@@ -72,7 +82,14 @@ impl Recovery {
         let month = command.payload["month"].as_u64().unwrap_or_default();
 
         let had_finished = self.finished_before.get(&key).is_some_and(|open| month < *open);
-        had_finished && !before_loss.has_requested(&work.work_id)
+        (had_finished || self.is_finished_run(turn, &key)) && !before_loss.has(&work.work_id)
+    }
+
+    /// Whether the rebuilt instance in this row is a run that had finished, or one before it.
+    fn is_finished_run(&self, turn: &Turn<'_>, key: &[u8]) -> bool {
+        let Some(finished) = self.finished.get(key) else { return false };
+        let rebuilt = Instance::read(&turn.rows, key).ok().flatten();
+        rebuilt.is_some_and(|rebuilt| start_of(&rebuilt) <= *finished)
     }
 
     /// Checks INV-SAGA-17, or INV-EFF-11 after a restore: an effect that was called needs a decision before the next call.

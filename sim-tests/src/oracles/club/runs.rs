@@ -21,11 +21,6 @@ pub(in crate::oracles) struct Runs {
 }
 
 impl Runs {
-    /// Whether an instance of the club has requested this work item.
-    pub(in crate::oracles) fn has_requested(&self, id: &CommandId) -> bool {
-        self.works.contains_key(id)
-    }
-
     /// Checks INV-RENEW-2 and INV-RENEW-3: no two runs share an id, and no run follows one for a later month.
     pub(in crate::oracles) fn on_written(
         &mut self,

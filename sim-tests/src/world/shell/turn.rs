@@ -140,6 +140,7 @@ impl World {
             now_ns: self.now_ns,
             was_draining,
             broker: &self.broker,
+            editions: &self.editions,
             rows: node.store.committed(),
             aggregates: M::aggregates(&node.config),
             faults: self.plan.injected,
@@ -236,11 +237,12 @@ impl World {
     fn perform<M: Shell>(&mut self, id: NodeId, action: Action) -> Result<(), Violation> {
         match action {
             Action::Send(message) => self.send(id, message),
-            Action::Submit { token, command } => self.submit_for_runner(token, command),
+            Action::Submit { token, command } => self.submit_for_runner(token, command)?,
             Action::Reply { request, reply } => self.reply(id, request, reply)?,
             Action::Call(call) => self.call(*call),
-            // The applications of these worlds have no jobs.
-            Action::JobAnswered(_) | Action::JobsQueued(_) => {}
+            Action::JobAnswered(answered) => self.on_job_answered(*answered)?,
+            // The workers of these worlds ask again and again.
+            Action::JobsQueued(_) => {}
             Action::RunnerAnswered(answered) => self.on_operator_answered(&answered)?,
             Action::ProjectionAnswered(answered) => {
                 let answer = answered.answer.map(OperationResult::DeadLetters);

@@ -1,0 +1,153 @@
+//! The manifests of a generated application. Only its sagas are random; the other files are what their steps use.
+//!
+//! Clients send commands to an `item`, whose events start sagas. Sagas send commands to a `tally`. Both views count the events
+//! of both.
+
+use super::saga::{DEPTH_MAX, SCHEDULED, Saga};
+use super::{Feature, Shape};
+use cloudlysis_core::manifest::SourceFile;
+use serde_json::Value;
+
+pub(crate) const ITEM: &str = "item";
+pub(crate) const WEBHOOK: &str = "notice";
+
+const APP: &str = "app: generated\negress: ['127.0.0.1:7070']\n";
+
+const ITEM_MANIFEST: &str = "\
+aggregate: item
+initial_state: { label: null }
+commands:
+  open: { events: [{ type: opened, payload: = command.payload }] }
+  touch: { events: [{ type: touched }] }
+  label: { events: [{ type: labelled, payload: = command.payload }] }
+events:
+  opened: { set: { is_open: true } }
+  touched: { set: { is_touched: true } }
+  labelled: { set: { label: = event.payload.label } }
+";
+
+const UNIQUE_LABEL: &str = "unique: { label: state.label }\n";
+
+const TALLY_MANIFEST: &str = "\
+aggregate: tally
+initial_state: { count: 0 }
+commands:
+  record:
+    - { when: command.payload.fails, refusal: { code: unlucky, message: this step fails } }
+    - { events: [{ type: recorded, payload: = command.payload }], reply: { count: = state.count } }
+events:
+  recorded: { set: { count: = state.count + 1 } }
+";
+
+const JOB_MANIFEST: &str = "\
+effect: job
+worker: { heartbeat: 1s, timeout: 4s }
+retry: { backoff_ms: 50, backoff_ms_max: 1000 }
+";
+
+const WEBHOOK_MANIFEST: &str = "\
+webhook: notice
+verify: { scheme: standard_webhooks, secret: '${secret:key}' }
+cases: [{ command: { aggregate: item, id: = body.id, name: touch } }]
+";
+
+/// The oracle of schedules knows its names and its times.
+const SCHEDULE_MANIFEST: &str = "\
+schedule: rounds
+every: 5s
+tenants: [t1]
+saga: { name: round, payload: { id: e0, path: = occurrence.id, luck: 1 } }
+overlap: skip
+catch_up: { policy: all, window: 20s, occurrences_max: 3 }
+";
+
+/// All manifests. A later edition has other sagas and views, which write its number.
+#[must_use]
+pub fn files(shape: &Shape, edition: u8) -> Vec<SourceFile> {
+    let unique = if shape.has(Feature::UniqueValues) { UNIQUE_LABEL } else { "" };
+    let mut files = vec![
+        file("app.yaml", APP),
+        file("aggregates/item.yaml", &[ITEM_MANIFEST, unique].concat()),
+        file("aggregates/tally.yaml", TALLY_MANIFEST),
+        view("totals", "event.aggregate_id", edition),
+        view("sums", "\"'all'\"", 1),
+    ];
+
+    let optional = [
+        (Feature::Effects, effect("call", "payments/charges", "at_least_once")),
+        (Feature::SingleCalls, effect("single_call", "mail/receipts", "at_most_once")),
+        (Feature::Jobs, file("effects/job.yaml", JOB_MANIFEST)),
+        (Feature::Webhooks, file("webhooks/notice.yaml", WEBHOOK_MANIFEST)),
+        (Feature::Schedules, file("schedules/rounds.yaml", SCHEDULE_MANIFEST)),
+    ];
+    files.extend(optional.into_iter().filter(|(feature, _)| shape.has(*feature)).map(|(_, file)| file));
+
+    for saga in sagas(shape) {
+        files.push(file(&format!("sagas/{}.yaml", saga.name), &as_yaml(&saga.manifest(edition))));
+    }
+    files
+}
+
+/// The manifests of the sagas as one text, for the report of a failure.
+#[must_use]
+pub fn text_of_sagas(shape: &Shape) -> String {
+    Vec::from_iter(sagas(shape).iter().map(|saga| as_yaml(&saga.manifest(1)))).join("---\n")
+}
+
+/// The sagas that events or the schedule start, and the children that they reach.
+fn sagas(shape: &Shape) -> Vec<Saga<'_>> {
+    let mut sagas = Vec::from_iter(shape.roots().map(|name| Saga::draw(shape, name, 0)));
+    if shape.has(Feature::Schedules) {
+        sagas.push(Saga::draw(shape, SCHEDULED.to_owned(), 0));
+    }
+    for depth in 1..=DEPTH_MAX {
+        if sagas.iter().any(|saga| saga.depth == depth - 1 && saga.starts_children()) {
+            sagas.push(Saga::draw(shape, format!("child{depth}"), depth));
+        }
+    }
+    sagas
+}
+
+fn file(path: &str, text: &str) -> SourceFile {
+    SourceFile { path: path.to_owned(), text: text.to_owned() }
+}
+
+fn view(name: &str, row_id: &str, edition: u8) -> SourceFile {
+    let count = "'= (view == null ? 0 : view.count) + 1'";
+    let counts =
+        format!("{{ view_id: {row_id}, project: {{ view: {{ count: {count}, edition: {edition} }} }} }}");
+    let text = format!("projection: {name}\non:\n  item.opened: {counts}\n  tally.recorded: {counts}\n");
+    file(&format!("projections/{name}.yaml"), &text)
+}
+
+fn effect(name: &str, path: &str, delivery: &str) -> SourceFile {
+    let text = format!(
+        "\
+effect: {name}
+http:
+  method: POST
+  url: http://127.0.0.1:7070/{path}
+  headers: {{ x-tenant-id: = command.tenant_id }}
+  body: {{ order: = command.payload.by, card: \"= command.payload.fails ? 'declined' : 'valid'\" }}
+delivery: {delivery}
+timeout_ms: 1000
+retry: {{ backoff_ms: 50, backoff_ms_max: 1000 }}
+"
+    );
+    file(&format!("effects/{name}.yaml"), &text)
+}
+
+/// A manifest with one line for each trigger. JSON is valid YAML.
+fn as_yaml(manifest: &Value) -> String {
+    let mut text = String::new();
+    for (field, value) in manifest.as_object().into_iter().flatten() {
+        let Some(entries) = value.as_object().filter(|entries| !entries.is_empty()) else {
+            text.push_str(&format!("{field}: {value}\n"));
+            continue;
+        };
+
+        text.push_str(&format!("{field}:\n"));
+        text.extend(entries.iter().map(|(key, entry)| format!("  {key}: {entry}\n")));
+    }
+    text
+}

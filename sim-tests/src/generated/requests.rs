@@ -1,0 +1,96 @@
+//! What the clients of a generated application send, and when. No request waits for another one.
+
+use super::saga::SIGNAL;
+use super::{Feature, Shape};
+use crate::workload::tenant;
+use cloudlysis_core::wire::id::{EntityId, TenantId};
+use cloudlysis_io_sim::rng::Rng;
+use serde_json::{Value, json};
+
+/// So few that entities compete for them.
+const LABELS: [&str; 2] = ["red", "blue"];
+const LABEL_PERIOD_MS: u64 = 1_500;
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct Request {
+    pub at_ms: u64,
+    pub tenant: TenantId,
+    /// The tenants use the same ids.
+    pub entity: EntityId,
+    /// The idempotency key. The entities use the same keys.
+    pub key: String,
+    pub message: Message,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub enum Message {
+    Command {
+        name: &'static str,
+        payload: Value,
+    },
+    Signal {
+        saga: String,
+        name: &'static str,
+    },
+    /// A delivery of the webhook.
+    Delivery,
+}
+
+/// All requests of a world with this many tenants.
+#[must_use]
+pub fn draw(shape: &Shape, tenants: u64) -> Vec<Request> {
+    let mut requests = Vec::new();
+    for number in 0..shape.entities {
+        let id = format!("e{}", number / tenants);
+        let entity = EntityId::parse(&id).expect("an id");
+        let rng = &mut shape.rng_of(&format!("entity {number}"));
+
+        let mut at_ms = 0;
+        for round in 0..rng.within(1, 3) {
+            let pause_ms_max = *rng.pick(&[30, 1_000, 5_000]);
+            at_ms += rng.within(0, pause_ms_max);
+
+            for (at_ms, kind, message) in draw_round(shape, rng, &id, round, at_ms) {
+                let tenant = tenant(number % tenants);
+                let key = format!("{kind}-{round}");
+                requests.push(Request { at_ms, tenant, entity: entity.clone(), key, message });
+            }
+        }
+    }
+    requests
+}
+
+/// A start of the sagas, and the messages that follow it: each with its time and its kind.
+fn draw_round(
+    shape: &Shape,
+    rng: &mut Rng,
+    id: &str,
+    round: u64,
+    at_ms: u64,
+) -> Vec<(u64, &'static str, Message)> {
+    let start = json!({ "id": id, "path": format!("{id}.{round}"), "luck": rng.below(5) });
+    let signal = |saga: &str| Message::Signal { saga: saga.to_owned(), name: SIGNAL };
+    let mut messages = vec![(at_ms, "open", Message::Command { name: "open", payload: start })];
+
+    let followers = [
+        (Feature::Events, "touch", Message::Command { name: "touch", payload: Value::Null }, 3_000),
+        (Feature::Signals, "signal", signal("root1"), 3_000),
+        (Feature::Signals, "signal", signal("root2"), 3_000),
+        // The sender repeats each delivery.
+        (Feature::Webhooks, "delivery", Message::Delivery, 1_000),
+        (Feature::Webhooks, "delivery", Message::Delivery, 6_000),
+    ];
+    for (feature, kind, message, delay_ms_max) in followers {
+        let after_ms = rng.within(0, delay_ms_max);
+        if shape.has(feature) {
+            messages.push((at_ms + after_ms, kind, message));
+        }
+    }
+
+    // All entities ask at the same time, so that their claims are open together.
+    let payload = json!({ "label": rng.pick(&LABELS) });
+    if shape.has(Feature::UniqueValues) {
+        messages.push(((round + 1) * LABEL_PERIOD_MS, "label", Message::Command { name: "label", payload }));
+    }
+    messages
+}

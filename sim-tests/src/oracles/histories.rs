@@ -1,0 +1,228 @@
+//! Compares what a runner does with the histories of its instances. It knows nothing about the application.
+//!
+//! | check | invariant |
+//! |---|---|
+//! | each command, read, call and job was requested by a reaction, and no request has two ids | INV-ONCE-1 |
+//! | each command that a reaction has requested is sent | INV-ONCE-1 |
+//! | a step ends as its child has ended | INV-ONCE-1 |
+//! | a row has the events to which its reader has reacted, and those of its earlier commands | INV-PRJ-7 |
+//! | the definition gives each history again, and the same state | INV-SAGA-4 |
+
+use super::logs::{Logs, subject_of};
+use super::rows::unreadable;
+use super::{End, Violation};
+use crate::app::Editions;
+use cloudlysis_core::aggregate::AggregateKey;
+use cloudlysis_core::manifest::{Trigger, WorkOutcome};
+use cloudlysis_core::outbox::{Origin, Row};
+use cloudlysis_core::program::contract::{CommandTarget, ReadSource, ReadTarget, Target};
+use cloudlysis_core::query::{Position, PositionStatus, View};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::history::{self, Entry, Received};
+use cloudlysis_core::saga::{Instance, Status, keys};
+use cloudlysis_core::store::try_scan;
+use cloudlysis_core::wire::envelope::{Command, Read};
+use cloudlysis_core::wire::id::{CommandId, TenantId};
+use cloudlysis_core::{Halt, ReadTxn, Table};
+use cloudlysis_io_sim::store::Change;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+/// The suffix of the key of an entry: a colon and its position.
+const POSITION_BYTES: usize = 3;
+
+/// A target, with everything that is sent to it.
+#[derive(Clone, Debug, Default)]
+struct Demand {
+    /// How often reactions have requested it.
+    requests: usize,
+    /// The ids under which it was sent.
+    ids: BTreeSet<CommandId>,
+    is_command: bool,
+}
+
+/// The aggregate and the sequence of a message in the event stream.
+type Stored = (AggregateKey, u64);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Histories {
+    /// By tenant and target, as JSON.
+    demands: BTreeMap<(TenantId, String), Demand>,
+    /// By row of an instance: the events that it knows.
+    known: BTreeMap<Vec<u8>, Vec<Stored>>,
+    /// By read: the events that its instance knew.
+    promised: BTreeMap<CommandId, Vec<Stored>>,
+    /// By step that has started a child: how the child has ended.
+    children: BTreeMap<CommandId, (Status, Value)>,
+}
+
+fn once(detail: String) -> Violation {
+    Violation::new(invariants::ONCE_1, detail)
+}
+
+fn written(changes: &[Change], table: Table) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let of_table = changes.iter().filter(move |change| change.table == table);
+    of_table.filter_map(|change| Some((change.key.as_slice(), change.after.as_deref()?)))
+}
+
+/// The step that has this command.
+pub(super) fn target_of(command: &Command) -> Target {
+    let Command { aggregate, id, name, payload, .. } = command.clone();
+    match command.read {
+        None => Target::Command(CommandTarget { aggregate, id, name, payload }),
+        Some(Read::State) => Target::Read(ReadTarget { source: ReadSource::Aggregate(aggregate), id }),
+        Some(Read::Row) => Target::Read(ReadTarget { source: ReadSource::View(aggregate), id }),
+    }
+}
+
+impl Histories {
+    pub(super) fn on_changes(&mut self, changes: &[Change], logs: &Logs) -> Result<(), Violation> {
+        for (_, row) in written(changes, Table::Saga) {
+            let instance = Instance::decode(row).map_err(|halt| unreadable(&halt))?;
+            if let Some(parent) = instance.parent.filter(|_| instance.status.is_final()) {
+                self.children
+                    .insert(parent.command_id, (instance.status, instance.result.unwrap_or_default()));
+            }
+        }
+
+        for (key, row) in written(changes, Table::SagaHistory) {
+            let entry = Entry::decode(row).map_err(|halt| unreadable(&halt))?;
+            self.on_entry(&key[..key.len() - POSITION_BYTES], &entry, logs)?;
+        }
+
+        for (_, row) in written(changes, Table::Outbox) {
+            let Row { entry, .. } = Row::decode(row).map_err(|halt| unreadable(&halt))?;
+            if let Origin::Read(work) = entry.origin {
+                let instance = keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation);
+                self.promised.insert(work.work_id, self.known.get(&instance).cloned().unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+
+    fn on_entry(&mut self, instance: &[u8], entry: &Entry<'_>, logs: &Logs) -> Result<(), Violation> {
+        let Some((tenant, ..)) = keys::parse_saga(instance) else { return Ok(()) };
+        for requested in &entry.decided.work {
+            let demand = self.demand_for(&tenant, &requested.work.target);
+            demand.requests += 1;
+            demand.is_command = matches!(requested.work.target, Target::Command(_));
+        }
+
+        let Received::Message { trigger, event } = &entry.received else { return Ok(()) };
+        let stored = match &**trigger {
+            Trigger::Work { outcome: WorkOutcome::Accepted, .. } => {
+                event["payload"]["seq"].as_u64().and_then(|seq| logs.aggregate_at(seq).zip(Some(seq)))
+            }
+            Trigger::Work { outcome, .. } => return self.check_end_of_child(*outcome, event),
+            Trigger::Timer { .. }
+            | Trigger::Signal { .. }
+            | Trigger::Schedule { .. }
+            | Trigger::Parent { .. } => None,
+            Trigger::Event { .. } => entry.received.event_message(&tenant).and_then(|event| {
+                let key = AggregateKey { tenant, kind: event.aggregate, id: event.id };
+                let points = &logs.timeline(&subject_of(&key))?.points;
+                Some((key, points.iter().find(|point| point.version >= event.version)?.seq))
+            }),
+        };
+        self.known.entry(instance.to_vec()).or_default().extend(stored);
+        Ok(())
+    }
+
+    fn demand_for(&mut self, tenant: &TenantId, target: &Target) -> &mut Demand {
+        self.demands.entry((tenant.clone(), json!(target).to_string())).or_default()
+    }
+
+    fn check_end_of_child(&self, outcome: WorkOutcome, event: &Value) -> Result<(), Violation> {
+        let step = event["command_id"].as_str().and_then(|id| CommandId::parse(id).ok());
+        let Some((status, result)) = step.and_then(|step| self.children.get(&step)) else { return Ok(()) };
+
+        let expected = if *status == Status::Completed {
+            (WorkOutcome::Succeeded, result.clone())
+        } else {
+            (WorkOutcome::Failed, json!({ "error": status.as_str(), "result": result }))
+        };
+        if expected == (outcome, event["payload"].clone()) {
+            return Ok(());
+        }
+        Err(once(format!("a child has ended with {expected:?}, and its parent gets {event}")))
+    }
+
+    /// Called when a command or a read is sent, a call is made, or a job is taken.
+    pub(super) fn on_sent(
+        &mut self,
+        tenant: &TenantId,
+        id: &CommandId,
+        target: &Target,
+    ) -> Result<(), Violation> {
+        let demand = self.demand_for(tenant, target);
+        demand.ids.insert(id.clone());
+        if demand.ids.len() <= demand.requests {
+            return Ok(());
+        }
+        Err(once(format!("{target:?} of {tenant:?} is sent as {id}, but histories have only {demand:?}")))
+    }
+
+    pub(super) fn on_row_read(&self, read: &Command, rows: &dyn ReadTxn) -> Result<(), Halt> {
+        let Some(view) = View::open(rows, &read.tenant, &read.aggregate)? else { return Ok(()) };
+        let stream = view.as_of(rows)?.stream;
+
+        for (key, seq) in self.promised.get(&read.command_id).into_iter().flatten() {
+            let position =
+                Position { seq: *seq, stream, aggregate: Some((key.kind.clone(), key.id.clone())) };
+            let status = view.has_reached(rows, &position)?;
+            cloudlysis_core::invariant!(
+                status == PositionStatus::Yes,
+                invariants::PRJ_7,
+                "{} reads view {}, which lacks {position}: {status:?}",
+                read.command_id,
+                read.aggregate
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_end(&self, end: &End<'_>) -> Result<(), Violation> {
+        let is_unsent = |demand: &Demand| demand.is_command && demand.ids.len() < demand.requests;
+        if let Some((target, demand)) = self.demands.iter().find(|(_, demand)| is_unsent(demand)) {
+            return Err(once(format!("{target:?} was requested more often than sent: {demand:?}")));
+        }
+
+        let mut difference = None;
+        let scanned = try_scan(&end.runner, Table::Saga, b"", &mut |key, row| {
+            difference = difference_to_replay(&end.runner, key, &Instance::decode(row)?, end.editions)?;
+            Ok(if difference.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        });
+        scanned.map_err(|halt| unreadable(&halt))?;
+        difference.map_or(Ok(()), |detail| Err(Violation::new(invariants::SAGA_4, detail)))
+    }
+}
+
+/// What the definition of an instance decides differently when it gets the history again.
+fn difference_to_replay(
+    rows: &dyn ReadTxn,
+    key: &[u8],
+    instance: &Instance,
+    editions: &Editions,
+) -> Result<Option<String>, Halt> {
+    let Some((tenant, saga, id)) = keys::parse_saga(key) else { return Ok(None) };
+    let history = history::read(rows, (&tenant, &saga, &id), instance)?;
+    // A migrated instance has begun with another definition.
+    let was_migrated = history
+        .entries
+        .iter()
+        .any(|entry| matches!(&entry.received, Received::Operator { verb, .. } if verb == "migrate"));
+    let Some(definition) = editions.saga(&instance.definition).filter(|_| !was_migrated) else {
+        return Ok(None);
+    };
+
+    let comparison = history::compare(&history, definition, &editions.first.natives)?;
+    let has_same_state = comparison.state.as_ref().is_none_or(|state| *state == instance.state);
+    if comparison.differences.is_empty() && has_same_state {
+        return Ok(None);
+    }
+    Ok(Some(format!(
+        "{saga} {id} of {tenant:?} has the state {}, and its replay {comparison:?}",
+        instance.state
+    )))
+}

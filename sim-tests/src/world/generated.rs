@@ -1,0 +1,71 @@
+//! The clients of a generated application: their commands, signals and deliveries of the webhook.
+
+use super::clients::{Step, command};
+use super::{MS, World};
+use crate::generated::manifests::{ITEM, WEBHOOK};
+use crate::generated::requests::{Message, Request};
+use crate::oracles::Violation;
+use cloudlysis_core::manifest::WebhookDelivery;
+use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
+use cloudlysis_core::wire::context::Context;
+use cloudlysis_core::wire::envelope::{Command, Occurrence, WorkflowEvent};
+use cloudlysis_core::wire::id::{CommandId, Name};
+use serde_json::{Value, json};
+
+fn name(text: &str) -> Name {
+    Name::parse(text).expect("a name")
+}
+
+impl World {
+    pub(super) fn begin_generated(&mut self) {
+        for request in 0..self.clients.requests.len() {
+            let at_ms = self.clients.requests[request].at_ms;
+            self.step_later(at_ms * MS, Step::Generated { request });
+        }
+    }
+
+    /// Sends a request if it is a signal. For the others, returns the command to send.
+    pub(super) fn begin_request(&mut self, number: usize) -> Result<Option<Box<Command>>, Violation> {
+        let request = self.clients.requests[number].clone();
+        let Request { tenant, entity, key, message, at_ms: _ } = &request;
+
+        match message {
+            Message::Command { name, payload } => {
+                Ok(Some(command(tenant, ITEM, entity.as_str(), name, key, payload.clone())))
+            }
+            Message::Delivery => Ok(Some(self.command_of_delivery(&request))),
+            Message::Signal { saga, name: signal } => {
+                let chosen = CommandId::parse(key).expect("an id");
+                let event = WorkflowEvent {
+                    tenant: tenant.clone(),
+                    saga: name(saga),
+                    correlation: entity.clone(),
+                    id: WorkflowEvent::signal_id(entity, &chosen, self.plan.injected),
+                    what: Occurrence::Signal { signal: name(signal), payload: Value::Null },
+                    timestamp: None,
+                    context: Context::generate(key),
+                };
+                self.send_signal(Step::Generated { request: number }, event)?;
+                Ok(None)
+            }
+        }
+    }
+
+    /// The command that the gateway makes from a delivery.
+    fn command_of_delivery(&self, request: &Request) -> Box<Command> {
+        let Request { tenant, entity, key, .. } = request;
+        let body = json!({ "id": entity });
+        let headers = json!({ "webhook-id": format!("{entity}-{key}") });
+        let delivery = WebhookDelivery { body: &body, headers: &headers };
+
+        let webhook = &self.editions.first.webhooks[&name(WEBHOOK)];
+        let message = webhook.message(tenant, delivery, &mut Gas::new(GAS_MAX_DEFAULT));
+        let message = message.expect("a valid delivery").expect("a case applies");
+
+        let id = message.message_id.as_str();
+        let mut command =
+            command(tenant, ITEM, message.id.as_str(), message.name.as_str(), id, message.payload);
+        command.record_refusal = true;
+        command
+    }
+}
