@@ -44,7 +44,7 @@ const JSON: [(&str, &str); 76] = [
         "batch migrate, cancel, kill, restart, pause, resume, signal, retry, retry-stuck, settle, show, stop",
         "on each line one batch, as `batch ls`",
     ),
-    ("bench broker", "one object for each measurement"),
+    ("bench broker", "an array with one object for each measurement"),
     ("bench cost", "one object for each operation"),
     ("bench gateway", "one object for each measurement"),
     ("bench saga", "one object with all figures"),

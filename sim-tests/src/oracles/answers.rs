@@ -69,7 +69,9 @@ fn name_of(command: &Command) -> String {
     format!("{}#{}", subject_of(&aggregate_of(command)), command.command_id)
 }
 
-/// Whether the refusal names a unique value of a kind that another aggregate has had.
+/// Whether the refusal names a unique field that another aggregate has had.
+///
+/// Limit: it does not check that the command wanted the same value.
 fn is_taken(command: &Command, refusal: &Refusal, logs: &Logs) -> bool {
     let Some(definition) = logs.editions.aggregate(&command.aggregate) else { return false };
     let key = aggregate_of(command);

@@ -20,14 +20,21 @@ struct Message {
     is_verified: bool,
 }
 
+/// The sender of an append: one command, in one life of its node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Append {
+    incarnation: u64,
+    command_id: Option<String>,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Publishes {
     /// The messages of outboxes, by subject.
     messages: BTreeMap<String, Message>,
     /// The subjects of attempts without an answer.
     attempts: BTreeMap<(NodeId, Token), String>,
-    /// The last append to each subject that was not read since, while its command is open, with the id of that.
-    appends: BTreeMap<(NodeId, String), (Token, Option<String>)>,
+    /// The last append to each subject that was not read since, while its command is open.
+    appends: BTreeMap<(NodeId, String), Append>,
     /// The reply subjects of requests that were carried out, but answered with an error.
     carried_out: BTreeSet<String>,
 }
@@ -42,11 +49,11 @@ impl Publishes {
         match output {
             aggregate::Output::Append { token, subject, headers, .. } => {
                 // A claim ends without a reply, so the next append to its subject may be of another command.
-                let command = headers.get(X_CAUSATION_ID).map(str::to_owned);
-                let earlier = self.appends.insert((node, subject.clone()), (*token, command.clone()));
-                if earlier
-                    .is_some_and(|(earlier, id)| earlier.incarnation == token.incarnation && id == command)
-                {
+                let command_id = headers.get(X_CAUSATION_ID).map(str::to_owned);
+                let append = Append { incarnation: token.incarnation, command_id };
+
+                let earlier = self.appends.insert((node, subject.clone()), append.clone());
+                if earlier == Some(append) {
                     let detail = format!("{node} appends to {subject} again without reading it");
                     return Err(Violation::new(invariants::AGG_3, detail));
                 }

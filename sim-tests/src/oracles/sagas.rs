@@ -43,7 +43,10 @@ pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, context: &Context<'_>
     check_compensations(turn, change, before.as_ref(), &after)
 }
 
-/// The earlier run may have finished in the same commit, or its retention may have ended in it.
+/// Whether a later start event or another step of a parent has started the instance again. The earlier run may have finished in
+/// the same commit, or its retention may have ended in it.
+///
+/// Limit: it does not check that the definition allows another run.
 pub(super) fn is_next_run(before: &Instance, after: &Instance) -> bool {
     after.earlier_runs() > before.earlier_runs()
         || start_of(after) > start_of(before)

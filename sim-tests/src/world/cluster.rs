@@ -53,6 +53,7 @@ const BURST: usize = 4;
 /// The stream to which a request belongs.
 pub(super) fn stream_of(input: &Input) -> Option<PlatformStream> {
     let by_name = |name: &str| PlatformStream::ALL.into_iter().find(|stream| stream.name() == name);
+
     match input {
         Input::Published(Publish { subject, .. }) => PlatformStream::ALL.into_iter().find(|stream| {
             let owns = |raw: &&'static str| Filter::parse(raw).is_ok_and(|filter| filter.matches(subject));
@@ -339,6 +340,7 @@ impl World {
                     Some(_) | None => 1,
                 };
                 self.burst = Some((self.now_ns, node, burst));
+
                 if burst > BURST
                     && let Some(rng) = &mut self.draw_fault(FaultKind::SlowConsumer, node)
                 {
